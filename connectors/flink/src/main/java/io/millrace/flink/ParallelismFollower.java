@@ -1,0 +1,174 @@
+package io.millrace.flink;
+
+import io.millrace.connectors.MillraceException;
+import io.millrace.connectors.Options;
+import io.millrace.connectors.StreamClient;
+import java.io.IOException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import org.apache.flink.api.common.JobStatus;
+import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
+import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.ObjectMapper;
+import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.node.ObjectNode;
+import org.apache.flink.util.TimeUtils;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/**
+ * Keeps a job's parallelism equal to the number of segments of a stream, through Flink's REST API. The job needs
+ * {@code jobmanager.scheduler: adaptive}. The follower has no state, so it can be restarted at any time.
+ *
+ * <p>It takes the connection's {@link Options}, and these:
+ * <ul>
+ *   <li>{@code rest-uri}: the address of the JobManager. Default: {@code http://localhost:8081}.
+ *   <li>{@code job}: the job's id. Required.
+ *   <li>{@code operators}: parts of the names of the operators to scale, separated by commas. Default: all operators.
+ *   <li>{@code min-parallelism}, {@code max-parallelism}: default 1, and the operator's maximum in Flink.
+ *   <li>{@code stable-for}: how long the number of segments must stay the same before the job follows. Default: 15 s.
+ * </ul>
+ */
+public final class ParallelismFollower {
+  private static final Logger LOG = LoggerFactory.getLogger(ParallelismFollower.class);
+  private static final ObjectMapper JSON = new ObjectMapper();
+  private static final Duration POLL_INTERVAL = Duration.ofSeconds(1);
+  private static final Duration TIMEOUT = Duration.ofSeconds(30);
+  private static final Set<String> KEYS = Set.of(Options.URI, Options.STREAM, Options.USERNAME, Options.PASSWORD,
+      Options.TLS_CA_FILE, "rest-uri", "job", "operators", "min-parallelism", "max-parallelism", "stable-for");
+
+  private final HttpClient http = HttpClient.newHttpClient();
+  private final Options options;
+  private final String jobUri;
+  private final List<String> operators;
+  private final int min;
+  private final int max;
+  private final Duration stableFor;
+
+  /** @throws IllegalArgumentException if an option is unknown, missing or invalid */
+  public ParallelismFollower(Map<String, String> values) {
+    options = Options.of(values);
+    for (String key : values.keySet()) if (!KEYS.contains(key)) throw invalid("has no option '" + key + "'. Remove it");
+    String job = options.get("job").orElseThrow(() -> invalid("needs the option 'job'. Set it to the job's id"));
+    jobUri = options.get("rest-uri").orElse("http://localhost:8081").replaceAll("/$", "") + "/jobs/" + job;
+    operators = List.of(options.get("operators").orElse("").trim().split("\\s*,\\s*"));
+    min = parallelism("min-parallelism", 1);
+    max = parallelism("max-parallelism", Integer.MAX_VALUE);
+    if (min > max) throw invalid("has a 'min-parallelism' above its 'max-parallelism'. Change one of them");
+    stableFor = TimeUtils.parseDuration(options.get("stable-for").orElse("15s"));
+  }
+
+  /** Takes the options as {@code --NAME VALUE}. The password can also be in the variable MILLRACE_PASSWORD. */
+  public static void main(String[] args) throws InterruptedException {
+    Map<String, String> values = new HashMap<>();
+    for (int i = 0; i < args.length; i += 2) {
+      if (!args[i].startsWith("--") || i + 1 == args.length)
+        throw new IllegalArgumentException("Usage: --stream SCOPE/NAME --job ID [--OPTION VALUE]...");
+      values.put(args[i].substring(2), args[i + 1]);
+    }
+    if (values.containsKey(Options.USERNAME)) values.putIfAbsent(Options.PASSWORD, System.getenv("MILLRACE_PASSWORD"));
+    new ParallelismFollower(values).run();
+  }
+
+  /**
+   * Follows the stream until the job ends. Once it has started, it outlasts outages of Flink and of Millrace.
+   *
+   * @throws MillraceException if the stream, the job or an operator is not found at the start, or if the job does not
+   *     use the adaptive scheduler
+   */
+  public void run() throws InterruptedException {
+    try (StreamClient client = StreamClient.open(options)) {
+      int target = 0;
+      long sinceNanos = 0;
+      for (boolean started = false; ; Thread.sleep(POLL_INTERVAL.toMillis())) {
+        try {
+          JsonNode job = request("GET", "", null);
+          JobStatus status = JobStatus.valueOf(job.path("state").asText());
+          if (status.isGloballyTerminalState()) return;
+          // While a job starts or restarts, Flink may list no vertices.
+          if (job.path("vertices").isEmpty()) continue;
+          List<JsonNode> vertices = select(job.path("vertices"));
+          JsonNode requirements = request("GET", "/resource-requirements", null);
+          int segments = client.openSegments().size();
+          started = true;
+          // A sealed stream has no open segments, but its backlog still needs the workers.
+          if (segments == 0) continue;
+          int wanted = Math.max(min, Math.min(max, segments));
+          if (wanted != target) sinceNanos = System.nanoTime();
+          target = wanted;
+          if (System.nanoTime() - sinceNanos >= stableFor.toNanos()) rescale(vertices, requirements, target);
+        } catch (IOException | MillraceException error) {
+          if (!started)
+            throw new MillraceException("Cannot follow stream " + options.stream() + ": " + error.getMessage(), error);
+          LOG.warn("Could not follow stream {}, and will try again: {}", options.stream(), error.getMessage());
+        }
+      }
+    }
+  }
+
+  private List<JsonNode> select(JsonNode vertices) {
+    List<JsonNode> selected = new ArrayList<>();
+    List<String> names = new ArrayList<>();
+    for (JsonNode vertex : vertices) {
+      String name = vertex.path("name").asText();
+      names.add(name);
+      if (operators.stream().anyMatch(name::contains)) selected.add(vertex);
+    }
+    for (String operator : operators) {
+      if (names.stream().noneMatch(name -> name.contains(operator)))
+        throw new MillraceException("The job has no operator '" + operator + "'. Choose 'operators' from " + names);
+    }
+    return selected;
+  }
+
+  private void rescale(List<JsonNode> vertices, JsonNode requirements, int target)
+      throws IOException, InterruptedException {
+    JsonNode changed = requirements.deepCopy();
+    for (JsonNode vertex : vertices) {
+      int limit = vertex.path("maxParallelism").asInt();
+      int upper = limit > 0 ? Math.min(target, limit) : target;
+      ObjectNode bounds = (ObjectNode) changed.path(vertex.path("id").asText()).path("parallelism");
+      // The lower bound stays, so that the job keeps running while Flink waits for more slots.
+      bounds.put("lowerBound", Math.min(bounds.path("lowerBound").asInt(), upper)).put("upperBound", upper);
+    }
+    if (changed.equals(requirements)) return;
+    request("PUT", "/resource-requirements", changed);
+    LOG.info("Asked Flink for a parallelism of {} to follow stream {}", target, options.stream());
+  }
+
+  private JsonNode request(String method, String path, JsonNode body) throws IOException, InterruptedException {
+    HttpRequest request = HttpRequest.newBuilder(URI.create(jobUri + path))
+        .version(HttpClient.Version.HTTP_1_1)
+        .timeout(TIMEOUT)
+        .method(method, HttpRequest.BodyPublishers.ofString(body == null ? "" : body.toString()))
+        .build();
+    HttpResponse<String> response;
+    try {
+      response = http.send(request, HttpResponse.BodyHandlers.ofString());
+    } catch (IOException error) {
+      throw new IOException("Flink does not answer at " + request.uri() + ". Check the option 'rest-uri'", error);
+    }
+    if (response.statusCode() == 200) return JSON.readTree(response.body());
+    String advice = path.isEmpty() ? "Check the option 'job'" : "Check that 'jobmanager.scheduler' is adaptive";
+    String reason = response.body().split("\\\\n", 2)[0]; // The rest is a stack trace.
+    throw new IOException(
+        method + " " + request.uri() + " failed with status " + response.statusCode() + ". " + advice + ". " + reason);
+  }
+
+  private int parallelism(String key, int byDefault) {
+    String value = options.get(key).orElse(null);
+    if (value == null) return byDefault;
+    if (!value.matches("[1-9]\\d{0,8}")) throw invalid("has '" + key + "' " + value + ". Set it to a positive integer");
+    return Integer.parseInt(value);
+  }
+
+  private IllegalArgumentException invalid(String problem) {
+    return new IllegalArgumentException("The follower of stream " + options.stream() + " " + problem);
+  }
+}

@@ -1,0 +1,158 @@
+package io.millrace.flink.source;
+
+import io.millrace.connectors.Cut;
+import io.millrace.connectors.SegmentRange;
+import java.io.DataInput;
+import java.io.DataOutput;
+import java.io.IOException;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Deque;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import org.apache.flink.annotation.Internal;
+import org.apache.flink.core.io.SimpleVersionedSerializer;
+import org.apache.flink.core.memory.DataOutputSerializer;
+
+/** Which segments may be read. A segment is first waiting, then active, then finished. Does no I/O. */
+@Internal
+public final class EnumeratorState {
+  private static final int VERSION = 1;
+
+  final String stream;
+  /** Splits that may be read and that no reader has. */
+  final Deque<SegmentSplit> unassigned = new ArrayDeque<>();
+  /** Segments whose predecessors have all finished. */
+  final Set<Long> active = new TreeSet<>();
+  /** If true, all segments were known at the start, and other successors lie beyond the end. */
+  private final boolean bounded;
+  /** Each segment with its unfinished predecessors. The split has the lowest watermark of the finished ones. */
+  private final Map<Long, Blocked> waiting = new TreeMap<>();
+  /** Segments that still belong to the job's position, each with its successors that are not active yet. */
+  private final Map<Long, Blocked> finished = new TreeMap<>();
+
+  /** A split that stays where it is until some other segments have moved on. */
+  private static final class Blocked {
+    SegmentSplit split;
+    final Set<Long> by;
+
+    Blocked(SegmentSplit split, Collection<Long> by) {
+      this.split = split;
+      this.by = new TreeSet<>(by);
+    }
+  }
+
+  EnumeratorState(String stream, boolean bounded) {
+    this.stream = stream;
+    this.bounded = bounded;
+  }
+
+  void add(SegmentRange range) {
+    if (range.predecessors().isEmpty()) activate(new SegmentSplit(range, Long.MIN_VALUE));
+    else waiting.put(range.segment(), new Blocked(new SegmentSplit(range, Long.MAX_VALUE), range.predecessors()));
+  }
+
+  /** Activates the successors that waited only for this split. Takes each successor with all its predecessors. */
+  void finish(SegmentSplit split, Map<Long, List<Long>> successors) {
+    active.remove(split.segment);
+    Blocked entry = new Blocked(split, successors.keySet());
+    finished.put(split.segment, entry);
+    successors.forEach((id, predecessors) -> {
+      if (!bounded && !waiting.containsKey(id)) {
+        SegmentRange whole = new SegmentRange(id, 0, SegmentRange.UNBOUNDED);
+        waiting.put(id, new Blocked(new SegmentSplit(whole, Long.MAX_VALUE), predecessors));
+      }
+      Blocked next = waiting.get(id);
+      if (next == null) return;
+      entry.split = new SegmentSplit(split.segment, Cut.END, split.end, split.watermark, true);
+      next.split = new SegmentSplit(next.split.range(), Math.min(next.split.watermark, split.watermark));
+      next.by.remove(split.segment);
+      if (next.by.isEmpty()) activate(waiting.remove(id).split);
+    });
+  }
+
+  /** Keeps a segment that had finished before the job's start in the position, while a successor waits. */
+  void finishedBeforeStart(long segment, Set<Long> successors) {
+    Blocked entry = new Blocked(new SegmentSplit(segment, Cut.END, Cut.END, Long.MIN_VALUE, true), successors);
+    entry.by.removeAll(active);
+    if (successors.isEmpty() || !entry.by.isEmpty()) finished.put(segment, entry);
+  }
+
+  private void activate(SegmentSplit split) {
+    active.add(split.segment);
+    unassigned.add(split);
+    finished.values().removeIf(entry -> entry.by.remove(split.segment) && entry.by.isEmpty());
+  }
+
+  /** The lowest watermark of the segments that no reader has, or {@code Long.MAX_VALUE}. */
+  long watermark() {
+    long lowest = Long.MAX_VALUE;
+    for (SegmentSplit split : unassigned) lowest = Math.min(lowest, split.watermark);
+    for (Blocked entry : waiting.values()) lowest = Math.min(lowest, entry.split.watermark);
+    return lowest;
+  }
+
+  /** The offsets of the job's position, with null for those that only a reader knows. */
+  Map<Long, Long> position() {
+    Map<Long, Long> offsets = new TreeMap<>();
+    for (long segment : active) offsets.put(segment, null);
+    for (SegmentSplit split : unassigned) offsets.replace(split.segment, split.offset);
+    finished.forEach((segment, entry) -> offsets.put(segment, entry.split.offset));
+    return offsets;
+  }
+
+  public static final class Serializer implements SimpleVersionedSerializer<EnumeratorState> {
+    @Override
+    public int getVersion() {
+      return VERSION;
+    }
+
+    @Override
+    public byte[] serialize(EnumeratorState state) throws IOException {
+      DataOutputSerializer out = new DataOutputSerializer(256);
+      out.writeUTF(state.stream);
+      out.writeBoolean(state.bounded);
+      writeIds(state.active, out);
+      out.writeInt(state.unassigned.size());
+      for (SegmentSplit split : state.unassigned) split.write(out);
+      for (Map<Long, Blocked> entries : List.of(state.waiting, state.finished)) {
+        out.writeInt(entries.size());
+        for (Blocked entry : entries.values()) {
+          entry.split.write(out);
+          writeIds(entry.by, out);
+        }
+      }
+      return out.getCopyOfBuffer();
+    }
+
+    @Override
+    public EnumeratorState deserialize(int version, byte[] bytes) throws IOException {
+      DataInput in = SegmentSplit.input(version, VERSION, bytes);
+      EnumeratorState state = new EnumeratorState(in.readUTF(), in.readBoolean());
+      state.active.addAll(readIds(in));
+      for (int left = in.readInt(); left > 0; left--) state.unassigned.add(SegmentSplit.read(in));
+      for (Map<Long, Blocked> entries : List.of(state.waiting, state.finished)) {
+        for (int left = in.readInt(); left > 0; left--) {
+          Blocked entry = new Blocked(SegmentSplit.read(in), readIds(in));
+          entries.put(entry.split.segment, entry);
+        }
+      }
+      return state;
+    }
+
+    private static void writeIds(Set<Long> ids, DataOutput out) throws IOException {
+      out.writeInt(ids.size());
+      for (long id : ids) out.writeLong(id);
+    }
+
+    private static List<Long> readIds(DataInput in) throws IOException {
+      List<Long> ids = new ArrayList<>();
+      for (int left = in.readInt(); left > 0; left--) ids.add(in.readLong());
+      return ids;
+    }
+  }
+}

@@ -1,0 +1,225 @@
+package io.millrace.flink.source;
+
+import io.millrace.connectors.Cut;
+import io.millrace.connectors.MillraceException;
+import io.millrace.connectors.Options;
+import io.millrace.connectors.SegmentRange;
+import io.millrace.connectors.StreamClient;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.NavigableMap;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import org.apache.flink.annotation.Internal;
+import org.apache.flink.api.connector.source.SourceEvent;
+import org.apache.flink.api.connector.source.SplitEnumerator;
+import org.apache.flink.api.connector.source.SplitEnumeratorContext;
+import org.apache.flink.util.ExceptionUtils;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/**
+ * Assigns a segment once all its predecessors have finished, and computes the watermark of the whole stream.
+ *
+ * <p>A reader keeps a finished split in its state, and reports it until the enumerator acknowledges it. So whenever a
+ * checkpoint is taken, either the reader still has the split or the enumerator has its successors.
+ */
+@Internal
+public final class MillraceEnumerator implements SplitEnumerator<SegmentSplit, EnumeratorState> {
+  private static final Logger LOG = LoggerFactory.getLogger(MillraceEnumerator.class);
+  private static final long LENGTH_INTERVAL_MS = 1000;
+
+  private final SourceSettings settings;
+  private final SplitEnumeratorContext<SegmentSplit> context;
+  /** What the readers have, by segment. After a restore it is rebuilt from their reports. */
+  private final Map<Long, Assignment> assignments = new HashMap<>();
+  /** The subtasks that have reported since they last started. */
+  private final Set<Integer> reported = new HashSet<>();
+  /** Finished segments whose successors are being looked up. */
+  private final Set<Long> finishing = new HashSet<>();
+  /** The job's position in each checkpoint that is not complete yet. */
+  private final NavigableMap<Long, Map<Long, Long>> positions = new TreeMap<>();
+  private EnumeratorState state;
+  private StreamClient client;
+  private Map<Long, Long> lengths = Map.of();
+  /** A copy of the active segments for the worker thread. */
+  private volatile List<Long> measured = List.of();
+
+  private static final class Assignment {
+    final int subtask;
+    final long watermark;
+    final boolean idle;
+
+    Assignment(int subtask, long watermark, boolean idle) {
+      this.subtask = subtask;
+      this.watermark = watermark;
+      this.idle = idle;
+    }
+  }
+
+  /** @param restored null for a job without state */
+  public MillraceEnumerator(
+      SourceSettings settings, SplitEnumeratorContext<SegmentSplit> context, EnumeratorState restored) {
+    String stream = settings.options.stream();
+    if (restored != null && !restored.stream.equals(stream))
+      throw new MillraceException("The job's state has positions in stream " + restored.stream + ", but the option "
+          + "'stream' is " + stream + ". Change it back, or give the source another uid to start without state");
+    this.settings = settings;
+    this.context = context;
+    this.state = restored;
+  }
+
+  @Override
+  public void start() {
+    client = StreamClient.open(settings.options);
+    if (state == null) state = initialState();
+    context.metricGroup().setUnassignedSplitsGauge(() -> (long) state.unassigned.size());
+    if (settings.batch) return;
+    measured = List.copyOf(state.active);
+    context.callAsync(this::measure, (result, error) -> {
+      if (error == null) lengths = result;
+      else LOG.warn("Could not get the segment lengths of stream {}", state.stream, error);
+    }, 0, LENGTH_INTERVAL_MS);
+  }
+
+  private EnumeratorState initialState() {
+    Cut start = client.start();
+    Optional<Cut> end = client.end();
+    EnumeratorState initial = new EnumeratorState(settings.options.stream(), end.isPresent());
+    for (SegmentRange range : end.isPresent() ? client.ranges(start, end.get()) : client.ranges(start)) {
+      if (settings.batch) initial.unassigned.add(new SegmentSplit(range, Long.MIN_VALUE));
+      else initial.add(range);
+    }
+    start.offsets().forEach((segment, offset) -> {
+      if (offset == Cut.END) initial.finishedBeforeStart(segment, client.successors(segment).keySet());
+    });
+    return initial;
+  }
+
+  private Map<Long, Long> measure() {
+    Map<Long, Long> result = new HashMap<>(client.tail().offsets());
+    for (long segment : measured) {
+      if (result.getOrDefault(segment, Cut.END) == Cut.END) result.put(segment, client.length(segment));
+    }
+    return result;
+  }
+
+  @Override
+  public void addReader(int subtask) {
+    if (settings.batch || !state.active.isEmpty()) return;
+    // The other subtasks may have ended, so this one gets whatever a failure has returned.
+    while (!state.unassigned.isEmpty()) context.assignSplit(state.unassigned.remove(), subtask);
+    context.signalNoMoreSplits(subtask);
+  }
+
+  /** Only in batch mode do readers ask for splits. */
+  @Override
+  public void handleSplitRequest(int subtask, String host) {
+    if (!context.registeredReaders().containsKey(subtask)) return;
+    if (state.unassigned.isEmpty()) context.signalNoMoreSplits(subtask);
+    else context.assignSplit(state.unassigned.remove(), subtask);
+  }
+
+  @Override
+  public void addSplitsBack(List<SegmentSplit> splits, int subtask) {
+    // The subtask will replay events, so its last watermarks no longer hold.
+    reported.remove(subtask);
+    assignments.values().removeIf(assignment -> assignment.subtask == subtask);
+    state.unassigned.addAll(splits);
+  }
+
+  @Override
+  public void handleSourceEvent(int subtask, SourceEvent event) {
+    if (event instanceof Messages.Offsets) {
+      Messages.Offsets offsets = (Messages.Offsets) event;
+      Map<Long, Long> position = positions.get(offsets.checkpoint);
+      if (position != null) offsets.bySegment.forEach((segment, offset) -> position.replace(segment, null, offset));
+    } else if (!state.active.isEmpty() && context.registeredReaders().containsKey(subtask)) {
+      handleReport(subtask, (Messages.Report) event);
+    }
+  }
+
+  private void handleReport(int subtask, Messages.Report report) {
+    reported.add(subtask);
+    Messages.Reply reply = new Messages.Reply();
+    for (SegmentSplit split : report.splits) {
+      if (split.finished && !state.active.contains(split.segment)) {
+        assignments.remove(split.segment);
+        reply.acknowledged.add(split.segment);
+        continue;
+      }
+      assignments.put(split.segment, new Assignment(subtask, split.watermark, report.idle.contains(split.segment)));
+      if (lengths.containsKey(split.segment)) reply.lengths.put(split.segment, lengths.get(split.segment));
+      if (split.finished && finishing.add(split.segment))
+        context.callAsync(() -> client.successors(split.segment), (next, error) -> finish(split, next, error));
+    }
+    if (allReported()) {
+      assignSplits();
+      long watermark = state.watermark();
+      for (Assignment other : assignments.values()) if (!other.idle) watermark = Math.min(watermark, other.watermark);
+      reply.idle = watermark == Long.MAX_VALUE;
+      if (!reply.idle) reply.watermark = watermark;
+    }
+    context.sendEventToSourceReader(subtask, reply);
+  }
+
+  private void finish(SegmentSplit split, Map<Long, List<Long>> successors, Throwable error) {
+    if (error != null) ExceptionUtils.rethrow(error);
+    LOG.info("Segment {} of stream {} has ended. Its successors: {}", split.segment, state.stream, successors.keySet());
+    finishing.remove(split.segment);
+    assignments.remove(split.segment);
+    state.finish(split, successors);
+    measured = List.copyOf(state.active);
+    if (state.active.isEmpty()) context.registeredReaders().keySet().forEach(this::addReader);
+    else if (allReported()) assignSplits();
+  }
+
+  /** Until then, neither the load nor the watermark of every subtask is known. */
+  private boolean allReported() {
+    int parallelism = context.currentParallelism();
+    return reported.size() == parallelism && context.registeredReaders().size() == parallelism;
+  }
+
+  /** Gives each split to the subtask that has the fewest. */
+  private void assignSplits() {
+    if (state.unassigned.isEmpty()) return;
+    int[] load = new int[context.currentParallelism()];
+    for (Assignment assignment : assignments.values()) load[assignment.subtask]++;
+    while (!state.unassigned.isEmpty()) {
+      int subtask = 0;
+      for (int other = 1; other < load.length; other++) if (load[other] < load[subtask]) subtask = other;
+      load[subtask]++;
+      SegmentSplit split = state.unassigned.remove();
+      assignments.put(split.segment, new Assignment(subtask, split.watermark, false));
+      context.assignSplit(split, subtask);
+    }
+  }
+
+  /** Flink serializes the result before it calls the enumerator again, so it needs no copy. */
+  @Override
+  public EnumeratorState snapshotState(long checkpoint) {
+    if (settings.options.get(Options.GROUP).isPresent()) positions.put(checkpoint, state.position());
+    return state;
+  }
+
+  @Override
+  public void notifyCheckpointComplete(long checkpoint) {
+    Map<Long, Long> position = positions.get(checkpoint);
+    positions.headMap(checkpoint, true).clear();
+    if (position != null && !position.isEmpty() && !position.containsValue(null))
+      client.reportPosition(new Cut(state.stream, position));
+  }
+
+  @Override
+  public void notifyCheckpointAborted(long checkpoint) {
+    positions.remove(checkpoint);
+  }
+
+  @Override
+  public void close() {
+    if (client != null) client.close();
+  }
+}

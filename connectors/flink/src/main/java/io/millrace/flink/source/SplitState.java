@@ -1,0 +1,102 @@
+package io.millrace.flink.source;
+
+import java.time.Duration;
+import org.apache.flink.api.common.eventtime.TimestampAssigner;
+import org.apache.flink.api.common.eventtime.Watermark;
+import org.apache.flink.api.common.eventtime.WatermarkGenerator;
+import org.apache.flink.api.common.eventtime.WatermarkGeneratorSupplier;
+import org.apache.flink.api.common.eventtime.WatermarkOutput;
+import org.apache.flink.api.common.eventtime.WatermarkStrategy;
+import org.apache.flink.api.connector.source.SourceOutput;
+import org.apache.flink.metrics.MetricGroup;
+import org.apache.flink.util.Collector;
+import org.apache.flink.util.clock.ManualClock;
+import org.apache.flink.util.clock.RelativeClock;
+
+/** A reader's progress in one segment. It emits the segment's records, and runs the watermark strategy on them. */
+final class SplitState<T> implements Collector<T>, WatermarkOutput {
+  final long segment;
+  private final long end;
+  private final TimestampAssigner<T> timestamps;
+  private final WatermarkGenerator<T> generator;
+  /** Runs only while everything is read, so that a segment with a backlog never counts as idle. */
+  private final ManualClock idleClock = new ManualClock(1);
+  SourceOutput<T> output;
+  long offset;
+  /** -1 until the enumerator has told it. */
+  long length = -1;
+  boolean idle;
+  boolean finished;
+  /** The first checkpoint that holds the split as finished. */
+  long finishedInCheckpoint = Long.MAX_VALUE;
+  /** Whether the segment's successors may start. */
+  boolean released;
+  private long watermark;
+
+  /** @param strategy null for no timestamps and watermarks */
+  SplitState(SegmentSplit split, WatermarkStrategy<T> strategy, MetricGroup metrics) {
+    segment = split.segment;
+    offset = split.offset;
+    end = split.end;
+    watermark = split.watermark;
+    // A split that arrives finished comes from a complete checkpoint.
+    finished = split.finished;
+    released = split.finished;
+    timestamps = strategy == null ? null : strategy.createTimestampAssigner(() -> metrics);
+    generator = strategy == null ? null : strategy.createWatermarkGenerator(new WatermarkGeneratorSupplier.Context() {
+      @Override
+      public MetricGroup getMetricGroup() {
+        return metrics;
+      }
+
+      @Override
+      public RelativeClock getInputActivityClock() {
+        return idleClock;
+      }
+    });
+  }
+
+  SegmentSplit toSplit(boolean asFinished) {
+    return new SegmentSplit(segment, offset, end, watermark, asFinished);
+  }
+
+  long pendingBytes() {
+    return finished ? 0 : Math.max(0, Math.min(length, end) - offset);
+  }
+
+  void updateWatermark(long elapsedNanos) {
+    if (generator == null) return;
+    if (length >= 0 && pendingBytes() == 0) idleClock.advanceTime(Duration.ofNanos(elapsedNanos));
+    generator.onPeriodicEmit(this);
+  }
+
+  @Override
+  public void collect(T record) {
+    if (generator == null) {
+      output.collect(record);
+      return;
+    }
+    long timestamp = timestamps.extractTimestamp(record, TimestampAssigner.NO_TIMESTAMP);
+    output.collect(record, timestamp);
+    generator.onEvent(record, timestamp, this);
+  }
+
+  @Override
+  public void emitWatermark(Watermark next) {
+    watermark = Math.max(watermark, next.getTimestamp());
+    idle = false;
+  }
+
+  @Override
+  public void markIdle() {
+    idle = true;
+  }
+
+  @Override
+  public void markActive() {
+    idle = false;
+  }
+
+  @Override
+  public void close() {}
+}
