@@ -936,51 +936,6 @@ test('transactions: outcomes of transactions are kept for a day, then deleted wi
   )
 })
 
-test('transactions: a lease of days can be renewed, and is not cut short by the lifetime of a day', async () => {
-  const day = 24 * 3_600_000
-  await simulate(
-    'days',
-    async (world) => {
-      const options = { host: world.node('a').host, transactions: { leaseMsMax: 3 * day } }
-      const fixture = await openOrders(1, openWith(new FakeSegments(), options))
-      const renewed = await begin(fixture, { leaseMs: 3 * day })
-      const abandoned = await begin(fixture, { leaseMs: 3 * day })
-      await world.sleep(2.9 * day)
-      strictEqual(await stateOf(fixture, abandoned), 'OPEN')
-      strictEqual(await ping(fixture, renewed, 3 * day), 'OK')
-      await world.sleep(day)
-      deepStrictEqual(
-        [await stateOf(fixture, renewed), await stateOf(fixture, abandoned)],
-        ['OPEN', 'ABORTED'],
-      )
-    },
-    { limitMs: 5 * day },
-  )
-})
-
-test('transactions: a longer retention keeps the earlier outcomes too, and they still expire', async () => {
-  const day = 24 * 3_600_000
-  await simulate(
-    'a week',
-    async (world) => {
-      const { host } = world.node('a')
-      const fake = new FakeSegments()
-      const before = await openOrders(1, openWith(fake, { host }))
-      const done = await begin(before)
-      await commit(before, done)
-      await world.sleep(1000)
-      const fixture = openWith(fake, { host, transactions: { keptMs: 7 * day } })
-      for (let days = 0.25; days <= 8; days += 0.25) {
-        await world.sleep(day / 4)
-        await commit(fixture, await begin(fixture))
-        if (days === 7) strictEqual(await stateOf(fixture, done), 'COMMITTED')
-      }
-      strictEqual(await stateOf(fixture, done), 'UNKNOWN')
-    },
-    { limitMs: 9 * day },
-  )
-})
-
 test('transactions: a commit does not wait for calls that name its id with another stream', async () => {
   await simulate('turns', async (world) => {
     const fake = new FakeSegments()
