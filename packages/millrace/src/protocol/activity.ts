@@ -125,6 +125,8 @@ export interface GroupActivity {
   /** `scope/stream`, also for topics. */
   readonly streams: readonly string[]
   readonly readers: number
+  /** Present if a Flink or Spark job reports its position as this group. Such a group needs no readers. */
+  readonly job?: true
   /** Unread events. */
   readonly lag: number
   /** The age of the oldest unread event. Null for a group of Kafka that has unread events. */

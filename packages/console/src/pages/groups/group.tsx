@@ -127,11 +127,11 @@ export function GroupPage({ type, name }: Group) {
                   note={`events, ${format.bytes(group.lag.bytes)}`}
                 />
                 <Stat label="Behind by" value={format.duration(group.lag.ms)} note="oldest unread event" />
-                <Stat label="Readers" value={group.readers.length} />
+                <Stat label="Readers" value={listed?.job ? 'A job' : group.readers.length} />
                 {reads}
               </Stats>
               {trend}
-              <Segments assignment={group} />
+              <Segments assignment={group} isJob={listed?.job === true} />
             </>
           )
         }
@@ -153,18 +153,21 @@ interface SegmentRow {
   /** Absent for a reader without segments. */
   readonly segment?: AssignedSegment
   readonly isWaiting?: boolean
+  readonly isJob?: boolean
 }
 
 const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
   {
     label: 'Reader',
-    cell: ({ reader, isWaiting }) =>
+    cell: ({ reader, isWaiting, isJob }) =>
       reader ? (
         <span className="clipped" title={reader.id}>
           {reader.id}
         </span>
       ) : isWaiting ? (
         <span className="muted">After its predecessors</span>
+      ) : isJob ? (
+        'The job'
       ) : (
         <Badge tone="warning">Unassigned</Badge>
       ),
@@ -187,16 +190,24 @@ const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
   { label: 'Lag', numeric: true, cell: ({ segment }) => format.count(segment?.lag.events) },
 ]
 
-function Segments({ assignment: { readers, unassigned, waiting } }: { assignment: Assignment }) {
+function Segments({ assignment, isJob }: { assignment: Assignment; isJob: boolean }) {
+  const { readers, unassigned, waiting } = assignment
   const rows: SegmentRow[] = [
     ...readers.flatMap((reader): SegmentRow[] =>
       reader.segments.length === 0 ? [{ reader }] : reader.segments.map((segment) => ({ reader, segment })),
     ),
-    ...unassigned.map((segment) => ({ segment })),
+    ...unassigned.map((segment) => ({ segment, isJob })),
     ...waiting.map((segment) => ({ segment, isWaiting: true })),
   ]
   return (
-    <Card title="Assignment" note="Readers save their positions about every 5 seconds">
+    <Card
+      title="Assignment"
+      note={
+        isJob
+          ? 'The job reports its position after each checkpoint or batch'
+          : 'Readers save their positions about every 5 seconds'
+      }
+    >
       <PagedTable
         label="Assignment"
         columns={SEGMENT_COLUMNS}

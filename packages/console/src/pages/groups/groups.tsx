@@ -51,6 +51,7 @@ export const GROUP_COLUMNS: readonly Column<GroupActivity>[] = [
       <div className="row">
         <a href={groupHref(group)}>{group.name}</a>
         {group.type === 'kafka' && <Badge>Kafka</Badge>}
+        {group.job && <Badge>Job</Badge>}
       </div>
     ),
   },
@@ -60,7 +61,7 @@ export const GROUP_COLUMNS: readonly Column<GroupActivity>[] = [
     sort: 'readers',
     numeric: true,
     wide: true,
-    cell: ({ readers }) => format.count(readers),
+    cell: ({ readers, job }) => (job ? '–' : format.count(readers)),
   },
   { label: 'Trend', numeric: true, wide: true, cell: ({ recent }) => <Sparkline values={recent} /> },
   { label: 'Lag', sort: 'lag', numeric: true, cell: ({ lag }) => format.count(lag) },

@@ -2,7 +2,7 @@
 import { Command, Option } from 'commander'
 import type { Lag } from '../../client/group/lag.ts'
 import { type Position, writtenPosition } from '../../client/read/positions.ts'
-import type { Kept } from '../../client/group/state/configuration.ts'
+import { fromMessage, type Kept } from '../../client/group/state/configuration.ts'
 import {
   DeleteReaderGroupStatus,
   ReaderGroupConfigResponse,
@@ -17,6 +17,7 @@ import {
   scopedName,
   userNameProblem,
 } from '../../protocol/names.ts'
+import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { callKafka, parseGroupName, showGroup } from './kafka.ts'
 import { scopesOf, streamNames } from './listing.ts'
@@ -190,14 +191,18 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
       ? undefined
       : await withStore(options, (store) => handle(store, stream).group(name).lag())
   const group = scopedName(scope, name)
+  const job = isJobGroup(fromMessage(config))
   const facts = [['reads', streams.join(', ')]]
   if (lag !== undefined)
     facts.push(
       ['lag', showLag(lag)],
       ...(lag.damaged.length === 0 ? [] : [['corrupt', lag.damaged.join(', ')]]),
-      ['readers', showReaders(lag.readers)],
+      [
+        'readers',
+        job && lag.readers.length === 0 ? 'none, a job reports its position' : showReaders(lag.readers),
+      ],
     )
-  const value = { group, streams, ...(lag === undefined ? {} : { lag }) }
+  const value = { group, streams, ...(job && { job }), ...(lag === undefined ? {} : { lag }) }
   await terminal.result(options, value, `${group}\n${showTable(facts, { indent: '  ' })}`)
 }
 

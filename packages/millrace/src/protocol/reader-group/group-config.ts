@@ -36,6 +36,14 @@ export interface GroupConfig {
   readonly endingStreamCuts: ConfiguredCuts
 }
 
+/**
+ * Whether the group only shows the position of a Flink or Spark job, which reads the segments without joining it. The
+ * configuration has no field for that, so the connectors turn automatic checkpoints off with -2 instead of Java's -1.
+ */
+export function isJobGroup(config: Pick<GroupConfig, 'automaticCheckpointIntervalMs'>): boolean {
+  return config.automaticCheckpointIntervalMs === -2
+}
+
 const SUBJECT = 'configuration of a reader group'
 const OUTSTANDING_DEFAULT = 3
 

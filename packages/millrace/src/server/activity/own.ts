@@ -170,13 +170,14 @@ export class OwnActivity {
     const [lags, kafkaGroups] = await Promise.all([this.#lags.of(scanned.groups), this.#kafkaGroups()])
     const groups = Array.from(
       lags,
-      ([name, { streams, readerCount: readers, events: lag, ms }]): OwnGroup => {
+      ([name, { streams, readerCount: readers, isJob, events: lag, ms }]): OwnGroup => {
         return {
           type: 'reader',
           name,
           resource: subscriberResource(name),
           streams,
           readers,
+          ...(isJob && { job: true }),
           lag,
           lagMs: Math.round(ms),
         }

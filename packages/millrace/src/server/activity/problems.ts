@@ -78,19 +78,25 @@ export function problemOfCluster(text: string): Problem {
 
 /** `behindMs` is the group's lag in time, or an estimate of it. */
 export function problemOfGroup(
-  { type, name, readers, lag, lagMs }: GroupActivity,
+  { type, name, readers, job, lag, lagMs }: GroupActivity,
   behindMs: number,
 ): Problem | undefined {
-  if (lag === 0 || behindMs <= (readers === 0 ? 1 : 5) * MINUTE_MS) return undefined
+  const isAbandoned = readers === 0 && job !== true
+  if (lag === 0 || behindMs <= (isAbandoned ? 1 : 5) * MINUTE_MS) return undefined
   const behind = `is ${lagMs === null ? `${lag.toLocaleString('en')} events` : showSpan(lagMs)} behind`
-  const problem =
-    readers === 0
-      ? warning(
-          'group-without-readers',
-          `The group ${name} has no reader, and ${behind}.`,
-          'Start its readers, or delete the group if it is abandoned.',
-        )
-      : warning('group-lagging', `The group ${name} ${behind}.`, 'Check its readers, or add more.')
+  const problem = isAbandoned
+    ? warning(
+        'group-without-readers',
+        `The group ${name} has no reader, and ${behind}.`,
+        'Start its readers, or delete the group if it is abandoned.',
+      )
+    : warning(
+        'group-lagging',
+        `The group ${name} ${behind}.`,
+        job === true
+          ? 'Check that its job runs and completes checkpoints, or delete the group if the job is retired.'
+          : 'Check its readers, or add more.',
+      )
   return { ...problem, group: { type, name } }
 }
 

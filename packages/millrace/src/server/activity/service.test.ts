@@ -1,5 +1,6 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { newGroupConfig, toMessage } from '../../client/group/state/configuration.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import {
   type Activity,
@@ -7,6 +8,7 @@ import {
   type ActivityQuery,
   encodeActivityQuery,
 } from '../../protocol/activity.ts'
+import { UUID_ZERO } from '../../protocol/uuid.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { type Server, startServer } from '../server.ts'
@@ -92,6 +94,24 @@ test(
       ['group-without-readers', { type: 'reader', name: 'shop/billing' }],
     )
     strictEqual(problem!.summary, 'The group shop/billing has no reader, and is 2 minutes behind.')
+  }),
+)
+
+test(
+  "activity: a job's group needs no readers, and is reported only when it lags",
+  withSite(async ({ world, server, store, ask }) => {
+    const orders = store.stream<number>('shop/orders', { key: null })
+    await orders.write(1)
+    const config = { ...newGroupConfig('shop/orders', {}, UUID_ZERO), automaticCheckpointIntervalMs: -2 }
+    await server.controller.createReaderGroup(toMessage('shop/totals', config))
+    await orders.group('totals').create()
+    await world.sleep(150_000)
+    const { problems, groups } = await ask()
+    deepStrictEqual([problems, groups.items.map(({ job, lag }) => [job, lag])], [[], [[true, 1]]])
+    await world.sleep(200_000)
+    const [problem] = (await ask()).problems
+    strictEqual(problem?.code, 'group-lagging')
+    match(problem.remedy, /^Check that its job runs/)
   }),
 )
 

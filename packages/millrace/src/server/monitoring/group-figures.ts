@@ -9,6 +9,7 @@ import { countEvents } from '../../client/metadata/counts.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
+import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
@@ -31,6 +32,8 @@ export interface GroupFigures extends ReaderFigures {
   /** `scope/stream` */
   readonly streams: readonly string[]
   readonly readerCount: number
+  /** See `isJobGroup`. */
+  readonly isJob: boolean
   readonly unassigned: number
   /** Absent if there is no memory for it. `read` then stands still. */
   readonly detail?: GroupDetail | undefined
@@ -97,10 +100,21 @@ export async function figuresOf(
         sum.events += advance.events
         sum.bytes += advance.bytes
       }
-  const unassigned = state.unassigned.size
-  const segments = owners.size + unassigned
+  const isJob = isJobGroup(state.config)
+  // A job reads its segments without acquiring them.
+  const unassigned = isJob ? 0 : state.unassigned.size
+  const segments = owners.size + state.unassigned.size
   const streams = [...state.config.startingStreamCuts.keys()]
-  return { ...lagOf(unread), streams, segments, unassigned, readerCount: state.readers.length, read, detail }
+  return {
+    ...lagOf(unread),
+    streams,
+    segments,
+    unassigned,
+    readerCount: state.readers.length,
+    isJob,
+    read,
+    detail,
+  }
 }
 
 /** Misses a segment that was both created and finished in between. */

@@ -58,14 +58,21 @@ const ACTIVITY = object(
       }),
     ),
     groups: pageOf(
-      object({
-        ...GROUP_NAME,
-        streams: arrayOf(TEXT),
-        readers: NUMBER,
-        lag: { ...NUMBER, description: 'Unread events' },
-        lagMs: { ...OR_NULL, description: 'The age of the oldest unread event, if it is known' },
-        recent: { ...arrayOf(NUMBER), description: 'Up to 30 values of `lag`' },
-      }),
+      object(
+        {
+          ...GROUP_NAME,
+          job: {
+            type: 'boolean',
+            description: 'True if a Flink or Spark job reports its position as this group',
+          },
+          streams: arrayOf(TEXT),
+          readers: NUMBER,
+          lag: { ...NUMBER, description: 'Unread events' },
+          lagMs: { ...OR_NULL, description: 'The age of the oldest unread event, if it is known' },
+          recent: { ...arrayOf(NUMBER), description: 'Up to 30 values of `lag`' },
+        },
+        ['job'],
+      ),
     ),
   },
   ['totals'],
