@@ -1,20 +1,55 @@
 package io.millrace.connectors;
 
+import io.pravega.shared.protocol.netty.Reply;
+import io.pravega.shared.protocol.netty.WireCommands.NoSuchSegment;
+import io.pravega.shared.protocol.netty.WireCommands.ReadSegment;
+import io.pravega.shared.protocol.netty.WireCommands.SegmentIsSealed;
+import io.pravega.shared.protocol.netty.WireCommands.SegmentIsTruncated;
+import io.pravega.shared.protocol.netty.WireCommands.SegmentRead;
+import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 
 /**
  * Reads any number of segments for one thread, which sleeps until one of them has events. Each segment is read ahead
  * by one request. Only {@link #wakeUp} may be called from another thread.
  */
 public final class SegmentReader implements AutoCloseable {
+  private static final int READ_BYTES_MIN = 64 << 10;
+  private static final int READ_BYTES_MAX = 1 << 20;
+  /** For all segments together, unless there are more than 512. */
+  private static final int READ_AHEAD_BYTES = 32 << 20;
+  private static final Object WAKE_UP = new Object();
+
+  private final RemoteStream stream;
+  private final Map<Long, Cursor> cursors = new HashMap<>();
+  /** Cursors whose response has arrived, and wake-ups. */
+  private final BlockingQueue<Object> ready = new LinkedBlockingQueue<>();
+
+  SegmentReader(RemoteStream stream) {
+    this.stream = stream;
+  }
+
   /** Starts to read a range. The reader can have one range of each segment, and drops it after its last batch. */
   public void add(SegmentRange range) {
-    throw new UnsupportedOperationException();
+    Cursor cursor = new Cursor(range);
+    if (cursors.putIfAbsent(range.segment(), cursor) != null)
+      throw new IllegalStateException("Segment " + range.segment() + " of " + stream + " is already being read");
+    if (range.bytes() > 0) cursor.request();
+    else ready.add(cursor);
   }
 
   /** Stops reading a segment. To pause a segment, remove it and later add the rest of its range. */
   public void remove(long segment) {
-    throw new UnsupportedOperationException();
+    Cursor cursor = cursors.remove(segment);
+    if (cursor != null) cursor.channel.close();
   }
 
   /**
@@ -23,16 +58,124 @@ public final class SegmentReader implements AutoCloseable {
    * @throws MillraceException if unread events were truncated and {@code on-data-loss} is {@code fail}
    */
   public Batch poll(Duration timeout) {
-    throw new UnsupportedOperationException();
+    long began = System.nanoTime();
+    long nanos = TimeUnit.NANOSECONDS.convert(timeout);
+    try {
+      while (true) {
+        Object next = ready.poll(nanos - (System.nanoTime() - began), TimeUnit.NANOSECONDS);
+        if (next == null || next == WAKE_UP) return null;
+        Cursor cursor = (Cursor) next;
+        Batch batch = cursors.get(cursor.segment) == cursor ? cursor.take() : null;
+        if (batch != null) return batch;
+      }
+    } catch (InterruptedException error) {
+      throw stream.failure("read", error);
+    }
   }
 
   /** Makes the current or the next {@link #poll} return null. */
   public void wakeUp() {
-    throw new UnsupportedOperationException();
+    ready.add(WAKE_UP);
   }
 
   @Override
   public void close() {
-    throw new UnsupportedOperationException();
+    cursors.values().forEach(cursor -> cursor.channel.close());
+    cursors.clear();
+  }
+
+  /** The position in one segment. A response can end anywhere, also inside a header. */
+  private final class Cursor {
+    final long segment;
+    final long end;
+    final SegmentChannel channel;
+    final byte[] header = new byte[Batch.HEADER_BYTES];
+    /** Where the next event begins. */
+    long offset;
+    /** The header or the payload that is being received, and how much of it has been. */
+    byte[] part = header;
+    int filled;
+    CompletableFuture<Reply> response;
+    byte[] data;
+
+    Cursor(SegmentRange range) {
+      segment = range.segment();
+      offset = range.start();
+      end = range.end();
+      channel = new SegmentChannel(stream, segment);
+    }
+
+    void request() {
+      long from = offset + (part == header ? 0 : header.length) + filled;
+      int share = Math.max(READ_BYTES_MIN, Math.min(READ_BYTES_MAX, READ_AHEAD_BYTES / cursors.size()));
+      int length = from < end ? (int) Math.min(share, end - from) : share;
+      response = channel.send((id, name, token) -> new ReadSegment(name, from, length, token, id)).thenApply(this::copy);
+      response.whenComplete((reply, error) -> ready.add(this));
+    }
+
+    /** Releases the network buffer at once, because a removed cursor is never polled. */
+    private Reply copy(Reply reply) {
+      if (reply instanceof SegmentRead) {
+        SegmentRead read = (SegmentRead) reply;
+        data = new byte[read.getData().readableBytes()];
+        read.getData().readBytes(data);
+        read.release();
+      }
+      return reply;
+    }
+
+    /** Handles the response and sends the next request. Null if there is nothing to report. */
+    Batch take() {
+      Reply reply = response == null ? null : stream.await("read", response);
+      long start = offset;
+      List<byte[]> events = List.of();
+      boolean ended = true;
+      if (reply instanceof SegmentRead) {
+        events = parse();
+        ended = ((SegmentRead) reply).isEndOfSegment();
+        if (ended && offset < end && (filled > 0 || part != header)) throw notAnEvent();
+      } else if (reply instanceof SegmentIsTruncated) {
+        stream.onDataLoss(segment, offset);
+        start = offset = Math.min(end, ((SegmentIsTruncated) reply).getStartOffset());
+        part = header;
+        filled = 0;
+        ended = false;
+      } else if (reply instanceof NoSuchSegment) {
+        stream.onDataLoss(segment, offset);
+      } else if (reply != null && !(reply instanceof SegmentIsSealed)) {
+        throw new MillraceException("Cannot read stream " + stream + ": the server responded " + reply);
+      }
+      boolean last = ended || offset >= end;
+      if (last) remove(segment);
+      else request();
+      return !last && events.isEmpty() && reply instanceof SegmentRead ? null : new Batch(segment, start, events, last);
+    }
+
+    private List<byte[]> parse() {
+      List<byte[]> events = new ArrayList<>();
+      ByteBuffer fields = ByteBuffer.wrap(header);
+      for (int at = 0; offset < end; filled = 0) {
+        int count = Math.min(part.length - filled, data.length - at);
+        System.arraycopy(data, at, part, filled, count);
+        at += count;
+        filled += count;
+        if (filled < part.length) break;
+        if (part == header) {
+          if (fields.getInt(0) != 0 || fields.getInt(4) < 0) throw notAnEvent();
+          part = new byte[fields.getInt(4)];
+        } else {
+          events.add(part);
+          offset += header.length + part.length;
+          part = header;
+        }
+      }
+      data = null;
+      return events;
+    }
+
+    private MillraceException notAnEvent() {
+      return new MillraceException("No event begins at offset " + offset + " of segment " + segment + " of stream "
+          + stream + ". Check that it is not a byte stream, and that 'start' or the job's state is from this store");
+    }
   }
 }

@@ -1,48 +1,68 @@
 package io.millrace.connectors;
 
+import io.pravega.client.stream.Transaction.Status;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
  * Access to one stream. Thread-safe. Clients with the same address and credentials share their connections and
- * threads, which end when the last client closes. Methods block, retry for about two minutes while the server is
+ * threads, which end when the last client closes. Methods block, retry for about a minute while the server is
  * unreachable, and throw {@link MillraceException}. An interrupt throws it too, and leaves the thread interrupted.
  */
 public final class StreamClient implements AutoCloseable {
-  /** Connects. Fails within seconds if the address or the password is wrong, or if the stream does not exist. */
+  private final RemoteStream stream;
+  private final Ranges ranges;
+  private final Transactions transactions;
+  private final AtomicBoolean closed = new AtomicBoolean();
+
+  private StreamClient(Options options) {
+    stream = new RemoteStream(options);
+    ranges = new Ranges(stream);
+    transactions = new Transactions(stream);
+  }
+
+  /** Connects. Fails at once if the password is wrong or the stream does not exist. */
   public static StreamClient open(Options options) {
-    throw new UnsupportedOperationException();
+    StreamClient client = new StreamClient(options);
+    try {
+      client.openSegments();
+      return client;
+    } catch (RuntimeException error) {
+      client.close();
+      throw error;
+    }
   }
 
   public Options options() {
-    throw new UnsupportedOperationException();
+    return stream.options;
   }
 
   /** The position of the oldest event that is not truncated. */
   public Cut head() {
-    throw new UnsupportedOperationException();
+    return ranges.head();
   }
 
   /** The position after the newest event. */
   public Cut tail() {
-    throw new UnsupportedOperationException();
+    return ranges.tail();
   }
 
   /** Resolves the option {@code start}. Call it once for a job, and keep the result in the job's state. */
   public Cut start() {
-    throw new UnsupportedOperationException();
+    return ranges.resolve(Options.START, options().get(Options.START).orElse("earliest"));
   }
 
   /** Resolves the option {@code end}, if it is set. A time in the future resolves to the tail. */
   public Optional<Cut> end() {
-    throw new UnsupportedOperationException();
+    return options().get(Options.END).map(bound -> ranges.resolve(Options.END, bound));
   }
 
   /** The ids of the segments that accept events, ascending. Empty if the stream is sealed. */
   public List<Long> openSegments() {
-    throw new UnsupportedOperationException();
+    return ranges.openSegments();
   }
 
   /**
@@ -50,12 +70,12 @@ public final class StreamClient implements AutoCloseable {
    * segments of a sealed stream.
    */
   public Map<Long, List<Long>> successors(long segment) {
-    throw new UnsupportedOperationException();
+    return stream.await("read", ranges.successors(segment));
   }
 
   /** The offset after a segment's newest event, or 0 if truncation has deleted the segment. */
   public long length(long segment) {
-    throw new UnsupportedOperationException();
+    return ranges.length(segment);
   }
 
   /**
@@ -63,7 +83,7 @@ public final class StreamClient implements AutoCloseable {
    * that are created later follow from {@link #successors}, and none of their predecessors lies before the cut.
    */
   public List<SegmentRange> ranges(Cut from) {
-    throw new UnsupportedOperationException();
+    return ranges.after(from);
   }
 
   /**
@@ -71,12 +91,12 @@ public final class StreamClient implements AutoCloseable {
    * {@code on-data-loss} to segments that truncation has deleted.
    */
   public List<SegmentRange> ranges(Cut from, Cut to) {
-    throw new UnsupportedOperationException();
+    return ranges.between(from, to);
   }
 
   /** Splits a bounded range at event boundaries into parts of about this many bytes. An empty range has no parts. */
   public List<SegmentRange> split(SegmentRange range, long bytes) {
-    throw new UnsupportedOperationException();
+    return ranges.split(range, bytes);
   }
 
   /**
@@ -85,22 +105,24 @@ public final class StreamClient implements AutoCloseable {
    * Returns {@code to} if the batch reaches it.
    */
   public Cut advance(Cut from, Cut to, long maxBytes) {
-    throw new UnsupportedOperationException();
+    return ranges.advance(from, to, maxBytes);
   }
 
   /** A reader without segments. Close it before this client. */
   public SegmentReader reader() {
-    throw new UnsupportedOperationException();
+    return new SegmentReader(stream);
   }
 
   /** A writer for at-least-once delivery. Close it before this client. */
   public EventWriter writer() {
-    throw new UnsupportedOperationException();
+    checkWritable();
+    return new EventWriter(stream);
   }
 
   /** Begins a transaction with {@code transaction-lease}, or with the server's limit and a warning if that is less. */
   public Transaction begin() {
-    throw new UnsupportedOperationException();
+    checkWritable();
+    return transactions.begin();
   }
 
   /**
@@ -110,17 +132,21 @@ public final class StreamClient implements AutoCloseable {
    * @throws MillraceException if it was aborted and {@code on-expired-transaction} is {@code fail}
    */
   public void commit(PreparedTransaction transaction) {
-    throw new UnsupportedOperationException();
+    transactions.commit(transaction);
   }
 
   /** Waits until the events of transactions that were passed to {@link #commit} are readable. */
-  public void awaitCommitted(Collection<PreparedTransaction> transactions) {
-    throw new UnsupportedOperationException();
+  public void awaitCommitted(Collection<PreparedTransaction> committed) {
+    for (PreparedTransaction transaction : committed) transactions.awaitCommitted(transaction.id());
   }
 
   /** Aborts a transaction. Does nothing if it is committed, aborted or unknown. */
   public void abort(PreparedTransaction transaction) {
-    throw new UnsupportedOperationException();
+    try {
+      stream.await("abort transaction " + transaction.id() + " in", transactions.abort(transaction.id()));
+    } catch (MillraceException error) {
+      if (transactions.status(transaction.id()) == Status.OPEN) throw error;
+    }
   }
 
   /**
@@ -128,11 +154,20 @@ public final class StreamClient implements AutoCloseable {
    * Does nothing without that option. Does not block, and logs a failure instead of throwing.
    */
   public void reportPosition(Cut cut) {
-    throw new UnsupportedOperationException();
+    if (options().get(Options.GROUP).isPresent()) throw new UnsupportedOperationException();
   }
 
   @Override
   public void close() {
-    throw new UnsupportedOperationException();
+    if (closed.getAndSet(true)) return;
+    transactions.close();
+    stream.connection.release();
+  }
+
+  /** The client would retry these two failures for a minute, and then hide their cause. */
+  private void checkWritable() {
+    stream.await("write to", stream.writeToken.retrieveToken());
+    if (openSegments().isEmpty())
+      throw new MillraceException("Cannot write to stream " + stream + ": it is sealed. Change the option 'stream'");
   }
 }

@@ -1,0 +1,254 @@
+package io.millrace.connectors;
+
+import io.grpc.Status;
+import io.pravega.client.segment.impl.Segment;
+import io.pravega.client.stream.StreamCut;
+import io.pravega.shared.protocol.netty.Reply;
+import io.pravega.shared.protocol.netty.WireCommands.GetSegmentAttribute;
+import io.pravega.shared.protocol.netty.WireCommands.GetStreamSegmentInfo;
+import io.pravega.shared.protocol.netty.WireCommands.NoSuchSegment;
+import io.pravega.shared.protocol.netty.WireCommands.SegmentAttribute;
+import io.pravega.shared.protocol.netty.WireCommands.StreamSegmentInfo;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.time.OffsetDateTime;
+import java.time.format.DateTimeParseException;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+
+/** Finds cuts, the ranges between them, and event boundaries. {@link StreamClient} documents the methods. */
+final class Ranges {
+  private static final long DELETED = -1;
+  private static final int REQUESTS_AT_ONCE = 256;
+
+  private final RemoteStream stream;
+
+  Ranges(RemoteStream stream) {
+    this.stream = stream;
+  }
+
+  Cut head() {
+    return Cut.of(stream.toString(), stream.await("read", stream.controller.getSegmentsAtTime(stream.name, 0)));
+  }
+
+  Cut tail() {
+    List<Long> last = openSegments();
+    if (last.isEmpty()) {
+      List<SegmentRange> all = after(head());
+      if (all.isEmpty()) return head();
+      all.forEach(range -> last.add(range.segment()));
+      last.removeAll(withSuccessors(all));
+    }
+    Map<Long, Long> lengths = lengths(last);
+    // A concurrent scale and truncation can delete a segment that was open a moment ago.
+    if (lengths.containsValue(DELETED) && !openSegments().equals(last) && !openSegments().isEmpty()) return tail();
+    return new Cut(stream.toString(), lengths);
+  }
+
+  List<Long> openSegments() {
+    var current = stream.controller.getCurrentSegments(stream.name.getScope(), stream.name.getStreamName());
+    return ids(stream.await("use", current).getSegments());
+  }
+
+  Cut resolve(String option, String bound) {
+    if (bound.equalsIgnoreCase("earliest")) return head();
+    if (bound.equalsIgnoreCase("latest")) return tail();
+    Cut cut;
+    try {
+      if (bound.contains(":")) return at(OffsetDateTime.parse(bound).toInstant().toEpochMilli());
+      cut = Cut.parse(bound);
+    } catch (DateTimeParseException | IllegalArgumentException error) {
+      throw stream.options.invalid(option, "earliest, latest, a stream cut, or a time such as 2026-12-17T12:00:00Z");
+    }
+    if (!cut.stream().equals(stream.toString()))
+      throw stream.options.invalid(option, "a cut of this stream, not of " + cut.stream());
+    // The server would treat such an offset as the tail, and the job would miss the events up to it.
+    lengths(cut.offsets().keySet()).forEach((segment, length) -> {
+      if (length != DELETED && cut.offsets().get(segment) > length)
+        throw stream.options.invalid(option, "a cut that is not past the tail. Was the store restored or recreated?");
+    });
+    return cut;
+  }
+
+  /** Misses no event that arrived from this time on. Can include older ones, by a second or 1% of their age. */
+  private Cut at(long millis) {
+    Cut head = head();
+    List<SegmentRange> ranges = after(head);
+    Set<Long> sealed = withSuccessors(ranges);
+    Map<Long, Long> offsets = new HashMap<>(head.offsets());
+    for (SegmentRange range : ranges) {
+      if (!isReached(range, offsets)) continue;
+      long offset = Math.max(range.start(), askIndex(range.segment(), 'T', Math.max(0, millis)));
+      boolean passed = sealed.contains(range.segment()) && offset >= length(range.segment());
+      offsets.put(range.segment(), passed ? Cut.END : offset);
+    }
+    return withoutPassed(offsets);
+  }
+
+  List<SegmentRange> after(Cut from) {
+    return list(from, StreamCut.UNBOUNDED);
+  }
+
+  List<SegmentRange> between(Cut from, Cut to) {
+    List<SegmentRange> ranges = list(from, to.toPravega());
+    Map<Long, Long> ends = new HashMap<>(to.offsets());
+    ends.values().removeIf(offset -> offset == Cut.END);
+    ends.putAll(lengths(
+        ranges.stream().map(SegmentRange::segment).filter(id -> !ends.containsKey(id)).collect(Collectors.toList())));
+    ranges.replaceAll(range -> {
+      long end = ends.get(range.segment());
+      if (end == DELETED) stream.onDataLoss(range.segment(), range.start());
+      return new SegmentRange(range.segment(), range.start(), Math.max(range.start(), end), range.predecessors());
+    });
+    return ranges;
+  }
+
+  private List<SegmentRange> list(Cut from, StreamCut to) {
+    if (!from.stream().equals(stream.toString()))
+      throw stream.options.invalid(Options.STREAM, from.stream() + ", to which the job's saved position belongs");
+    var found = to == StreamCut.UNBOUNDED
+        ? stream.controller.getSuccessors(from.toPravega())
+        : stream.controller.getSegments(from.toPravega(), to);
+    List<Long> ids = ids(stream.await("read", found).getSegments());
+    Set<Long> listed = new HashSet<>(ids);
+    // The server silently leaves out segments that were truncated so long ago that it has forgotten them.
+    from.offsets().forEach((id, offset) -> {
+      if (offset != Cut.END && !listed.contains(id) && isForgotten(id)) stream.onDataLoss(id, offset);
+    });
+    // The upper half of an id is its epoch, and segments of the newest epoch have no successors in the list.
+    List<Long> older = new ArrayList<>(ids);
+    older.removeIf(id -> id >> 32 == ids.get(ids.size() - 1) >> 32);
+    Map<Long, List<Long>> predecessors = new HashMap<>();
+    forAll(older, this::successors).values().forEach(predecessors::putAll);
+    List<SegmentRange> ranges = new ArrayList<>();
+    for (long id : ids) {
+      List<Long> before = new ArrayList<>(predecessors.getOrDefault(id, List.of()));
+      before.retainAll(listed);
+      ranges.add(new SegmentRange(id, Math.max(0, from.offsets().getOrDefault(id, 0L)), SegmentRange.UNBOUNDED, before));
+    }
+    return ranges;
+  }
+
+  Cut advance(Cut from, Cut to, long maxBytes) {
+    List<SegmentRange> ranges = between(from, to);
+    Set<Long> sealed = withSuccessors(ranges);
+    Map<Long, Long> offsets = new HashMap<>(from.offsets());
+    List<SegmentRange> batch = new ArrayList<>();
+    for (SegmentRange range : ranges) {
+      if (!isReached(range, offsets)) continue;
+      boolean passed = range.bytes() == 0 && sealed.contains(range.segment());
+      offsets.put(range.segment(), passed ? Cut.END : range.start());
+      if (range.bytes() > 0) batch.add(range);
+    }
+    long bytes = batch.stream().mapToLong(SegmentRange::bytes).sum();
+    if (bytes <= maxBytes && bytes == ranges.stream().mapToLong(SegmentRange::bytes).sum()) return to;
+    for (SegmentRange range : batch) {
+      long share = (long) Math.max(1, range.bytes() * Math.min(1, (double) maxBytes / bytes));
+      long end = boundary(range, range.start() + share);
+      offsets.put(range.segment(), end == range.end() && sealed.contains(range.segment()) ? Cut.END : end);
+    }
+    return withoutPassed(offsets);
+  }
+
+  List<SegmentRange> split(SegmentRange range, long bytes) {
+    if (bytes <= 0 || range.end() == SegmentRange.UNBOUNDED)
+      throw new IllegalArgumentException("Cannot split " + range + " of " + stream + " into parts of " + bytes + " bytes");
+    List<SegmentRange> parts = new ArrayList<>();
+    for (long start = range.start(), end; start < range.end(); start = end) {
+      SegmentRange rest = new SegmentRange(range.segment(), start, range.end());
+      end = boundary(rest, start + Math.min(bytes, rest.bytes()));
+      parts.add(new SegmentRange(range.segment(), start, end));
+    }
+    return parts;
+  }
+
+  /** The first event boundary at or after the target. The index knows one every few MiB, and a read finds the rest. */
+  private long boundary(SegmentRange range, long target) {
+    if (target >= range.end()) return range.end();
+    // The number of events is an estimate, and the next indexed batch may begin with this event.
+    long known = askIndex(range.segment(), 'E', Math.max(0, askIndex(range.segment(), 'O', target) - 1));
+    try (SegmentReader reader = new SegmentReader(stream)) {
+      reader.add(new SegmentRange(range.segment(), known > range.start() && known <= target ? known : range.start(), target));
+      Batch batch = null;
+      while (batch == null || !batch.isLast()) batch = reader.poll(Duration.ofMinutes(1));
+      return batch.endOffset() < target ? range.end() : Math.min(batch.endOffset(), range.end());
+    }
+  }
+
+  /** Negative if the segment is deleted. See packages/millrace/src/protocol/segment-index.ts for the queries. */
+  private long askIndex(long segment, char query, long value) {
+    UUID attribute = new UUID(ByteBuffer.wrap(("MILLRAC" + query).getBytes(StandardCharsets.US_ASCII)).getLong(), value);
+    Reply reply = stream.await("read", SegmentChannel.sendOnce(
+        stream, segment, (id, name, token) -> new GetSegmentAttribute(id, name, attribute, token)));
+    return reply instanceof NoSuchSegment ? DELETED : ((SegmentAttribute) reply).getValue();
+  }
+
+  long length(long segment) {
+    return Math.max(0, lengths(List.of(segment)).get(segment));
+  }
+
+  private Map<Long, Long> lengths(Collection<Long> segments) {
+    return forAll(segments, segment -> SegmentChannel.sendOnce(stream, segment, GetStreamSegmentInfo::new)
+        .thenApply(reply -> reply instanceof NoSuchSegment ? DELETED : ((StreamSegmentInfo) reply).getWriteOffset()));
+  }
+
+  CompletableFuture<Map<Long, List<Long>>> successors(long segment) {
+    return stream.controller.getSuccessors(stream.segment(segment)).thenApply(found -> {
+      Map<Long, List<Long>> successors = new TreeMap<>();
+      found.getSegmentToPredecessor()
+          .forEach((next, before) -> successors.put(next.getSegment().getSegmentId(), new ArrayList<>(before)));
+      return successors;
+    });
+  }
+
+  private boolean isForgotten(long segment) {
+    return stream.await("read", successors(segment)
+        .handle((found, error) -> error != null && RemoteStream.code(error) == Status.Code.OUT_OF_RANGE));
+  }
+
+  /** A cut of the offsets, without the finished segments whose successors are all among them. */
+  private Cut withoutPassed(Map<Long, Long> offsets) {
+    Map<Long, Long> kept = new HashMap<>(offsets);
+    List<Long> finished = new ArrayList<>(offsets.keySet());
+    finished.removeIf(id -> offsets.get(id) != Cut.END);
+    forAll(finished, this::successors).forEach((id, next) -> {
+      if (!next.isEmpty() && offsets.keySet().containsAll(next.keySet())) kept.remove(id);
+    });
+    return new Cut(stream.toString(), kept);
+  }
+
+  private static boolean isReached(SegmentRange range, Map<Long, Long> offsets) {
+    return range.predecessors().stream().allMatch(id -> offsets.getOrDefault(id, 0L) == Cut.END);
+  }
+
+  private static Set<Long> withSuccessors(List<SegmentRange> ranges) {
+    return ranges.stream().flatMap(range -> range.predecessors().stream()).collect(Collectors.toSet());
+  }
+
+  private static List<Long> ids(Collection<Segment> segments) {
+    return segments.stream().map(Segment::getSegmentId).sorted().collect(Collectors.toCollection(ArrayList::new));
+  }
+
+  private <T> Map<Long, T> forAll(Collection<Long> segments, Function<Long, CompletableFuture<T>> request) {
+    List<Long> ids = new ArrayList<>(segments);
+    List<CompletableFuture<T>> requests = new ArrayList<>();
+    Map<Long, T> results = new HashMap<>();
+    for (int i = 0; i < ids.size(); i++) {
+      while (requests.size() < Math.min(ids.size(), i + REQUESTS_AT_ONCE))
+        requests.add(request.apply(ids.get(requests.size())));
+      results.put(ids.get(i), stream.await("read", requests.get(i)));
+    }
+    return results;
+  }
+}
