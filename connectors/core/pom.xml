@@ -60,6 +60,8 @@
             <relocation>
               <pattern>io.pravega.</pattern>
               <shadedPattern>io.millrace.shaded.io.pravega.</shadedPattern>
+              <!-- This string names the gRPC service on the wire. -->
+              <excludes><exclude>io.pravega.controller.stream.api.grpc.v1.ControllerService</exclude></excludes>
             </relocation>
             <relocation>
               <pattern>io.grpc.</pattern>
