@@ -1,0 +1,129 @@
+package io.millrace.flink;
+
+import io.millrace.connectors.Options;
+import io.millrace.flink.sink.MillraceCommittable;
+import io.millrace.flink.sink.MillraceCommitter;
+import io.millrace.flink.sink.MillraceWriter;
+import java.io.IOException;
+import java.util.HashMap;
+import java.util.Map;
+import org.apache.flink.api.common.serialization.SerializationSchema;
+import org.apache.flink.api.connector.sink2.Committer;
+import org.apache.flink.api.connector.sink2.CommitterInitContext;
+import org.apache.flink.api.connector.sink2.Sink;
+import org.apache.flink.api.connector.sink2.SinkWriter;
+import org.apache.flink.api.connector.sink2.SupportsCommitter;
+import org.apache.flink.api.connector.sink2.WriterInitContext;
+import org.apache.flink.api.java.functions.KeySelector;
+import org.apache.flink.connector.base.DeliveryGuarantee;
+import org.apache.flink.core.io.SimpleVersionedSerializer;
+
+/**
+ * Writes each record as one event to an existing stream.
+ *
+ * <p>With exactly-once delivery, each subtask writes one transaction per checkpoint, and commits it when the
+ * checkpoint is complete. With at-least-once delivery, a checkpoint waits until all earlier events are durable.
+ *
+ * <p>Records with the same routing key keep their order if they reach the same subtask, as they do after
+ * {@code keyBy}. With exactly-once delivery, that also holds when the job restarts at another parallelism: Flink
+ * commits all restored transactions before it can complete the next checkpoint.
+ */
+public final class MillraceSink<T> implements Sink<T>, SupportsCommitter<MillraceCommittable> {
+  private static final long serialVersionUID = 1;
+
+  private final Options options;
+  private final SerializationSchema<T> serializer;
+  private final KeySelector<T, String> routingKey;
+
+  private MillraceSink(Options options, SerializationSchema<T> serializer, KeySelector<T, String> routingKey) {
+    this.options = options;
+    this.serializer = serializer;
+    this.routingKey = routingKey;
+  }
+
+  public static <T> Builder<T> builder() {
+    return new Builder<>();
+  }
+
+  @Override
+  public SinkWriter<T> createWriter(WriterInitContext context) throws IOException {
+    try {
+      serializer.open(context.asSerializationSchemaInitializationContext());
+    } catch (Exception e) {
+      throw new IOException("Cannot open the serializer for stream " + options.stream(), e);
+    }
+    return new MillraceWriter<>(options, serializer, routingKey, context.metricGroup());
+  }
+
+  /** An at-least-once sink has a committer too, because its savepoint may come from an exactly-once job. */
+  @Override
+  public Committer<MillraceCommittable> createCommitter(CommitterInitContext context) {
+    return new MillraceCommitter(options);
+  }
+
+  @Override
+  public SimpleVersionedSerializer<MillraceCommittable> getCommittableSerializer() {
+    return new MillraceCommittable.Serializer();
+  }
+
+  /** The stream and the serializer are required. */
+  public static final class Builder<T> {
+    private final Map<String, String> options = new HashMap<>();
+    private SerializationSchema<T> serializer;
+    private KeySelector<T, String> routingKey;
+
+    private Builder() {}
+
+    /** The server's address: {@code tcp://HOST:PORT} or {@code tls://HOST:PORT}. Default: tcp://localhost:9090. */
+    public Builder<T> setUri(String uri) {
+      return setOption(Options.URI, uri);
+    }
+
+    /** The stream, as {@code scope/name}. The job fails if it does not exist. */
+    public Builder<T> setStream(String stream) {
+      return setOption(Options.STREAM, stream);
+    }
+
+    /** Turns a record into an event of at most 8 MiB. It must not reuse the arrays that it returns. */
+    public Builder<T> setSerializer(SerializationSchema<T> serializer) {
+      this.serializer = serializer;
+      return this;
+    }
+
+    /** Selects a record's routing key. By default, and for a null key, an event goes to any segment. */
+    public Builder<T> setRoutingKey(KeySelector<T, String> routingKey) {
+      this.routingKey = routingKey;
+      return this;
+    }
+
+    /**
+     * Default: {@code AT_LEAST_ONCE}, which {@code NONE} selects too. With {@code EXACTLY_ONCE}, events become
+     * readable when a checkpoint completes, so an unbounded job needs checkpoints.
+     */
+    public Builder<T> setDeliveryGuarantee(DeliveryGuarantee guarantee) {
+      boolean isExactlyOnce = guarantee == DeliveryGuarantee.EXACTLY_ONCE;
+      return setOption(Options.DELIVERY_GUARANTEE, isExactlyOnce ? "exactly-once" : "at-least-once");
+    }
+
+    /** Sets one of the {@link Options}, such as {@code username} or {@code transaction-lease}. */
+    public Builder<T> setOption(String key, String value) {
+      options.put(key, value);
+      return this;
+    }
+
+    /** Sets several {@link Options}. */
+    public Builder<T> setOptions(Map<String, String> options) {
+      this.options.putAll(options);
+      return this;
+    }
+
+    /** @throws IllegalArgumentException if the stream or the serializer is missing, or an option is invalid */
+    public MillraceSink<T> build() {
+      Options checked = Options.of(options);
+      if (serializer == null)
+        throw new IllegalArgumentException(
+            "The sink for stream " + checked.stream() + " has no serializer. Call setSerializer");
+      return new MillraceSink<>(checked, serializer, routingKey);
+    }
+  }
+}
