@@ -135,6 +135,11 @@ public final class StreamClient implements AutoCloseable {
     transactions.commit(transaction);
   }
 
+  /** Whether a transaction is neither committed nor aborted, and its lease has not ended. */
+  public boolean isOpen(PreparedTransaction transaction) {
+    return transactions.status(transaction.id()) == Status.OPEN;
+  }
+
   /** Waits until the events of transactions that were passed to {@link #commit} are readable. */
   public void awaitCommitted(Collection<PreparedTransaction> committed) {
     for (PreparedTransaction transaction : committed) transactions.awaitCommitted(transaction.id());
