@@ -1,0 +1,78 @@
+package io.millrace.spark;
+
+import io.millrace.connectors.Batch;
+import io.millrace.connectors.Options;
+import io.millrace.connectors.SegmentRange;
+import io.millrace.connectors.SegmentReader;
+import io.millrace.connectors.StreamClient;
+import java.time.Duration;
+import org.apache.spark.TaskContext;
+import org.apache.spark.TaskKilledException;
+import org.apache.spark.sql.catalyst.InternalRow;
+import org.apache.spark.sql.catalyst.expressions.GenericInternalRow;
+import org.apache.spark.sql.connector.read.InputPartition;
+import org.apache.spark.sql.connector.read.PartitionReader;
+import org.apache.spark.sql.connector.read.PartitionReaderFactory;
+import org.apache.spark.sql.types.DataTypes;
+import org.apache.spark.sql.types.StructType;
+
+/** Reads one partition, which is a range of one segment, on an executor. */
+final class RangeReader implements PartitionReader<InternalRow> {
+  static final StructType SCHEMA = new StructType()
+      .add("value", DataTypes.BinaryType, false)
+      .add("segment", DataTypes.LongType, false)
+      .add("offset", DataTypes.LongType, false);
+
+  private static final Duration KILL_CHECK_INTERVAL = Duration.ofSeconds(1);
+
+  static final class Partition implements InputPartition {
+    private static final long serialVersionUID = 1;
+
+    private final SegmentRange range;
+
+    Partition(SegmentRange range) {
+      this.range = range;
+    }
+  }
+
+  private final StreamClient client;
+  private final SegmentReader reader;
+  private final Long segment;
+  private Batch batch;
+  private int index;
+
+  private RangeReader(Options options, SegmentRange range) {
+    client = StreamClient.open(options);
+    reader = client.reader();
+    segment = range.segment();
+    reader.add(range);
+  }
+
+  static PartitionReaderFactory factory(Options options) {
+    return partition -> new RangeReader(options, ((Partition) partition).range);
+  }
+
+  @Override
+  public boolean next() {
+    index++;
+    while (batch == null || index >= batch.size()) {
+      if (batch != null && batch.isLast()) return false;
+      // By default, Spark kills a task without interrupting its thread.
+      if (TaskContext.get() != null && TaskContext.get().isInterrupted()) throw new TaskKilledException();
+      batch = reader.poll(KILL_CHECK_INTERVAL);
+      index = 0;
+    }
+    return true;
+  }
+
+  @Override
+  public InternalRow get() {
+    return new GenericInternalRow(new Object[] {batch.event(index), segment, batch.offset(index)});
+  }
+
+  @Override
+  public void close() {
+    Clients.release(client);
+    reader.close();
+  }
+}
