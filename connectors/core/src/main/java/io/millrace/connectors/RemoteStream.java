@@ -71,6 +71,8 @@ final class RemoteStream {
     if (code == Status.Code.PERMISSION_DENIED)
       return detail + ". Grant the permission with `millrace user grant`, or change the option 'username'";
     if (code == Status.Code.OUT_OF_RANGE) return detail + ". Run the job without its state, from a new 'start'";
+    if (code == Status.Code.INVALID_ARGUMENT && detail.contains("has no segment"))
+      return detail + ". If it was recreated, run the job without its state, from a new 'start'";
     if (code == Status.Code.UNAVAILABLE || (unreachable && code == Status.Code.UNKNOWN))
       return "no response from " + options.uri() + " (" + detail + "). Check the options 'uri' and 'tls.ca-file'";
     return detail;

@@ -127,7 +127,7 @@ class SourceTest extends SparkTestBase {
   @DisplayName("source: 'latest' stays where it was when the query first started")
   void latest() throws Exception {
     stream.writeNumbered(5, 20);
-    CrashingFileSystem.crashBefore("offsets/0");
+    CrashingFileSystem.crashAfter("sources/0/0", file -> {});
     assertFails(() -> run(collect("start", "latest")), CrashingFileSystem.MESSAGE);
     List<String> later = stream.writeNumbered(5, 20);
     run(collect("start", "latest"));
@@ -180,15 +180,19 @@ class SourceTest extends SparkTestBase {
   }
 
   @Test
-  @DisplayName("source: the checkpoint of another or a recreated stream is refused")
+  @DisplayName("source: the checkpoint of another, a restored or a recreated stream is refused")
   void foreignCheckpoint() throws Exception {
     stream.writeNumbered(5, 50);
     run(collect());
     assertFails(() -> run(collect("stream", server.createStream(1).name())), stream.name(), "'checkpointLocation'");
+    try (TestServer restored = TestServer.start()) {
+      restored.createStream(stream.name(), "{}").writeNumbered(5, 10);
+      assertFails(() -> run(collect("uri", restored.uri())), stream.name(), "past the tail", "'checkpointLocation'");
+    }
     stream.seal();
     server.request("DELETE", "/api/streams/" + stream.name(), null);
     server.createStream(stream.name(), "{}").writeNumbered(5, 10);
-    assertFails(() -> run(collect()), stream.name(), "'checkpointLocation'");
+    assertFails(() -> run(collect()), stream.name(), "recreated");
   }
 
   @Test
