@@ -36,15 +36,20 @@ export async function buildJava(project: string): Promise<void> {
   utimesSync(built, begunAt, begunAt)
 }
 
-/** Builds the programs, or another Maven project. Exits with status 2 if Java or Maven is missing. */
-export async function needJava(project: string = PROJECT): Promise<void> {
+/** Exits with status 2 if Java or Maven is missing. */
+export function needMaven(jdk = 11): void {
   const missing = missingPrograms()
   if (missing.length > 0) {
     console.error(
-      `${missing.join(' and ')}: not found on the PATH. A JDK of 11 or newer and Maven are needed.`,
+      `${missing.join(' and ')}: not found on the PATH. A JDK of ${jdk} or newer and Maven are needed.`,
     )
     process.exit(2)
   }
+}
+
+/** Builds the programs, or another Maven project. */
+export async function needJava(project: string = PROJECT): Promise<void> {
+  needMaven()
   await buildJava(project)
 }
 

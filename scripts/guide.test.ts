@@ -5,7 +5,7 @@
  */
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { execFile, spawnSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
@@ -73,6 +73,21 @@ for (const { page, file } of programs)
       timeout: 300_000,
     })
     deepStrictEqual([masked(stdout), stderr], [masked(blocksOf(page, 'text').join('')), ''])
+  })
+
+/** Ignores indentation and line breaks. */
+function squeezed(source: string): string {
+  return source.replaceAll(/\s+/g, '')
+}
+
+for (const engine of ['flink', 'spark', 'beam', 'hadoop'])
+  test(`docs: the Java snippets of ${engine}.md are excerpts of code that the connectors' tests run`, () => {
+    const files = globSync('connectors/tests/*/src/**/*.java', { cwd: ROOT })
+    const sources = files.map((file) => squeezed(readFileSync(join(ROOT, file), 'utf8')))
+    // interop/hadoop/jobs.ts compiles and runs the first block of its page.
+    const blocks = blocksOf(`docs/guide/${engine}.md`, 'java').slice(engine === 'hadoop' ? 1 : 0)
+    const missing = blocks.filter((block) => !sources.some((source) => source.includes(squeezed(block))))
+    deepStrictEqual(missing, [])
   })
 
 test('docs: the TypeScript snippets compile', () => {

@@ -5,6 +5,7 @@
 import { fetchPravega } from '../bench/servers/pravega.ts'
 import { endOnSignals } from '../interop/child.ts'
 import { needNetworkTools } from '../interop/cluster/network.ts'
+import { needEngines } from '../interop/connectors.ts'
 import { needHadoop } from '../interop/hadoop/cluster.ts'
 import { needS3a } from '../interop/hadoop/jobs.ts'
 import { needSchemathesis } from '../interop/http/schemathesis.ts'
@@ -26,6 +27,7 @@ import { needChromium } from '../interop/web/chromium.ts'
 
 export type PeerName =
   | 'chromium'
+  | 'engines'
   | 'hadoop-s3a'
   | 'hadoop'
   | 'kafka-connect'
@@ -49,6 +51,7 @@ export type PeerName =
 
 const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<unknown> }>> = {
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: async () => void needChromium() },
+  engines: { needs: 'JDK 17, Maven', install: needEngines },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
   'kafka-connect': { needs: 'JDK 17 or newer, Maven', install: needKafkaConnect },

@@ -17,6 +17,7 @@ interface Part {
 }
 
 const CRASH = 'interop/crash/run.ts'
+const CONNECTORS = 'interop/connectors.ts'
 const INTEROP = 'interop/run.ts'
 const KAFKA = 'interop/kafka/run.ts'
 const KAFKA_PEERS: readonly PeerName[] = [
@@ -103,6 +104,32 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['schema-registry'],
     steps: [['interop/schema-registry/run.ts']],
   },
+  'connectors-core': {
+    about: 'what all connectors share: cuts, transactions, errors, TLS and a cluster',
+    peers: ['engines'],
+    steps: [[CONNECTORS, 'core']],
+  },
+  'connectors-flink': {
+    about:
+      "the source, sink and SQL connector on Flink 1.20 and 2.x, Flink's test suites and its Kafka connector",
+    peers: ['engines'],
+    steps: [[CONNECTORS, 'flink']],
+  },
+  'connectors-spark': {
+    about: "the source and sink on Spark 3.5 and 4.x, and Spark's Kafka connector",
+    peers: ['engines'],
+    steps: [[CONNECTORS, 'spark']],
+  },
+  'connectors-beam': {
+    about: "reads and writes on Beam's direct runner",
+    peers: ['engines'],
+    steps: [[CONNECTORS, 'beam']],
+  },
+  'connectors-hadoop': {
+    about: 'MapReduce jobs that read through the server',
+    peers: ['engines'],
+    steps: [[CONNECTORS, 'hadoop']],
+  },
   hadoop: {
     about: 'connectors/hadoop: MapReduce jobs read a stream from the archive while Millrace is stopped',
     peers: ['hadoop', 'hadoop-s3a', 'minio'],
@@ -169,7 +196,7 @@ function runStep(args: readonly string[]): boolean {
 }
 
 function usage(): string {
-  const parts = Object.entries(PARTS).map(([name, { about }]) => `  ${name.padEnd(18)}${about}`)
+  const parts = Object.entries(PARTS).map(([name, { about }]) => `  ${name.padEnd(19)}${about}`)
   return `Usage: npm run test:full [PART...]\n\nWithout a part, all of them run:\n${parts.join('\n')}`
 }
 

@@ -23,6 +23,7 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <maven.test.redirectTestOutputToFile>true</maven.test.redirectTestOutputToFile>
+    <failIfNoTests>true</failIfNoTests>
     <!-- The tests are short, so the optimizing compiler would cost more than it saves. -->
     <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
   </properties>
@@ -57,6 +58,10 @@
         <scala.binary.version>2.12</scala.binary.version>
       </properties>
       <build><directory>${project.basedir}/target/oldest</directory></build>
+    </profile>
+    <profile>
+      <id>smoke</id>
+      <properties><groups>smoke</groups></properties>
     </profile>
   </profiles>
 </project>

@@ -11,6 +11,10 @@
   <artifactId>millrace-test-kit</artifactId>
   <description>Starts a server for a test, and checks what a job wrote.</description>
 
+  <properties>
+    <failIfNoTests>false</failIfNoTests>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>com.google.code.gson</groupId>

@@ -24,6 +24,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.DisplayName;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 
 class ReadTest {
@@ -40,6 +41,7 @@ class ReadTest {
   }
 
   @Test
+  @Tag("smoke")
   @DisplayName("ranges: cover a scaled stream with predecessors first, also when it is sealed")
   void ranges() {
     TestStream stream = scaledStream();

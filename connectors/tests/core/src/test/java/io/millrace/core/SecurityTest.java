@@ -29,7 +29,7 @@ class SecurityTest {
         assertExactlyOnceInOrder(Clients.round(0), Clients.readFromStart(ben));
         assertFails(ben::writer, stream.name(), "'username'");
         assertFails(ben::begin, stream.name(), "'username'");
-        assertFails(till::tail, stream.name(), "'username'");
+        assertFails(() -> Clients.readFromStart(till), stream.name(), "'username'");
       }
       assertFails(() -> open(stream, "password", "wrong"), stream.name(), "'password'");
       assertFails(() -> open(stream, "tls.ca-file", "missing.pem"), stream.name(), "'tls.ca-file'");
