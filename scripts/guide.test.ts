@@ -84,8 +84,10 @@ for (const engine of ['flink', 'spark', 'beam', 'hadoop'])
   test(`docs: the Java snippets of ${engine}.md are excerpts of code that the connectors' tests run`, () => {
     const files = globSync('connectors/tests/*/src/**/*.java', { cwd: ROOT })
     const sources = files.map((file) => squeezed(readFileSync(join(ROOT, file), 'utf8')))
-    // interop/hadoop/jobs.ts compiles and runs the first block of its page.
-    const blocks = blocksOf(`docs/guide/${engine}.md`, 'java').slice(engine === 'hadoop' ? 1 : 0)
+    // The tests that read the archive are in interop/hadoop, and take their job from the page.
+    const blocks = blocksOf(`docs/guide/${engine}.md`, 'java').filter(
+      (block) => !block.includes('ArchiveInputFormat'),
+    )
     const missing = blocks.filter((block) => !sources.some((source) => source.includes(squeezed(block))))
     deepStrictEqual(missing, [])
   })

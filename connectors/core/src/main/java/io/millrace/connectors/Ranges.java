@@ -135,7 +135,8 @@ final class Ranges {
     for (long id : ids) {
       List<Long> before = new ArrayList<>(predecessors.getOrDefault(id, List.of()));
       before.retainAll(listed);
-      ranges.add(new SegmentRange(id, Math.max(0, from.offsets().getOrDefault(id, 0L)), SegmentRange.UNBOUNDED, before));
+      long start = Math.max(0, from.offsets().getOrDefault(id, 0L));
+      ranges.add(new SegmentRange(id, start, SegmentRange.UNBOUNDED, before));
     }
     return ranges;
   }
@@ -163,7 +164,7 @@ final class Ranges {
 
   List<SegmentRange> split(SegmentRange range, long bytes) {
     if (bytes <= 0 || range.end() == SegmentRange.UNBOUNDED)
-      throw new IllegalArgumentException("Cannot split " + range + " of " + stream + " into parts of " + bytes + " bytes");
+      throw new IllegalArgumentException("Cannot split " + range + " of " + stream + " every " + bytes + " bytes");
     List<SegmentRange> parts = new ArrayList<>();
     for (long start = range.start(), end; start < range.end(); start = end) {
       SegmentRange rest = new SegmentRange(range.segment(), start, range.end());
@@ -178,8 +179,9 @@ final class Ranges {
     if (target >= range.end()) return range.end();
     // The number of events is an estimate, and the next indexed batch may begin with this event.
     long known = askIndex(range.segment(), 'E', Math.max(0, askIndex(range.segment(), 'O', target) - 1));
+    long start = known > range.start() && known <= target ? known : range.start();
     try (SegmentReader reader = new SegmentReader(stream)) {
-      reader.add(new SegmentRange(range.segment(), known > range.start() && known <= target ? known : range.start(), target));
+      reader.add(new SegmentRange(range.segment(), start, target));
       Batch batch = null;
       while (batch == null || !batch.isLast()) batch = reader.poll(Duration.ofMinutes(1));
       return batch.endOffset() < target ? range.end() : Math.min(batch.endOffset(), range.end());
@@ -188,7 +190,8 @@ final class Ranges {
 
   /** Negative if the segment is deleted. See packages/millrace/src/protocol/segment-index.ts for the queries. */
   private long askIndex(long segment, char query, long value) {
-    UUID attribute = new UUID(ByteBuffer.wrap(("MILLRAC" + query).getBytes(StandardCharsets.US_ASCII)).getLong(), value);
+    byte[] prefix = ("MILLRAC" + query).getBytes(StandardCharsets.US_ASCII);
+    UUID attribute = new UUID(ByteBuffer.wrap(prefix).getLong(), value);
     Reply reply = stream.await("read", SegmentChannel.sendOnce(
         stream, segment, (id, name, token) -> new GetSegmentAttribute(id, name, attribute, token)));
     return reply instanceof NoSuchSegment ? DELETED : ((SegmentAttribute) reply).getValue();

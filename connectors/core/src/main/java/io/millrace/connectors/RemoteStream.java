@@ -1,6 +1,7 @@
 package io.millrace.connectors;
 
 import io.grpc.Status;
+import io.pravega.auth.AuthenticationException;
 import io.pravega.client.control.impl.ControllerImpl;
 import io.pravega.client.security.auth.DelegationTokenProvider;
 import io.pravega.client.security.auth.DelegationTokenProviderFactory;
@@ -68,7 +69,7 @@ final class RemoteStream {
       return "it does not exist at " + options.uri() + ". Create it, or change the option 'stream'";
     if (code == Status.Code.UNAUTHENTICATED)
       return "the server refused the credentials. Check the options 'username' and 'password'";
-    if (code == Status.Code.PERMISSION_DENIED)
+    if (code == Status.Code.PERMISSION_DENIED || root instanceof AuthenticationException)
       return detail + ". Grant the permission with `millrace user grant`, or change the option 'username'";
     if (code == Status.Code.OUT_OF_RANGE) return detail + ". Run the job without its state, from a new 'start'";
     if (code == Status.Code.INVALID_ARGUMENT && detail.contains("has no segment"))

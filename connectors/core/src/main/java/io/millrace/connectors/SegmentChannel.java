@@ -48,7 +48,8 @@ final class SegmentChannel implements AutoCloseable {
     return result;
   }
 
-  private <T extends Request & WireCommand> void attempt(Command<T> command, int count, CompletableFuture<Reply> result) {
+  private <T extends Request & WireCommand> void attempt(
+      Command<T> command, int count, CompletableFuture<Reply> result) {
     long began = System.nanoTime();
     client().thenCompose(raw -> stream.readToken.retrieveToken().thenCompose(token -> {
       long id = raw.getFlow().getNextSequenceNumber();
@@ -75,7 +76,8 @@ final class SegmentChannel implements AutoCloseable {
 
   private Exception refusal(Reply reply) {
     if (!(reply instanceof AuthTokenCheckFailed)) return null;
-    if (!((AuthTokenCheckFailed) reply).isTokenExpired()) return new AuthenticationException(reply.toString());
+    AuthTokenCheckFailed refusal = (AuthTokenCheckFailed) reply;
+    if (!refusal.isTokenExpired()) return new AuthenticationException(refusal.getServerStackTrace());
     stream.readToken.signalTokenExpired();
     return new ConnectionFailedException("The token has expired");
   }

@@ -109,7 +109,8 @@ public final class SegmentReader implements AutoCloseable {
       long from = offset + (part == header ? 0 : header.length) + filled;
       int share = Math.max(READ_BYTES_MIN, Math.min(READ_BYTES_MAX, READ_AHEAD_BYTES / cursors.size()));
       int length = from < end ? (int) Math.min(share, end - from) : share;
-      response = channel.send((id, name, token) -> new ReadSegment(name, from, length, token, id)).thenApply(this::copy);
+      response = channel.send((id, name, token) -> new ReadSegment(name, from, length, token, id))
+          .thenApply(this::copy);
       response.whenComplete((reply, error) -> ready.add(this));
     }
 

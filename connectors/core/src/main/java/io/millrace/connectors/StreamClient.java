@@ -127,7 +127,7 @@ public final class StreamClient implements AutoCloseable {
 
   /**
    * Commits a transaction, which may be committed already. Transactions become readable in the order of their commits,
-   * shortly after this returns. One that is so old that the server has forgotten it counts as committed, with a warning.
+   * shortly after this returns. One that the server has forgotten after a day counts as committed, with a warning.
    *
    * @throws MillraceException if it was aborted and {@code on-expired-transaction} is {@code fail}
    */

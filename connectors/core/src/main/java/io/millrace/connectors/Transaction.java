@@ -53,7 +53,7 @@ public final class Transaction implements AutoCloseable {
     acks.add(ack);
   }
 
-  /** Waits until all events are durable and releases the connections. Pass the result to {@link StreamClient#commit}. */
+  /** Waits until all events are durable and releases the connections. See {@link StreamClient#commit}. */
   public PreparedTransaction prepare() {
     checkOpen();
     try {

@@ -43,7 +43,8 @@ final class Transactions {
       Matcher limits = LEASE_LIMITS.matcher(error.getMessage());
       if (!limits.find()) throw error;
       long longest = Long.parseLong(limits.group(2));
-      if (lease <= longest) throw stream.options.invalid(Options.TRANSACTION_LEASE, "at least " + limits.group(1) + "ms");
+      if (lease <= longest)
+        throw stream.options.invalid(Options.TRANSACTION_LEASE, "at least " + limits.group(1) + "ms");
       LOG.warn("The server limits the 'transaction-lease' for stream {} to {} s. A job that is down for longer loses "
           + "its uncommitted events. Raise the server's --transaction-lease-max", stream, longest / 1000);
       leaseMillis = longest;
@@ -107,7 +108,8 @@ final class Transactions {
   /** Null if the server does not know the transaction. */
   Status status(UUID id) {
     try {
-      return stream.await("look up transaction " + id + " in", stream.controller.checkTransactionStatus(stream.name, id));
+      return stream.await("look up transaction " + id + " in",
+          stream.controller.checkTransactionStatus(stream.name, id));
     } catch (MillraceException error) {
       if (RemoteStream.code(error) == Code.NOT_FOUND) return null;
       throw error;

@@ -65,7 +65,8 @@ final class Clients {
 
   /** The failure must come before the client's retries would have ended. */
   static void assertFails(Executable action, String... parts) {
-    String message = assertTimeout(Duration.ofSeconds(45), () -> assertThrows(RuntimeException.class, action)).getMessage();
+    String message =
+        assertTimeout(Duration.ofSeconds(45), () -> assertThrows(RuntimeException.class, action)).getMessage();
     for (String part : parts) assertTrue(message.contains(part), () -> "Expected " + part + " in: " + message);
   }
 }

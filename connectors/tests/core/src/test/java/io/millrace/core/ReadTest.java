@@ -79,7 +79,8 @@ class ReadTest {
   @DisplayName("split: parts begin at events, whether those are empty or larger than a read")
   void split() {
     TestStream stream = server.createStream(1);
-    List<String> events = IntStream.range(0, 3000).mapToObj(i -> "x".repeat(i == 2000 ? 2_500_000 : i * 7 % 5000)).toList();
+    List<String> events =
+        IntStream.range(0, 3000).mapToObj(i -> "x".repeat(i == 2000 ? 2_500_000 : i * 7 % 5000)).toList();
     stream.write(events, event -> "key");
     try (StreamClient client = open(stream)) {
       List<SegmentRange> parts = client.split(client.ranges(client.head(), client.tail()).get(0), 1 << 20);

@@ -20,7 +20,8 @@ class SecurityTest {
       TestStream stream = server.createStream(2);
       server.addUser("ben", "ben's password", "read", stream.name());
       server.addUser("till", "till's password", "write", stream.name());
-      try (StreamClient ben = open(stream, "username", "ben", "password", "ben's password", "start", "2020-01-01T00:00Z");
+      try (StreamClient ben =
+              open(stream, "username", "ben", "password", "ben's password", "start", "2020-01-01T00:00Z");
           StreamClient till = open(stream, "username", "till", "password", "till's password")) {
         PreparedTransaction transaction = Clients.prepare(till, Clients.round(0));
         till.commit(transaction);

@@ -28,8 +28,8 @@ import javax.net.ssl.TrustManagerFactory;
 
 /**
  * A Millrace server in a child process, with an HTTP and a Kafka port. It runs from the repository that contains the
- * working directory, or from MILLRACE_HOME, on the Node of MILLRACE_NODE or of the PATH. The kit speaks only HTTP, so it
- * shares no code with the connectors and no libraries with the engines.
+ * working directory, or from MILLRACE_HOME, on the Node of MILLRACE_NODE or of the PATH. The kit speaks only HTTP, so
+ * it shares no code with the connectors and no libraries with the engines.
  */
 public final class TestServer implements AutoCloseable {
   private static final String ADMIN_PASSWORD = "the password of admin";

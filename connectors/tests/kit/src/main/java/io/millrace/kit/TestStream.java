@@ -11,7 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
 
-/** A stream of a {@link TestServer}. Each method returns when its effect is durable, and fails if the server is down. */
+/** A stream of a {@link TestServer}. Methods return when their effect is durable, and do not retry. */
 public final class TestStream {
   private static final int REQUEST_CHARS_MAX = 1 << 20;
 
@@ -38,7 +38,7 @@ public final class TestStream {
     return options;
   }
 
-  /** Writes and returns the next {@link Numbered} events, going round the keys {@code key-0} to {@code key-(keys-1)}. */
+  /** Writes and returns the next {@link Numbered} events, for the keys {@code key-0}, {@code key-1}... in turn. */
   public synchronized List<String> writeNumbered(int keys, int count) {
     List<String> events = new ArrayList<>();
     for (int i = 0; i < count; i++) {
