@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.millrace.kit.Await;
 import io.millrace.kit.Numbered;
+import io.millrace.kit.TestServer;
 import io.millrace.kit.TestStream;
 import java.util.ArrayList;
 import java.util.List;
