@@ -26,7 +26,7 @@ final class Messages {
 
     /** Finished segments that the reader may forget. */
     final HashSet<Long> acknowledged = new HashSet<>();
-    /** The recent lengths of the reader's segments, in bytes. */
+    /** The recent lengths of the reader's segments in bytes, or -1 if not measured yet. */
     final HashMap<Long, Long> lengths = new HashMap<>();
     long watermark = Long.MIN_VALUE;
     boolean idle;

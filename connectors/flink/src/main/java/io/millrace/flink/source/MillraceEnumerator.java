@@ -13,6 +13,8 @@ import java.util.NavigableMap;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
 import org.apache.flink.annotation.Internal;
 import org.apache.flink.api.connector.source.SourceEvent;
 import org.apache.flink.api.connector.source.SplitEnumerator;
@@ -44,9 +46,10 @@ public final class MillraceEnumerator implements SplitEnumerator<SegmentSplit, E
   private final NavigableMap<Long, Map<Long, Long>> positions = new TreeMap<>();
   private EnumeratorState state;
   private StreamClient client;
-  private Map<Long, Long> lengths = Map.of();
-  /** A copy of the active segments for the worker thread. */
+  /** A copy of the active segments, whose lengths Flink's worker thread measures. */
   private volatile List<Long> measured = List.of();
+  private volatile Map<Long, Long> lengths = Map.of();
+  private long nextMeasureNanos = System.nanoTime();
 
   private static final class Assignment {
     final int subtask;
@@ -79,9 +82,8 @@ public final class MillraceEnumerator implements SplitEnumerator<SegmentSplit, E
     context.metricGroup().setUnassignedSplitsGauge(() -> (long) state.unassigned.size());
     if (settings.batch) return;
     measured = List.copyOf(state.active);
-    context.callAsync(this::measure, (result, error) -> {
-      if (error == null) lengths = result;
-      else LOG.warn("Could not get the segment lengths of stream {}", state.stream, error);
+    context.callAsync(this::measure, (nothing, error) -> {
+      if (error != null) LOG.warn("Could not get the segment lengths of stream {}", state.stream, error);
     }, 0, LENGTH_INTERVAL_MS);
   }
 
@@ -99,12 +101,15 @@ public final class MillraceEnumerator implements SplitEnumerator<SegmentSplit, E
     return initial;
   }
 
-  private Map<Long, Long> measure() {
-    Map<Long, Long> result = new HashMap<>(client.tail().offsets());
-    for (long segment : measured) {
-      if (result.getOrDefault(segment, Cut.END) == Cut.END) result.put(segment, client.length(segment));
+  private Void measure() {
+    // Flink makes up for missed runs. After a slow run, they would keep the lookups of successors waiting.
+    if (System.nanoTime() - nextMeasureNanos < 0) return null;
+    try {
+      lengths = measured.stream().collect(Collectors.toMap(segment -> segment, client::length));
+    } finally {
+      nextMeasureNanos = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(LENGTH_INTERVAL_MS / 2);
     }
-    return result;
+    return null;
   }
 
   @Override
@@ -152,18 +157,27 @@ public final class MillraceEnumerator implements SplitEnumerator<SegmentSplit, E
         continue;
       }
       assignments.put(split.segment, new Assignment(subtask, split.watermark, report.idle.contains(split.segment)));
-      if (lengths.containsKey(split.segment)) reply.lengths.put(split.segment, lengths.get(split.segment));
+      reply.lengths.put(split.segment, lengths.getOrDefault(split.segment, -1L));
       if (split.finished && finishing.add(split.segment))
         context.callAsync(() -> client.successors(split.segment), (next, error) -> finish(split, next, error));
     }
     if (allReported()) {
       assignSplits();
-      long watermark = state.watermark();
-      for (Assignment other : assignments.values()) if (!other.idle) watermark = Math.min(watermark, other.watermark);
-      reply.idle = watermark == Long.MAX_VALUE;
-      if (!reply.idle) reply.watermark = watermark;
+      setWatermark(reply);
     }
     context.sendEventToSourceReader(subtask, reply);
+  }
+
+  private void setWatermark(Messages.Reply reply) {
+    long lowest = state.watermark();
+    long highest = Long.MIN_VALUE;
+    for (Assignment assignment : assignments.values()) {
+      if (!assignment.idle) lowest = Math.min(lowest, assignment.watermark);
+      highest = Math.max(highest, assignment.watermark);
+    }
+    reply.idle = lowest == Long.MAX_VALUE;
+    // With the highest, the result does not depend on which segment became idle last.
+    reply.watermark = reply.idle ? highest : lowest;
   }
 
   private void finish(SegmentSplit split, Map<Long, List<Long>> successors, Throwable error) {

@@ -31,6 +31,7 @@ import org.apache.flink.util.UserCodeClassLoader;
  * By then every operator has processed the segment's events, so those of a successor cannot overtake them.
  */
 @Internal
+@SuppressWarnings("try") // Flink declares close() with Exception.
 public final class MillraceSourceReader<T>
     extends SingleThreadMultiplexSourceReaderBase<SegmentSplitReader.Cursor, T, SegmentSplit, SplitState<T>> {
   private static final long REPORT_INTERVAL_NANOS = TimeUnit.SECONDS.toNanos(1);
@@ -46,6 +47,7 @@ public final class MillraceSourceReader<T>
   /** Completes when a report is due or a reply has arrived. Checking it is cheaper than reading a clock. */
   private CompletableFuture<Void> wakeUp = CompletableFuture.completedFuture(null);
   private Messages.Reply reply;
+  private long watermark = Long.MIN_VALUE;
 
   /** @param strategy null for no timestamps and watermarks */
   public static <T> MillraceSourceReader<T> open(SourceSettings settings, MillraceDeserializationSchema<T> schema,
@@ -128,8 +130,7 @@ public final class MillraceSourceReader<T>
   @Override
   public InputStatus pollNext(ReaderOutput<T> output) throws Exception {
     if (wakeUp.isDone()) {
-      if (reply != null && reply.idle) output.markIdle();
-      else if (reply != null && reply.watermark > Long.MIN_VALUE) output.emitWatermark(new Watermark(reply.watermark));
+      if (reply != null) emitWatermark(output);
       reply = null;
       long now = System.nanoTime();
       if (now - nextReportNanos >= 0) report(now);
@@ -142,6 +143,15 @@ public final class MillraceSourceReader<T>
   public CompletableFuture<Void> isAvailable() {
     CompletableFuture<Void> events = super.isAvailable();
     return events.isDone() ? events : CompletableFuture.anyOf(events, wakeUp).thenApply(any -> null);
+  }
+
+  private void emitWatermark(ReaderOutput<T> output) {
+    if (reply.watermark > watermark) {
+      watermark = reply.watermark;
+      output.emitWatermark(new Watermark(watermark));
+    }
+    if (reply.idle) output.markIdle();
+    else if (strategy != null) output.markActive();
   }
 
   private void report(long now) {

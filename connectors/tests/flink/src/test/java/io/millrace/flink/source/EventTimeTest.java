@@ -1,0 +1,129 @@
+package io.millrace.flink.source;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+
+import io.millrace.flink.Flink;
+import io.millrace.flink.MillraceSource;
+import io.millrace.flink.examples.CountVisits;
+import io.millrace.kit.Numbered;
+import io.millrace.kit.TestServer;
+import io.millrace.kit.TestStream;
+import java.io.ByteArrayOutputStream;
+import java.io.PrintStream;
+import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.IntStream;
+import org.apache.flink.api.common.eventtime.WatermarkStrategy;
+import org.apache.flink.api.common.typeinfo.Types;
+import org.apache.flink.streaming.api.datastream.DataStream;
+import org.apache.flink.streaming.api.datastream.SingleOutputStreamOperator;
+import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
+import org.apache.flink.streaming.api.windowing.assigners.TumblingEventTimeWindows;
+import org.apache.flink.streaming.util.TestStreamEnvironment;
+import org.apache.flink.util.OutputTag;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.DisplayName;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+@Timeout(180)
+class EventTimeTest {
+  private static final int WINDOW_MS = 200;
+  private static final OutputTag<Long> LATE = new OutputTag<>("late", Types.LONG);
+  private static final AtomicBoolean FAIL = new AtomicBoolean();
+  /** The n-th event that was written has the time n. */
+  private static final WatermarkStrategy<String> TIMES = WatermarkStrategy.<String>forMonotonousTimestamps()
+      .withTimestampAssigner((event, none) -> time(event));
+  private static Flink flink;
+
+  @BeforeAll
+  static void start() throws Exception {
+    flink = Flink.start(6, Flink.config("pipeline.auto-watermark-interval", "20ms"));
+  }
+
+  @AfterAll
+  static void stop() throws Exception {
+    flink.close();
+  }
+
+  @AfterEach
+  void cancel() throws Exception {
+    Sources.cancelAll(flink);
+  }
+
+  @DisplayName("flink source: a history with 5 scales has no late event, and its last window closes")
+  @ParameterizedTest(name = "{0} subtasks, order {1}, a task fails: {2}")
+  @CsvSource({"2, key, false", "6, key, false", "3, none, false", "3, key, true"})
+  void history(int parallelism, String order, boolean fail) throws Exception {
+    TestStream stream = Sources.history(1000, 1, 3, 4, 2, 4, 3);
+    // The stream stays open, so only the watermarks of these events can close the window before them.
+    stream.writeNumbered(Sources.KEYS, Sources.KEYS * 2);
+    FAIL.set(fail);
+    StreamExecutionEnvironment env = flink.env(parallelism);
+    MillraceSource<String> source = Sources.builder(stream, "order", order).setWatermarkStrategy(TIMES).build();
+    assertWindows(env, Sources.read(env, source), 6000 / WINDOW_MS);
+    assertFalse(FAIL.get());
+  }
+
+  @Test
+  @DisplayName("flink source: with idleness, neither an empty segment nor an empty stream holds back the watermark")
+  void idleness() throws Exception {
+    TestStream stream = TestServer.shared().createStream(3);
+    stream.write(IntStream.range(0, 1010).mapToObj(n -> "key-" + n % Sources.KEYS + ":" + n / Sources.KEYS).toList(),
+        event -> "one key");
+    WatermarkStrategy<String> strategy = TIMES.withIdleness(Duration.ofMillis(200));
+    StreamExecutionEnvironment env = flink.env(2);
+    TestStream empty = TestServer.shared().createStream(1);
+    DataStream<String> both = Sources.read(env, Sources.builder(stream).setWatermarkStrategy(strategy).build())
+        .union(Sources.read(env, Sources.builder(empty).setWatermarkStrategy(strategy).build()));
+    assertWindows(env, both, 1000 / WINDOW_MS);
+  }
+
+  @Test
+  @DisplayName("flink guide: CountVisits prints the visits of each page per minute")
+  void example() throws Exception {
+    TestServer.shared().createStream("web/pages", "{}")
+        .write(List.of("home,1000", "cart,3000", "home,2000", "home,61000"), visit -> visit.split(",")[0]);
+    PrintStream original = System.out;
+    ByteArrayOutputStream printed = new ByteArrayOutputStream();
+    TestStreamEnvironment.setAsContext(flink.cluster(), 1);
+    System.setOut(new PrintStream(printed, true));
+    try {
+      CountVisits.main(new String[] {TestServer.shared().uri()});
+    } finally {
+      System.setOut(original);
+      TestStreamEnvironment.unsetAsContext();
+    }
+    List<String> counts = printed.toString().lines().filter(line -> line.startsWith("(")).sorted().toList();
+    assertEquals(List.of("(cart,1)", "(home,1)", "(home,2)"), counts);
+  }
+
+  private static void assertWindows(StreamExecutionEnvironment env, DataStream<String> events, int count)
+      throws Exception {
+    SingleOutputStreamOperator<Long> windows = events
+        .map(event -> {
+          if (time(event) == 3500 && FAIL.getAndSet(false)) throw new IllegalStateException("Planned");
+          return 1L;
+        })
+        .keyBy(one -> one)
+        .window(TumblingEventTimeWindows.of(Duration.ofMillis(WINDOW_MS)))
+        .sideOutputLateData(LATE)
+        .reduce(Long::sum);
+    Output sizes = Output.of(windows.map(String::valueOf));
+    Output late = Output.of(windows.getSideOutput(LATE).map(String::valueOf));
+    env.executeAsync();
+    assertEquals(Collections.nCopies(count, String.valueOf(WINDOW_MS)), sizes.await(count));
+    assertEquals(List.of(), late.records());
+  }
+
+  private static long time(String event) {
+    return Numbered.number(event) * Sources.KEYS + Long.parseLong(Numbered.key(event).substring("key-".length()));
+  }
+}
