@@ -29,7 +29,7 @@
     <flink.version>2.3.0</flink.version>
     <spark.version>4.3.0</spark.version>
     <scala.binary.version>2.13</scala.binary.version>
-    <beam.version>2.76.0</beam.version>
+    <beam.version>2.77.0</beam.version>
     <hadoop.version>3.4.2</hadoop.version>
   </properties>
 

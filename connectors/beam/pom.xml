@@ -24,6 +24,12 @@
       <version>1.7.36</version>
       <scope>provided</scope>
     </dependency>
+    <dependency>
+      <groupId>org.apache.beam</groupId>
+      <artifactId>beam-sdks-java-core</artifactId>
+      <version>${beam.version}</version>
+      <scope>provided</scope>
+    </dependency>
   </dependencies>
 
   <build>
