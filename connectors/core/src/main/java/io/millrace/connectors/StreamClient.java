@@ -16,12 +16,15 @@ public final class StreamClient implements AutoCloseable {
   private final RemoteStream stream;
   private final Ranges ranges;
   private final Transactions transactions;
+  private final Optional<PositionReporter> reporter;
   private final AtomicBoolean closed = new AtomicBoolean();
 
   private StreamClient(Options options) {
     stream = new RemoteStream(options);
     ranges = new Ranges(stream);
     transactions = new Transactions(stream);
+    reporter = options.get(Options.GROUP)
+        .map(group -> new PositionReporter(stream.connection, options.stream(), group));
   }
 
   /** Connects. Fails at once if the password is wrong or the stream does not exist. */
@@ -159,12 +162,13 @@ public final class StreamClient implements AutoCloseable {
    * Does nothing without that option. Does not block, and logs a failure instead of throwing.
    */
   public void reportPosition(Cut cut) {
-    if (options().get(Options.GROUP).isPresent()) throw new UnsupportedOperationException();
+    reporter.ifPresent(present -> present.report(cut));
   }
 
   @Override
   public void close() {
     if (closed.getAndSet(true)) return;
+    reporter.ifPresent(PositionReporter::close);
     transactions.close();
     stream.connection.release();
   }
