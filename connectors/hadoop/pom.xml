@@ -9,16 +9,28 @@
     <version>0.1.0</version>
   </parent>
   <artifactId>millrace-hadoop</artifactId>
-  <description>A MapReduce input format that reads Millrace streams from their archive. See docs/guide/hadoop.md.</description>
+  <description>MapReduce input formats that read Millrace streams from the server or from the archive. See docs/guide/hadoop.md.</description>
 
   <properties>
-    <!-- Many Hadoop clusters still run Java 8. -->
+    <!-- Many Hadoop clusters still run Java 8. Only StreamInputFormat needs Java 11, for core. -->
     <maven.compiler.release>8</maven.compiler.release>
   </properties>
 
   <dependencies>
+    <dependency>
+      <groupId>io.millrace</groupId>
+      <artifactId>millrace-connector-core</artifactId>
+      <version>${project.version}</version>
+      <optional>true</optional>
+    </dependency>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-common</artifactId><version>${hadoop.version}</version><scope>provided</scope></dependency>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-mapreduce-client-core</artifactId><version>${hadoop.version}</version><scope>provided</scope></dependency>
     <dependency><groupId>junit</groupId><artifactId>junit</artifactId><version>4.13.2</version><scope>test</scope></dependency>
   </dependencies>
+
+  <build>
+    <plugins>
+      <plugin><artifactId>maven-shade-plugin</artifactId></plugin>
+    </plugins>
+  </build>
 </project>

@@ -18,6 +18,7 @@
     <module>flink</module>
     <module>spark</module>
     <module>beam</module>
+    <module>hadoop</module>
   </modules>
 
   <properties>

@@ -35,7 +35,7 @@ export async function buildJobs(directory: string): Promise<RunJob> {
   await needHadoop()
   const run = (command: string, ...args: string[]): Promise<void> =>
     new Child({ name: command, command, args, cwd: directory }).finish(RUN_MS_MAX)
-  await run('mvn', '-q', '-B', '-f', CONNECTORS, 'package', '--projects', 'hadoop')
+  await run('mvn', '-q', '-B', '-f', CONNECTORS, 'package', '--projects', 'hadoop', '--also-make')
   const classpath = [...hadoopClasspath(directory), join(S3A, 'target/lib/*'), CONNECTOR_JAR].join(':')
   writeFileSync(join(directory, 'CountEvents.java'), blocksOf('docs/guide/hadoop.md', 'java')[0]!)
   mkdirSync(join(directory, 'classes'))
