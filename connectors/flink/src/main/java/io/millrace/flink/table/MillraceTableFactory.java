@@ -75,6 +75,7 @@ public final class MillraceTableFactory implements DynamicTableSourceFactory, Dy
     Options options = MillraceTableOptions.withBounds(table);
     if (isChangelog(format) && !options.ordersByKey())
       throw invalid(table, "has a changelog format, whose changes must stay in order. Remove 'order' = 'none'");
+    checkParallelism(context, table, SOURCE_PARALLELISM);
     return new MillraceTableSource(options, format, context.getPhysicalRowDataType(), table.get(SOURCE_PARALLELISM));
   }
 
@@ -94,6 +95,7 @@ public final class MillraceTableFactory implements DynamicTableSourceFactory, Dy
     if (!primaryKey.isEmpty() && !primaryKey.containsAll(fields))
       throw invalid(table, "would lose the order of a row's changes when its routing key changes. "
           + "Set '" + ROUTING_KEY_FIELDS.key() + "' to columns of the primary key " + primaryKey);
+    if (!fields.isEmpty()) checkParallelism(context, table, SINK_PARALLELISM);
     DataType rowType = context.getPhysicalRowDataType();
     RowRoutingKey key = fields.isEmpty() ? null : new RowRoutingKey(table, (RowType) rowType.getLogicalType(), fields);
     return new MillraceTableSink(table, format, rowType, key);
@@ -104,6 +106,13 @@ public final class MillraceTableFactory implements DynamicTableSourceFactory, Dy
     if (!isChangelog(format) && !primaryKey(context).isEmpty())
       throw invalid(table, "cannot have a primary key, because the format '" + table.get(FORMAT) + "' only inserts. "
           + "Use a changelog format such as 'debezium-json', or set '" + ROUTING_KEY_FIELDS.key() + "' instead");
+  }
+
+  /** Between operators of different parallelism, Flink sends rows by their primary key, or else round robin. */
+  private static void checkParallelism(Context context, ReadableConfig table, ConfigOption<Integer> option) {
+    if (table.get(option) != null && primaryKey(context).isEmpty() && MillraceTableOptions.common(table).ordersByKey())
+      throw invalid(table, "has no primary key, so its own parallelism would lose the order per key. "
+          + "Remove '" + option.key() + "', or set 'order' = 'none'");
   }
 
   private static List<String> primaryKey(Context context) {
