@@ -39,6 +39,7 @@ class SinkSuiteTest extends SinkTestSuiteBase<String> {
     private final TestStream stream = TestServer.shared().createStream(3);
 
     @Override
+    @SuppressWarnings("deprecation") // The settings have no other getter.
     public Sink<String> createSink(TestingSinkSettings settings) {
       return MillraceSink.<String>builder()
           .setOptions(stream.options())

@@ -34,6 +34,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 @Timeout(180)
+@SuppressWarnings("try") // Flink's iterator declares that close() throws any exception.
 class SqlTest {
   private static final String EVENTS = "k STRING, n BIGINT";
   private static final String TOTALS = "k STRING, total BIGINT, PRIMARY KEY (k) NOT ENFORCED";
@@ -227,6 +228,20 @@ class SqlTest {
       job.get();
     }
     assertThat(counts.read()).hasSize(8).doesNotHaveDuplicates().allMatch(count -> count.endsWith("\"total\":300}"));
+  }
+
+  @Test
+  @DisplayName("sql: with an idle timeout, a segment without events does not keep a window open")
+  void idleSegment() throws Exception {
+    TestStream stream = server.createStream(2);
+    stream.write(List.of("{\"t\":\"2030-01-01 10:00:00\"}", "{\"t\":\"2030-01-01 10:05:00\"}"), event -> "one key");
+    create(streaming, "events", "t TIMESTAMP(3), WATERMARK FOR t AS t", "json",
+        stream.options("scan.watermark.idle-timeout", "1s"));
+    String query = "SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE events, DESCRIPTOR(t), INTERVAL '1' MINUTE)) "
+        + "GROUP BY window_start, window_end";
+    try (CloseableIterator<Row> rows = streaming.executeSql(query).collect()) {
+      assertEquals(Row.of(1L), rows.next());
+    }
   }
 
   @Test
