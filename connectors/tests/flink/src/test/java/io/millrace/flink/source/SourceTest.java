@@ -1,7 +1,9 @@
 package io.millrace.flink.source;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.millrace.connectors.Cut;
 import io.millrace.flink.Flink;
 import io.millrace.kit.Await;
 import io.millrace.kit.Numbered;
@@ -12,6 +14,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.flink.api.common.JobID;
 import org.apache.flink.configuration.Configuration;
@@ -19,6 +22,7 @@ import org.apache.flink.core.execution.JobClient;
 import org.apache.flink.core.execution.SavepointFormatType;
 import org.apache.flink.metrics.Gauge;
 import org.apache.flink.runtime.testutils.InMemoryReporter;
+import org.apache.flink.streaming.api.datastream.DataStream;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
@@ -71,6 +75,26 @@ class SourceTest {
   }
 
   @Test
+  @DisplayName("flink source: starts at a cut in which a successor waits, and reports such a cut as its position")
+  void successorWaits() throws Exception {
+    TestStream stream = Sources.history(400, 2);
+    long unreadBytes = Cut.parse(stream.tail()).offsets().get(1L);
+    List<String> ofSuccessor = Sources.grow(stream, 400, 1).written().subList(400, 800);
+    String start = new Cut(stream.name(), Map.of(0L, Cut.END, 1L, 0L)).toString();
+    long lagBytes = unreadBytes + ofSuccessor.stream().mapToLong(event -> event.length() + 8).sum();
+    SLOW.set(true);
+    StreamExecutionEnvironment env = flink.env(1, NO_RESTARTS);
+    Output output = Output.of(slow(Sources.read(env, stream, "start", start, "group", "waiting")));
+    env.executeAsync();
+    long reported = awaitGroupLagBytes("waiting");
+    assertTrue(reported <= lagBytes && reported > lagBytes - unreadBytes, "a lag of " + reported);
+
+    SLOW.set(false);
+    Await.until("the group has no lag", () -> awaitGroupLagBytes("waiting") == 0);
+    assertEquals(lagBytes, output.records().stream().mapToLong(event -> event.length() + 8).sum());
+  }
+
+  @Test
   @DisplayName("flink source: with order none, it follows scaling without checkpoints, and ends with a sealed stream")
   void withoutCheckpoints() throws Exception {
     TestStream stream = Sources.history(200, 2);
@@ -90,28 +114,32 @@ class SourceTest {
     TestStream stream = Sources.history(2000, 2);
     SLOW.set(true);
     StreamExecutionEnvironment env = flink.env(1, NO_RESTARTS);
-    Output output = Output.of(Sources.read(env, stream, "group", "lagging").map(event -> {
-      if (SLOW.get()) Thread.sleep(100);
-      return event;
-    }));
+    Output output = Output.of(slow(Sources.read(env, stream, "group", "lagging")));
     JobID job = env.executeAsync().getJobID();
     Await.until("Flink shows a backlog", () -> pendingBytes(job) > 10_000);
-    Await.until("the group exists", () -> TestServer.shared().request("GET", "/api/groups", null).contains("lagging"));
-    assertTrue(groupLagBytes() > 10_000);
+    assertTrue(awaitGroupLagBytes("lagging") > 10_000);
 
     SLOW.set(false);
     Sources.grow(stream, 200, 4, 1);
     output.await(2400);
     Await.until("Flink shows no backlog", () -> pendingBytes(job) == 0);
-    Await.until("the group has no lag", () -> groupLagBytes() == 0);
+    Await.until("the group has no lag", () -> awaitGroupLagBytes("lagging") == 0);
   }
 
   private static long pendingBytes(JobID job) {
     return metrics.findMetric(job, "pendingBytes").map(gauge -> (Long) ((Gauge<?>) gauge).getValue()).orElse(-1L);
   }
 
-  private static long groupLagBytes() {
-    return TestServer.shared().get("/api/groups/test/lagging").getAsJsonObject("lag").get("bytes").getAsLong();
+  private static long awaitGroupLagBytes(String group) {
+    Await.until("the group exists", () -> TestServer.shared().request("GET", "/api/groups", null).contains(group));
+    return TestServer.shared().get("/api/groups/test/" + group).getAsJsonObject("lag").get("bytes").getAsLong();
+  }
+
+  private static DataStream<String> slow(DataStream<String> events) {
+    return events.map(event -> {
+      if (SLOW.get()) Thread.sleep(200);
+      return event;
+    });
   }
 
   @Test
