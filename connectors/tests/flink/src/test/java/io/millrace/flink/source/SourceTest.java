@@ -160,7 +160,7 @@ class SourceTest {
     Sources.assertFails(env::execute, stream.name(), other.name(), "'stream'");
   }
 
-  /** The savepoint is a resource. To write it anew, run this test on Flink 1.20 with -Dsavepoint.write=FILE. */
+  /** The savepoint is a resource. To regenerate it, run this test on Flink 1.20 with -Dsavepoint.write=FILE. */
   @Test
   @DisplayName("flink source: restores a savepoint of Flink 1.20")
   void oldSavepoint() throws Exception {
