@@ -29,10 +29,11 @@ function onAllVersions(suites: readonly string[], ...args: string[]): boolean {
   return [maven(suites, ...args), maven(older, '-Poldest', ...args)].every((passed) => passed)
 }
 
-/** Downloads all versions of the engines into Maven's local repository. */
+/** Builds the tests, which downloads all versions of the engines into Maven's local repository. */
 export async function needEngines(): Promise<void> {
   needMaven(17)
-  if (!onAllVersions(SUITES, '--quiet', 'test-compile')) throw new Error('Maven could not build connectors/')
+  if (!onAllVersions(SUITES, '--quiet', '-DskipTests', 'package'))
+    throw new Error('Maven could not build connectors/')
 }
 
 function main(args: readonly string[]): number {
