@@ -26,6 +26,7 @@ const PARTS = [
   'scale-out',
   'http',
   'kafka',
+  'connectors',
   'console',
   'start',
   'open',

@@ -6,6 +6,7 @@ import { checkOut } from '../../interop/checkout.ts'
 import { measureArchive } from './archive.ts'
 import { measureBacklog } from './backlog.ts'
 import { measureCluster } from './cluster.ts'
+import { measureConnectors } from './connectors.ts'
 import { measureConsole } from './console.ts'
 import { measureCrash } from './crash.ts'
 import { measureElasticity } from './elastic.ts'
@@ -42,6 +43,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   'scale-out': measureScaleOut,
   http: measureHttp,
   kafka: measureKafka,
+  connectors: measureConnectors,
   console: measureConsole,
   crash: measureCrash,
   start: measureStart,
