@@ -34,5 +34,12 @@
       <version>${hadoop.version}</version>
       <scope>test</scope>
     </dependency>
+    <!-- The mini cluster uses it, but does not declare it. -->
+    <dependency>
+      <groupId>junit</groupId>
+      <artifactId>junit</artifactId>
+      <version>4.13.2</version>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 </project>
