@@ -475,7 +475,8 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     key: 'transactionRetentionMs',
     argument: 'DURATION',
     help: 'how long the server remembers whether a transaction was committed or aborted',
-    fallback: TRANSACTION_LIMITS.keptMs,
+    // As Kafka's transactional.id.expiration.ms, so that a job can pause for a week.
+    fallback: 7 * 24 * 3_600_000,
     parse: (text) => parseSpan(text, DAY_MS, { days: 30 }),
   },
   tlsCert: {

@@ -1,6 +1,7 @@
 package io.millrace.beam;
 
 import io.millrace.connectors.Cut;
+import io.millrace.connectors.MillraceException;
 import io.millrace.connectors.Options;
 import io.millrace.connectors.SegmentRange;
 import java.util.List;
@@ -45,6 +46,9 @@ final class FollowStreamFn extends ClientFn<byte[], SegmentRange> {
     Instant next = Instant.now().minus(maxDelay);
     boolean last = cuts.getValue() != null || client.openSegments().isEmpty();
     Cut to = cuts.getValue() != null ? cuts.getValue() : client.tail();
+    if (cuts.getKey().isPast(to))
+      throw new MillraceException("The pipeline's position is past the tail of stream " + to.stream()
+          + ". The stream was recreated or restored from a backup. Run the pipeline without its state");
     List<SegmentRange> ranges = to.equals(cuts.getKey()) ? List.of() : client.ranges(cuts.getKey(), to);
     if (!tracker.tryClaim(to)) return ProcessContinuation.stop();
     Instant watermark = estimator.currentWatermark();

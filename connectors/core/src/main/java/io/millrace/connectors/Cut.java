@@ -66,6 +66,12 @@ public final class Cut implements Serializable {
     return new StreamCutImpl(name, positions);
   }
 
+  /** Whether this cut lies beyond the given tail, which means that the stream was restored from a backup. */
+  public boolean isPast(Cut tail) {
+    return offsets.lastKey() > tail.offsets.lastKey() || tail.offsets.entrySet().stream()
+        .anyMatch(end -> end.getValue() != END && offsets.getOrDefault(end.getKey(), 0L) > end.getValue());
+  }
+
   @Override
   public boolean equals(Object other) {
     return other instanceof Cut && stream.equals(((Cut) other).stream) && offsets.equals(((Cut) other).offsets);

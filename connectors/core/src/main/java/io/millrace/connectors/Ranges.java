@@ -66,7 +66,12 @@ final class Ranges {
     if (bound.equalsIgnoreCase("latest")) return tail();
     Cut cut;
     try {
-      if (bound.contains(":")) return at(OffsetDateTime.parse(bound).toInstant().toEpochMilli());
+      if (bound.contains(":")) {
+        long millis = OffsetDateTime.parse(bound).toInstant().toEpochMilli();
+        // The index rounds toward older events, which would cut off the end of the period.
+        long resolution = Math.max(1000, (System.currentTimeMillis() - millis) / 100);
+        return at(option.equals(Options.END) ? millis + resolution : millis);
+      }
       cut = Cut.parse(bound);
     } catch (DateTimeParseException | IllegalArgumentException error) {
       throw stream.options.invalid(option, "earliest, latest, a stream cut, or a time such as 2026-12-17T12:00:00Z");
@@ -195,6 +200,19 @@ final class Ranges {
     Reply reply = stream.await("read", SegmentChannel.sendOnce(
         stream, segment, (id, name, token) -> new GetSegmentAttribute(id, name, attribute, token)));
     return reply instanceof NoSuchSegment ? DELETED : ((SegmentAttribute) reply).getValue();
+  }
+
+  /** The server would let a reader wait past the tail, and the job would miss the events up to its offset. */
+  void requireWithin(long segment, long offset) {
+    long length = lengths(List.of(segment)).get(segment);
+    // A segment that truncation has deleted is forgotten, has successors, or ends a sealed stream.
+    boolean isForeign = length == DELETED
+        ? !isForgotten(segment) && stream.await("read", successors(segment)).isEmpty() && !openSegments().isEmpty()
+        : offset > length;
+    if (isForeign)
+      throw new MillraceException("Stream " + stream + " has no offset " + offset + " in segment " + segment
+          + ". It was recreated or restored from a backup, or the option 'stream' has changed. "
+          + "Run the job without its state, from a new 'start'");
   }
 
   long length(long segment) {

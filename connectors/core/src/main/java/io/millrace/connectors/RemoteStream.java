@@ -74,6 +74,8 @@ final class RemoteStream {
     if (code == Status.Code.OUT_OF_RANGE) return detail + ". Run the job without its state, from a new 'start'";
     if (code == Status.Code.INVALID_ARGUMENT && detail.contains("has no segment"))
       return detail + ". If it was recreated, run the job without its state, from a new 'start'";
+    if (detail.contains("frame was not SETTINGS"))
+      return options.uri() + " does not speak gRPC. Set the option 'uri' to the controller's port, by default 9090";
     if (code == Status.Code.UNAVAILABLE || (unreachable && code == Status.Code.UNKNOWN))
       return "no response from " + options.uri() + " (" + detail + "). Check the options 'uri' and 'tls.ca-file'";
     return detail;

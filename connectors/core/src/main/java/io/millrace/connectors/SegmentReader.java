@@ -37,8 +37,13 @@ public final class SegmentReader implements AutoCloseable {
     this.stream = stream;
   }
 
-  /** Starts to read a range. The reader can have one range of each segment, and drops it after its last batch. */
+  /**
+   * Starts to read a range. The reader can have one range of each segment, and drops it after its last batch.
+   *
+   * @throws MillraceException if the range starts past the tail, as after a restore from a backup
+   */
   public void add(SegmentRange range) {
+    if (range.start() > 0) new Ranges(stream).requireWithin(range.segment(), range.start());
     Cursor cursor = new Cursor(range);
     if (cursors.putIfAbsent(range.segment(), cursor) != null)
       throw new IllegalStateException("Segment " + range.segment() + " of " + stream + " is already being read");
@@ -46,8 +51,7 @@ public final class SegmentReader implements AutoCloseable {
     else ready.add(cursor);
   }
 
-  /** Stops reading a segment. To pause a segment, remove it and later add the rest of its range. */
-  public void remove(long segment) {
+  private void remove(long segment) {
     Cursor cursor = cursors.remove(segment);
     if (cursor != null) cursor.channel.close();
   }
@@ -142,6 +146,7 @@ public final class SegmentReader implements AutoCloseable {
         filled = 0;
         ended = false;
       } else if (reply instanceof NoSuchSegment) {
+        new Ranges(stream).requireWithin(segment, offset);
         stream.onDataLoss(segment, offset);
       } else if (reply != null && !(reply instanceof SegmentIsSealed)) {
         throw new MillraceException("Cannot read stream " + stream + ": the server responded " + reply);

@@ -58,7 +58,7 @@ public final class StreamClient implements AutoCloseable {
     return ranges.resolve(Options.START, options().get(Options.START).orElse("earliest"));
   }
 
-  /** Resolves the option {@code end}, if it is set. A time in the future resolves to the tail. */
+  /** Resolves the option {@code end}, if it is set. A time rounds toward newer events, up to the tail. */
   public Optional<Cut> end() {
     return options().get(Options.END).map(bound -> ranges.resolve(Options.END, bound));
   }
@@ -130,9 +130,9 @@ public final class StreamClient implements AutoCloseable {
 
   /**
    * Commits a transaction, which may be committed already. Transactions become readable in the order of their commits,
-   * shortly after this returns. One that the server has forgotten after a day counts as committed, with a warning.
+   * shortly after this returns.
    *
-   * @throws MillraceException if it was aborted and {@code on-expired-transaction} is {@code fail}
+   * @throws MillraceException if it is aborted or unknown, and {@code on-expired-transaction} is {@code fail}
    */
   public void commit(PreparedTransaction transaction) {
     transactions.commit(transaction);

@@ -8,7 +8,7 @@ import io.pravega.client.stream.Transaction.Status;
 import io.pravega.client.stream.TxnFailedException;
 import io.pravega.client.stream.impl.TxnSegments;
 import io.pravega.common.Exceptions;
-import java.time.Duration;
+import java.time.Instant;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -21,8 +21,6 @@ import java.util.regex.Pattern;
 
 /** Begins and ends transactions, and renews their leases. {@link StreamClient} documents the methods. */
 final class Transactions {
-  /** The server knows the outcome of a transaction for at least this long. */
-  private static final Duration OUTCOME_KNOWN = Duration.ofHours(24);
   private static final Pattern LEASE_LIMITS = Pattern.compile("lease .* (\\d+) to (\\d+) ms");
 
   private final RemoteStream stream;
@@ -78,17 +76,14 @@ final class Transactions {
         }));
     stopRenewing(id);
     if (committed) return;
-    Status status = status(id);
-    String subject = "Transaction " + id + " of stream " + stream;
-    if (status == null && System.currentTimeMillis() - transaction.preparedAtMillis() > OUTCOME_KNOWN.toMillis()) {
-      LOG.warn("{} is older than the server's --transaction-retention. Assuming that it was committed", subject);
-      return;
-    }
-    String problem = subject + (status == null ? " is unknown to the server" : " expired or was aborted")
-        + ", so its events are lost";
+    boolean known = status(id) != null;
+    String problem = "Transaction " + id + " of stream " + stream + (known
+        ? " expired or was aborted, so its events are lost"
+        : " from " + Instant.ofEpochMilli(transaction.preparedAtMillis())
+            + " is unknown to the server. Its events are lost unless it was committed before the job stopped");
     if (!stream.options.skipsExpiredTransactions())
-      throw new MillraceException(problem + ". To continue without them, set 'on-expired-transaction' to 'skip'. "
-          + "To survive longer outages, raise 'transaction-lease'");
+      throw new MillraceException(problem + ". To continue, set 'on-expired-transaction' to 'skip'. To survive longer "
+          + "outages, raise " + (known ? "'transaction-lease'" : "the server's --transaction-retention"));
     LOG.warn("{}. Continuing, because 'on-expired-transaction' is 'skip'", problem);
   }
 

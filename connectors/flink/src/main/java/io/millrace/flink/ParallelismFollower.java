@@ -11,9 +11,12 @@ import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeSet;
+import java.util.function.Consumer;
 import org.apache.flink.api.common.JobStatus;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.ObjectMapper;
@@ -68,12 +71,15 @@ public final class ParallelismFollower {
   public static void main(String[] args) throws InterruptedException {
     Map<String, String> values = new HashMap<>();
     for (int i = 0; i < args.length; i += 2) {
-      if (!args[i].startsWith("--") || i + 1 == args.length)
-        throw new IllegalArgumentException("Usage: --stream SCOPE/NAME --job ID [--OPTION VALUE]...");
+      if (!args[i].startsWith("--") || i + 1 == args.length) {
+        System.err.println("Usage: --stream SCOPE/NAME --job ID [--OPTION VALUE]...\nOptions: " + new TreeSet<>(KEYS));
+        System.exit(args[i].equals("--help") ? 0 : 2);
+      }
       values.put(args[i].substring(2), args[i + 1]);
     }
     if (values.containsKey(Options.USERNAME)) values.putIfAbsent(Options.PASSWORD, System.getenv("MILLRACE_PASSWORD"));
-    new ParallelismFollower(values).run();
+    // A process of its own has no logging configuration, and would drop the messages.
+    new ParallelismFollower(values).run(System.out::println, System.err::println);
   }
 
   /**
@@ -83,6 +89,10 @@ public final class ParallelismFollower {
    *     use the adaptive scheduler
    */
   public void run() throws InterruptedException {
+    run(LOG::info, LOG::warn);
+  }
+
+  private void run(Consumer<String> info, Consumer<String> warn) throws InterruptedException {
     try (StreamClient client = StreamClient.open(options)) {
       int target = 0;
       long sinceNanos = 0;
@@ -93,41 +103,57 @@ public final class ParallelismFollower {
           if (status.isGloballyTerminalState()) return;
           // While a job starts or restarts, Flink may list no vertices.
           if (job.path("vertices").isEmpty()) continue;
-          List<JsonNode> vertices = select(job.path("vertices"));
+          List<JsonNode> vertices = select(job.path("vertices"), job.path("plan").path("nodes"));
           JsonNode requirements = request("GET", "/resource-requirements", null);
           int segments = client.openSegments().size();
+          if (!started) info.accept("Following stream " + options.stream() + " with job " + jobUri);
           started = true;
           // A sealed stream has no open segments, but its backlog still needs the workers.
           if (segments == 0) continue;
           int wanted = Math.max(min, Math.min(max, segments));
           if (wanted != target) sinceNanos = System.nanoTime();
           target = wanted;
-          if (System.nanoTime() - sinceNanos >= stableFor.toNanos()) rescale(vertices, requirements, target);
+          if (System.nanoTime() - sinceNanos >= stableFor.toNanos() && rescale(vertices, requirements, target))
+            info.accept("Asked Flink for a parallelism of " + target + " to follow stream " + options.stream());
         } catch (IOException | MillraceException error) {
           if (!started)
             throw new MillraceException("Cannot follow stream " + options.stream() + ": " + error.getMessage(), error);
-          LOG.warn("Could not follow stream {}, and will try again: {}", options.stream(), error.getMessage());
+          warn.accept("Could not follow stream " + options.stream() + ", and will try again: " + error.getMessage());
         }
       }
     }
   }
 
-  private List<JsonNode> select(JsonNode vertices) {
-    List<JsonNode> selected = new ArrayList<>();
+  private List<JsonNode> select(JsonNode vertices, JsonNode plan) {
+    Set<String> ids = new HashSet<>();
     List<String> names = new ArrayList<>();
     for (JsonNode vertex : vertices) {
       String name = vertex.path("name").asText();
       names.add(name);
-      if (operators.stream().anyMatch(name::contains)) selected.add(vertex);
+      if (operators.stream().anyMatch(name::contains)) ids.add(vertex.path("id").asText());
     }
     for (String operator : operators) {
       if (names.stream().noneMatch(name -> name.contains(operator)))
         throw new MillraceException("The job has no operator '" + operator + "'. Choose 'operators' from " + names);
     }
+    // Flink rebalances a forward edge whose ends differ in parallelism, which would break the order per key.
+    for (int before = 0; before < ids.size(); ) {
+      before = ids.size();
+      for (JsonNode node : plan) {
+        for (JsonNode input : node.path("inputs")) {
+          List<String> ends = List.of(node.path("id").asText(), input.path("id").asText());
+          if (input.path("ship_strategy").asText().equals("FORWARD") && ends.stream().anyMatch(ids::contains))
+            ids.addAll(ends);
+        }
+      }
+    }
+    List<JsonNode> selected = new ArrayList<>();
+    for (JsonNode vertex : vertices) if (ids.contains(vertex.path("id").asText())) selected.add(vertex);
     return selected;
   }
 
-  private void rescale(List<JsonNode> vertices, JsonNode requirements, int target)
+  /** False if the job has these requirements already. */
+  private boolean rescale(List<JsonNode> vertices, JsonNode requirements, int target)
       throws IOException, InterruptedException {
     JsonNode changed = requirements.deepCopy();
     for (JsonNode vertex : vertices) {
@@ -137,9 +163,9 @@ public final class ParallelismFollower {
       // The lower bound stays, so that the job keeps running while Flink waits for more slots.
       bounds.put("lowerBound", Math.min(bounds.path("lowerBound").asInt(), upper)).put("upperBound", upper);
     }
-    if (changed.equals(requirements)) return;
+    if (changed.equals(requirements)) return false;
     request("PUT", "/resource-requirements", changed);
-    LOG.info("Asked Flink for a parallelism of {} to follow stream {}", target, options.stream());
+    return true;
   }
 
   private JsonNode request(String method, String path, JsonNode body) throws IOException, InterruptedException {

@@ -84,19 +84,12 @@ final class MillraceMicroBatchStream implements MicroBatchStream, SupportsTrigge
     client.reportPosition(from);
     if (!isTailFixed) tail = stoppable(client::tail);
     if (tail.equals(from)) return start;
-    requireBeforeTail(from);
-    if (isOnlyBatch || (maxBytes.isEmpty() && !options.ordersByKey())) return new CutOffset(tail);
-    return new CutOffset(stoppable(() -> client.advance(from, tail, maxBytes.orElse(Long.MAX_VALUE))));
-  }
-
-  /** Otherwise the query would skip new events until the stream has grown to the checkpoint's position. */
-  private void requireBeforeTail(Cut from) {
-    boolean isPast = from.offsets().lastKey() > tail.offsets().lastKey();
-    for (Map.Entry<Long, Long> end : tail.offsets().entrySet())
-      isPast |= end.getValue() != Cut.END && from.offsets().getOrDefault(end.getKey(), 0L) > end.getValue();
-    if (isPast)
+    // Otherwise the query would skip new events until the stream has grown to the checkpoint's position.
+    if (from.isPast(tail))
       throw new MillraceException("The checkpoint is past the tail of stream " + options.stream()
           + ". The stream was recreated or restored from a backup. Set a new 'checkpointLocation'");
+    if (isOnlyBatch || (maxBytes.isEmpty() && !options.ordersByKey())) return new CutOffset(tail);
+    return new CutOffset(stoppable(() -> client.advance(from, tail, maxBytes.orElse(Long.MAX_VALUE))));
   }
 
   @Override

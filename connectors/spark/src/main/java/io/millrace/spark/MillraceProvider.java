@@ -1,5 +1,7 @@
 package io.millrace.spark;
 
+import io.millrace.connectors.Options;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Set;
 import org.apache.spark.sql.connector.catalog.SupportsRead;
@@ -32,14 +34,23 @@ public final class MillraceProvider implements TableProvider, DataSourceRegister
 
   @Override
   public Table getTable(StructType schema, Transform[] partitioning, Map<String, String> properties) {
-    return new MillraceTable(SparkOptions.parse(new CaseInsensitiveStringMap(properties)).stream());
+    return new MillraceTable(new CaseInsensitiveStringMap(properties));
   }
 
   private static final class MillraceTable implements SupportsRead, SupportsWrite {
+    private final CaseInsensitiveStringMap properties;
     private final String stream;
 
-    MillraceTable(String stream) {
-      this.stream = stream;
+    MillraceTable(CaseInsensitiveStringMap properties) {
+      this.properties = properties;
+      stream = SparkOptions.parse(properties).stream();
+    }
+
+    /** A query on a table of the catalog does not repeat the options of {@code CREATE TABLE}. */
+    private Options with(CaseInsensitiveStringMap options) {
+      Map<String, String> all = new HashMap<>(properties);
+      all.putAll(options);
+      return SparkOptions.parse(new CaseInsensitiveStringMap(all));
     }
 
     @Override
@@ -62,12 +73,12 @@ public final class MillraceProvider implements TableProvider, DataSourceRegister
 
     @Override
     public ScanBuilder newScanBuilder(CaseInsensitiveStringMap options) {
-      return () -> new MillraceScan(SparkOptions.parse(options));
+      return () -> new MillraceScan(with(options));
     }
 
     @Override
     public WriteBuilder newWriteBuilder(LogicalWriteInfo info) {
-      return new MillraceWrite(SparkOptions.parse(info.options()), info.schema(), info.queryId());
+      return new MillraceWrite(with(info.options()), info.schema(), info.queryId());
     }
   }
 }

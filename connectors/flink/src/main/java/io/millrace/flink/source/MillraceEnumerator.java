@@ -5,6 +5,8 @@ import io.millrace.connectors.MillraceException;
 import io.millrace.connectors.Options;
 import io.millrace.connectors.SegmentRange;
 import io.millrace.connectors.StreamClient;
+import java.io.IOException;
+import java.net.URISyntaxException;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -80,6 +82,11 @@ public final class MillraceEnumerator implements SplitEnumerator<SegmentSplit, E
     client = StreamClient.open(settings.options);
     if (state == null) state = initialState();
     context.metricGroup().setUnassignedSplitsGauge(() -> (long) state.unassigned.size());
+    try {
+      ClassPreloader.run();
+    } catch (IOException | URISyntaxException error) {
+      LOG.warn("Could not preload the connector's classes. Put its jar into Flink's lib directory", error);
+    }
     if (settings.batch) return;
     measured = List.copyOf(state.active);
     context.callAsync(this::measure, (nothing, error) -> {

@@ -102,6 +102,8 @@ public final class MillraceSourceReader<T>
       wakeUp = new CompletableFuture<>();
       if (splits.isEmpty()) context.sendSplitRequest();
     } else {
+      // If a restored position fails the task while a reply is in flight, Flink reports the lost reply instead.
+      if (!splits.isEmpty()) nextReportNanos = System.nanoTime() + REPORT_INTERVAL_NANOS;
       context.metricGroup()
           .setPendingBytesGauge(() -> splits.values().stream().mapToLong(SplitState::pendingBytes).sum());
     }

@@ -94,16 +94,33 @@ class ReadTest {
   void time() {
     TestStream stream = scaledStream();
     List<String> older = stream.written();
+    Instant end = Instant.now();
     // The index resolves a second.
-    Instant time = Instant.now().plusSeconds(2);
+    Instant time = end.plusSeconds(2);
     Await.until("the time has passed", () -> Instant.now().isAfter(time));
     List<String> newer = new ArrayList<>(stream.writeNumbered(20, 100));
     stream.scale(3);
     newer.addAll(stream.writeNumbered(20, 100));
     try (StreamClient from = open(stream, "start", time.toString());
-        StreamClient until = open(stream, "end", time.toString())) {
+        StreamClient until = open(stream, "end", end.toString())) {
       assertExactlyOnceInOrder(newer, readFromStart(from));
       assertExactlyOnceInOrder(older, readFromStart(until));
+    }
+  }
+
+  @Test
+  @DisplayName("reader: a position past the tail or in a deleted stream is refused, also with on-data-loss=skip")
+  void foreignPosition() {
+    TestStream stream = server.createStream(1);
+    stream.writeNumbered(5, 10);
+    try (StreamClient client = open(stream, "on-data-loss", "skip")) {
+      long segment = client.openSegments().get(0);
+      long past = client.length(segment) + 1;
+      assertFails(() -> read(client, List.of(new SegmentRange(segment, past, past + 100))), stream.name(), "restored");
+      stream.seal();
+      server.request("DELETE", "/api/streams/" + stream.name(), null);
+      server.createStream(stream.name(), "{}");
+      assertFails(() -> read(client, List.of(new SegmentRange(segment, 0, 100))), stream.name(), "recreated");
     }
   }
 

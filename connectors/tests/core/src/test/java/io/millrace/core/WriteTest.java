@@ -93,12 +93,12 @@ class WriteTest {
   }
 
   @Test
-  @DisplayName("transactions: an unknown one counts as committed only if the server may have forgotten it")
+  @DisplayName("transactions: an unknown one fails the commit unless the user skips it")
   void unknown() {
-    try (StreamClient client = open(stream)) {
-      UUID id = new UUID(0, 12345);
-      client.commit(new PreparedTransaction(id, 0));
-      assertFails(() -> client.commit(new PreparedTransaction(id, System.currentTimeMillis())), "unknown");
+    try (StreamClient client = open(stream); StreamClient skipping = open(stream, "on-expired-transaction", "skip")) {
+      PreparedTransaction old = new PreparedTransaction(new UUID(0, 12345), 0);
+      assertFails(() -> client.commit(old), "unknown", "'on-expired-transaction'", "--transaction-retention");
+      skipping.commit(old);
     }
   }
 

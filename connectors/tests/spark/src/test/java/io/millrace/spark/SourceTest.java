@@ -197,6 +197,19 @@ class SourceTest extends SparkTestBase {
   }
 
   @Test
+  @DisplayName("source: SQL reads a stream as a view")
+  void sql() {
+    stream.writeNumbered(5, 50);
+    String options = " USING millrace OPTIONS (uri '" + server.uri() + "', stream '" + stream.name() + "')";
+    spark().sql("CREATE TEMPORARY VIEW events" + options);
+    assertEquals(50, spark().sql("SELECT * FROM events").count());
+    // Spark 3.5 has no catalog tables for such a source.
+    if (spark().version().startsWith("3.")) return;
+    spark().sql("CREATE TABLE stored" + options);
+    assertEquals(50, spark().sql("SELECT * FROM stored").count());
+  }
+
+  @Test
   @DisplayName("source: errors name the stream and the option to change")
   @SuppressWarnings("deprecation")
   void badOptions() {

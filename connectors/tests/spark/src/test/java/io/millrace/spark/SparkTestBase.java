@@ -32,6 +32,7 @@ abstract class SparkTestBase {
   static SparkSession.Builder session() {
     return SparkSession.builder()
         .config("spark.ui.enabled", false)
+        .config("spark.sql.warehouse.dir", "target/warehouse")
         .config("spark.driver.host", "127.0.0.1")
         .config("spark.sql.shuffle.partitions", 2)
         .config("spark.hadoop.fs.crash.impl", CrashingFileSystem.class.getName());

@@ -108,7 +108,8 @@ class FollowerTest {
     try (Flink flink = Flink.start(4, eager)) {
       TestStream stream = Sources.history(100, 2);
       StreamExecutionEnvironment env = flink.env(2);
-      Output output = Output.of(Sources.read(env, stream).keyBy(Numbered::key));
+      Output output =
+          Output.of(Sources.read(env, stream).map(event -> event).name("parse").startNewChain().keyBy(Numbered::key));
       JobID job = env.executeAsync().getJobID();
       output.await(100);
       Sources.assertFails(follower(flink, job, stream, "operators", "nothing")::run, "'operators'", "Source: events");
@@ -126,6 +127,7 @@ class FollowerTest {
       }
       Sources.grow(stream, 100, 6);
       Await.until("the source has the maximum", () -> parallelism(flink, job, "events") == 4);
+      assertEquals(4, parallelism(flink, job, "parse"));
       assertEquals(2, parallelism(flink, job, "output"));
       Sources.grow(stream, 100, 1);
       Await.until("the source has the minimum", () -> parallelism(flink, job, "events") == 2);

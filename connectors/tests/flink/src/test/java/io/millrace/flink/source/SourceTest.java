@@ -157,7 +157,7 @@ class SourceTest {
     TestStream other = TestServer.shared().createStream(1);
     StreamExecutionEnvironment env = restoring(savepoint, 1);
     readWithUid(env, other);
-    Sources.assertFails(env::execute, stream.name(), other.name(), "'stream'");
+    Sources.assertFails(env::execute, other.name(), "'stream'");
   }
 
   /** The savepoint is a resource. To regenerate it, run this test on Flink 1.20 with -Dsavepoint.write=FILE. */
