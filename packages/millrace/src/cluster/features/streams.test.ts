@@ -154,7 +154,9 @@ test('cluster: every stream is archived and evicted by its policy, and none can 
       while ((await orders.info()).tiers!.local > 0) await world.sleep(1000)
     }
     deepStrictEqual(sorted(await valuesOf(orders)), range(0, 60))
-    strictEqual([...cluster.bucket.objects.keys()].filter((name) => name.includes('/orders/')).length, 12)
+    // After a fail-over, the new owner may upload a chunk again under its own term.
+    const chunks = [...cluster.bucket.objects.keys()].filter((name) => name.includes('/orders/'))
+    strictEqual(new Set(chunks.map((name) => name.replace(/-\d+$/, ''))).size, 12)
   }))
 
 test('cluster: a node that is out of memory for metadata stops the creation of streams on all', () =>
