@@ -155,9 +155,11 @@ async function bundle(format: 'esm' | 'cjs', entries: readonly string[], directo
   })
 }
 
-/** Removes the sections of a document that apply only to a checkout. */
+/** Removes the sections of a document that apply only to a checkout. Links to the connectors' sources become paths. */
 function forUsers(text: string): string {
-  return text.replaceAll(/^<!-- checkout -->$[\s\S]*?^<!-- \/checkout -->\n\n?/gm, '')
+  return text
+    .replaceAll(/^<!-- checkout -->$[\s\S]*?^<!-- \/checkout -->\n\n?/gm, '')
+    .replaceAll(/\[[^\]]+\]\(\.\.\/\.\.\/(connectors\/[^)]+)\)/g, '`$1` in the source repository')
 }
 
 function publishedManifest(): object {
