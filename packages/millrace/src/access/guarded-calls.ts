@@ -15,6 +15,7 @@ import {
   tableResource,
 } from '../protocol/access/resources.ts'
 import { CALL_RIGHTS, isForAnybody, isTable, subjectOf } from '../protocol/access/rights.ts'
+import { ADMIN_CHANGES } from '../protocol/controller/admin.ts'
 import { AccessOperation, type KeyValueTableInfo, type StreamInfo } from '../protocol/controller/messages.ts'
 import {
   type Admit,
@@ -62,7 +63,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
   return serviceOf(async (rpc, request, context) => {
     const call = (what = request): Promise<object> => callByName(service, { rpc, request: what, context })
     const identity = admit(rpc, context)
-    const isAudited = AUDITED.test(rpc)
+    const isAudited = AUDITED.test(rpc) || ADMIN_CHANGES.has(rpc)
     if (identity === undefined && !isAudited) return call()
     const seq = tokens.nextSeq()
     const { remoteAddress } = context

@@ -46,6 +46,8 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   'not-retained': Exit.failed,
   'disk-full': Exit.failed,
   'memory-full': Exit.failed,
+  'quota-exceeded': Exit.failed,
+  'no-capacity': Exit.failed,
   'data-loss': Exit.failed,
   locked: Exit.failed,
   unavailable: Exit.unreachable,

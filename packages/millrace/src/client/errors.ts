@@ -1,5 +1,6 @@
 /** The constructors of `MillraceError`, and conversions from the errors of lower layers. */
 import { NetworkError, TlsError } from '../base/host.ts'
+import { parseRejection } from '../protocol/controller/rejection.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { EVENT_BYTES_MAX } from './write/event-queue.ts'
 import { parseCodedMessage } from '../protocol/wire/coded-message.ts'
@@ -235,7 +236,7 @@ const CONTROLLER_CODES: Readonly<Partial<Record<ControllerError['code'], ErrorCo
 }
 
 function fromControllerError(error: ControllerError, stream: string): MillraceError {
-  const coded = parseCodedMessage(error.message)
+  const coded = parseRejection(error) ?? parseCodedMessage(error.message)
   if (coded !== undefined) return new MillraceError(coded.code, coded.text, { stream, cause: error })
   const code = CONTROLLER_CODES[error.code] ?? 'internal'
   if (code === 'stream-not-found') return streamNotFound(stream)

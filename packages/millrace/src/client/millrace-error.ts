@@ -27,6 +27,8 @@ const RETRYABLE = {
   locked: true,
   'disk-full': true,
   'memory-full': true,
+  'quota-exceeded': false,
+  'no-capacity': false,
   'data-loss': false,
   unavailable: true,
   unauthorized: false,

@@ -51,6 +51,7 @@ import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
 import { Tombstones } from './stream/tombstones.ts'
 import { tableCalls } from './calls/tables.ts'
+import { tenantCalls } from './calls/tenants.ts'
 import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
 import { topicCalls } from './topics.ts'
@@ -195,6 +196,7 @@ export function createController(options: ControllerOptions): Controller {
     ...watermarkCalls(watermarks),
     ...groupCalls(scopes, host.random),
     ...tableCalls(scopes),
+    ...tenantCalls(scopes),
   }
   const topics = topicCalls({
     scopes,

@@ -3,6 +3,7 @@ import { unreachable } from '../base/assert.ts'
 import type { Random } from '../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
+import type { ScopeSettings } from '../protocol/tenants.ts'
 import { Directory, type ListedName } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/queues.ts'
@@ -28,6 +29,8 @@ export interface ScopeRecord {
    * Random part of the table name. Keeps delayed calls for a deleted scope from reaching a new one of the same name.
    */
   readonly id: string
+  /** Absent until something is set. Earlier releases keep this field, and ignore it. */
+  readonly tenant?: ScopeSettings
 }
 
 export const SCOPE_CODEC: RecordCodec<ScopeRecord> = plainCodec('scope')
@@ -196,6 +199,18 @@ export class Scopes {
         }
       },
     )
+  }
+
+  /** Resolves with the result of `change` once it is stored, or with undefined if the scope does not exist. */
+  changeTenant(
+    scope: string,
+    change: (before: ScopeSettings | undefined) => ScopeSettings,
+  ): Promise<ScopeSettings | undefined> {
+    return this.#workflow.change<ScopeSettings | undefined>(keyOf(scope), (record) => {
+      if (record === undefined) return { answer: undefined }
+      const tenant = change(record.tenant)
+      return { next: { ...record, tenant }, answerFor: () => tenant }
+    })
   }
 
   #newScope(): ScopeRecord {

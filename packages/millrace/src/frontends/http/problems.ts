@@ -62,6 +62,8 @@ const STATUSES: Readonly<Record<ErrorCode, number>> = {
   unavailable: 503,
   'disk-full': 507,
   'memory-full': 507,
+  'quota-exceeded': 507,
+  'no-capacity': 409,
 }
 
 /** An error of unknown kind gets the code `internal`, and its message stays on the server. */

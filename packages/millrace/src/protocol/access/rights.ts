@@ -161,6 +161,8 @@ export const CALL_RIGHTS: CallRights = {
   updateReaderGroup: groupOfStreams,
   getStreamConfiguration: stream('describe'),
   listStreamsInScopeForTag: listIn,
+  // Millrace's own calls.
+  updateScope: administration,
 }
 
 /** Calls whose required right is on a parent of the resource that they affect. */
@@ -168,6 +170,7 @@ const SUBJECTS: { readonly [N in RpcName]?: (request: RequestOf<N>) => string | 
   createStream: ({ streamInfo }) => streamResource(streamInfo.scope, streamInfo.stream),
   createKeyValueTable: ({ scope, kvtName }) => tableResource(scope, kvtName),
   deleteScopeRecursive: ({ scope }) => scopeResource(scope),
+  updateScope: ({ scope }) => scopeResource(scope),
 }
 
 /** The resource that a call affects, or empty if there is none. Not for calls that need no authentication. */

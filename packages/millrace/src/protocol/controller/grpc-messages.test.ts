@@ -12,7 +12,7 @@ test('grpc messages: every RPC, field name, field number and enum value is that 
   const expected = JSON.parse(readFileSync(golden, 'utf8')) as string[]
   deepStrictEqual(describeContract().toSorted(), expected.toSorted())
   strictEqual(RPC_NAMES.length, 46)
-  strictEqual(new Set(GRPC_METHODS.map((method) => method.path)).size, 46)
+  strictEqual(new Set(GRPC_METHODS.map((method) => method.path)).size, GRPC_METHODS.length)
 })
 
 test('grpc messages: the constants in messages.ts have the values of Controller.proto', () => {

@@ -13,6 +13,7 @@ import {
 } from '@bufbuild/protobuf'
 import { BinaryReader, WireType } from '@bufbuild/protobuf/wire'
 import { unreachable } from '../../base/assert.ts'
+import { ADMIN_CALLS, ADMIN_RPC_NAMES, type AdminRpcName } from './admin.ts'
 import { ControllerService } from './gen/Controller_pb.js'
 import { ControllerError, type ControllerErrorCode, RPC_NAMES, type RpcName } from './service.ts'
 
@@ -26,7 +27,7 @@ export interface GrpcMethod {
   readonly decodeResponse: (bytes: Buffer) => object
 }
 
-export const GRPC_METHODS: readonly GrpcMethod[] = RPC_NAMES.map((rpc) => {
+const PRAVEGA_METHODS: readonly GrpcMethod[] = RPC_NAMES.map((rpc) => {
   const { input, output } = ControllerService.method[rpc]
   return {
     rpc,
@@ -40,6 +41,36 @@ export const GRPC_METHODS: readonly GrpcMethod[] = RPC_NAMES.map((rpc) => {
     decodeResponse: (bytes) => decode(output, bytes),
   }
 })
+
+const ADMIN_METHODS: readonly GrpcMethod[] = ADMIN_RPC_NAMES.map((rpc) => ({
+  rpc,
+  path: `/millrace.v1.AdminService/${rpc}`,
+  encodeRequest: (message) => Buffer.from(JSON.stringify(message)),
+  decodeRequest: (bytes) => decodeAdminRequest(rpc, bytes),
+  encodeResponse: (message) => Buffer.from(JSON.stringify(message)),
+  decodeResponse: (bytes) => JSON.parse(bytes.toString()) as object,
+}))
+
+export const GRPC_METHODS: readonly GrpcMethod[] = [...PRAVEGA_METHODS, ...ADMIN_METHODS]
+
+/** Bounds the time and memory of parsing, as `PARTS_MAX` does for protobuf. */
+const ADMIN_REQUEST_BYTES_MAX = 128 * 1024
+
+function decodeAdminRequest(rpc: AdminRpcName, bytes: Buffer): object {
+  try {
+    if (bytes.length > ADMIN_REQUEST_BYTES_MAX) throw new Error(`it exceeds ${ADMIN_REQUEST_BYTES_MAX} bytes`)
+    const request = JSON.parse(bytes.toString(), (key, value: unknown) => {
+      // The calls between nodes and the stored records give these names a meaning.
+      if (key === '$n' || key === '$m') throw new Error(`the name ${key} is reserved`)
+      return value
+    }) as Fields
+    for (const name of ADMIN_CALLS[rpc].names)
+      if (typeof request[name] !== 'string') throw new Error(`${name} must be a string`)
+    return request
+  } catch (error) {
+    throw new ControllerError('invalid-argument', `Invalid request for ${rpc}: ${(error as Error).message}`)
+  }
+}
 
 /** The number of each code in gRPC. */
 export const GRPC_CODES: Readonly<Record<ControllerErrorCode, number>> = {

@@ -1,14 +1,15 @@
 /**
  * The controller as its callers see it: the 46 RPCs of Pravega 0.13's ControllerService, over any transport (a call in the
  * process, `Host.network` or gRPC). Failures that Pravega's clients handle are a status in the response; all others
- * throw a `ControllerError`.
+ * throw a `ControllerError`. Millrace's own calls are in `admin.ts`.
  */
+import { ADMIN_CHANGES, ADMIN_RPC_NAMES, type AdminRpcName, type AdminService } from './admin.ts'
 import type * as m from './messages.ts'
 import type { Address } from '../../base/host.ts'
 import type { Identity } from '../access/identity.ts'
 
 /* biome-ignore format: one line an RPC */
-export interface ControllerService {
+export interface ControllerService extends AdminService {
   getControllerServerList(request: m.ServerRequest, call?: CallContext): Promise<m.ServerResponse>
   createStream(request: m.StreamConfig, call?: CallContext): Promise<m.CreateStreamStatus>
   updateStream(request: m.StreamConfig, call?: CallContext): Promise<m.UpdateStreamStatus>
@@ -68,6 +69,8 @@ export interface ControllerClient extends ControllerService {
 
 export type RpcName = keyof ControllerService
 
+export type PravegaRpcName = Exclude<RpcName, AdminRpcName>
+
 /**
  * Metadata key for an idempotency id, shared by all attempts of one call. The controller replays its first response
  * until it restarts or thousands of other calls evict the entry, so calls must still be safe to retry. Pravega's
@@ -93,6 +96,7 @@ export const NON_IDEMPOTENT: ReadonlySet<RpcName> = new Set<RpcName>([
   'createKeyValueTable',
   'deleteKeyValueTable',
   'commitTransaction',
+  ...ADMIN_CHANGES,
 ])
 
 /**
@@ -209,7 +213,7 @@ export class ControllerError extends Error {
   }
 }
 
-const rpcs: Record<RpcName, true> = {
+const rpcs: Record<PravegaRpcName, true> = {
   getControllerServerList: true,
   createStream: true,
   updateStream: true,
@@ -258,14 +262,14 @@ const rpcs: Record<RpcName, true> = {
   listStreamsInScopeForTag: true,
 }
 
-/** Every RPC, in the order of Controller.proto. The type of `rpcs` makes sure that none is missing. */
-export const RPC_NAMES: readonly RpcName[] = Object.keys(rpcs) as RpcName[]
+/** Every RPC of Pravega, in the order of Controller.proto. The type of `rpcs` makes sure that none is missing. */
+export const RPC_NAMES: readonly PravegaRpcName[] = Object.keys(rpcs) as PravegaRpcName[]
 
 /** Creates a service that passes every call to one function. Both ends of each transport are built with it. */
 export function serviceOf(
   call: (rpc: RpcName, request: object, context: CallContext) => Promise<object>,
 ): ControllerService {
-  const methods = RPC_NAMES.map((rpc) => [
+  const methods = [...RPC_NAMES, ...ADMIN_RPC_NAMES].map((rpc) => [
     rpc,
     (request: object, context: CallContext = {}): Promise<object> => call(rpc, request, context),
   ])

@@ -1,0 +1,30 @@
+/**
+ * The controller's calls that Pravega does not have. Over gRPC they form a second service, whose messages are plain
+ * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
+ */
+import type { ScopeSettings, ScopeUpdate } from '../tenants.ts'
+import type { CallContext, RpcName } from './service.ts'
+
+/* biome-ignore format: one line an RPC */
+export interface AdminService {
+  updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
+}
+
+export type AdminRpcName = keyof AdminService
+
+interface AdminCall {
+  /** The fields of the request that rights depend on. They must be strings. The handler validates all others. */
+  readonly names: readonly string[]
+  /** The call is audited, and a retry gets the response of the first attempt. */
+  readonly changes?: true
+}
+
+export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
+  updateScope: { names: ['scope'], changes: true },
+}
+
+export const ADMIN_RPC_NAMES: readonly AdminRpcName[] = Object.keys(ADMIN_CALLS) as AdminRpcName[]
+
+export const ADMIN_CHANGES: ReadonlySet<RpcName> = new Set(
+  ADMIN_RPC_NAMES.filter((rpc) => ADMIN_CALLS[rpc].changes),
+)

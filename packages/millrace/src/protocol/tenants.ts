@@ -1,0 +1,83 @@
+/** Tenants: what an administrator sets for a scope, what the scope uses, and the rules that each process enforces. */
+
+/** The limits of a scope. An absent field is unlimited. */
+export interface Quota {
+  /** Soft limit on the stored bytes, wherever they are kept. */
+  readonly bytes?: number
+  /** Soft limit on the number of streams. */
+  readonly streams?: number
+  /** Soft limit on the number of open segments. */
+  readonly segments?: number
+  /** How long the scope may exceed a soft limit before growth is refused. If absent, soft limits only warn. */
+  readonly graceMs?: number
+  /** Writes beyond this rate are delayed. */
+  readonly writeBytesPerSecond?: number
+  /** Reads beyond this rate are delayed. */
+  readonly readBytesPerSecond?: number
+  /** The most that the guarantees of all the scope's segments may add up to. */
+  readonly guaranteedBytesPerSecond?: number
+}
+
+/** What an administrator has set for a scope. */
+export interface ScopeSettings {
+  readonly quota: Quota
+  /** The scope's share of a saturated server, relative to other scopes. Default: 1. */
+  readonly weight: number
+}
+
+/** A change of {@link ScopeSettings}. An absent field keeps its value, and `null` removes it. */
+export interface ScopeUpdate {
+  readonly quota?: { readonly [Name in keyof Quota]?: number | null | undefined } | null | undefined
+  readonly weight?: number | null | undefined
+}
+
+export type SoftLimit = 'bytes' | 'streams' | 'segments'
+
+/** A soft limit that a scope exceeds. */
+export interface ExceededLimit {
+  readonly limit: SoftLimit
+  /** When the scope was first seen above the limit, in ms since 1970. */
+  readonly sinceMs: number
+  /** Whether the grace period has ended, so that growth is refused. */
+  readonly isEnforced: boolean
+}
+
+/** What a scope uses, beside its settings. */
+export interface ScopeUsage extends ScopeSettings {
+  readonly scope: string
+  /** All stored bytes: events, open transactions, tables, the state of groups and Kafka's order logs. */
+  readonly bytes: number
+  /** Without internal streams. */
+  readonly streams: number
+  /** The open segments of these streams. */
+  readonly segments: number
+  /** The sum of the guarantees of all open segments. */
+  readonly guaranteedBytesPerSecond: number
+  /** The write rate that is guaranteed to each segment of a stream. */
+  readonly guarantees: readonly { readonly stream: string; readonly bytesPerSecond: number }[]
+  readonly exceeded: readonly ExceededLimit[]
+}
+
+/** What one process enforces for a scope. */
+export interface ScopeRules {
+  readonly weight: number
+  /** This process's share of the scope's rates. Absent: unlimited. */
+  readonly writeBytesPerSecond?: number | undefined
+  readonly readBytesPerSecond?: number | undefined
+  /** If present, writes are refused with `quota-exceeded` and this text. */
+  readonly refusal?: string | undefined
+  /** By stream name, without the scope: the bytes per second that are guaranteed to each of its segments. */
+  readonly guarantees: ReadonlyMap<string, number>
+}
+
+/** By scope. A scope that is not listed has weight 1, no limits and no guarantees. */
+export type TenantRules = ReadonlyMap<string, ScopeRules>
+
+/** The rates that a scope's clients have recently asked of one process. */
+export interface ScopeDemand {
+  readonly writeBytesPerSecond: number
+  readonly readBytesPerSecond: number
+}
+
+/** By scope. */
+export type TenantDemand = ReadonlyMap<string, ScopeDemand>
