@@ -11,7 +11,7 @@ const IGNORED = ['**/node_modules', '**/dist', '**/target', '**/gen']
 /** The layers that each layer may import, besides itself. See ARCHITECTURE.md. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
   base: [],
-  admission: ['base'],
+  admission: ['base', 'protocol'],
   protocol: ['base'],
   access: ['base', 'protocol'],
   'segment-store': ['base', 'protocol', 'admission'],

@@ -12,6 +12,7 @@ import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
 import { DeadlineError, type Flow, type FlowHandler } from './flow.ts'
 import { type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
 import { Scheduler, type Task } from './scheduler.ts'
+import { type Capacity, Tenants } from './tenants.ts'
 
 /** How long a connection may stay anonymous. The same limit applies to a TLS handshake. */
 export const AUTHENTICATION_MS = 30_000
@@ -31,9 +32,11 @@ export interface AdmissionStats extends Readonly<Usage> {
 }
 
 export class AdmissionControl {
+  readonly tenants: Tenants
   readonly #shared: Shared
 
-  constructor(clock: Clock, budget: Budget = budgetOf()) {
+  constructor(clock: Clock, budget: Budget = budgetOf(), capacity?: Capacity) {
+    this.tenants = new Tenants(clock, capacity)
     this.#shared = new Shared(clock, budget)
   }
 

@@ -5,6 +5,7 @@
 import { hostname } from 'node:os'
 import { type Budget, budgetOf } from '../admission/budget.ts'
 import { AdmissionControl } from '../admission/control.ts'
+import type { Capacity } from '../admission/tenants.ts'
 import { deferred } from '../base/deferred.ts'
 import { type Address, type Host, type ServerTls, showAddress } from '../base/host.ts'
 import { LoopDelay } from './monitoring/loop-delay.ts'
@@ -68,6 +69,8 @@ export interface ServerOptions extends ControllerSettings {
    * and below the descriptor limit of the process.
    */
   readonly maxConnections?: number | undefined
+  /** The bytes per second that this process can write. Weights and guarantees need it. */
+  readonly capacity?: number | undefined
   /** The limit on memory for streams, writers and tables, in bytes. Default: no limit. */
   readonly stateBytesMax?: number | undefined
   /** The number of segment containers of a new store. Default: 16. It cannot be changed later. */
@@ -159,7 +162,7 @@ async function start(options: ServerOptions): Promise<Server> {
     clock: delay.watch(real.clock),
     network: overlayNetwork(memoryNetwork(real.clock), real.network),
   }
-  const admission = new AdmissionControl(host.clock, budgetFor(options))
+  const admission = new AdmissionControl(host.clock, budgetFor(options), capacityFor(options))
   const secret = deferred<TokenSecret>()
   secret.promise.catch(() => undefined)
   const streamTokens = new StreamTokens(host.clock, secret.promise)
@@ -493,6 +496,13 @@ function budgetFor({ host, listen, memoryBytes, maxConnections }: ServerOptions)
   // Asking for the descriptor limit takes milliseconds, which an embedded store without ports need not spend.
   const possible = listen === undefined ? undefined : host.network.connectionsMax?.()
   return { ...budget, connections: Math.min(budget.connections, possible ?? Infinity) }
+}
+
+/** A journal in a bucket takes much longer to confirm a write than a disk does. */
+function capacityFor({ capacity, cluster }: ServerOptions): Capacity | undefined {
+  return capacity === undefined
+    ? undefined
+    : { bytesPerSecond: capacity, windowMs: cluster === undefined ? 50 : 250 }
 }
 
 /** `onHeld` is called when the directory is locked, before the log is read. */

@@ -1,0 +1,160 @@
+/**
+ * Decides the order in which writes enter the log, by mClock (Gulati, Merchant and Varman, OSDI 2010). A write whose
+ * reservation is due enters at once. The others share a window of bytes that are not durable yet. The next one comes from the
+ * tenant with the lowest weighted tag that is within its limit.
+ */
+import type { Clock, Timer } from '../base/host.ts'
+
+/** A smaller write costs the disk and the processor about as much. */
+const COST_BYTES_MIN = 4096
+/** A tenant that has fallen behind may overfill the window, until the log holds this much of its capacity. */
+const CATCH_UP_MS = 500
+/** How long an unused rate is saved up. */
+const BURST_MS = 1000
+
+/** A token bucket that can go into debt, so that a request of any size passes. It serves as a reservation or limit tag. */
+export class Rate {
+  bytesPerSecond = 1
+  #balance = Infinity
+  #atMs = 0
+
+  /** The time until the debt is repaid, with that of `queuedBytes`. */
+  delayMs(nowMs: number, queuedBytes = 0): number {
+    const perMs = this.bytesPerSecond / 1000
+    this.#balance = Math.min(this.#balance + (nowMs - this.#atMs) * perMs, BURST_MS * perMs)
+    this.#atMs = nowMs
+    return Math.max(0, Math.ceil((queuedBytes - this.#balance) / perMs))
+  }
+
+  charge(nowMs: number, bytes: number): void {
+    this.delayMs(nowMs)
+    this.#balance -= bytes
+  }
+}
+
+/** The writes of one tenant. */
+export class WriteQueue {
+  weight = 1
+  limit: Rate | undefined
+  /** The bytes that it has written by weight, divided by its weight. */
+  tag = 0
+  /** Oldest first. */
+  readonly waiting: Set<Write> = new Set()
+  waitingBytes = 0
+}
+
+export interface Write {
+  readonly queue: WriteQueue
+  readonly reservation: Rate | undefined
+  readonly bytes: number
+  /** Called when a write that had to wait has entered. Never called from within a call of `MClock`. */
+  resume(): void
+}
+
+export class MClock {
+  readonly #clock: Clock
+  readonly #windowBytes: number
+  readonly #catchUpBytes: number
+  /** Queues that are not empty. */
+  readonly #backlogged = new Set<WriteQueue>()
+  /** Waiting writes that have a reservation. */
+  readonly #reserved = new Set<Write>()
+  #inFlightBytes = 0
+  /** The highest tags before and after a write that entered through the open window. */
+  #virtual = { start: 0, finish: 0 }
+  #timer: Timer | undefined
+  #isDispatchDue = false
+
+  /** With a capacity of `Infinity`, only limits make a write wait. */
+  constructor(clock: Clock, bytesPerSecond: number, windowMs: number) {
+    this.#clock = clock
+    this.#windowBytes = (bytesPerSecond * windowMs) / 1000
+    this.#catchUpBytes = (bytesPerSecond * CATCH_UP_MS) / 1000
+  }
+
+  /** Returns false if the write has to wait for `resume`. In both cases, call `leave` once. */
+  enter(write: Write): boolean {
+    const { queue } = write
+    const nowMs = this.#clock.monotonicMs()
+    const isFirst = queue.waiting.size === 0
+    if (write.reservation?.delayMs(nowMs) === 0 || (isFirst && this.#mayWrite(queue, nowMs))) {
+      this.#admit(write, nowMs)
+      return true
+    }
+    queue.waiting.add(write)
+    queue.waitingBytes += write.bytes
+    this.#backlogged.add(queue)
+    if (write.reservation !== undefined) this.#reserved.add(write)
+    this.dispatchSoon()
+    return false
+  }
+
+  /** The write is durable, has failed, or no longer wants to wait. */
+  leave(write: Write): void {
+    if (!this.#dequeue(write)) this.#inFlightBytes -= write.bytes
+    this.dispatchSoon()
+  }
+
+  /** Runs once per batch: one fsync can complete thousands of writes. */
+  dispatchSoon(): void {
+    if (this.#isDispatchDue || (this.#backlogged.size === 0 && this.#timer === undefined)) return
+    this.#isDispatchDue = true
+    // Not queueMicrotask, which fake-timer libraries replace.
+    void Promise.resolve().then(() => this.#dispatch())
+  }
+
+  #dispatch(): void {
+    const nowMs = this.#clock.monotonicMs()
+    this.#isDispatchDue = false
+    for (let write; (write = this.#next(nowMs)) !== undefined; ) {
+      this.#dequeue(write)
+      this.#admit(write, nowMs)
+      write.resume()
+    }
+    // A write that waits only for the window needs no timer.
+    let delayMs = Infinity
+    for (const { limit } of this.#backlogged) delayMs = Math.min(delayMs, limit?.delayMs(nowMs) || Infinity)
+    for (const { reservation } of this.#reserved) delayMs = Math.min(delayMs, reservation!.delayMs(nowMs))
+    this.#timer?.cancel()
+    this.#timer = delayMs === Infinity ? undefined : this.#clock.setTimer(delayMs, () => this.#dispatch())
+  }
+
+  #next(nowMs: number): Write | undefined {
+    for (const write of this.#reserved) if (write.reservation!.delayMs(nowMs) === 0) return write
+    let lowest: WriteQueue | undefined
+    for (const queue of this.#backlogged)
+      if (queue.tag < (lowest?.tag ?? Infinity) && this.#mayWrite(queue, nowMs)) lowest = queue
+    return lowest?.waiting.values().next().value
+  }
+
+  /**
+   * A connection offers one write at a time, and its next one arrives when others have filled the window again. So a tenant
+   * that is behind may overfill the window. Otherwise shares would follow the number of connections.
+   */
+  #mayWrite(queue: WriteQueue, nowMs: number): boolean {
+    const bytesMax = queue.tag < this.#virtual.finish ? this.#catchUpBytes : this.#windowBytes
+    return this.#inFlightBytes < bytesMax && (queue.limit?.delayMs(nowMs) ?? 0) === 0
+  }
+
+  #admit({ queue, reservation, bytes }: Write, nowMs: number): void {
+    queue.limit?.charge(nowMs, bytes)
+    if (reservation?.delayMs(nowMs) === 0) reservation.charge(nowMs, bytes)
+    else {
+      // An idle tenant saves up one window at most.
+      const start = Math.max(queue.tag, this.#virtual.start - this.#windowBytes / queue.weight)
+      queue.tag = start + Math.max(bytes, COST_BYTES_MIN) / queue.weight
+      if (this.#inFlightBytes < this.#windowBytes && queue.tag > this.#virtual.finish)
+        this.#virtual = { start: Math.max(start, this.#virtual.start), finish: queue.tag }
+    }
+    this.#inFlightBytes += bytes
+  }
+
+  #dequeue(write: Write): boolean {
+    const { queue } = write
+    if (!queue.waiting.delete(write)) return false
+    queue.waitingBytes -= write.bytes
+    this.#reserved.delete(write)
+    if (queue.waiting.size === 0) this.#backlogged.delete(queue)
+    return true
+  }
+}

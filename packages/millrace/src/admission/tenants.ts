@@ -1,0 +1,259 @@
+/**
+ * Enforces the rules of tenants in one process, for all protocols. Bytes are charged where they reach the store: in the wire
+ * protocol's appends and reads, and in Kafka's partitions. Internal streams are never charged, delayed or refused.
+ */
+import type { Clock } from '../base/host.ts'
+import { untilAborted } from '../base/waiting.ts'
+import { isInternalName, primarySegmentName } from '../protocol/names.ts'
+import type { ScopeDemand, ScopeRules, TenantDemand, TenantRules } from '../protocol/tenants.ts'
+import { MClock, Rate, type Write, WriteQueue } from './mclock.ts'
+
+/** A write within its guarantee that takes longer than this to become durable has missed it. */
+const GUARANTEE_LAG_MS = 1000
+/** What is known of an idle scope or segment is dropped after this time. */
+const IDLE_MS = 10 * 60_000
+
+export type Direction = 'write' | 'read'
+
+export interface Capacity {
+  /** `--capacity`. Without it, weights and guarantees have no effect. */
+  readonly bytesPerSecond: number
+  /** The log takes writes for this long ahead of its fsyncs. It must exceed the log's latency, or the log would idle. */
+  readonly windowMs: number
+}
+
+/** The place of one write in the schedule. */
+export interface Turn {
+  /** Whether the write must not enter the log yet. */
+  readonly isWaiting: boolean
+  /** Call it when the write is durable, has failed or is given up. Further calls do nothing. */
+  end(): void
+}
+
+/** Totals since the scope became active in this process. */
+export interface TenantStats {
+  readonly scope: string
+  /** The sum of the times that requests have waited. */
+  readonly delayedMs: Readonly<Record<Direction, number>>
+  readonly guaranteeMissedMs: number
+}
+
+class Tenant implements TenantStats {
+  readonly scope: string
+  readonly queue = new WriteQueue()
+  /** By segment. */
+  readonly reservations = new Map<string, { readonly rate: Rate; usedMs: number }>()
+  readonly delayedMs = { write: 0, read: 0 }
+  rules: ScopeRules | undefined
+  readLimit: Rate | undefined
+  /** Since the last call of `demand`. */
+  bytes = { write: 0, read: 0 }
+  guaranteeMissedMs = 0
+  missedUntilMs = 0
+  usedMs = 0
+
+  constructor(scope: string) {
+    this.scope = scope
+  }
+
+  setRules(rules: ScopeRules | undefined): void {
+    this.rules = rules
+    this.queue.weight = rules?.weight ?? 1
+    this.queue.limit = withRate(this.queue.limit, rules?.writeBytesPerSecond)
+    this.readLimit = withRate(this.readLimit, rules?.readBytesPerSecond)
+  }
+
+  /** Transactions and large events use the reservation of the segment that they will be merged into. */
+  reservationOf(stream: string, segment: string, nowMs: number): Rate | undefined {
+    const bytesPerSecond = this.rules?.guarantees.get(stream)
+    if (bytesPerSecond === undefined) return undefined
+    const name = primarySegmentName(segment)
+    const rate = withRate(this.reservations.get(name)?.rate, bytesPerSecond)!
+    this.reservations.set(name, { rate, usedMs: nowMs })
+    return rate
+  }
+}
+
+export class Tenants {
+  readonly #clock: Clock
+  readonly #mclock: MClock
+  readonly #hasCapacity: boolean
+  readonly #tenants = new Map<string, Tenant>()
+  #rules: TenantRules = new Map()
+  #demandSinceMs: number
+  #sweptMs = 0
+
+  constructor(clock: Clock, capacity?: Capacity) {
+    this.#clock = clock
+    this.#hasCapacity = capacity !== undefined
+    this.#mclock = new MClock(clock, capacity?.bytesPerSecond ?? Infinity, capacity?.windowMs ?? 1)
+    this.#demandSinceMs = clock.monotonicMs()
+  }
+
+  /** False without rules and without a capacity. Nothing is delayed or refused then, so a hot path need not ask. */
+  get isActive(): boolean {
+    return this.#hasCapacity || this.#rules.size > 0
+  }
+
+  /** Replaces all rules. Debts carry over. */
+  setRules(rules: TenantRules): void {
+    this.#rules = rules
+    for (const tenant of this.#tenants.values()) tenant.setRules(rules.get(tenant.scope))
+    this.#mclock.dispatchSoon()
+  }
+
+  /** The rates since the previous call. A scope that is at its limit asks for twice as much, so that its share can grow. */
+  demand(): TenantDemand {
+    const nowMs = this.#clock.monotonicMs()
+    const seconds = Math.max(nowMs - this.#demandSinceMs, 1) / 1000
+    const demand = new Map<string, ScopeDemand>()
+    this.#demandSinceMs = nowMs
+    for (const tenant of this.#tenants.values()) {
+      const rateOf = (bytes: number, limit: Rate | undefined): number => {
+        const isLimited = limit !== undefined && limit.delayMs(nowMs, limit.bytesPerSecond / 4) > 0
+        return Math.ceil(isLimited ? 2 * limit.bytesPerSecond : bytes / seconds)
+      }
+      const writeBytesPerSecond = rateOf(tenant.bytes.write, tenant.queue.limit)
+      const readBytesPerSecond = rateOf(tenant.bytes.read, tenant.readLimit)
+      tenant.bytes = { write: 0, read: 0 }
+      if (writeBytesPerSecond + readBytesPerSecond > 0)
+        demand.set(tenant.scope, { writeBytesPerSecond, readBytesPerSecond })
+    }
+    return demand
+  }
+
+  /** Why writes to `scope/stream`, or to a segment of it, are refused with `quota-exceeded`. Undefined if they are not. */
+  refusalOf(name: string): string | undefined {
+    const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
+    return user && this.#rules.get(user.scope)?.refusal
+  }
+
+  /** How long the scope needs to get back within its rate limit, in whole ms. It charges nothing. */
+  delayMs(scope: string, direction: Direction): number {
+    const tenant = this.#tenants.get(scope)
+    const limit = direction === 'write' ? tenant?.queue.limit : tenant?.readLimit
+    return (
+      limit?.delayMs(this.#clock.monotonicMs(), direction === 'write' ? tenant!.queue.waitingBytes : 0) ?? 0
+    )
+  }
+
+  /**
+   * Charges a write to a segment. If the turn is waiting, `resume` is called later, and must pass the write to the log at once.
+   * Undefined for a write that is not scheduled.
+   */
+  enter(segment: string, bytes: number, resume: () => void): Turn | undefined {
+    const user = this.isActive ? userPartsOf(segment) : undefined
+    if (user === undefined || !(this.#hasCapacity || this.#rules.has(user.scope))) return undefined
+    const clock = this.#clock
+    const sinceMs = clock.monotonicMs()
+    const tenant = this.#tenantOf(user.scope, sinceMs)
+    const reservation = tenant.reservationOf(user.stream, segment, sinceMs)
+    const isGuaranteed = reservation?.delayMs(sinceMs) === 0
+    const write: Write = {
+      queue: tenant.queue,
+      reservation,
+      bytes,
+      resume: () => {
+        turn.isWaiting = false
+        tenant.delayedMs.write += clock.monotonicMs() - sinceMs
+        resume()
+      },
+    }
+    let hasEnded = false
+    const end = (): void => {
+      if (hasEnded) return
+      hasEnded = true
+      this.#mclock.leave(write)
+      const nowMs = clock.monotonicMs()
+      if (!isGuaranteed || nowMs - sinceMs <= GUARANTEE_LAG_MS) return
+      tenant.guaranteeMissedMs += nowMs - Math.max(sinceMs + GUARANTEE_LAG_MS, tenant.missedUntilMs)
+      tenant.missedUntilMs = nowMs
+    }
+    tenant.bytes.write += bytes
+    const turn = { isWaiting: !this.#mclock.enter(write), end }
+    return turn
+  }
+
+  /** Like `enter`, and resolves when the write may enter the log. Rejects with the signal's reason. */
+  async turn(segment: string, bytes: number, signal: AbortSignal): Promise<Turn | undefined> {
+    let resume = (): void => undefined
+    const turn = this.enter(segment, bytes, () => resume())
+    if (turn?.isWaiting !== true) return turn
+    try {
+      await untilAborted<void>((resolve) => void (resume = resolve), [signal])
+      return turn
+    } catch (error) {
+      turn.end()
+      throw error
+    }
+  }
+
+  /** Charges bytes that were read from `scope/stream`, or from a segment of it. */
+  chargeRead(name: string, bytes: number): void {
+    const tenant = this.#readLimited(name)
+    if (tenant === undefined) return
+    tenant.bytes.read += bytes
+    tenant.readLimit!.charge(this.#clock.monotonicMs(), bytes)
+  }
+
+  /**
+   * How long a read of `scope/stream`, or of a segment of it, must wait, and how long its reply should be at most.
+   * Undefined without a limit. The delay is counted.
+   */
+  throttleRead(name: string): { readonly delayMs: number; readonly bytesMax: number } | undefined {
+    const tenant = this.#readLimited(name)
+    if (tenant === undefined) return undefined
+    const delayMs = this.delayMs(tenant.scope, 'read')
+    tenant.delayedMs.read += delayMs
+    return { delayMs, bytesMax: Math.ceil(tenant.readLimit!.bytesPerSecond / 4) }
+  }
+
+  /** Counts a delay that a front end has imposed itself, such as Kafka's `throttle_time_ms`. */
+  countDelay(scope: string, direction: Direction, ms: number): void {
+    const tenant = this.#tenants.get(scope)
+    if (tenant !== undefined) tenant.delayedMs[direction] += ms
+  }
+
+  stats(): TenantStats[] {
+    return [...this.#tenants.values()]
+  }
+
+  #readLimited(name: string): Tenant | undefined {
+    const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
+    if (user === undefined || this.#rules.get(user.scope)?.readBytesPerSecond === undefined) return undefined
+    return this.#tenantOf(user.scope, this.#clock.monotonicMs())
+  }
+
+  #tenantOf(scope: string, nowMs: number): Tenant {
+    if (nowMs - this.#sweptMs > IDLE_MS) this.#sweep(nowMs)
+    let tenant = this.#tenants.get(scope)
+    if (tenant === undefined) {
+      this.#tenants.set(scope, (tenant = new Tenant(scope)))
+      tenant.setRules(this.#rules.get(scope))
+    }
+    tenant.usedMs = nowMs
+    return tenant
+  }
+
+  #sweep(nowMs: number): void {
+    this.#sweptMs = nowMs
+    for (const { scope, rules, reservations, usedMs } of this.#tenants.values()) {
+      if (rules === undefined && nowMs - usedMs > IDLE_MS) this.#tenants.delete(scope)
+      for (const [name, one] of reservations) if (nowMs - one.usedMs > IDLE_MS) reservations.delete(name)
+    }
+  }
+}
+
+/** Keeps the debt of `rate`. */
+function withRate(rate: Rate | undefined, bytesPerSecond: number | undefined): Rate | undefined {
+  if (bytesPerSecond === undefined) return undefined
+  const kept = rate ?? new Rate()
+  kept.bytesPerSecond = Math.max(bytesPerSecond, 1)
+  return kept
+}
+
+/** Undefined for an internal stream. */
+function userPartsOf(name: string): { readonly scope: string; readonly stream: string } | undefined {
+  const [scope = '', stream = ''] = name.split('/', 2)
+  return isInternalName(scope) || isInternalName(stream) ? undefined : { scope, stream }
+}
