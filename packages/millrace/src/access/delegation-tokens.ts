@@ -38,6 +38,7 @@ interface Payload {
   readonly right: Right
   /** See `Claim`. */
   readonly also: Right | undefined
+  readonly related: Claim['related'] | undefined
   /** Sequence number, compared with revocations. */
   readonly seq: number
   /** Expiry by this process's monotonic clock, which is immune to clock steps. */
@@ -174,6 +175,7 @@ export class DelegationTokens implements TokenCheck {
       readonly seq?: number
       /** See `Claim`. */
       readonly also?: Right | undefined
+      readonly related?: Claim['related'] | undefined
       /** States an early expiry, for a client that renews a token only then. The token stays valid as long as any other. */
       readonly seemsBrief?: boolean
     },
@@ -196,6 +198,7 @@ export class DelegationTokens implements TokenCheck {
       exp,
       right,
       also: options.also,
+      related: options.related,
       seq,
       endsAtMs,
       untilMs: options.untilMs,
@@ -244,13 +247,18 @@ export class DelegationTokens implements TokenCheck {
       account,
       right,
       also,
+      related,
       seq,
       endsAtMs,
       untilMs,
     } = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Payload
     const isGood = this.#isGoodWhile({
       name,
-      rights: also === undefined ? [right] : [right, also],
+      resources: [
+        right.resource,
+        ...(also === undefined ? [] : [also.resource]),
+        ...Object.keys(related ?? {}),
+      ],
       seq,
       endsAtMs,
     })
@@ -260,6 +268,7 @@ export class DelegationTokens implements TokenCheck {
     return {
       ...right,
       ...(also === undefined ? {} : { also }),
+      ...(related === undefined ? {} : { related }),
       name,
       ...(account === undefined ? {} : { account }),
       ...login,
@@ -310,7 +319,7 @@ export class DelegationTokens implements TokenCheck {
   /** The returned check must be cheap: it runs every second for each writer and pending read. */
   #isGoodWhile(token: {
     name: string
-    rights: readonly Right[]
+    resources: readonly string[]
     seq: number
     endsAtMs: number
   }): () => boolean {
@@ -320,7 +329,7 @@ export class DelegationTokens implements TokenCheck {
     return () => {
       if (generation !== this.#generation) return false
       if (knownRevocations !== this.#revocations)
-        isRevoked ||= token.rights.some(({ resource }) => this.#isRevoked({ ...token, resource }))
+        isRevoked ||= token.resources.some((resource) => this.#isRevoked({ ...token, resource }))
       knownRevocations = this.#revocations
       return !isRevoked && this.#issuerMs() < token.endsAtMs
     }

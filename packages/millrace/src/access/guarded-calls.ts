@@ -2,7 +2,7 @@
 import type { Address, Clock } from '../base/host.ts'
 import { nextLoopIteration } from '../base/waiting.ts'
 import { showRight } from '../protocol/access/access-list.ts'
-import type { AuditedRequest } from '../protocol/access/claims.ts'
+import type { AuditedRequest, Claim } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import {
   EVERYTHING,
@@ -72,7 +72,14 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
         ? await rightOnJavaTable(service, request as StreamInfo, identity)
         : undefined
     const needed = onTable ? [onTable] : (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
-    const missing = identity && needed.find((right) => !isAllowed(identity, right))
+    const missing =
+      identity &&
+      needed
+        .flatMap(
+          (right) =>
+            context.standsFor?.get(right.resource)?.map((resource) => ({ ...right, resource })) ?? right,
+        )
+        .find((right) => !isAllowed(identity, right))
     const audit = (outcome: AuditEvent['outcome']): void =>
       onAudit({
         who: identity?.name,
@@ -106,6 +113,8 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
           untilMs: identity.untilMs,
           seq,
           also: onTable !== undefined && isAllowed(identity, right) ? right : undefined,
+          related:
+            rpc === 'getDelegationToken' ? relatedRights(asked, context.alsoInToken, identity) : undefined,
           // Java's table client keeps a token that the store reports as ended, for example after a restart.
           seemsBrief: onTable !== undefined,
         }),
@@ -191,6 +200,20 @@ function rightInToken(rpc: RpcName, asked: StreamInfo, identity: Identity): Righ
   return { resource, permission }
 }
 
+/** See `Claim.related`. */
+function relatedRights(
+  asked: StreamInfo,
+  streams: readonly string[] | undefined,
+  identity: Identity,
+): Claim['related'] | undefined {
+  const rights = streams?.map((stream) => rightInToken('getDelegationToken', { ...asked, stream }, identity))
+  const held = ({ resource, permission }: Right): [string, Right['permission'] | null] => [
+    resource,
+    identity.permissionOn(resource) === undefined ? null : permission,
+  ]
+  return rights && Object.fromEntries(rights.map(held))
+}
+
 interface List {
   /** The response field that holds the items. */
   readonly items: string
@@ -214,6 +237,11 @@ const LISTS: { readonly [N in RpcName]?: List } = {
     items: 'kvtables',
     resourceOf: ({ scope, kvtName }: KeyValueTableInfo) => tableResource(scope, kvtName),
     nameOf: ({ kvtName }: KeyValueTableInfo) => kvtName,
+  },
+  listAliases: {
+    items: 'aliases',
+    resourceOf: ({ scope, target }: { scope: string; target: string }) => streamResource(scope, target),
+    nameOf: String,
   },
   listSubscribers: { items: 'subscribers', resourceOf: subscriberResource, nameOf: String },
 }

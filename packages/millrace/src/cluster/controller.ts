@@ -233,6 +233,7 @@ export class ClusterController {
       segments,
       ...routes.endpoints,
       isCluster: true,
+      format: () => rosters.current.format,
       volume: reports,
       loads: reports,
       growth: reports,

@@ -56,10 +56,10 @@ test('upgrade: under load, nodes of two formats serve side by side until the las
         strictEqual(cluster.monitor.roster!.format, 2)
 
         await replace('a')
-        await until(world, () => formatsIn(cluster).join() !== '3,3,3' && 'the format is old', 30_000)
+        await until(world, () => formatsIn(cluster).join() !== '4,4,3' && 'the format is old', 30_000)
         await rejects(
           cluster.start('d', OLD),
-          /The cluster uses format 3, but this node supports only up to 2/,
+          /The cluster uses format 4, but this node supports only up to 2/,
         )
         isOver = true
         await writing

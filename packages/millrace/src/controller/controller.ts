@@ -33,6 +33,10 @@ import { ResponseCache } from './calls/response-cache.ts'
 import { Groups } from './group/groups.ts'
 import { type Caller, KeyedQueue } from '../base/queues.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
+import { Aliases } from './names/aliases.ts'
+import { Names, NAMES_CODEC } from './names/names.ts'
+import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
+import { aliasKind, chainOf } from './names/through-alias.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { withThrottledWrites } from './records/throttled-writes.ts'
 import { Records } from './records/records.ts'
@@ -84,6 +88,8 @@ export interface ControllerOptions extends Endpoints {
   readonly hasArchive?: boolean
   /** A node of a cluster has only scratch space, so every stream must be archived. */
   readonly isCluster?: boolean
+  /** Whether the store's format allows aliases and sets. Default: it does. */
+  readonly isUpgraded?: () => boolean
   /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
   readonly mayHaveCorruption?: () => boolean
   /** Whether a table exists, without a request. If absent, watermarks and the expiry of keys resume only with use. */
@@ -126,6 +132,8 @@ export interface ControllerSite
         'segments' | 'volume' | 'memory' | 'mayHaveCorruption' | 'hasTable' | 'tablesIn' | 'deleteAllIn'
       >
     > {
+  /** The version of the formats that may be written. */
+  readonly format: () => number
   readonly loads: LoadSource
   readonly growth: GrowthSource
   readonly isCluster?: boolean
@@ -147,6 +155,10 @@ export interface ControllerStats {
 
 export interface Controller {
   readonly service: ControllerService
+  /** The same calls for streams only. Wrap them in authorization, and the result in `resolving`. */
+  readonly unresolved: ControllerService
+  /** Makes a service that passes its calls on to `unresolved` accept aliases and sets. */
+  resolving(service: ControllerService): ControllerService
   stats(): ControllerStats
   /**
    * Resumes the work of the previous controller, which the first call would otherwise trigger. Retries until the store
@@ -181,10 +193,12 @@ export function createController(options: ControllerOptions): Controller {
   const parts = { ...options, onFailure, closing: interrupting.signal }
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
-  const { scopes, streams, transactions, watermarks, retainer } = assemble(parts, queue)
+  const { scopes, streams, transactions, watermarks, retainer, resolver, aliases } = assemble(parts, queue)
   const calls: ControllerService = {
     ...scopeCalls(scopes, streams),
+    ...aliases.calls,
     ...streamCalls(scopes, streams, {
+      aliases,
       transactions,
       clock: host.clock,
       retentionOfNew: options.retention?.ofNew,
@@ -285,12 +299,12 @@ export function createController(options: ControllerOptions): Controller {
     }
   }
 
-  async function serve(rpc: RpcName, request: object, context: CallContext): Promise<object> {
+  async function serve<T>(rpc: RpcName, context: CallContext, work: () => Promise<T>): Promise<T> {
     const { signal } = context
     const caller: Caller = { signal }
     try {
       if (!WITHOUT_METADATA.has(rpc)) await prepare()
-      return await callers.run(caller, () => callByName(calls, { rpc, request, context }))
+      return await callers.run(caller, work)
     } catch (error) {
       // A retry of this call may be waiting for it on another connection. Return a retryable error.
       if (signal?.aborted === true && error === signal.reason)
@@ -305,22 +319,32 @@ export function createController(options: ControllerOptions): Controller {
     }
   }
 
-  return {
-    service: serviceOf(async (rpc, request, context) => {
+  const unresolved = serviceOf(async (rpc, request, context) => {
+    closing.signal.throwIfAborted()
+    if (context.signal?.aborted === true) throw cancelled(context.signal)
+    const cache = rpc === 'commitTransaction' ? commitResponses : responses
+    // Deduplicate only non-idempotent calls. A listing may reuse its id, and would get the first page forever.
+    const id = NON_IDEMPOTENT.has(rpc) ? context.metadata?.[CALL_ID] : undefined
+    // Include the RPC and its resource in the key, so that a reused id cannot return another call's response.
+    const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
+    const answer = cache.answer(
+      call,
+      () => track(serve(rpc, context, () => callByName(calls, { rpc, request, context }))),
+      accountOf(context.identity),
+    )
+    return orCancelled(answer, context)
+  })
+
+  const withNames: Controller['resolving'] = (service) =>
+    resolving(service, resolver, async ({ rpc, context }, work) => {
       closing.signal.throwIfAborted()
-      if (context.signal?.aborted === true) throw cancelled(context.signal)
-      const cache = rpc === 'commitTransaction' ? commitResponses : responses
-      // Deduplicate only non-idempotent calls. A listing may reuse its id, and would get the first page forever.
-      const id = NON_IDEMPOTENT.has(rpc) ? context.metadata?.[CALL_ID] : undefined
-      // Include the RPC and its resource in the key, so that a reused id cannot return another call's response.
-      const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
-      const answer = cache.answer(
-        call,
-        () => track(serve(rpc, request, context)),
-        accountOf(context.identity),
-      )
-      return orCancelled(answer, context)
-    }),
+      return orCancelled(track(serve(rpc, context, () => prepare().then(work))), context)
+    })
+
+  return {
+    service: withNames(unresolved),
+    unresolved,
+    resolving: withNames,
     stats: () => ({
       calls: running.size,
       changes: queue.busy,
@@ -416,6 +440,8 @@ function assemble(
   transactions: Transactions
   watermarks: Watermarks
   retainer: Retainer | undefined
+  resolver: ResolverParts
+  aliases: Aliases
 } {
   const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
@@ -431,7 +457,7 @@ function assemble(
     options.onFailure({ rpc, error: toControllerError(error) })
   const tombstones = new Tombstones({ ...stored, clock }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
-  const streams = new Streams({
+  const streams: Streams = new Streams({
     segments,
     clock,
     queue,
@@ -446,11 +472,18 @@ function assemble(
     volume,
     mayHaveCorruption: options.mayHaveCorruption,
     memory,
+    isNameTaken: async (open, name) => (await names.find(open, name)) !== undefined,
     onScale: options.onScale,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),
       onChange: (name, what) => retainer?.onChange(name, what),
     },
+  })
+  const names: Names = new Names({
+    records: new Records(stored, { codec: NAMES_CODEC, cacheBytesMax: cacheBytesMax / 16 }),
+    queue,
+    streams,
+    isUpgraded: options.isUpgraded ?? ((): boolean => true),
   })
   const { hasTable } = options
   const watermarks = new Watermarks({
@@ -486,15 +519,32 @@ function assemble(
         records: tableRecords,
         capacity: streams,
       }),
+      names,
       closing,
       clientTablesIn: options.tablesIn ?? (async () => []),
       deleteRest: options.deleteAllIn ?? (async () => undefined),
       records: new Records(stored, { codec: SCOPE_CODEC, cacheBytesMax: cacheBytesMax / 8 }),
     },
-    (scopes) => new Groups({ streams, transactions, scopes, queue, records: groupRecords }),
+    (scopes) =>
+      new Groups({
+        streams,
+        transactions,
+        scopes,
+        queue,
+        records: groupRecords,
+        names,
+        streamsOf: (open, name) => streamsOf(resolver, open, name),
+      }),
   )
+  const aliases = new Aliases({ scopes, names, streams, transactions, clock })
+  const resolver: ResolverParts = {
+    scopes,
+    names,
+    kinds: { alias: aliasKind(streams) },
+    chainOf: (open, stream) => chainOf(streams, open, stream),
+  }
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments })
-  return { scopes, streams, transactions, watermarks, retainer }
+  return { scopes, streams, transactions, watermarks, retainer, resolver, aliases }
 }
 
 function wallTime(clock: Clock): StoreTime {

@@ -8,6 +8,7 @@ import { Directory, type ListedName } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/queues.ts'
 import { LISTED_NAMES_MAX } from './limits.ts'
+import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
 import { pagesOf, type RecordKey, type Records } from './records/records.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
@@ -49,6 +50,7 @@ export class Scopes {
   readonly #streams: Streams
   readonly #transactions: Transactions
   readonly #groups: Groups
+  readonly #names: Names
   readonly #records: Records<ScopeRecord>
   readonly #closing: AbortSignal
   readonly #deleteRest: (scope: string) => Promise<unknown>
@@ -64,6 +66,7 @@ export class Scopes {
       streams: Streams
       transactions: Transactions
       tables: Tables
+      names: Names
       clientTablesIn: (scope: string) => Promise<readonly string[]>
       /** Interrupts the deletion of scopes. */
       closing: AbortSignal
@@ -79,6 +82,7 @@ export class Scopes {
     this.#transactions = dependencies.transactions
     this.tables = dependencies.tables
     this.clientTablesIn = dependencies.clientTablesIn
+    this.#names = dependencies.names
     this.#records = records
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
@@ -250,6 +254,7 @@ export class Scopes {
 
   /** False if the table is not empty. */
   async #deleteTable(open: ScopeTable): Promise<boolean> {
+    await this.#names.removeAll(open)
     try {
       await this.#segments.deleteTable(open.table, { mustBeEmpty: true })
     } catch (error) {

@@ -35,7 +35,9 @@ const MAGIC = 'MILLRACE'
  * A store keeps its version until `millrace upgrade --finish`, and new formats must not be
  * written before that.
  */
-export const VERSION = 3
+export const VERSION = 4
+/** The first version that can have aliases and sets. */
+export const NAMES_VERSION = 4
 /** The first version that can have an archive. */
 export const ARCHIVE_VERSION = 3
 /** Older stores are raised to this version when they are opened. */

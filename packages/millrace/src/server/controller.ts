@@ -10,6 +10,7 @@ import {
   type ControllerSite,
   createController,
 } from '../controller/controller.ts'
+import { NAMES_VERSION } from '../segment-store/identity.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ServerEvent } from './events.ts'
 import type { Listeners } from './listeners.ts'
@@ -51,6 +52,7 @@ export function siteOf(parts: {
       storeId: store.publicId,
     }),
     controllers: (context) => [self(context)],
+    format: () => store.format,
     volume: store,
     memory: store.stateMemory,
     loads: store.loads,
@@ -70,7 +72,7 @@ export function startController(parts: {
   onEvent: (event: ServerEvent) => void
 }): Controller {
   const { settings, host, store, onEvent } = parts
-  const { loads, growth, ...site } = parts.site
+  const { loads, growth, format, ...site } = parts.site
   const controller = createController({
     ...site,
     host,
@@ -78,6 +80,7 @@ export function startController(parts: {
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
     hasArchive: store.archive !== undefined,
+    isUpgraded: () => format() >= NAMES_VERSION,
     history: settings.history,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},

@@ -1,6 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { GROUP_CODEC } from '../controller/group/record.ts'
+import { NAMES_CODEC } from '../controller/names/names.ts'
 import { SCOPE_CODEC } from '../controller/scopes.ts'
 import { PAST_CODEC, STREAM_CODEC } from '../controller/stream/codec.ts'
 import { SUBSCRIBER_CODEC } from '../controller/stream/subscribers.ts'
@@ -9,12 +10,13 @@ import { simulate } from '../testing/sim/simulate.ts'
 import { openIdentity } from '../segment-store/identity.ts'
 
 /** If a record gets another version, earlier releases must refuse the whole store: raise `VERSION` in identity.ts, and then both here. */
-const RECORDS = { group: 1, past: 1, scope: 1, stream: 4, subscriber: 1, transaction: 1 }
-const STORE = 3
+const RECORDS = { group: 1, names: 1, past: 1, scope: 1, stream: 4, subscriber: 1, transaction: 1 }
+const STORE = 4
 
 test('formats: the store version covers the versions of all its records', async () => {
   const versions = {
     group: GROUP_CODEC.version,
+    names: NAMES_CODEC.version,
     past: PAST_CODEC.version,
     scope: SCOPE_CODEC.version,
     stream: STREAM_CODEC.version,

@@ -313,13 +313,19 @@ async function start(options: ServerOptions): Promise<Server> {
     secret.resolve(tokenSecret({ segments, random: host.random }, { isShared: node !== undefined }))
     const create = (site: ControllerSite): ServedController => {
       const controller = startController({ settings: options, host, store, site, onEvent })
-      const watched = watchDeletions(controller.service, (resource) => onEvent({ kind: 'deleted', resource }))
+      const watched = watchDeletions(controller.unresolved, (resource) =>
+        onEvent({ kind: 'deleted', resource }),
+      )
       const service = access?.watchDeletions(watched) ?? watched
       const forLocal = streamTokens.serve(service, () => LOCAL_ISSUER)
       const forNetwork = streamTokens.serve(access?.guard(service) ?? service, (caller, right) =>
         access?.issuerOf(caller, right),
       )
-      return { controller, forLocal, forNetwork }
+      return {
+        controller,
+        forLocal: controller.resolving(forLocal),
+        forNetwork: controller.resolving(forNetwork),
+      }
     }
     const httpUrl = (): string | undefined =>
       http &&

@@ -11,12 +11,12 @@ test('upgrade: a store keeps its format until --finish', () =>
     cpSync(FIXTURE, data, { recursive: true })
     for (const [options, format] of [
       [[], 1],
-      [['--finish'], 3],
-      [['--finish'], 3],
-      [[], 3],
+      [['--finish'], 4],
+      [['--finish'], 4],
+      [[], 4],
     ] as const) {
       const { stdout } = await millrace(['upgrade', ...options, '--data', data, '--json'])
-      deepStrictEqual(JSON.parse(stdout), { data, format, newest: 3 })
+      deepStrictEqual(JSON.parse(stdout), { data, format, newest: 4 })
     }
   }))
 
@@ -25,7 +25,7 @@ test('upgrade: needs exclusive access only to change the format', () =>
     const { server } = await serveProcess(data)
     await using _ = server
     const { status, stdout } = await millrace(['upgrade', '--finish', '--data', data])
-    match(stdout, /has format 3, the newest/)
+    match(stdout, /has format 4, the newest/)
     strictEqual(status, 0)
   }))
 

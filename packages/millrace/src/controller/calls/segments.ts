@@ -1,6 +1,7 @@
 /** Controller calls that read the segments of a stream, their order and their location. */
 import { assert } from '../../base/assert.ts'
 import type {
+  CutMap,
   NodeUri,
   SegmentId,
   SegmentRange,
@@ -15,16 +16,19 @@ import {
   EPOCH_SPAN,
   OR_FIRST_KNOWN,
 } from '../../protocol/controller/service.ts'
+import { overlap } from '../../protocol/key-range.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
 import { cutOf, type Frontier, frontierOf, segmentsBetween, tailFrontier } from '../stream/cut.ts'
-import { headOf, type StreamRecord } from '../stream/lifecycle.ts'
+import { headOf, isSwitched, matchesIncarnation, type StreamRecord } from '../stream/lifecycle.ts'
 import {
   currentSegments,
   findEpoch,
   firstKnownEpoch,
   findSegment,
   isForgotten,
+  overlapping,
+  segmentsBetweenEpochs,
   segmentsOfEpoch,
   successorsOf,
 } from '../stream/history.ts'
@@ -88,8 +92,33 @@ export function segmentQueries(
     }
   }
 
-  const following = ({ streamInfo, segmentId }: SegmentId): Promise<SuccessorResponse> =>
-    ask(streamInfo, (record) => successors(streamInfo, segmentId, record))
+  async function following({ streamInfo, segmentId }: SegmentId): Promise<SuccessorResponse> {
+    const [response, record] = await ask(
+      streamInfo,
+      (known) => [successors(streamInfo, segmentId, known), known] as const,
+    )
+    const { continuedIn } = record
+    if (continuedIn === undefined) return response
+    const last = currentSegments(record)
+    const sealed = last.find(({ id }) => id === segmentId)
+    if (sealed === undefined) return response
+    const next = { scope: streamInfo.scope, stream: continuedIn.stream }
+    const fresh = await ask(next, (known) =>
+      matchesIncarnation(known, { segmentNumber: continuedIn.number })
+        ? segmentsOfEpoch(known, continuedIn.epoch)
+        : undefined,
+    )
+    if (fresh === undefined)
+      throw new ControllerError(
+        'out-of-range',
+        `Stream ${next.scope}/${streamInfo.stream} continues in a part of ${next.scope}/${next.stream} that was deleted`,
+      )
+    const segments = overlapping(fresh, sealed).map((segment) => ({
+      segment: rangeOf(next, segment),
+      value: overlapping(last, segment).map(({ id }) => id),
+    }))
+    return { segments, delegationToken: '' }
+  }
 
   return {
     getControllerServerList: async (_request, context = {}) => ({ nodeURI: controllers(context) }),
@@ -139,11 +168,14 @@ export function segmentQueries(
           'invalid-argument',
           'At least one of the two stream cuts must name segments',
         )
-      const segments = await ask(streamInfo, (record) =>
-        segmentsBetween(record, {
-          from: from.size === 0 ? headOf(record) : toFrontier(frontierOf(record, from)),
-          to: to.size === 0 ? tailFrontier(record) : toFrontier(frontierOf(record, to)),
-        }),
+      const segments = await ask(
+        streamInfo,
+        (record) =>
+          (to.size === 0 ? afterPartialCut(record, from) : undefined) ??
+          segmentsBetween(record, {
+            from: from.size === 0 ? headOf(record) : toFrontier(frontierOf(record, from)),
+            to: to.size === 0 ? tailFrontier(record) : toFrontier(frontierOf(record, to)),
+          }),
       )
       return {
         segments: segments.map(({ id }) => ({ streamInfo: { scope, stream }, segmentId: id })),
@@ -164,6 +196,22 @@ export function segmentQueries(
       return { response: await ask(streamInfo, (record) => !('refused' in frontierOf(record, cut))) }
     },
   }
+}
+
+/**
+ * While a group crosses a switch, Java's `unreadBytes()` sends each stream a cut that covers only some keys. Undefined
+ * for any other cut.
+ */
+function afterPartialCut(record: StreamRecord, cut: CutMap): readonly StreamSegment[] | undefined {
+  if (!isSwitched(record) || !('refused' in frontierOf(record, cut))) return undefined
+  const named = [...cut.keys()].flatMap((id) => findSegment(record, id) ?? [])
+  if (named.length < cut.size) return undefined
+  const first = Math.min(...named.map(({ epoch }) => epoch))
+  return [...segmentsBetweenEpochs(record, { first, last: Infinity })].filter((segment) =>
+    cut.has(segment.id)
+      ? cut.get(segment.id) !== -1
+      : named.some((one) => one.id < segment.id && overlap(one, segment)),
+  )
 }
 
 /** Segments that accept events. A sealed stream has none. */

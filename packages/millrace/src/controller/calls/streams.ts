@@ -22,11 +22,12 @@ import {
 } from '../../protocol/controller/service.ts'
 import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { NEVER } from '../../protocol/segment-attributes.ts'
+import type { Aliases } from '../names/aliases.ts'
 import { NoTableError } from '../records/records.ts'
 import { settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
-import type { IncarnationGuard, StreamRecord } from '../stream/lifecycle.ts'
+import { type IncarnationGuard, isSwitched, type StreamRecord } from '../stream/lifecycle.ts'
 import type { Refused } from '../stream/refusal.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
@@ -53,6 +54,7 @@ export function streamCalls(
   scopes: Scopes,
   streams: Streams,
   parts: {
+    aliases: Aliases
     transactions: Transactions
     clock: Clock
     retentionOfNew: RetentionPolicy | undefined
@@ -60,7 +62,7 @@ export function streamCalls(
     isCluster: boolean
   },
 ): StreamCalls {
-  const { transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
+  const { aliases, transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
 
   function supportedSettingsOf(config: StreamConfig): ReturnType<typeof settingsOf> {
     if (isCluster && config.tiering?.archiveAfterMs === BigInt(NEVER))
@@ -153,7 +155,9 @@ export function streamCalls(
 
     async sealStream(streamInfo, call) {
       const outcome = await change(streamInfo, call, (open, stream, which) =>
-        transactions.endStream(open, stream, { ...which, kind: 'seal' }),
+        aliases.endStream(open, { stream, kind: 'seal', ...which }, () =>
+          transactions.endStream(open, stream, { ...which, kind: 'seal' }),
+        ),
       )
       return { status: updateStatus(outcome) }
     },
@@ -161,7 +165,9 @@ export function streamCalls(
     async deleteStream(streamInfo, call) {
       const event = { kind: 'delete', force: false } as const
       const outcome = await change(streamInfo, call, (open, stream, which) =>
-        transactions.deleteStream(open, stream, () => streams.apply(open, stream, { ...event, ...which })),
+        aliases.endStream(open, { stream, kind: 'delete', ...which }, () =>
+          transactions.deleteStream(open, stream, () => streams.apply(open, stream, { ...event, ...which })),
+        ),
       )
       if (outcome === 'done') return { status: DeleteStreamStatus.SUCCESS }
       if (outcome === 'missing') return { status: DeleteStreamStatus.STREAM_NOT_FOUND }
@@ -216,11 +222,15 @@ export function streamCalls(
       const report = { name: subscriber, groupId: readerGroupId, generation, cut }
       const [groupScope = ''] = subscriber.split('/')
       const requireCapacity = (): void => streams.requireForCut(groupScope)
-      return {
-        status: subscriberStatus(
-          await withSubscribers(streamInfo, (all) => all.recordCut(report, requireCapacity), groupScope),
-        ),
-      }
+      const outcome = await withSubscribers(
+        streamInfo,
+        (all) => all.recordCut(report, requireCapacity),
+        groupScope,
+      )
+      // A group that is crossing a switch reports each stream with only some keys. Its previous cut stays in force.
+      const record =
+        typeof outcome === 'object' && outcome.refused.code === 'invalid-cut' && (await read(streamInfo))
+      return { status: subscriberStatus(record && isSwitched(record) ? 'done' : outcome) }
     },
 
     // The response when access control is off. Clients that get an empty token do not request another.

@@ -8,8 +8,9 @@ import {
 } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import { type GroupRecord, subscriptionsOf, updateGroup } from './record.ts'
-import type { KeyedQueue } from '../../base/queues.ts'
+import { type KeyedQueue, toArray } from '../../base/queues.ts'
 import { GROUP_STREAM_ROLLOVER_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
+import type { Names } from '../names/names.ts'
 import type { RecordKey, Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { isSameId, type StreamSubscribers, type Subscriber } from '../stream/subscribers.ts'
@@ -32,12 +33,17 @@ export interface RefusedGroup {
   readonly refused: 'other-version' | 'no-stream'
 }
 
+/** The streams that a name in a group's configuration stands for. See names/resolver.ts. */
+type StreamsOf = (scope: ScopeTable, name: string) => AsyncIterable<string>
+
 const GROUP_PREFIX = 'g/'
 
 export class Groups {
   readonly #streams: Streams
   readonly #transactions: Transactions
   readonly #scopes: ScopeTables
+  readonly #names: Names
+  readonly #streamsOf: StreamsOf
   readonly #records: Records<GroupRecord>
   readonly #workflow: Workflow<GroupRecord, GroupKey>
 
@@ -47,11 +53,15 @@ export class Groups {
     scopes: ScopeTables
     queue: KeyedQueue
     records: Records<GroupRecord>
+    names: Names
+    streamsOf: StreamsOf
   }) {
     const { queue, records } = dependencies
     this.#streams = dependencies.streams
     this.#transactions = dependencies.transactions
     this.#scopes = dependencies.scopes
+    this.#names = dependencies.names
+    this.#streamsOf = dependencies.streamsOf
     this.#records = records
     this.#workflow = new Workflow(
       { records, queue },
@@ -155,10 +165,11 @@ export class Groups {
         await this.#streams.createInternal(key, stateStream, { rolloverSizeBytes })
         break
       }
-      case 'updating':
-        await this.#unsubscribe(key, state.left)
-        await this.#subscribe(key, config)
+      case 'updating': {
+        const kept = await this.#subscribe(key, config)
+        await this.#unsubscribe(key, [...state.left, ...subscriptionsOf(config)], kept)
         break
+      }
       case 'deleting':
         await this.#unsubscribe(key, subscriptionsOf(config))
         await this.#transactions.endStream(key, stateStream, { kind: 'delete', force: true })
@@ -174,7 +185,9 @@ export class Groups {
     for (const name of subscriptionsOf(config)) {
       const { scope, name: stream } = parseScopedName(name)
       const open = await this.#scopes.open(scope)
-      if (open === undefined || !(await this.#streams.takesSubscribers(open, stream))) return false
+      if (open === undefined) return false
+      for await (const one of this.#streamsOf(open, stream))
+        if (!(await this.#streams.takesSubscribers(open, one))) return false
     }
     return true
   }
@@ -188,11 +201,14 @@ export class Groups {
     }
   }
 
-  async #subscribe(key: GroupKey, config: ReaderGroupConfiguration): Promise<void> {
+  /** Resolves with the streams that the group subscribes to. */
+  async #subscribe(key: GroupKey, config: ReaderGroupConfiguration): Promise<ReadonlySet<string>> {
+    const subscribed = new Set<string>()
     const { readerGroupId: groupId, generation } = config
     const name = scopedName(key.scope, key.group)
     const releases = config.retentionType === GroupRetention.MANUAL
-    for (const stream of subscriptionsOf(config)) {
+    for await (const stream of this.#resolved(subscriptionsOf(config))) {
+      subscribed.add(stream)
       const isOf = ({ streamInfo }: StreamCut): boolean =>
         scopedName(streamInfo.scope, streamInfo.stream) === stream
       const start = config.startingStreamCuts.find(isOf)?.cut
@@ -201,11 +217,29 @@ export class Groups {
         subscribers.add({ name, groupId, generation, cut }, { releases }),
       )
     }
+    return subscribed
   }
 
-  async #unsubscribe(key: GroupKey, streams: readonly string[]): Promise<void> {
+  async *#resolved(names: readonly string[]): AsyncGenerator<string> {
+    for (const { scope, name } of names.map(parseScopedName)) {
+      const found = await this.#scopes.find(scope)
+      if (found !== undefined)
+        for await (const one of this.#streamsOf(found, name)) yield scopedName(scope, one)
+    }
+  }
+
+  /** An alias may have named other streams when the group subscribed, so this covers all targets in its scope. */
+  async #unsubscribe(key: GroupKey, names: readonly string[], kept?: ReadonlySet<string>): Promise<void> {
+    const streams = new Set(await toArray(this.#resolved(names)))
+    for (const scope of new Set(names.map((one) => parseScopedName(one).scope))) {
+      const found = await this.#scopes.find(scope)
+      if (found !== undefined)
+        for (const target of (await this.#names.all(found)).targets) streams.add(scopedName(scope, target))
+    }
     const name = scopedName(key.scope, key.group)
-    for (const stream of streams) await this.#change(key, stream, (subscribers) => subscribers.remove(name))
+    for (const stream of streams)
+      if (kept?.has(stream) !== true)
+        await this.#change(key, stream, (subscribers) => subscribers.remove(name))
   }
 
   /** Subscriptions outlive their stream: they apply to the next stream created with the same name. */

@@ -23,7 +23,7 @@ import {
   withFinished,
 } from '../stream/cut.ts'
 import { currentSegments, firstNumber, successorsSince } from '../stream/history.ts'
-import { haveSameRetention, headOf, type StreamRecord } from '../stream/lifecycle.ts'
+import { canBeTruncated, haveSameRetention, headOf, type StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -151,11 +151,6 @@ function limitsOfStream({ settings: { retentionPolicy } }: Retained): PolicyLimi
 
 function isRetained(record: StreamRecord | undefined): record is Retained {
   return record?.settings.retentionPolicy !== undefined && canBeTruncated(record)
-}
-
-/** A sealed stream keeps what it has, as in Pravega. */
-function canBeTruncated({ state }: StreamRecord): boolean {
-  return state.kind !== 'sealed' && state.kind !== 'deleting'
 }
 
 async function shrinkTogether(streams: readonly RetainedStream[], limit: number): Promise<EnforcementResult> {

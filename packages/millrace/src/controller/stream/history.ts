@@ -57,12 +57,14 @@ export function scaledHistory(
     seal: ReadonlySet<bigint>
     into: readonly KeyRange[]
     began: Omit<Epoch, 'epoch'>
+    /** No new segment gets a lower number. */
+    leastNumber?: number | undefined
     numberOf?: ((range: KeyRange, least: number) => number) | undefined
   },
 ): History {
   const epoch = currentEpoch(history) + 1
   const { numberOf = (_, least): number => least } = scale
-  let number = nextSegmentNumber(history) - 1
+  let number = Math.max(nextSegmentNumber(history), scale.leastNumber ?? 0) - 1
   return withEpoch(history, {
     ...scale.began,
     epoch,

@@ -118,10 +118,25 @@ export interface StreamRecord extends History {
   readonly isTieringPending?: true
   /** Absent unless Kafka's clients have used the stream. */
   readonly topic?: TopicRecord
+  /** Set when the switch of an alias seals the stream. */
+  readonly continuedIn?: Continuation
+  /** The latest switch to this stream, and its first epoch. It was only begun unless that stream's `continuedIn` agrees. */
+  readonly continues?: { readonly stream: string; readonly epoch: number }
+}
+
+/** The epoch of another stream of the scope whose segments succeed the last ones of a stream. */
+export interface Continuation {
+  readonly stream: string
+  readonly epoch: number
+  /** No segment of that epoch has a lower number, and all segments of the continued stream do. */
+  readonly number: number
 }
 
 /** Events that end a stream which may still have transactions. */
-export type StreamEnd = ({ readonly kind: 'seal' } | { readonly kind: 'delete'; readonly force: true }) &
+export type StreamEnd = (
+  | { readonly kind: 'seal'; readonly continuedIn?: Continuation }
+  | { readonly kind: 'delete'; readonly force: true }
+) &
   IncarnationGuard
 
 export type StreamEvent = StreamEnd | (StreamUpdate & IncarnationGuard)
@@ -160,6 +175,8 @@ export type StreamUpdate =
 export interface Scale extends ScaleRequest {
   readonly cause: EpochCause
   readonly detail?: string | undefined
+  /** No new segment gets a lower number. */
+  readonly leastNumber?: number
 }
 
 /** The next record, which is the same object if nothing changes. */
@@ -185,6 +202,7 @@ export interface Merge {
 export type StreamWork =
   | SegmentWork
   | { readonly kind: 'create-mark' | 'delete-mark' | 'attach-subscribers' | 'detach-subscribers' }
+  | { readonly kind: 'continue-subscribers'; readonly to: Continuation }
   | { readonly kind: 'move-subscribers'; readonly subscribers: readonly Subscriber[] }
   | { readonly kind: 'delete-partition' | 'set-partition-tiering'; readonly home: number }
   | { readonly kind: 'remove-pages'; readonly pages: readonly string[] }
@@ -258,8 +276,7 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
       return { record: { ...record, state: { kind: 'rolling', epoch, transactions, startedAtMs: nowMs } } }
     }
     case 'seal':
-      if (record.state.kind === 'sealed') return { record }
-      return { record: { ...record, state: { kind: 'sealing' } } }
+      return seal(record, event.continuedIn)
     case 'delete':
       if (record.state.kind !== 'sealed' && !event.force)
         return refuse('not-sealed', 'Only a sealed stream can be deleted')
@@ -318,7 +335,10 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
     case 'rolled':
       return [each('seal-segment', sealedBy(record, currentEpoch(record) - 1))]
     case 'sealing':
-      return [each('seal-segment', currentSegments(record))]
+      return [
+        each('seal-segment', currentSegments(record)),
+        record.continuedIn === undefined ? [] : [{ kind: 'continue-subscribers', to: record.continuedIn }],
+      ]
     case 'deleting':
       return [
         // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
@@ -370,7 +390,11 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
       return { ...record, ...history, state: { kind: 'rolled', epoch, transactions } }
     }
     case 'truncating':
-      return { ...record, state: { kind: 'active' }, truncatedAt: state.cut }
+      return {
+        ...record,
+        state: { kind: record.continuedIn === undefined ? 'active' : 'sealed' },
+        truncatedAt: state.cut,
+      }
     case 'sealing':
       return { ...record, state: { kind: 'sealed' } }
     case 'deleting':
@@ -378,6 +402,16 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
     default:
       return unreachable(state)
   }
+}
+
+/** A sealed stream keeps what it has, as in Pravega. One that a switch sealed is still the start of a live stream. */
+export function canBeTruncated({ state, continuedIn }: StreamRecord): boolean {
+  return state.kind !== 'deleting' && (state.kind !== 'sealed' || continuedIn !== undefined)
+}
+
+/** Whether readers may be in this stream for some keys, and in another one for the rest. */
+export function isSwitched({ continuedIn, continues }: StreamRecord): boolean {
+  return continuedIn !== undefined || continues !== undefined
 }
 
 /** Where the stream begins. */
@@ -437,7 +471,7 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
   const isFixed = scaleType === ScaleType.FIXED_NUM_SEGMENTS
   const isServed = isFixed ? open.length === minNumSegments : open.length >= minNumSegments
   if (isServed) return { record: { ...record, settings } }
-  const seal = open.map(({ id }) => id)
+  const ids = open.map(({ id }) => id)
   const detail = `${isFixed ? '' : 'at least '}${minNumSegments} segments instead of ${open.length}`
   const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
   if (minNumSegments < borders.length)
@@ -446,7 +480,15 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
       `The stream is a Kafka topic with ${borders.length} partitions, and needs a segment for each`,
     )
   const into = splitWithin(borders, minNumSegments)
-  return scale({ ...record, settings }, { seal, into, nowMs, cause: 'policy', detail })
+  return scale({ ...record, settings }, { seal: ids, into, nowMs, cause: 'policy', detail })
+}
+
+function seal(record: StreamRecord, continuedIn: Continuation | undefined): StreamChange {
+  if (record.state.kind === 'sealed')
+    return continuedIn === undefined ? { record } : refuse('sealed', 'A sealed stream cannot be continued')
+  if (continuedIn !== undefined && continuedIn.number < nextSegmentNumber(record))
+    return refuse('wrong-segments', 'The stream has scaled since its successors were created')
+  return { record: { ...record, ...(continuedIn && { continuedIn }), state: { kind: 'sealing' } } }
 }
 
 function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamChange {
@@ -463,7 +505,12 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
       `The stream is a Kafka topic with ${borders.length} partitions, and a segment with the keys from ${spanning.low} to ${spanning.high} would span more than one. Change the number of segments in its scaling policy instead`,
     )
   const began = { startedAtMs, cause, detail }
-  const history = scaledHistory(record, { ...plan, began, numberOf: layout && numbering(layout) })
+  const history = scaledHistory(record, {
+    ...plan,
+    began,
+    leastNumber: event.leastNumber,
+    numberOf: layout && numbering(layout),
+  })
   return { record: { ...record, ...history, state: { kind: 'scaling' } } }
 }
 
@@ -471,7 +518,7 @@ function truncate(
   record: StreamRecord,
   { cut, inUseSince, pagesKept }: StreamEvent & { kind: 'truncate' },
 ): StreamChange {
-  if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream cannot be truncated')
+  if (!canBeTruncated(record)) return refuse('sealed', 'A sealed stream cannot be truncated')
   const from = headOf(record)
   const to = frontierOf(record, withEndsOf(cutOf(from), cut))
   if ('refused' in to) return to

@@ -18,7 +18,9 @@ import { CALL_CONCURRENCY, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../l
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
   afterWork,
+  canBeTruncated,
   changeStream,
+  type Continuation,
   matchesIncarnation,
   isReadable,
   hasWork,
@@ -104,6 +106,7 @@ export class Streams {
   readonly #subscribers: Subscribers
   readonly #volume: Volume
   readonly #mayHaveCorruption: () => boolean
+  readonly #isNameTaken: ((scope: ScopeTable, name: string) => Promise<boolean>) | undefined
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionHooks | undefined
@@ -122,6 +125,8 @@ export class Streams {
     /** See `ControllerOptions`. */
     mayHaveCorruption?: (() => boolean) | undefined
     memory: ScopeMemory
+    /** Whether an alias or a set has the name. */
+    isNameTaken?: (scope: ScopeTable, name: string) => Promise<boolean>
     /** Undefined if retention policies are not enforced. */
     retention?: RetentionHooks | undefined
     /** See `ControllerOptions`. */
@@ -137,6 +142,7 @@ export class Streams {
     this.#volume = dependencies.volume
     this.#mayHaveCorruption = dependencies.mayHaveCorruption ?? ((): boolean => true)
     this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
+    this.#isNameTaken = dependencies.isNameTaken
     this.#queue = queue
     this.#retention = dependencies.retention
     this.#directory = new Directory(
@@ -226,7 +232,7 @@ export class Streams {
     { isPart = false, ...more }: { readonly isPart?: boolean } & Pick<StreamRecord, 'topic'> = {},
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
-      if (record !== undefined) return { answer: 'exists' }
+      if (record !== undefined || (await this.#isNameTaken?.(scope, stream))) return { answer: 'exists' }
       if (!isInternalName(stream)) this.refuseIfFull('stream')
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
@@ -312,7 +318,7 @@ export class Streams {
     })
     const problemOf = async (record: StreamRecord): Promise<Refused | undefined> => {
       // Validate under the lock, because a queued scale may have created the segments that the cut names.
-      if (record.state.kind === 'sealed' || 'refused' in frontierOf(record, event.cut)) return undefined
+      if (!canBeTruncated(record) || 'refused' in frontierOf(record, event.cut)) return undefined
       const head = cutOf(headOf(record))
       const moved = new Map(
         [...withEndsOf(head, event.cut)].filter(([id, offset]) => head.get(id) !== offset),
@@ -606,6 +612,15 @@ export class Streams {
     await inParallel(works, CALL_CONCURRENCY, (work) => this.#postponed.add(key, settings, work))
   }
 
+  /** The subscribers of a continued stream need everything that follows it. */
+  #continueSubscribers(scope: ScopeTable, from: StreamSubscribers, to: Continuation): Promise<void> {
+    return this.hold(scope, to.stream, async (record) => {
+      if (record === undefined || !matchesIncarnation(record, { segmentNumber: to.number })) return
+      const cut = new Map(segmentsOfEpoch(record, to.epoch)?.map(({ id }) => [id, 0]))
+      await from.copyTo(this.#subscribers.of(keyOf(scope, to.stream), record), cut)
+    })
+  }
+
   async #do(key: StreamKey, record: StreamRecord, work: StreamWork): Promise<void> {
     const { scope, stream, table } = key
     const present = (): StreamSubscribers => this.#subscribers.of(key, record)
@@ -620,6 +635,8 @@ export class Streams {
         return next().moveTo(present())
       case 'detach-subscribers':
         return present().moveTo(next())
+      case 'continue-subscribers':
+        return this.#continueSubscribers(key, present(), work.to)
       case 'move-subscribers':
         for (const each of work.subscribers) await present().adopt(each)
         return

@@ -267,6 +267,13 @@ export class StreamSubscribers {
     else if (this.#stream === undefined) await this.#stale.add(this.#table)
   }
 
+  /** Adds all subscribers to another stream, where they start at `cut`. A corrupt table must not block a switch. */
+  async copyTo(to: StreamSubscribers, cut: CutMap): Promise<void> {
+    const subscribers = await this.#ifReliable(() => this.#withoutCuts())
+    if (subscribers === undefined) await this.#stale.add(to.#table)
+    for (const subscriber of subscribers ?? []) await to.#orMarkStale(to.add({ ...subscriber, cut }))
+  }
+
   async #orMarkStale(change: Promise<void>): Promise<void> {
     if ((await unlessCorrupt(change.then(() => true))) === undefined) await this.#stale.add(this.#table)
   }

@@ -1,10 +1,15 @@
 /** The segment store's view of the delegation tokens that clients get from the controller. */
-import type { Right } from './resources.ts'
+import type { Permission, Right } from './resources.ts'
 
 /** What a token allows. */
 export interface Claim extends Right {
   /** A second right, for a stream and a key-value table of one name. */
   readonly also?: Right
+  /**
+   * Only for a stream of an alias: the permission on each of the alias's streams, by resource. A switch may have added
+   * one since, so the client is told to fetch a new token if it needs a stream of the scope that is not listed.
+   */
+  readonly related?: Readonly<Record<string, Permission | null>>
   /** The principal that the token was issued to. */
   readonly name: string
   /** See `Identity`. */

@@ -92,6 +92,11 @@ function newStream({ streamInfo }: RequestOf<'createStream'>): readonly Right[] 
   return [right('update', scopeResource(streamInfo.scope))]
 }
 
+/** An alias takes a name in the scope, as a stream does, and keeps its target from being sealed or deleted. */
+function aliasChange({ scope, target }: RequestOf<'pointAlias'>): readonly Right[] {
+  return [right('update', scopeResource(scope)), ...stream('update')({ scope, stream: target })]
+}
+
 /**
  * A token never exceeds the caller's permission, so this only refuses a writer early. Java requests a read token to get
  * a segment's length, and older clients state no operation.
@@ -162,6 +167,14 @@ export const CALL_RIGHTS: CallRights = {
   getStreamConfiguration: stream('describe'),
   listStreamsInScopeForTag: listIn,
   // Millrace's own calls.
+  pointAlias: aliasChange,
+  // The resolver fills in `ifTarget`, the stream that the switch seals.
+  switchAlias: (change) => [
+    ...aliasChange(change),
+    ...stream('update')({ scope: change.scope, stream: String(change.ifTarget ?? change.alias) }),
+  ],
+  deleteAlias: ({ scope }) => [right('update', scopeResource(scope))],
+  listAliases: ({ scope }) => [right('describe', scopeResource(scope))],
   updateScope: administration,
 }
 
@@ -170,6 +183,9 @@ const SUBJECTS: { readonly [N in RpcName]?: (request: RequestOf<N>) => string | 
   createStream: ({ streamInfo }) => streamResource(streamInfo.scope, streamInfo.stream),
   createKeyValueTable: ({ scope, kvtName }) => tableResource(scope, kvtName),
   deleteScopeRecursive: ({ scope }) => scopeResource(scope),
+  pointAlias: ({ scope, alias }) => streamResource(scope, alias),
+  switchAlias: ({ scope, alias }) => streamResource(scope, alias),
+  deleteAlias: ({ scope, alias }) => streamResource(scope, alias),
   updateScope: ({ scope }) => scopeResource(scope),
 }
 

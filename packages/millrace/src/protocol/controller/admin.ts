@@ -2,11 +2,17 @@
  * The controller's calls that Pravega does not have. Over gRPC they form a second service, whose messages are plain
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
+import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
 import type { ScopeSettings, ScopeUpdate } from '../tenants.ts'
 import type { CallContext, RpcName } from './service.ts'
 
 /* biome-ignore format: one line an RPC */
 export interface AdminService {
+  pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
+  switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
+  deleteAlias(request: AliasName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
+  /** Sorted by name. With `alias`, at most that one. */
+  listAliases(request: { readonly scope: string; readonly alias?: string }, call?: CallContext): Promise<{ readonly aliases: readonly (AliasInfo & { readonly scope: string })[] }>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
 }
 
@@ -20,6 +26,10 @@ interface AdminCall {
 }
 
 export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
+  pointAlias: { names: ['scope', 'alias', 'target'], changes: true },
+  switchAlias: { names: ['scope', 'alias', 'target'], changes: true },
+  deleteAlias: { names: ['scope', 'alias'], changes: true },
+  listAliases: { names: ['scope'] },
   updateScope: { names: ['scope'], changes: true },
 }
 

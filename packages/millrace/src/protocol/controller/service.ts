@@ -165,6 +165,10 @@ export interface CallContext {
   readonly authorization?: string | undefined
   readonly peer?: string | undefined
   readonly metadata?: Readonly<Record<string, string>> | undefined
+  /** From the resolver of aliases and sets: for the resource of such a name, those whose rights are checked instead. */
+  readonly standsFor?: ReadonlyMap<string | undefined, readonly string[]> | undefined
+  /** From the same resolver: more streams of the scope, for which the token of `getDelegationToken` is valid too. */
+  readonly alsoInToken?: readonly string[] | undefined
   /** Cancels the wait, but does not undo what the call has started. */
   readonly signal?: AbortSignal | undefined
   /** Receives the work that continues after the call was cancelled. */

@@ -102,6 +102,8 @@ export class Authorizer {
     const missing = firstMissing(rightsOfRequest(message), claim)
     if (missing === undefined) return undefined
     const { resource } = missing
+    if (claim !== 'refused' && mayPredateSwitch(claim, resource))
+      return refusal(ENDED, 'The token is for other streams')
     onAudit?.({
       ...callerOf(claim === 'refused' ? undefined : claim),
       call: message.kind,
@@ -160,5 +162,12 @@ function firstMissing(needed: Iterable<Right>, claim: Claim | 'refused'): Right 
 
 function allows(claim: Claim, { resource, permission }: Right): boolean {
   const held = claim.resource === resource ? claim : claim.also
-  return held?.resource === resource && includes(held.permission, permission)
+  if (held?.resource === resource) return includes(held.permission, permission)
+  return includes(claim.related?.[resource] ?? undefined, permission)
+}
+
+/** See `Claim.related`. */
+function mayPredateSwitch({ resource: own, related }: Claim, resource: string): boolean {
+  if (related === undefined || resource === own || resource in related) return false
+  return resource.startsWith(own.slice(0, own.lastIndexOf(':') + 1))
 }

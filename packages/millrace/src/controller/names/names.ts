@@ -1,0 +1,134 @@
+/**
+ * Stores the aliases and sets of a scope. They share one name space with its streams. All of them are in one entry of
+ * the scope's table, so one cached read tells whether a name is a stream's, and a change can check all other names.
+ */
+import type { KeyedQueue } from '../../base/queues.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
+import { plainCodec, type RecordCodec } from '../records/codec.ts'
+import { idOf, type RecordKey, type Records } from '../records/records.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+
+export interface AliasRecord {
+  readonly kind: 'alias'
+  /** The oldest stream of the alias. A switch does not change it: the stream's own record names the next one. */
+  readonly first: string
+  /** The stream that the last `point` named, which may have been deleted since. */
+  readonly pointedAt: string
+  /** Streams from before the last `point`, newest first. Writers that were open then still use them. */
+  readonly former: readonly string[]
+}
+
+export type NameRecord = AliasRecord
+
+export interface ScopeNames {
+  readonly byName: ReadonlyMap<string, NameRecord>
+  /** The streams that have been the target of an alias, oldest first. Only these can take part in a switch. */
+  readonly targets: readonly string[]
+}
+
+export const NAMES_CODEC: RecordCodec<ScopeNames> = plainCodec('aliases and sets')
+
+const NONE: ScopeNames = { byName: new Map(), targets: [] }
+const NAMES_MAX = 1000
+
+interface Parts {
+  readonly records: Records<ScopeNames>
+  readonly queue: KeyedQueue
+  readonly streams: Streams
+  /** See `ControllerOptions`. */
+  readonly isUpgraded: () => boolean
+}
+
+export class Names {
+  readonly #with: Parts
+  /** Whether a scope has the entry, for the scopes that were looked at. */
+  readonly #hasEntry = new Map<string, boolean>()
+
+  constructor(parts: Parts) {
+    this.#with = parts
+  }
+
+  /** False if the scope is known to have no alias and no set. */
+  mayHaveAny(scope: string): boolean {
+    return scope !== SYSTEM_SCOPE && this.#hasEntry.get(scope) !== false
+  }
+
+  async all(open: ScopeTable): Promise<ScopeNames> {
+    if (!this.mayHaveAny(open.scope)) return NONE
+    const found = await this.#with.records.get(keyOf(open))
+    // A write during the read has set the newer value.
+    if (!this.#hasEntry.has(open.scope)) this.#hasEntry.set(open.scope, found !== undefined)
+    return found?.record ?? NONE
+  }
+
+  async find(open: ScopeTable, name: string): Promise<NameRecord | undefined> {
+    return (await this.all(open)).byName.get(name)
+  }
+
+  /** Serializes the changes of a scope's names. Take it before the lock of any stream. */
+  withLock<T>(open: ScopeTable, work: () => Promise<T>): Promise<T> {
+    return this.#with.queue.run(idOf(keyOf(open)), work)
+  }
+
+  /** Keeps `withLock` out, but runs beside other calls of this method. */
+  withSharedLock<T>(open: ScopeTable, work: () => Promise<T>): Promise<T> {
+    return this.#with.queue.runShared(idOf(keyOf(open)), work)
+  }
+
+  /**
+   * Creates or replaces a record, and `targets` with it. Rejects with `conflict` if a stream, or a record of another
+   * kind, has the name.
+   */
+  put(open: ScopeTable, name: string, record: NameRecord, targets?: readonly string[]): Promise<void> {
+    const problem = userNameProblem('stream', name)
+    if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
+    // Creating a stream looks for a record under the same lock.
+    return this.#with.streams.hold(open, name, (stream) =>
+      this.change(open, (names) => {
+        const kind = stream === undefined ? (names.byName.get(name)?.kind ?? record.kind) : 'stream'
+        if (kind !== record.kind)
+          throw rejection('conflict', `The ${kind} ${open.scope}/${name} has this name. Choose another one`)
+        const byName = new Map(names.byName).set(name, record)
+        if (byName.size > NAMES_MAX)
+          throw rejection('conflict', `Scope ${open.scope} has the maximum of ${NAMES_MAX} aliases and sets`)
+        return { byName, targets: targets ?? names.targets }
+      }),
+    )
+  }
+
+  remove(open: ScopeTable, name: string): Promise<void> {
+    return this.change(open, (names) => {
+      const byName = new Map(names.byName)
+      return byName.delete(name) ? { ...names, byName } : names
+    })
+  }
+
+  /** Compare-and-set: `change` runs again after a conflict. Writes nothing if it returns its argument. */
+  async change(open: ScopeTable, change: (names: ScopeNames) => ScopeNames): Promise<void> {
+    const { records, isUpgraded } = this.#with
+    for (;;) {
+      const found = await records.get(keyOf(open))
+      const next = change(found?.record ?? NONE)
+      if (next === (found?.record ?? NONE)) return
+      if (!isUpgraded())
+        throw new ControllerError(
+          'unimplemented',
+          'Aliases and sets need format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
+        )
+      this.#hasEntry.set(open.scope, true)
+      if ((await records.put(keyOf(open), next, found)) !== undefined) return
+    }
+  }
+
+  /** For a scope that is being deleted. */
+  async removeAll(open: ScopeTable): Promise<void> {
+    if (this.mayHaveAny(open.scope)) await this.#with.records.drop(keyOf(open))
+    this.#hasEntry.delete(open.scope)
+  }
+}
+
+function keyOf({ table }: ScopeTable): RecordKey {
+  return { table, key: 'names' }
+}

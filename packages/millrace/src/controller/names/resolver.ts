@@ -1,0 +1,206 @@
+/**
+ * Turns a call on an alias or a set into calls on streams. It runs before authorization, so the rights that count are
+ * those on the streams. The responses name the streams too, and clients take segment names from them.
+ */
+import { toArray } from '../../base/queues.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
+import { streamResource } from '../../protocol/access/resources.ts'
+import type { AliasChange } from '../../protocol/aliases.ts'
+import type { ReaderGroupConfiguration, StreamInfo } from '../../protocol/controller/messages.ts'
+import {
+  type CallContext,
+  callByName,
+  type ControllerService,
+  type RpcName,
+  serviceOf,
+  STREAM_TOKEN,
+} from '../../protocol/controller/service.ts'
+import { markStreamOf, type StreamName, streamOfMarks } from '../../protocol/names.ts'
+import type { Scopes } from '../scopes.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import type { NameRecord, Names } from './names.ts'
+
+/** A call whose request names an alias or a set where a stream belongs. */
+export interface NamedCall {
+  readonly rpc: RpcName
+  readonly request: object
+  readonly open: ScopeTable
+  readonly name: string
+  /** Makes the call on a stream of the scope instead, with the caller's rights. `context` adds to the caller's. */
+  on(stream: string, context?: CallContext): Promise<object>
+  /** Rejects unless the caller has some right on the stream. */
+  requireVisible(stream: string): Promise<unknown>
+  /** Runs work that reads metadata, so that its errors are mapped and shutdown waits for it. */
+  read<T>(work: () => Promise<T>): Promise<T>
+}
+
+/** What the resolver needs for one kind of record. */
+export interface NameKind<R> {
+  /** The streams that a reader of the name needs rights on. Read lazily, so that it notices a concurrent switch. */
+  streamsOf(open: ScopeTable, record: R): AsyncIterable<string>
+  /** `streams` is what `streamsOf` gave. */
+  answer(call: NamedCall, record: R, streams: readonly string[]): Promise<object>
+}
+
+export interface ResolverParts {
+  readonly scopes: Pick<Scopes, 'open'>
+  readonly names: Names
+  readonly kinds: { readonly [K in NameRecord['kind']]: NameKind<Extract<NameRecord, { kind: K }>> }
+  /** A stream, and those that continue it. */
+  chainOf(open: ScopeTable, stream: string): AsyncIterable<string>
+}
+
+interface Call {
+  readonly rpc: RpcName
+  readonly request: object
+  readonly context: CallContext
+}
+
+/** The fields that lead to the `StreamInfo` of a request. `getURI` and `createStream` are never resolved. */
+const PATHS: { readonly [N in RpcName]?: readonly string[] } = {
+  ...withPath([], 'sealStream', 'deleteStream', 'getCurrentSegments', 'checkStreamExists'),
+  ...withPath([], 'getDelegationToken', 'listSubscribers', 'getStreamConfiguration'),
+  ...withPath(['streamInfo'], 'updateStream', 'truncateStream', 'scale', 'checkScale', 'isStreamCutValid'),
+  ...withPath(['streamInfo'], 'getEpochSegments', 'getSegments', 'getSegmentsBetween', 'isSegmentValid'),
+  ...withPath(['streamInfo'], 'getSegmentsImmediatlyFollowing', 'getSegmentsImmediatelyFollowing'),
+  ...withPath(
+    ['streamInfo'],
+    'createTransaction',
+    'commitTransaction',
+    'abortTransaction',
+    'pingTransaction',
+  ),
+  ...withPath(['streamInfo'], 'checkTransactionState', 'listCompletedTransactions'),
+  removeWriter: ['stream'],
+  noteTimestampFromWriter: ['position', 'streamInfo'],
+  updateSubscriberStreamCut: ['streamCut', 'streamInfo'],
+}
+
+function withPath(path: readonly string[], ...rpcs: RpcName[]): Record<string, readonly string[]> {
+  return Object.fromEntries(rpcs.map((rpc) => [rpc, path]))
+}
+
+/** The streams that a name stands for. A stream stands for itself, and for those that continue it. */
+export async function* streamsOf(
+  parts: ResolverParts,
+  open: ScopeTable,
+  name: string,
+): AsyncGenerator<string> {
+  const { byName, targets } = await parts.names.all(open)
+  const record = byName.get(name)
+  if (record !== undefined) yield* kindOf(parts, record).streamsOf(open, record)
+  else yield* targets.includes(name) ? parts.chainOf(open, name) : [name]
+}
+
+function kindOf({ kinds }: ResolverParts, { kind }: NameRecord): NameKind<NameRecord> {
+  return kinds[kind]
+}
+
+/** `read` is that of `NamedCall`. */
+export function resolving(
+  service: ControllerService,
+  parts: ResolverParts,
+  read: <T>(call: Call, work: () => Promise<T>) => Promise<T>,
+): ControllerService {
+  const { scopes, names } = parts
+
+  /**
+   * Undefined for an ordinary stream. Also for a caller without any right on the name or its streams, whose call is then
+   * refused without revealing them.
+   */
+  function resolve(
+    call: Call,
+    { scope, stream: name }: StreamName,
+  ): Promise<{ open: ScopeTable; record: NameRecord | undefined; streams: string[] } | undefined> {
+    return read(call, async () => {
+      const open = await scopes.open(scope)
+      if (open === undefined) return undefined
+      const { byName, targets } = await names.all(open)
+      if (!byName.has(name) && !targets.includes(name)) return undefined
+      const streams = await toArray(streamsOf(parts, open, name))
+      const isVisible = [name, ...streams].some((stream) => sees(call.context.identity, { scope, stream }))
+      return isVisible ? { open, record: byName.get(name), streams } : undefined
+    })
+  }
+
+  async function onStream(call: Call, path: readonly string[], info: StreamInfo): Promise<object> {
+    const { rpc, request, context } = call
+    const marked = streamOfMarks(info.stream)
+    const name = marked ?? info.stream
+    const found = await resolve(call, { scope: info.scope, stream: name })
+    // Only an alias lends its watermarks.
+    if (found === undefined || (marked !== undefined && found.record?.kind !== 'alias'))
+      return callByName(service, call)
+    const { open, record, streams } = found
+    // Java's writer keeps asking for tokens by the name that it opened, also after it has followed a switch.
+    if (record === undefined)
+      return callByName(service, { ...call, context: { ...context, alsoInToken: streams } })
+    const named: NamedCall = {
+      rpc,
+      request,
+      open,
+      name,
+      on: (stream, more) =>
+        callByName(service, {
+          rpc,
+          request: renamed(request, path, marked === undefined ? stream : markStreamOf(stream)),
+          context: { ...context, ...more },
+        }),
+      requireVisible: (stream) => service.checkStreamExists({ scope: open.scope, stream }, context),
+      read: (work) => read(call, work),
+    }
+    return kindOf(parts, record).answer(named, record, streams)
+  }
+
+  /** The group keeps the name, because the streams behind it change. */
+  async function onGroup(call: Call, named: readonly StreamName[]): Promise<object> {
+    const standsFor = new Map<string | undefined, readonly string[]>()
+    for (const { scope, stream } of named) {
+      const found = await resolve(call, { scope, stream })
+      if (found?.record === undefined || found.streams.length === 0) continue
+      const resources = found.streams.map((one) => streamResource(scope, one)!)
+      standsFor.set(streamResource(scope, stream), resources)
+    }
+    return callByName(service, { ...call, context: { ...call.context, standsFor } })
+  }
+
+  /** A switch seals the present target. Pinning it makes the right on that stream the one that is checked. */
+  async function onSwitch(call: Call, change: AliasChange): Promise<object> {
+    const found = await resolve(call, { scope: change.scope, stream: change.alias })
+    const ifTarget = found?.record?.kind === 'alias' ? found.streams.at(-1) : undefined
+    return callByName(service, { ...call, request: { ...change, ifTarget } })
+  }
+
+  return serviceOf(async (rpc, request, context) => {
+    const call = { rpc, request, context }
+    const path = PATHS[rpc]
+    if (path !== undefined && !isEmptyToken(call)) {
+      const info = path.reduce(
+        (part, field) => (part as Record<string, object>)[field]!,
+        request,
+      ) as StreamInfo
+      if (names.mayHaveAny(info.scope)) return onStream(call, path, info)
+    } else if (rpc === 'createReaderGroup' || rpc === 'updateReaderGroup') {
+      const { startingStreamCuts, endingStreamCuts } = request as ReaderGroupConfiguration
+      const named = [...startingStreamCuts, ...endingStreamCuts].map(({ streamInfo }) => streamInfo)
+      const resolvable = named.filter(({ scope }) => names.mayHaveAny(scope))
+      if (resolvable.length > 0) return onGroup(call, resolvable)
+    } else if (rpc === 'switchAlias' && (request as AliasChange).ifTarget === undefined)
+      return onSwitch(call, request as AliasChange)
+    return callByName(service, call)
+  })
+}
+
+/** Without access control a token is empty, and the call must succeed even if the store is unreachable. */
+function isEmptyToken({ rpc, context: { identity, metadata } }: Call): boolean {
+  return rpc === 'getDelegationToken' && identity === undefined && metadata?.[STREAM_TOKEN] === undefined
+}
+
+function sees(identity: Identity | undefined, { scope, stream }: StreamName): boolean {
+  return identity === undefined || identity.permissionOn(streamResource(scope, stream)!) !== undefined
+}
+
+function renamed(part: object, [field, ...rest]: readonly string[], stream: string): object {
+  if (field === undefined) return { ...part, stream }
+  return { ...part, [field]: renamed((part as Record<string, object>)[field]!, rest, stream) }
+}

@@ -1,0 +1,97 @@
+/** Decides which of an alias's streams gets a call. */
+import { toArray } from '../../base/queues.ts'
+import type { SegmentRanges, TxnRequest } from '../../protocol/controller/messages.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { uuidOfLongs } from '../../protocol/uuid.ts'
+import { firstNumber } from '../stream/history.ts'
+import { matchesIncarnation } from '../stream/lifecycle.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { numberOf } from '../transaction/numbers.ts'
+import type { AliasRecord } from './names.ts'
+import type { NamedCall, NameKind } from './resolver.ts'
+
+/** A token is sent with every request, so it names only the newest streams of a long chain. */
+const TOKEN_STREAMS_MAX = 8
+
+/** A stream and those that continue it. Waits for a switch that is in progress, or finishes it after a crash. */
+export async function* chainOf(streams: Streams, open: ScopeTable, first: string): AsyncGenerator<string> {
+  yield first
+  let next = (await streams.read(open, first))?.continuedIn
+  while (next !== undefined) {
+    const { stream, number: segmentNumber } = next
+    const record = await streams.read(open, stream)
+    if (record === undefined || !matchesIncarnation(record, { segmentNumber })) return
+    yield stream
+    next = (await streams.read(open, stream))?.continuedIn
+  }
+}
+
+export function aliasKind(streams: Streams): NameKind<Pick<AliasRecord, 'first' | 'former'>> {
+  /** A switch may seal the target between resolving the alias and the call. The call then goes to the next stream. */
+  async function onOpenStream(call: NamedCall, target: string): Promise<object> {
+    const [outcome] = await Promise.allSettled([call.on(target)])
+    const isServed =
+      outcome.status === 'fulfilled' && (outcome.value as SegmentRanges).segmentRanges?.length !== 0
+    if (isServed) return outcome.value
+    const [, next] = await call.read(() => toArray(chainOf(streams, call.open, target)))
+    if (next !== undefined) return onOpenStream(call, next)
+    if (outcome.status === 'rejected') throw outcome.reason
+    return outcome.value
+  }
+
+  /** The id of a transaction contains a hash of its stream. */
+  async function ownerOf(
+    { open, request }: NamedCall,
+    among: readonly string[],
+  ): Promise<string | undefined> {
+    const { highBits, lowBits } = (request as TxnRequest).txnId
+    for (const stream of among) {
+      const record = await streams.peek(open, stream)
+      const incarnation = record && { table: open.table, stream, firstNumber: firstNumber(record) }
+      if (incarnation && numberOf(incarnation, uuidOfLongs(highBits, lowBits)) !== undefined) return stream
+    }
+    return undefined
+  }
+
+  return {
+    streamsOf: (open, { first }) => chainOf(streams, open, first),
+
+    async answer(call, { first, former }, chain) {
+      const target = chain.at(-1)!
+      switch (call.rpc) {
+        case 'getSegments':
+          return call.on(first)
+        case 'getCurrentSegments':
+        case 'createTransaction':
+          return onOpenStream(call, target)
+        case 'getDelegationToken':
+          return call.on(target, { alsoInToken: [...chain.slice(-TOKEN_STREAMS_MAX), ...former] })
+        case 'commitTransaction':
+        case 'abortTransaction':
+        case 'pingTransaction':
+        case 'checkTransactionState':
+          return call.on((await call.read(() => ownerOf(call, [...chain.toReversed(), ...former]))) ?? target)
+        case 'checkStreamExists':
+        case 'getStreamConfiguration':
+        case 'getEpochSegments':
+        case 'listCompletedTransactions':
+        case 'listSubscribers':
+        case 'noteTimestampFromWriter':
+        case 'removeWriter':
+          return call.on(target)
+        case 'getSegmentsBetween':
+        case 'isStreamCutValid':
+          // A cut has ids but no stream names.
+          if (chain.length === 1) return call.on(target)
+          break
+        default:
+      }
+      await call.requireVisible(target)
+      const { scope } = call.open
+      throw new ControllerError(
+        'invalid-argument',
+        `${scope}/${call.name} is an alias, and this operation needs a stream. Name ${chain.map((one) => `${scope}/${one}`).join(' or ')} instead`,
+      )
+    },
+  }
+}
