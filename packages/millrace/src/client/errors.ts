@@ -213,6 +213,7 @@ const SEGMENT_CODES: Readonly<Record<SegmentError['code'], ErrorCode>> = {
   unauthorized: 'unauthorized',
   'disk-full': 'disk-full',
   'memory-full': 'memory-full',
+  'quota-exceeded': 'quota-exceeded',
   'data-loss': 'data-loss',
   'unknown-outcome': 'unknown-outcome',
   closed: 'closed',

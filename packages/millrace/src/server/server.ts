@@ -398,7 +398,7 @@ async function start(options: ServerOptions): Promise<Server> {
     await Promise.race([own?.controller.catchUp(), storeFailed.promise])
     localListeners?.serve({
       controller: forCommands,
-      takeConnection: (connection) => segmentServer.take(connection),
+      takeConnection: (connection) => segmentServer.take(connection, { isLocal: true }),
     })
     access?.watch(segmentServer)
     const acls = store.archive?.acls

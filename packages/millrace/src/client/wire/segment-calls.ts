@@ -35,6 +35,7 @@ export type SegmentErrorCode =
   | 'unauthorized'
   | 'disk-full'
   | 'memory-full'
+  | 'quota-exceeded'
   | 'data-loss'
   | 'unknown-outcome'
   | 'closed'

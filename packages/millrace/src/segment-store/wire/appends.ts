@@ -10,7 +10,17 @@ import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/comm
 import { attributeOf, deletedSegment, type Segment } from '../state/segment.ts'
 import { APPEND_BYTES_MAX, CREATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
-import { errorMessage, fullReply, memoryFullReply, notCreatedReply } from './replies.ts'
+import type { SegmentStore } from '../segment-store.ts'
+import type { RefusalCheck, RefusedWriters, WriteRefusal } from './refused-writers.ts'
+import {
+  codedReply,
+  errorMessage,
+  fullReply,
+  memoryFullReply,
+  notCreatedReply,
+  whyFull,
+  wrongHostReply,
+} from './replies.ts'
 import { isFullFor, weightIn } from './disk-full.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
@@ -31,6 +41,7 @@ const MISSING_PAUSE_MS = 1000
 export interface SharedByWriters {
   /** By segment and writer. When a writer is set up again, its earlier session takes no more appends. */
   readonly writers: Map<string, WriterSession>
+  readonly refusedWriters: RefusedWriters
   /** See `SegmentServerOptions`. */
   readonly createTransactionSegment: (segment: string) => Promise<void>
 }
@@ -65,7 +76,7 @@ export class Appends {
     return (
       this.#creating.size >= CREATIONS_MAX ||
       (this.#sessions.size > 0 && this.#connection.store.diskSpace(0) === 'wait') ||
-      (this.#held !== undefined && this.#diskSpace(this.#held.append) === 'wait')
+      (this.#held !== undefined && diskSpaceFor(this.#connection.store, this.#held.append) === 'wait')
     )
   }
 
@@ -114,6 +125,12 @@ export class Appends {
     if (found !== undefined) shortage = this.#shortageFor(found, writerId)
     else if (last === undefined) shortage = this.#connection.memoryShortage(name)
     if (shortage !== undefined) return this.#connection.reply(memoryFullReply(requestId, name, shortage))
+    if (found?.sealed === false) {
+      const refusal = this.#shared.refusedWriters.refusalOf(
+        writerKey({ container, segment: found, writerId }),
+      )
+      if (refusal !== undefined) return this.#connection.reply(codedReply(requestId, name, refusal))
+    }
     if (segment === undefined && mayCreate && isTransactionSegment(name))
       return isFullFor(this.#connection.store.diskSpace(0), weightIn(name, 0))
         ? this.#connection.reply(fullReply(this.#connection.store, requestId, name))
@@ -201,29 +218,29 @@ export class Appends {
   }
 
   #submit(session: WriterSession, append: SessionAppend): void {
-    const { requestId, segment, writerId } = append
-    // Checked again: thousands of writers may have passed the check at set-up without appending yet.
-    const shortage = segment.sealed || segment.deleted ? undefined : this.#shortageFor(segment, writerId)
-    if (shortage !== undefined)
-      return session.refuse(append, memoryFullReply(requestId, segment.name, shortage))
-    const diskSpace = this.#diskSpace(append)
-    if (diskSpace === 'open') return session.append(append)
-    if (diskSpace === 'wait') {
-      this.#held = { session, append: withOwnData(append) }
-      return
-    }
-    session.refuse(append, fullReply(this.#connection.store, requestId, segment.name))
+    const connection = this.#connection
+    // The container refuses these itself, and its answer sends the writer on to the successors.
+    if (append.segment.sealed || append.segment.deleted) return session.append(append)
+    const diskSpace = diskSpaceFor(connection.store, append)
+    const refusal = storageRefusal(connection, append, diskSpace)
+    if (refusal !== undefined) this.#refuse(session, append, refusal, storageCheck(connection, append))
+    else if (diskSpace === 'open') session.append(append)
+    else this.#held = { session, append: withOwnData(append) }
+  }
+
+  /** The one way to refuse an append with a code and a message. `check` tells later whether the refusal still holds. */
+  #refuse(session: WriterSession, append: SessionAppend, refusal: WriteRefusal, check: RefusalCheck): void {
+    const { requestId, segment, expectedOffset } = append
+    // Java's conditional writers do report an error message.
+    const missesErrors = this.#connection.isJava && expectedOffset < 0
+    if (!missesErrors) session.refuse(append, codedReply(requestId, segment.name, refusal))
+    else if (session.refuse(append, wrongHostReply(requestId, segment.name)))
+      this.#shared.refusedWriters.add(writerKey(session), check)
   }
 
   /** Why the segment cannot get a new writer, if state memory is full. A plain attribute with the writer's id does not count as one. */
   #shortageFor({ name, writers }: Segment, writerId: string): string | undefined {
     return writers.get(writerId) === undefined ? this.#connection.memoryShortage(name) : undefined
-  }
-
-  #diskSpace({ segment, length }: SessionAppend): DiskSpace {
-    const diskSpace = this.#connection.store.diskSpace(length)
-    if (diskSpace === 'open' || diskSpace === 'wait') return diskSpace
-    return isFullFor(diskSpace, weightIn(segment.name, length)) ? diskSpace : 'open'
   }
 
   /** Drops writers whose segment was already deleted at the previous call. The delay lets late appends get a reply. */
@@ -246,6 +263,45 @@ function bytesOf({ segment }: WriterSession): number {
   return WRITER_SESSION_BYTES + 2 * segment.name.length
 }
 
-function writerKey(session: WriterSession): string {
-  return `${session.container.id} ${session.segment.id} ${session.writerId}`
+function writerKey({
+  container,
+  segment,
+  writerId,
+}: Pick<WriterSession, 'container' | 'segment' | 'writerId'>): string {
+  return `${container.id} ${segment.id} ${writerId}`
+}
+
+function diskSpaceFor(
+  store: SegmentStore,
+  { segment, length }: Pick<SessionAppend, 'segment' | 'length'>,
+): DiskSpace {
+  const diskSpace = store.diskSpace(length)
+  if (diskSpace === 'open' || diskSpace === 'wait') return diskSpace
+  return isFullFor(diskSpace, weightIn(segment.name, length)) ? diskSpace : 'open'
+}
+
+type AppendSize = Pick<SessionAppend, 'segment' | 'writerId' | 'length'>
+
+/** Why there is no room for an append, if there is none. */
+function storageRefusal(
+  { store, isInside }: Pick<ClientConnection, 'store' | 'isInside'>,
+  { segment, writerId }: AppendSize,
+  diskSpace: DiskSpace,
+): WriteRefusal | undefined {
+  // Memory is checked again: thousands of writers may have passed the check at set-up without appending yet.
+  const isNew = !isInside && segment.writers.get(writerId) === undefined
+  const shortage = isNew ? store.stateMemory.shortage(segment.name) : undefined
+  if (shortage !== undefined) return { code: 'memory-full', text: shortage }
+  return diskSpace === 'open' || diskSpace === 'wait'
+    ? undefined
+    : { code: 'disk-full', text: whyFull(store) }
+}
+
+/** Copies what it needs, so that it keeps neither the connection nor the data in memory. */
+function storageCheck(
+  { store, isInside }: ClientConnection,
+  { segment, writerId, length }: AppendSize,
+): RefusalCheck {
+  const append = { segment, writerId, length }
+  return () => storageRefusal({ store, isInside }, append, diskSpaceFor(store, append))
 }

@@ -6,6 +6,7 @@ import { ITEM_BYTES, ITEMS_MAX } from '../limits.ts'
 import type { LogError } from '../log/durable-log.ts'
 import { unreachable } from '../../base/assert.ts'
 import type { SegmentStore } from '../segment-store.ts'
+import type { WriteRefusal } from './refused-writers.ts'
 
 /** Codes of `error-message`: a client error, and any other error. */
 const ILLEGAL_ARGUMENT = 0
@@ -92,7 +93,7 @@ export function notCreatedReply(
   const { code, message } = error as Error & { readonly code?: unknown }
   if (code === 'disk-full') return fullReply(store, requestId, segment)
   if (code !== 'data-loss') return undefined
-  return errorMessage(requestId, segment, codedMessage(code, message), UNSPECIFIED)
+  return codedReply(requestId, segment, { code, text: message })
 }
 
 /** The client asks the controller for the new owner. */
@@ -100,11 +101,15 @@ export function wrongHostReply(requestId: string, segment: string): AnyMessage {
   return { kind: 'wrong-host', requestId, segment, correctHost: '', serverStackTrace: '' }
 }
 
-export function fullReply(store: SegmentStore, requestId: string, segment: string): AnyMessage {
-  return errorMessage(requestId, segment, codedMessage('disk-full', whyFull(store)), UNSPECIFIED)
+export function codedReply(requestId: string, segment: string, { code, text }: WriteRefusal): AnyMessage {
+  return errorMessage(requestId, segment, codedMessage(code, text), UNSPECIFIED)
 }
 
-function whyFull({ archive, isNode }: SegmentStore): string {
+export function fullReply(store: SegmentStore, requestId: string, segment: string): AnyMessage {
+  return codedReply(requestId, segment, { code: 'disk-full', text: whyFull(store) })
+}
+
+export function whyFull({ archive, isNode }: SegmentStore): string {
   const problem = archive?.problem
   if (isNode)
     return `the log of a node has reached --local-size, because its events are not archived yet. ${problem ?? 'Raise --local-size, add a node, or check the bandwidth to the archive'}`
@@ -114,7 +119,7 @@ function whyFull({ archive, isNode }: SegmentStore): string {
 }
 
 export function memoryFullReply(requestId: string, segment: string, shortage: string): AnyMessage {
-  return errorMessage(requestId, segment, codedMessage('memory-full', shortage), UNSPECIFIED)
+  return codedReply(requestId, segment, { code: 'memory-full', text: shortage })
 }
 
 export function unsupportedReply(requestId: string, operationName: string): AnyMessage {

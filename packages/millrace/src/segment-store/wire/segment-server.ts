@@ -5,6 +5,7 @@ import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts
 import type { SegmentStore } from '../segment-store.ts'
 import { Authorizer } from './authorizer.ts'
 import { PausedConnections } from './paused-connections.ts'
+import { RefusedWriters } from './refused-writers.ts'
 import { type ConnectionGroup, type GroupWriters, ServerConnection } from './server-connection.ts'
 import type { WriterSession } from './writer-session.ts'
 
@@ -28,6 +29,8 @@ export interface TakeOptions {
    * deadlock.
    */
   readonly isFrontend?: boolean | undefined
+  /** The client is ours, in a process that shares the data directory. */
+  readonly isLocal?: boolean | undefined
 }
 
 export interface SegmentServer {
@@ -66,6 +69,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
     store,
     admission: options.admission,
     writers: new Map(),
+    refusedWriters: new RefusedWriters(),
     paused: new PausedConnections(store.host.clock),
     createTransactionSegment: options.createTransactionSegment ?? (async () => undefined),
     groupWriters: options.groupWriters,
@@ -77,8 +81,8 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
   store.onDiskSpace = () => {
     group.paused.regulateSoon()
   }
-  const serve = (connection: Connection, authorizer?: Authorizer, isFrontend = false): ServerConnection => {
-    const served = new ServerConnection(group, connection, authorizer, isFrontend)
+  const serve = (connection: Connection, authorizer?: Authorizer, how?: TakeOptions): ServerConnection => {
+    const served = new ServerConnection(group, connection, authorizer, how)
     connections.add(served)
     return served
   }
@@ -95,8 +99,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
       }
     },
     writers: () => group.writers.values(),
-    take: (connection, { tokens, onAudit, isFrontend } = {}) =>
-      void serve(connection, new Authorizer(tokens, onAudit), isFrontend),
+    take: (connection, how = {}) => void serve(connection, new Authorizer(how.tokens, how.onAudit), how),
     takeInside(connection) {
       const served = serve(connection)
       return (reason) => served.fail(reason)

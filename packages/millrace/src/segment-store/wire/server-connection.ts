@@ -110,6 +110,8 @@ export class ServerConnection implements ClientConnection {
   /** When the request that is arriving began, or when the last keep-alive was sent since. */
   #receivingSinceMs: number | undefined
   #receivedMs = 0
+  /** Whether only our client can reach the store this way. Over the network, it identifies itself in its hello. */
+  readonly #isOurs: boolean
   #isGreeted = false
   #isRust = false
   #wantsStoreId = false
@@ -120,7 +122,16 @@ export class ServerConnection implements ClientConnection {
   #unverifiedSinceMs: number | undefined
   #lastRepliesTimer: Timer | undefined
 
-  constructor(group: ConnectionGroup, connection: Connection, authorizer?: Authorizer, isFrontend = false) {
+  constructor(
+    group: ConnectionGroup,
+    connection: Connection,
+    authorizer?: Authorizer,
+    {
+      isFrontend = false,
+      isLocal = false,
+    }: { isFrontend?: boolean | undefined; isLocal?: boolean | undefined } = {},
+  ) {
+    this.#isOurs = authorizer === undefined || isFrontend || isLocal
     this.#group = group
     this.#authorizer = authorizer
     this.store = group.store
@@ -208,6 +219,10 @@ export class ServerConnection implements ClientConnection {
 
   get isRust(): boolean {
     return this.#isRust
+  }
+
+  get isJava(): boolean {
+    return !this.#isOurs && !this.#wantsStoreId && !this.#isRust
   }
 
   get user(): string | undefined {

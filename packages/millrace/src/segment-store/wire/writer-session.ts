@@ -140,11 +140,15 @@ export class WriterSession implements Waiting {
     }
   }
 
-  /** Refuses an append for lack of disk space or memory. Earlier appends may be stored, so their acknowledgements go first. */
-  refuse(append: SessionAppend, reply: AnyMessage): void {
-    if (!this.#takesMore()) return
+  /**
+   * Refuses an append, and ignores all later ones, so that none overtakes it. Earlier appends may be stored, so their
+   * acknowledgements go first. Returns false if this append is itself ignored.
+   */
+  refuse(append: SessionAppend, reply: AnyMessage): boolean {
+    if (!this.#takesMore()) return false
     this.#connection.store.rejectedAppends++
     this.#expectAnswer(append, reply)
+    return true
   }
 
   /** Answers the first append after another node has taken the container. */

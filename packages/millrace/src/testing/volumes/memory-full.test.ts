@@ -186,8 +186,9 @@ test('state memory: a full scope allocates nothing for writers set up earlier, o
     await client.call(appendOf(known!, 1), 'data-appended')
     ok(isFull(await failureOf((number) => create(1 + number))))
     const { bytes } = server.store.stateMemory
+    for (const id of idle) await client.call(appendOf(id, 1), 'wrong-host')
     for (const request of [
-      ...idle.map((id) => appendOf(id, 1)),
+      { kind: 'setup-append', ...head, segment: policy.segment, writerId: idle[0]! } as const,
       { kind: 'update-segment-policy', ...head, ...policy } as const,
     ])
       ok(isFull((await client.call(request, 'error-message')).message))
