@@ -128,6 +128,10 @@ export class Tenants {
     return user && this.#rules.get(user.scope)?.refusal
   }
 
+  hasGuarantee(scope: string, stream: string): boolean {
+    return this.#rules.get(scope)?.guarantees.has(stream) === true
+  }
+
   /** How long the scope needs to get back within its rate limit, in whole ms. It charges nothing. */
   delayMs(scope: string, direction: Direction): number {
     const tenant = this.#tenants.get(scope)

@@ -82,15 +82,13 @@ export class Transport {
       signal.throwIfAborted()
       const ended = new AbortController()
       let tokenNumber = 0
+      let retryAfterMs = 0
       try {
-        const attempt = this.#attempt(
-          stream,
-          AbortSignal.any([signal, ended.signal]),
-          (number, isAccepted) => {
-            tokenNumber = number
-            if (isAccepted) refusedAt = Infinity
-          },
-        )
+        const attempt = this.#attempt(stream, AbortSignal.any([signal, ended.signal]), (number, response) => {
+          tokenNumber = number
+          retryAfterMs = retryAfterMsOf(response)
+          if (response.ok) refusedAt = Infinity
+        })
         const succeeded = (): void => void (delayMs = timing.delayMsFirst)
         return yield* work({ ...attempt, succeeded })
       } catch (error) {
@@ -115,7 +113,7 @@ export class Transport {
       await within(
         new Promise<void>(() => undefined),
         signal,
-        delayMs * (1 - Math.random() / 2),
+        retryAfterMs + delayMs * (1 - Math.random() / 2),
         () => undefined,
       )
       delayMs = Math.min(2 * delayMs, timing.delayMsMax)
@@ -125,7 +123,7 @@ export class Transport {
   #attempt(
     stream: string,
     signal: AbortSignal,
-    onResponse: (tokenNumber: number, isAccepted: boolean) => void,
+    onResponse: (tokenNumber: number, response: Response) => void,
   ): Omit<Attempt, 'succeeded'> {
     const { url, timing } = this.#options
     const unavailable = (reason: string, cause?: unknown): never => {
@@ -168,7 +166,7 @@ export class Transport {
       // A browser does not report the progress of an upload, so this allows for 16 KB a second.
       const response = await receive(sent, timing.silentMs + (body?.length ?? 0) / 16)
       this.#hasReachedServer = true
-      onResponse(number, response.ok)
+      onResponse(number, response)
       if (response.ok) return response
       throw errorOf(stream, await receive(response.text()), response.status)
     }
@@ -212,6 +210,12 @@ export class Transport {
       !this.#hasReachedServer && (await answers('no-cors')) && !(await answers('cors')) && answers('no-cors')
     )
   }
+}
+
+/** The wait that `Retry-After` asks for in seconds (RFC 9110, section 10.2.3), up to an hour. Otherwise 0. */
+function retryAfterMsOf({ headers }: Response): number {
+  const seconds = Number(headers.get('retry-after'))
+  return seconds > 0 ? 1000 * Math.min(seconds, 3600) : 0
 }
 
 /** Converts problem details (RFC 9457). Any other text comes from a proxy, and only its status counts. */

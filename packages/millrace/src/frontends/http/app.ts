@@ -11,6 +11,7 @@ import { DISCONNECTED, type HttpOptions, type RouteContext, transportOf } from '
 import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
+import { addRateLimits } from './rate-limits.ts'
 import { activityRoutes } from './routes/activity.ts'
 import { chunkRoutes } from './routes/chunks.ts'
 import { clusterRoutes } from './routes/cluster.ts'
@@ -63,7 +64,8 @@ export async function createApp(options: HttpOptions): Promise<App> {
       backend.onFailure({ rpc: `${String(method)} ${url}`, error })
     // Not `Basic`, for which browsers would show a dialog and then send the password on their own.
     if (problem.status === 401) reply.header('www-authenticate', 'Bearer realm="millrace"')
-    if (problem.status === 429 || problem.status === 503) reply.header('retry-after', '1')
+    if ((problem.status === 429 || problem.status === 503) && !reply.hasHeader('retry-after'))
+      reply.header('retry-after', '1')
     if (problem.status === 408) reply.header('connection', 'close')
     return reply.code(problem.status).type(PROBLEM_TYPE).send(JSON.stringify(problem))
   }
@@ -105,6 +107,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
     done(null, payload)
   })
   const context = { ...options, closing: closing.signal }
+  addRateLimits(app, context)
   await addOpenApi(app, cookieNameOf(options))
   // Each in its own plugin, so that it can have its own body parsers and hooks.
   for (const routes of ROUTES) app.register(async (plugin) => routes(plugin, context))

@@ -284,10 +284,12 @@ type AppendSize = Pick<SessionAppend, 'segment' | 'writerId' | 'length'>
 
 /** Why there is no room for an append, if there is none. */
 function storageRefusal(
-  { store, isInside }: Pick<ClientConnection, 'store' | 'isInside'>,
+  { store, tenants, isInside }: Pick<ClientConnection, 'store' | 'tenants' | 'isInside'>,
   { segment, writerId }: AppendSize,
   diskSpace: DiskSpace,
 ): WriteRefusal | undefined {
+  const overQuota = tenants.refusalOf(segment.name)
+  if (overQuota !== undefined) return { code: 'quota-exceeded', text: overQuota }
   // Memory is checked again: thousands of writers may have passed the check at set-up without appending yet.
   const isNew = !isInside && segment.writers.get(writerId) === undefined
   const shortage = isNew ? store.stateMemory.shortage(segment.name) : undefined
@@ -299,9 +301,9 @@ function storageRefusal(
 
 /** Copies what it needs, so that it keeps neither the connection nor the data in memory. */
 function storageCheck(
-  { store, isInside }: ClientConnection,
+  { store, tenants, isInside }: ClientConnection,
   { segment, writerId, length }: AppendSize,
 ): RefusalCheck {
   const append = { segment, writerId, length }
-  return () => storageRefusal({ store, isInside }, append, diskSpaceFor(store, append))
+  return () => storageRefusal({ store, tenants, isInside }, append, diskSpaceFor(store, append))
 }

@@ -1,5 +1,6 @@
 /** One client connection, as seen by the code that serves its requests. */
 import type { Flow } from '../../admission/flow.ts'
+import type { Tenants } from '../../admission/tenants.ts'
 import type { Container } from '../container/container.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -7,6 +8,7 @@ import type { SegmentStore } from '../segment-store.ts'
 export interface ClientConnection {
   readonly store: SegmentStore
   readonly flow: Flow
+  readonly tenants: Tenants
   /** The client's address. */
   readonly remote: string
   /** When the latest input arrived, by the monotonic clock. */

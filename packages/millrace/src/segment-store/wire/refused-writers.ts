@@ -1,5 +1,5 @@
 /**
- * Makes a writer of Pravega's Java client fail with the reason why its append was refused.
+ * Makes a writer of Pravega's Java client fail with the reason why its append was refused (pravega.md 91).
  *
  * After an `error-message` for a plain append, that client neither retries nor completes the event's future. So the append
  * is answered with `wrong-host`, which makes it set up the writer again, and each set-up gets the `error-message`. When its

@@ -8,6 +8,7 @@
  */
 import type { AdmissionControl } from '../../admission/control.ts'
 import { EVERYONE, type Flow, type FlowHandler } from '../../admission/flow.ts'
+import type { Tenants } from '../../admission/tenants.ts'
 import { type Connection, showAddress, type Timer } from '../../base/host.ts'
 import { totalLength } from '../../base/received-bytes.ts'
 import { needsToken, segmentsOf } from '../../protocol/access/rights.ts'
@@ -219,6 +220,10 @@ export class ServerConnection implements ClientConnection {
 
   get isRust(): boolean {
     return this.#isRust
+  }
+
+  get tenants(): Tenants {
+    return this.#group.admission.tenants
   }
 
   get isJava(): boolean {
