@@ -28,6 +28,7 @@ import { openTransactionCases } from './open-transactions.ts'
 import { needPython, startPython } from './python.ts'
 import { permissionCases } from './permissions.ts'
 import { ownServerCases, type Language, sharedCases } from './python-rust.ts'
+import { refusalCases } from './refusals.ts'
 import { needRust, startRust } from './rust.ts'
 import { withDirectory } from './server.ts'
 import { watermarkCases } from './watermarks.ts'
@@ -133,6 +134,7 @@ async function runCases(): Promise<Outcome[]> {
     ...archiveCases,
     ...keyValueTableCases,
     ...permissionCases,
+    ...refusalCases,
     ...mixedCases,
     ...mixedElasticCases,
     ...watermarkCases,

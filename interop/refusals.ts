@@ -1,0 +1,112 @@
+/** Java writers that the server refuses fail with its message, or continue in order if the cause ends in time. */
+import assert from 'node:assert/strict'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { codecs, connect, isMillraceError, type Store } from 'millrace'
+import type { Case } from './cases.ts'
+import { deploy } from './deployment.ts'
+import { JavaPeer } from './peer.ts'
+import { ServerProcess, withDirectory } from './server.ts'
+
+const [IMPATIENT, PATIENT] = [1, 2]
+const BYTES = 200_000
+
+interface Cause {
+  readonly code: 'disk-full' | 'quota-exceeded'
+  begin(store: Store): Promise<unknown>
+  end(store: Store): Promise<unknown>
+}
+
+export const refusalCases: readonly Case[] = [
+  {
+    name: 'refusal: on a full disk, Java writers fail with the reason or continue in order',
+    notInCluster: 'a node keeps its log in shared storage',
+    run: () =>
+      withDirectory(async (directory) => {
+        const volume = join(directory, 'volume')
+        mkdirSync(volume)
+        const mount = 'mount -t tmpfs -o size=160m tmpfs "$0" && exec "$@"'
+        const launcher = ['unshare', '--map-root-user', '--mount', 'sh', '-c', mount, volume]
+        const server = new ServerProcess({ data: join(volume, 'data'), launcher })
+        try {
+          await refuse(await server.ready, {
+            code: 'disk-full',
+            begin: async () => undefined,
+            end: (store) => ballastOf(store).delete(),
+          })
+        } finally {
+          await server.child.kill()
+        }
+      }),
+  },
+  {
+    name: 'refusal: over a quota, Java writers fail with the reason or continue in order',
+    run: () =>
+      withDirectory(async (directory) => {
+        await using server = await deploy({ directory })
+        await refuse(server.uri, {
+          code: 'quota-exceeded',
+          begin: (store) => store.scope('shop').update({ quota: { bytes: 1000, graceMs: 0 } }),
+          end: (store) => store.scope('shop').update({ quota: null }),
+        })
+      }),
+  },
+]
+
+const BYTES_STREAM = { key: null, codec: codecs.bytes }
+const ballastOf = (store: Store) => store.stream('shop/ballast', BYTES_STREAM)
+
+async function refuse(uri: string, cause: Cause): Promise<void> {
+  await using store = await connect(uri)
+  const orders = store.stream('shop/orders', BYTES_STREAM)
+  await orders.create({ scaling: { segments: 1 } })
+  await ballastOf(store).create({ scaling: { segments: 1 } })
+  const refused = new RegExp(`^refused ${cause.code}: \\S`)
+  const java = new JavaPeer(uri, { main: 'RefusedPeer', args: ['shop', 'orders'] })
+  try {
+    await java.command('open', IMPATIENT, 3)
+    await java.command('open', PATIENT, 10_000)
+    await java.command('begin')
+    for (const writer of [IMPATIENT, PATIENT]) {
+      await java.command('send', writer, 5, BYTES)
+      assert.deepEqual(await java.command('await', writer), ['acked 5'])
+    }
+    await cause.begin(store)
+    await fill(store, cause)
+
+    await java.command('send', PATIENT, 1, BYTES)
+    await java.command('send', IMPATIENT, 20, BYTES)
+    const [acked = '', reason = ''] = await java.command('await', IMPATIENT)
+    assert.match(reason, refused)
+    assert.match(await java.ask('finish'), refused, 'The transaction fails')
+
+    await cause.end(store)
+    await java.command('send', PATIENT, 20, BYTES)
+    assert.deepEqual(await java.command('await', PATIENT), ['acked 26'])
+    await java.command('send', IMPATIENT, 1, 100)
+    assert.deepEqual(await java.command('await', IMPATIENT), [acked, reason], 'A failed writer stays failed')
+
+    const stored: number[][] = [[], [], []]
+    for await (const { value } of orders.read({ until: 'tail' })) {
+      const event = Buffer.from(value)
+      stored[event.readInt32BE(0)]!.push(Number(event.readBigInt64BE(8)))
+    }
+    const upTo = (length: number): number[] => Array.from({ length }, (_, sequence) => sequence)
+    assert.deepEqual(stored, [[], upTo(Number(acked.split(' ')[1])), upTo(26)])
+  } finally {
+    await java.kill()
+  }
+}
+
+/** Writes until our client gets the typed error. */
+async function fill(store: Store, { code }: Cause): Promise<void> {
+  const event = Buffer.alloc(BYTES)
+  for (const signal = AbortSignal.timeout(120_000); ; await sleep(code === 'disk-full' ? 0 : 100))
+    try {
+      await ballastOf(store).write(event, { signal })
+    } catch (error) {
+      if (isMillraceError(error) && error.code === code) return
+      throw error
+    }
+}
