@@ -132,7 +132,7 @@ export function groupNotFound(group: string, cause?: unknown): MillraceError {
 }
 
 export function groupMismatch(group: string, stream: string, streams: readonly string[]): MillraceError {
-  const problem = `Reader group ${group} reads ${streams.join(', ')}, not ${stream}${streams.includes(stream) ? ' alone' : ''}`
+  const problem = `Reader group ${group} reads ${streams.join(', ')}, not ${stream}`
   return new MillraceError('group-mismatch', problem, { group, stream })
 }
 

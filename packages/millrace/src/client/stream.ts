@@ -8,20 +8,12 @@ import {
   UpdateStreamStatus,
 } from '../protocol/controller/messages.ts'
 import { KEEPS_RETENTION, KEEPS_SCALING } from '../protocol/controller/service.ts'
-import type { StreamName } from '../protocol/names.ts'
+import { type StreamName, streamOfSegment } from '../protocol/names.ts'
 import type { IndexQuery } from '../protocol/segment-index.ts'
 import { Completion } from './write/completion.ts'
-import {
-  checkReached,
-  type CutOptions,
-  isTruncatedTo,
-  parseCut,
-  showCut,
-  type StreamCut,
-  tailOf,
-} from './read/cuts.ts'
-import { type Position, timeOf, writtenPosition } from './read/positions.ts'
-import { cutAtTime } from './read/time-cut.ts'
+import { isTruncatedTo, showCut, showCuts, type StreamCut } from './read/cuts.ts'
+import { type Position, writtenPosition } from './read/positions.ts'
+import { seek, type SeekOptions } from './read/seek.ts'
 import {
   asMillraceError,
   invalidArgument,
@@ -65,7 +57,8 @@ import { type Gap, StreamSource } from './read/stream-source.ts'
 import type { EventSink } from './write/event-sink.ts'
 import type { Source } from './write/segment-writer.ts'
 import { StreamWriter } from './write/stream-writer.ts'
-import { type Cut, StreamMetadata } from './metadata/metadata.ts'
+import { type Cut, type Cuts, StreamMetadata } from './metadata/metadata.ts'
+import { kindOf, laterStreams, resolve } from './metadata/resolve.ts'
 import type { Topology } from './metadata/topology.ts'
 import { watchTopology } from './scaling/watch.ts'
 import {
@@ -119,6 +112,8 @@ export interface StreamOptions<T> {
 
 /**
  * A durable, append-only sequence of events, ordered per key.
+ *
+ * The name can also be that of an alias or a set, for writing, reading, groups, transactions and `cut`.
  *
  * Calls have no timeout. They retry through outages until they succeed or their `signal` aborts. Besides the codes
  * listed on each method, calls can reject with `stream-not-found`, `invalid-argument`, `unauthorized`, `disk-full`,
@@ -290,6 +285,9 @@ const UPDATE_TRIES_MAX = 5
  */
 const creations = new WeakMap<EventSink, { create: false | StreamPolicy; completion: Completion }>()
 
+/** The writer behind each sink. */
+const writers = new WeakMap<EventSink, StreamWriter>()
+
 function isAtomic({ idempotencyKey, ifTail }: WriteOptions): boolean {
   return idempotencyKey !== undefined || ifTail !== undefined
 }
@@ -303,7 +301,7 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #create: false | StreamPolicy
   readonly #isAskedToCreate: boolean
   readonly #onGap = (gap: Gap): void =>
-    this.#context.report({ kind: 'events-missed', stream: this.name, ...gap })
+    this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
   constructor(context: StoreContext, name: StreamName, options: StreamOptions<T>) {
     checkOptions('stream()', options, { key: true, schema: true, codec: true, time: true, create: true })
@@ -453,7 +451,7 @@ export class StreamHandle<T> implements Stream<T> {
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
       const position = source?.position
-      if (position !== undefined) return showCut(this.#metadata.info, position)
+      if (position !== undefined) return showCuts(position)
       if (from !== 'tail') return from
       throw invalidArgument(
         `This reader has not resolved the tail of ${this.name} yet. To know its start position, pass from: await stream.cut('tail')`,
@@ -477,7 +475,7 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(async () => {
       const parts = { context: this.#context, metadata: this.#metadata }
       await this.#metadata.writable(wait)
-      const cut = await this.#cutOf(at, wait, { deletes: true })
+      const cut = await this.#cutOf(at, { ...wait, deletes: true })
       if (!(await this.#metadata.coversAllKeys(cut, wait)))
         throw invalidArgument(`Cannot truncate ${this.name}: the cut is invalid`)
       const before = await partsAfter(parts, { cut: await this.#metadata.head(wait) }, wait)
@@ -526,7 +524,6 @@ export class StreamHandle<T> implements Stream<T> {
       form: this.#form,
       from,
       keeps,
-      cutOf: (...call) => this.#cutOf(...call),
       orCreate: (call) => this.#orCreateIfAsked(call),
       writeTo: (other, ...call) =>
         new StreamHandle(this.#context, other, { key: null, codec: codecs.bytes }).write(...call),
@@ -547,8 +544,8 @@ export class StreamHandle<T> implements Stream<T> {
 
   cut(at: Position, options: Wait = {}): Promise<StreamCut> {
     return this.#call(async () => {
-      const cut = await this.#orCreateIfAsked(() => this.#cutOf(at, options), options)
-      return showCut(this.#metadata.info, cut)
+      const { signal } = options
+      return showCuts(await this.#orCreateIfAsked(() => this.#seek(at, { signal }), options))
     })
   }
 
@@ -584,12 +581,20 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   info(options: Wait = {}): Promise<StreamInfo> {
-    return this.#call(() => describeStream(this.#context.segments, this.#metadata, options))
+    return this.#call(async () => {
+      let metadata = this.#metadata
+      const { kind, streams } = await resolve(metadata, options)
+      if (kind === 'alias')
+        metadata = metadata.of((await laterStreams(metadata.of(streams[0]!), options)).at(-1) ?? streams[0]!)
+      if (kind === 'set')
+        throw invalidArgument(`${this.name} is a set. Ask for the info of one of its streams`)
+      return describeStream(this.#context.segments, metadata, options)
+    })
   }
 
   truncate(before: Position): Promise<void> {
     return this.#call(async () => {
-      const cut = await this.#cutOf(before, {}, { deletes: true, mayBeBeyond: true })
+      const cut = await this.#cutOf(before, { deletes: true, mayBeBeyond: true })
       await this.#metadata.unlessReplaced(cut, this.#truncateAt(cut), {})
     })
   }
@@ -725,6 +730,8 @@ export class StreamHandle<T> implements Stream<T> {
   #sharedSink(completion: Completion): EventSink {
     this.#context.closing.throwIfAborted()
     const sink = this.#context.sharedSinks.get(this.name, (source) => this.#newSink(BYTES_MAX, source))
+    // A call is not an open writer: it goes where an alias points now.
+    if (!this.#metadata.isStream) writers.get(sink)?.resolveAgain()
     const first = creations.get(sink)
     if (first === undefined || first.create === false || first.completion.settled)
       creations.set(sink, { create: this.#create, completion })
@@ -733,7 +740,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   #newSink(bytesMax: number, source: Source, meter: Meter = this.#context.writes): EventSink {
     const { host, locations, slabs, appendPool } = this.#context
-    const { sink }: StreamWriter = new StreamWriter(
+    const writer: StreamWriter = new StreamWriter(
       { host, locations, slabs, pool: appendPool, source, meter },
       this.#metadata,
       {
@@ -742,6 +749,8 @@ export class StreamHandle<T> implements Stream<T> {
         onClosed: () => this.#context.sinks.delete(sink),
       },
     )
+    const { sink } = writer
+    writers.set(sink, writer)
     this.#context.sinks.add(sink)
     return sink
   }
@@ -755,15 +764,16 @@ export class StreamHandle<T> implements Stream<T> {
       meter,
     }: { signal: AbortSignal; askedMs: number; bytesMax?: number; meter?: Meter },
   ): Promise<StreamSource> {
-    const from = await this.#orCreateIfAsked(
-      () => this.#cutOf(options.from ?? 'head', { signal }, { askedMs }),
-      { signal },
-    )
+    const from = await this.#orCreateIfAsked(() => this.#seek(options.from ?? 'head', { signal, askedMs }), {
+      signal,
+    })
     const until =
       options.until === undefined
         ? undefined
-        : await this.#cutOf(options.until, { signal, breaks: new Map() }, { askedMs })
+        : await this.#seek(options.until, { signal, breaks: new Map(), askedMs })
+    const kind = await kindOf(this.#metadata, [...from.keys()], { signal })
     return new StreamSource(this.#connections(meter), this.#metadata, {
+      kind,
       from,
       until,
       bytesMax,
@@ -795,24 +805,13 @@ export class StreamHandle<T> implements Stream<T> {
     return { host, locations, pool: openPool(this.#context), meter }
   }
 
-  /** Truncation passes `mayBeBeyond`, because the controller checks for itself whether the cut is past the end. */
-  async #cutOf(
-    position: Position,
-    options: CutOptions,
-    { deletes = false, mayBeBeyond = false, askedMs = this.#context.host.clock.monotonicMs() } = {},
-  ): Promise<Cut> {
-    const { segments, host } = this.#context
-    const time = timeOf(position, host.clock.now())
-    if (time === 'head') return this.#metadata.head(options)
-    if (time === 'tail') return tailOf(this.#metadata, segments, options)
-    if (typeof time === 'number') {
-      const isAge = typeof position === 'object' && 'agoMs' in position
-      const when = isAge ? { agoMs: position.agoMs, askedMs, deletes } : time
-      return cutAtTime(this.#metadata, { segments, clock: host.clock }, { when, wait: options })
-    }
-    const cut = parseCut(this.#metadata.info, time)
-    if (!mayBeBeyond) await checkReached(this.#metadata, segments, { cut, wait: options })
-    return cut
+  #seek(position: Position, options: SeekOptions): Promise<Cuts> {
+    return seek({ context: this.#context, metadata: this.#metadata }, position, options)
+  }
+
+  /** Rejects `invalid-argument` for an alias or a set. */
+  async #cutOf(position: Position, options: SeekOptions): Promise<Cut> {
+    return this.#metadata.ownCut(await this.#seek(position, options))
   }
 
   /** Runs before a change instead of wrapping it, so that a concurrent delete is not undone. */

@@ -195,6 +195,11 @@ export function groupOfSegment(segment: string): string | undefined {
   return match === null ? undefined : scopedName(match[1]!, match[2]!)
 }
 
+/** `scope/stream` */
+export function streamOfSegment(segment: string): string {
+  return segment.slice(0, segment.lastIndexOf('/'))
+}
+
 export function segmentIdOfName(name: string): bigint {
   return segmentIdOf(parseSegmentName(name))
 }

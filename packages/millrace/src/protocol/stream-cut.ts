@@ -42,9 +42,9 @@ export function showStreamCut({ scope, stream, positions }: StreamCut): string {
   return gzipSync(text).toString('base64')
 }
 
-/** Whether the text resembles a stream cut. It may still be corrupt. */
+/** Whether the text resembles a stream cut, or several with commas between them. It may still be corrupt. */
 export function looksLikeStreamCut(text: string): boolean {
-  return /^[A-Za-z0-9+/]{32,}={0,2}$/.test(text)
+  return text.split(',').every((part) => /^[A-Za-z0-9+/]{32,}={0,2}$/.test(part))
 }
 
 export function parseStreamCut(text: string): StreamCut {

@@ -141,9 +141,9 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
   })
 }
 
-/** The group's only stream. Undefined for Java groups that read several streams or another scope, which we cannot. */
+/** The first name that the group reads in its own scope. Our client opens a group through such a name. */
 function ownStream(streams: readonly string[], scope: string): string | undefined {
-  return streams.length === 1 && streams[0]?.startsWith(`${scope}/`) === true ? streams[0] : undefined
+  return streams.find((stream) => stream.startsWith(`${scope}/`))
 }
 
 async function reset(terminal: Terminal, text: string, options: ResetOptions): Promise<void> {
@@ -156,7 +156,7 @@ async function reset(terminal: Terminal, text: string, options: ResetOptions): P
   if (stream === undefined)
     throw new CommandError(
       Exit.failed,
-      `Cannot reset ${group}, which reads ${streams.join(', ')}. Use the Java client for groups that read several streams or another scope`,
+      `Cannot reset ${group}, which reads ${streams.join(', ')}. Use the Java client for groups that read only streams of other scopes`,
     )
   await terminal.confirm(
     `Reset the group ${group} to ${writtenPosition(options.to, Date.now())}?`,

@@ -19,6 +19,7 @@ import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 const HELP = `
 Prints each event unchanged, followed by a newline. On a terminal, control characters are escaped, such as \\u001b.
 With --json, each event is an object with "pointer" and one of "value" (JSON), "text" (other UTF-8) or "base64".
+Through an alias or a set, "stream" names the stream that stores the event.
 It also has "key" if you pass --key-field or --key.
 
 With --group, the next command resumes after the last printed event. An event counts as read once it is written to
@@ -80,7 +81,7 @@ const LAST_BATCH_EVENTS = 8
 async function readEvents(terminal: Terminal, store: Store, stream: string, options: Options): Promise<void> {
   const { max = Number.POSITIVE_INFINITY } = options
   const signal = AbortSignal.any([terminal.stopSignal(), terminal.outputClosed])
-  const show = options.json === true ? jsonOf(options.selector) : linesOf
+  const show = options.json === true ? jsonOf(handle(store, stream).name, options.selector) : linesOf
   let reader: Reader<Uint8Array> | undefined
   async function* batches(): AsyncIterable<readonly Event<Uint8Array>[]> {
     let start = {}
@@ -181,13 +182,20 @@ function linesOf(events: readonly Event<Uint8Array>[]): Buffer {
   return lines
 }
 
-function jsonOf(selector: KeySelector | undefined): (events: readonly Event<Uint8Array>[]) => string {
+function jsonOf(
+  name: string,
+  selector: KeySelector | undefined,
+): (events: readonly Event<Uint8Array>[]) => string {
   return (events) => {
     let text = ''
-    for (const { pointer, value } of events) {
+    for (const { pointer, stream, value } of events) {
       const key = selector?.select(value)
       const bytes = Buffer.from(value.buffer, value.byteOffset, value.byteLength)
-      const place = JSON.stringify({ ...(key === undefined ? {} : { key }), pointer })
+      const place = JSON.stringify({
+        ...(key === undefined ? {} : { key }),
+        ...(stream !== name && { stream }),
+        pointer,
+      })
       text += `${place.slice(0, -1)},${contentOf(bytes)}}\n`
     }
     return text

@@ -3,7 +3,7 @@ import { mapInParallel } from '../../base/queues.ts'
 import { orAborted, pause } from '../../base/waiting.ts'
 import { GroupRetention, UpdateSubscriberStatus } from '../../protocol/controller/messages.ts'
 import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'
-import { segmentIdOfName } from '../../protocol/names.ts'
+import { segmentIdOfName, streamOfSegment } from '../../protocol/names.ts'
 import { isSilentCheckpoint, type Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -22,10 +22,12 @@ import {
   SEGMENTS_AT_ONCE,
   unreadOfFirstKnown,
 } from '../read/segment-order.ts'
-import type { Cut, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
+import type { Cut, Cuts, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
+import { unlessNotFound } from '../metadata/resolve.ts'
+import { inMidSwitch, streamsOf } from './state/streams.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, type GroupIdentity } from './state/access.ts'
-import { isReplaced, type Progress } from './state/progress.ts'
+import { isReplaced, ofStream, type Progress } from './state/progress.ts'
 import { removalOf } from './reader/heartbeats.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { GroupSynchronizer, Proposal } from './state/synchronizer.ts'
@@ -37,7 +39,7 @@ import type { GroupSynchronizer, Proposal } from './state/synchronizer.ts'
 export interface Checkpoint {
   /** The name given to `group.checkpoint()`, or a random UUID. */
   readonly name: string
-  /** The cut of the group's stream, keyed by `scope/stream`. */
+  /** A cut of each stream that the group reads, keyed by `scope/stream`. For an alias or a set, these are its streams. */
   readonly cuts: Readonly<Record<string, StreamCut>>
 }
 
@@ -61,9 +63,8 @@ export async function takeCheckpoint(
     const reported = await group.update((state) => finish(state, checkpoint))
     // A reset or a later checkpoint cleared this one before it could be read. Take it again.
     if (reported === undefined) continue
-    const cut = await cutOf(identity, reported, { signal })
-    const { stream, info } = identity.metadata
-    if (cut !== undefined) return { name: shownName, cuts: { [stream]: showCut(info, cut) } }
+    const cuts = await cutsOf(identity, reported, { signal })
+    if (cuts !== undefined) return { name: shownName, cuts }
     // The group has this name as complete, so the retry needs a new internal name.
     checkpoint = newName()
   }
@@ -74,6 +75,37 @@ function checkedName(name: unknown): string {
     throw invalidArgument(`A checkpoint name must be a string of at most ${NAME_LENGTH_MAX} characters`)
   if (isSilentCheckpoint(name) || name === '') throw invalidArgument(`A checkpoint cannot be named '${name}'`)
   return name
+}
+
+/** Undefined if `cutOf` is for any stream. */
+async function cutsOf(
+  identity: GroupIdentity,
+  reported: ReportedGroup,
+  wait: Wait,
+): Promise<Checkpoint['cuts'] | undefined> {
+  const { metadata } = identity
+  const { config, reading } = reported
+  const streams = await streamsOf(metadata, { config, reading }, wait)
+  const switching = await inMidSwitch(metadata, reading, wait)
+  const cuts = await mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) => {
+    const [one, own] = [metadata.of(stream), reported.of(stream)]
+    const find = async (): Promise<[string, StreamCut][] | undefined> => {
+      // In the middle of a switch, each stream has only some of the keys.
+      const cut = switching.has(stream)
+        ? cutOfOffsets(own.positions)
+        : await cutOf({ ...identity, metadata: one }, own, wait)
+      return cut && [[stream, showCut(one.info, cut)]]
+    }
+    // A deleted member of a set has nothing left to read.
+    return streams.length === 1
+      ? find()
+      : ((await unlessNotFound(find().then((found) => ({ found })))) ?? { found: [] }).found
+  })
+  return cuts.includes(undefined) ? undefined : Object.fromEntries(cuts.flatMap((found) => found!))
+}
+
+function cutOfOffsets(offsets: Offsets): Map<bigint, number> {
+  return new Map([...offsets].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
 }
 
 /** Undefined if the group has since left a forgotten segment of the checkpoint, whose key range is then unknown. */
@@ -116,7 +148,7 @@ async function start(
 }
 
 /** Returns the reported positions, and makes the group forget older checkpoints. */
-function finish(state: GroupState, checkpoint: string): Proposal<Reported | undefined> {
+function finish(state: GroupState, checkpoint: string): Proposal<ReportedGroup | undefined> {
   const { checkpoints } = state
   const positions = checkpoints.positionsOfCompleted(checkpoint)
   if (positions === undefined) return { updates: [], result: undefined }
@@ -133,19 +165,34 @@ interface Reported extends Progress {
   readonly config: GroupConfig
 }
 
-function reportedIn(state: GroupState, positions: Offsets): Reported {
+interface ReportedGroup {
+  readonly config: GroupConfig
+  /** The streams that have positions. */
+  readonly reading: readonly string[]
+  of(stream: string): Reported
+}
+
+function reportedIn(state: GroupState, offsets: Offsets): ReportedGroup {
   const now = state.readable()
-  const isSame = now.length === positions.size && now.every((segment) => positions.has(segment))
-  const ranges = [...now, ...state.future.keys()].map(
-    (name) => [segmentIdOfName(name), state.rangeOf(name)] as const,
+  const isSame = now.length === offsets.size && now.every((segment) => offsets.has(segment))
+  const ranges = Map.groupBy(
+    [...now, ...state.future.keys()].map((name) => ({ name, range: state.rangeOf(name) })),
+    ({ name }) => streamOfSegment(name),
   )
+  const positions = Map.groupBy(offsets, ([segment]) => streamOfSegment(segment))
   const { config, endSegments, lastCompleted } = state
   return {
-    positions: new Map(positions),
-    ranges: isSame ? new Map(ranges) : undefined,
     config,
-    endSegments,
-    lastCompleted,
+    reading: [...positions.keys()],
+    of: (stream) => ({
+      positions: new Map(positions.get(stream)),
+      ranges: isSame
+        ? new Map(ranges.get(stream)?.map(({ name, range }) => [segmentIdOfName(name), range]))
+        : undefined,
+      config,
+      endSegments: ofStream(endSegments, stream),
+      lastCompleted,
+    }),
   }
 }
 
@@ -192,7 +239,7 @@ async function completeCut(
   wait: Wait,
 ): Promise<Cut> {
   const { metadata } = identity
-  const cut = new Map([...positions].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
+  const cut = cutOfOffsets(positions)
   const ended = [...cut].flatMap(([id, offset]) => (offset < 0 ? [id] : []))
   // Most cuts are complete, which one call confirms. Otherwise every later segment must be looked up.
   const isComplete = await metadata.coversAllKeys(cut, wait)
@@ -245,16 +292,21 @@ async function endOf({ context }: GroupIdentity, segment: string, wait: Wait): P
   return (await unlessMissing(knownState(context.segments, segment, wait)))?.writeOffset
 }
 
-/** Tells retention that the group no longer needs the events before this cut. */
+/** Tells retention that the group no longer needs the events before these cuts. */
 export async function releaseEvents(
   identity: GroupIdentity,
   { state }: GroupSynchronizer,
-  cut: Cut,
+  cuts: Cuts,
 ): Promise<void> {
   if (state.config.retention !== GroupRetention.MANUAL)
     throw invalidArgument(
       `Cannot release events: reader group ${identity.name} was not created with { keeps: 'unreleased' }`,
     )
+  for (const [stream, cut] of cuts)
+    await release({ ...identity, metadata: identity.metadata.of(stream) }, state, cut)
+}
+
+async function release(identity: GroupIdentity, state: GroupState, cut: Cut): Promise<void> {
   const status = await publishCut(identity, state.config, cut)
   const { SUCCESS, STREAM_CUT_NOT_VALID, SUBSCRIBER_NOT_FOUND, GENERATION_MISMATCH } = UpdateSubscriberStatus
   if (status === SUBSCRIBER_NOT_FOUND) {
@@ -292,9 +344,9 @@ export async function publishLastCheckpoint(
   const { last, lastPublished } = checkpoints
   if (config.retention !== GroupRetention.AUTOMATIC || lastPublished) return
   if (last === undefined || last.size === 0) return
-  const status = await publishReported(identity, reportedIn(group.state, last))
+  const statuses = await publishReported(identity, reportedIn(group.state, last))
   // The controller refuses if the group was reset in the meantime. The next checkpoint will do.
-  if (status !== UpdateSubscriberStatus.SUCCESS) return
+  if (statuses.some((status) => status !== UpdateSubscriberStatus.SUCCESS)) return
   await group.write((state) =>
     state.checkpoints.last === last ? [{ kind: 'set-checkpoint-published', published: true }] : [],
   )
@@ -303,9 +355,9 @@ export async function publishLastCheckpoint(
 /** Publishes the group's position after its last reader leaves, so that retention need not wait for a checkpoint. */
 export async function publishRest(identity: GroupIdentity, { state }: GroupSynchronizer): Promise<void> {
   const { config } = state
-  const positions = state.positions().get(identity.metadata.stream)
+  const positions = new Map([...state.positions().values()].flatMap((offsets) => [...offsets]))
   if (config.retention !== GroupRetention.AUTOMATIC || state.readers.length > 0) return
-  if (positions === undefined || positions.size === 0) return
+  if (positions.size === 0) return
   // Best effort: the reader has left anyway, and the next one publishes again.
   await publishReported(identity, reportedIn(state, positions)).catch(() => undefined)
 }
@@ -314,10 +366,11 @@ export async function publishRest(identity: GroupIdentity, { state }: GroupSynch
  * If a forgotten segment's key range is unknown, all keys count as unread. That is safe for retention, which only keeps
  * more, but would be wrong for a checkpoint.
  */
-async function publishReported(identity: GroupIdentity, reported: Reported): Promise<number> {
-  const cut = await identity.metadata.ofOneHistory(
-    (first) => completeCut(identity, { ...reported, first }, {}),
-    {},
-  )
-  return publishCut(identity, reported.config, cut)
+function publishReported(group: GroupIdentity, reported: ReportedGroup): Promise<readonly number[]> {
+  return mapInParallel(reported.reading, SEGMENTS_AT_ONCE, async (stream) => {
+    const identity = { ...group, metadata: group.metadata.of(stream) }
+    const complete = (first: FirstKnown | undefined): Promise<Cut> =>
+      completeCut(identity, { ...reported.of(stream), first }, {})
+    return publishCut(identity, reported.config, await identity.metadata.ofOneHistory(complete, {}))
+  })
 }

@@ -68,7 +68,8 @@ export async function consume<T>(
       `deadLetter must be another stream than ${stream}, or failed events would loop forever`,
     )
 
-  async function handle({ value: bytes, pointer, ack }: Event<Uint8Array>): Promise<Failure | undefined> {
+  async function handle(event: Event<Uint8Array>): Promise<Failure | undefined> {
+    const { value: bytes, pointer, ack } = event
     let backoff: Backoff | undefined
     for (let attempt = 1; ; attempt++) {
       let value: T
@@ -81,7 +82,7 @@ export async function consume<T>(
       }
       const key = keyOfValue(form, value)
       try {
-        await handler({ value, key, pointer, ack })
+        await handler({ value, key, stream: event.stream, pointer, ack })
         return undefined
       } catch (error) {
         // A handler that fails because of a shutdown says nothing about its event.
@@ -98,7 +99,8 @@ export async function consume<T>(
     const failure = await handle(event)
     if (failure === undefined) continue
     const { error, key = stream } = failure
-    if (target === undefined) throw error
+    // The dead letters may be a member of the set, where a failed event would loop forever.
+    if (target === undefined || event.stream === deadLetter) throw error
     await parts.writeTo(target, event.value, { key, signal })
     report({
       kind: 'event-dead-lettered',

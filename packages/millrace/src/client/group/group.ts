@@ -1,13 +1,16 @@
 /** The public `Group` handle. */
 import { elapsedClock } from '../../base/elapsed-clock.ts'
+import { mapInParallel } from '../../base/queues.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
+import { looksLikeStreamCut } from '../../protocol/stream-cut.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import type { Assignment, ResetPreview } from '../../protocol/resource-views.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
-import { asMillraceError, groupMismatch, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
-import type { CutOptions } from '../read/cuts.ts'
+import { asMillraceError, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
+import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
+import { seek, type SeekOptions } from '../read/seek.ts'
 import type { Position } from '../read/positions.ts'
 import type { Event, EventForm } from '../read/events.ts'
 import {
@@ -17,9 +20,11 @@ import {
   type ReadOptions,
   skipsCorrupt,
 } from '../read/reader.ts'
-import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
+import { type Cuts, StreamMetadata } from '../metadata/metadata.ts'
+import { resolve, unlessNotFound } from '../metadata/resolve.ts'
+import { namesOf, streamsInState } from './state/streams.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
+import { checkStreams, configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
 import {
   type Checkpoint,
   publishLastCheckpoint,
@@ -30,11 +35,11 @@ import {
 } from './checkpoint.ts'
 import { type Kept, startOf } from './state/configuration.ts'
 import { consume, type ConsumeOptions, type ConsumeParts } from './consume.ts'
-import { assignmentOf, type Lag, lagOf, movementOf, partsAfter, unreadParts } from './lag.ts'
+import { assignmentOf, type Lag, lagOf, movementOf, unreadAfter, unreadOfGroup } from './lag.ts'
 import { markedReader } from './reader/reader-id.ts'
 import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
-import { boundsAt, type ReadingBounds } from './reader/reading-bounds.ts'
+import { boundsAtAll, type ReadingBounds } from './reader/reading-bounds.ts'
 import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
 import { isReplaced, progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
@@ -80,7 +85,7 @@ export type GroupSegmentsOptions = Pick<GroupReadOptions, 'id' | 'until' | 'sign
  * rebalanced as readers come and go, and progress is saved in the store.
  *
  * `reader()`, `consume()`, `segments()` and `create()` create a missing group. The other methods reject with
- * `group-not-found`. All reject with `group-mismatch` if the name belongs to a group of another stream, and can fail
+ * `group-not-found`. All reject with `group-mismatch` if the name belongs to a group that does not read this stream, and can fail
  * with the general codes listed on `Stream`.
  */
 export interface Group<T> {
@@ -163,7 +168,6 @@ export interface GroupParts<T> {
   readonly form: EventForm<T>
   readonly from: Position
   readonly keeps: Kept | undefined
-  cutOf(position: Position, options: CutOptions, purpose?: { deletes: boolean }): Promise<Cut>
   /** Runs a call. If the stream is missing and the options allow it, creates the stream and retries. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
   readonly writeTo: ConsumeParts<T>['writeTo']
@@ -243,9 +247,12 @@ export class GroupHandle<T> implements Group<T> {
 
   reset(to: Checkpoint | Position): Promise<void> {
     return this.#call(undefined, async () => {
-      const cut = await this.#cutOf(to)
+      const position = await this.#positionOf(to)
       // Not `#caughtUp`: the configuration stored at the controller may be unusable, and this reset replaces it.
-      await resetGroup(this.#identity, await this.#access.open({ create: false }), cut)
+      const group = await this.#access.open({ create: false })
+      const names = await namesOf(this.#identity.metadata, group.state.config, {})
+      const cuts = position === 'head' ? undefined : await this.#seek(names, position, {})
+      await resetGroup(this.#identity, group, { names, to: cuts })
     })
   }
 
@@ -271,9 +278,9 @@ export class GroupHandle<T> implements Group<T> {
     return this.#call(wait.signal, async () => {
       const identity = this.#identity
       const { state } = await this.#access.open({ create: false })
-      const progress = progressOf(state, identity.metadata.stream)
-      const before = await unreadParts(identity, progress, wait)
-      const after = await partsAfter(identity, { ...progress, cut: await this.#parts.cutOf(to, wait) }, wait)
+      const before = await unreadOfGroup(identity, state, wait)
+      const cuts = await this.#seek(await namesOf(identity.metadata, state.config, wait), to, wait)
+      const after = await unreadAfter(identity, { cuts, endSegments: state.endSegments }, wait)
       const { lag, skipped, repeated } = await movementOf(identity, { before, after }, wait)
       return { lag, skipped, repeated }
     })
@@ -281,8 +288,10 @@ export class GroupHandle<T> implements Group<T> {
 
   release(before: Checkpoint | Position): Promise<void> {
     return this.#call(undefined, async () => {
-      const cut = (await this.#cutOf(before, { deletes: true })) ?? (await this.#parts.cutOf('head', {}))
-      await releaseEvents(this.#identity, await this.#caughtUp({ create: false }), cut)
+      const position = await this.#positionOf(before)
+      const group = await this.#caughtUp({ create: false })
+      const names = await namesOf(this.#identity.metadata, group.state.config, {})
+      await releaseEvents(this.#identity, group, await this.#seek(names, position, { deletes: true }))
     })
   }
 
@@ -321,14 +330,28 @@ export class GroupHandle<T> implements Group<T> {
     // The previous reader could not publish if it was killed or closed with its store, and short-lived readers never
     // reach a checkpoint.
     void publishRest(this.#identity, group)
-    while (!(await orAborted(this.#restartIfDone(group, signal), signal)));
+    const { kind } = await this.#parts.orCreate(() => resolve(metadata, { signal }))
+    while (kind === 'stream' && !(await orAborted(this.#restartIfDone(group, signal), signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
     const findBounds = async (position: Position): Promise<ReadingBounds> => {
-      const cut = await this.#parts.cutOf(position, { signal, breaks })
-      return boundsAt(cut, { metadata, state: group.state }, { signal })
+      const { state } = group
+      // The group may be on a stream that its alias no longer names, or that has left its set.
+      const isCut = typeof position === 'string' && looksLikeStreamCut(position)
+      const names = await (isCut
+        ? namesOf(metadata, state.config, { signal })
+        : streamsInState(metadata, state, { signal }))
+      const find = async (): Promise<ReadingBounds> => {
+        const cuts = await this.#seek(
+          names,
+          position,
+          { signal, breaks },
+          { skipsDeleted: kind === 'set' && !isCut },
+        )
+        return boundsAtAll(cuts, { metadata, state }, { signal })
+      }
+      return kind === 'stream' ? metadata.ofOneHistory(find, { signal }) : find()
     }
-    const bounds =
-      until === undefined ? undefined : await metadata.ofOneHistory(() => findBounds(until), { signal })
+    const bounds = until === undefined ? undefined : await findBounds(until)
     // The reader decides on the latest state whether there is anything to read.
     await orAborted(group.fetch(), signal)
     const run = this.#identity.context.host.processes.begin()
@@ -339,6 +362,7 @@ export class GroupHandle<T> implements Group<T> {
       reader: markedReader(reader, run.name),
       run,
       bounds,
+      isSet: kind === 'set',
       skipCorrupt: skipsCorrupt(options),
       bytesMax: options.bytesMax,
       whole,
@@ -397,7 +421,8 @@ export class GroupHandle<T> implements Group<T> {
   async #restartIfDone(group: GroupSynchronizer, signal: AbortSignal): Promise<boolean> {
     const { metadata } = this.#identity
     const { revision, state } = group
-    const isDone = state.isEndOfData && state.endSegments.size === 0
+    const isDone =
+      state.isEndOfData && state.endSegments.size === 0 && state.config.startingStreamCuts.size === 1
     await this.#parts.orCreate(() => metadata.current({ signal }))
     if (!isDone || !(await isReplaced(metadata, progressOf(state, metadata.stream), { signal }))) return true
     const unbounded = { ...state.config, startingStreamCuts: new Map([[metadata.stream, undefined]]) }
@@ -409,27 +434,42 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   /** Undefined for the head, which may still move until the group's first state is written. */
-  async #startOfNew(): Promise<Cut | undefined> {
-    const { from, cutOf, orCreate } = this.#parts
-    const cut = await orCreate(() => cutOf(from, {}))
-    return from === 'head' ? undefined : cut
+  async #startOfNew(): Promise<Cuts | undefined> {
+    const { from, orCreate } = this.#parts
+    const cuts = await orCreate(() => this.#seek([this.#identity.metadata.stream], from, {}))
+    return from === 'head' ? undefined : cuts
   }
 
-  /** Undefined for the head. */
-  async #cutOf(to: Checkpoint | Position, purpose?: { deletes: boolean }): Promise<Cut | undefined> {
-    if (to === 'head') return undefined
-    if (typeof to !== 'object' || to === null || !('cuts' in to)) return this.#parts.cutOf(to, {}, purpose)
+  /** The cuts of a position in each of these streams, aliases or sets. */
+  async #seek(
+    names: readonly string[],
+    position: Position,
+    options: SeekOptions,
+    { skipsDeleted = false } = {},
+  ): Promise<Cuts> {
+    const { context, metadata } = this.#parts.identity
+    const found = await mapInParallel(names, SEGMENTS_AT_ONCE, (name) => {
+      const seeking = seek({ context, metadata: metadata.of(name) }, position, { ...options, follows: true })
+      return skipsDeleted ? unlessNotFound(seeking) : seeking
+    })
+    return new Map(found.flatMap((cuts) => [...(cuts ?? [])]))
+  }
+
+  async #positionOf(to: Checkpoint | Position): Promise<Position> {
+    if (typeof to !== 'object' || to === null || !('cuts' in to)) return to
     const { metadata } = this.#identity
-    const cut = to.cuts[metadata.stream]
-    if (cut === undefined) throw invalidArgument(`The checkpoint ${to.name} has no cut of ${metadata.stream}`)
-    return this.#parts.cutOf(cut, {})
+    const cuts = Object.values(to.cuts)
+    if (cuts.length > 0) return cuts.join(',')
+    // The set had no members yet.
+    if ((await resolve(metadata, {})).kind === 'set') return 'head'
+    throw invalidArgument(`The checkpoint ${to.name} has no cut of ${metadata.stream}`)
   }
 
   async #delete(): Promise<void> {
     const { context, name } = this.#identity
     const config = (await configOf(this.#identity)) ?? (await this.#deleteUnregistered())
     if (config === undefined) return
-    this.#checkReadsStream(config)
+    checkStreams(this.#identity, config)
     const { scope, name: readerGroup } = parseScopedName(name)
     const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
     const { status } = await context.controller.deleteReaderGroup(request)
@@ -451,7 +491,7 @@ export class GroupHandle<T> implements Group<T> {
       throw isMillraceError(error) && error.code === 'stream-not-found' ? groupNotFound(name) : error
     })
     const inState = await this.#access.configInState()
-    if (inState !== undefined) this.#checkReadsStream(inState)
+    if (inState !== undefined) checkStreams(this.#identity, inState)
     // Do not seal the state of a group that was just created: a crash after the seal would leave it unusable.
     const created = await configOf(this.#identity)
     if (created !== undefined) return created
@@ -460,13 +500,6 @@ export class GroupHandle<T> implements Group<T> {
     if (status !== DeleteStreamStatus.SUCCESS) throw groupNotFound(name)
     // A group created even later has now lost its state, and must be deleted too.
     return configOf(this.#identity)
-  }
-
-  /** Group names are per scope, so the name may belong to a group of another stream. */
-  #checkReadsStream({ startingStreamCuts }: GroupConfig): void {
-    const { metadata, name } = this.#identity
-    if (!startingStreamCuts.has(metadata.stream))
-      throw groupMismatch(name, metadata.stream, [...startingStreamCuts.keys()])
   }
 
   async #call<R>(signal: AbortSignal | undefined, call: () => Promise<R>): Promise<R> {

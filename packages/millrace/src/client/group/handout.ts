@@ -71,6 +71,10 @@ async function* follow(
     signal.throwIfAborted()
     source = await open(whole, signal)
     for (let batch = await source.next(signal); batch !== undefined; batch = await source.next(signal)) {
+      if (metadata.ofSegment(batch.segment) !== metadata)
+        throw invalidArgument(
+          `group.segments() hands out only segments of the stream ${metadata.stream}, but the group reads ${batch.segment}. Use group.reader()`,
+        )
       const handed = new HandedSegment({ identity, whole, source }, batch)
       if (await handed.begin({ signal })) yield handed
     }

@@ -2,7 +2,8 @@
 import { dateOf } from '../../base/date.ts'
 import { greatestOf } from '../../base/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/queues.ts'
-import { segmentIdOfName, showSegmentId } from '../../protocol/names.ts'
+import { segmentIdOfName, showSegmentId, streamOfSegment } from '../../protocol/names.ts'
+import type { KeyRange } from '../../protocol/key-range.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { AssignedSegment, Assignment, ResetPreview, Unread } from '../../protocol/resource-views.ts'
@@ -10,9 +11,11 @@ import { isMillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
 import { allSuccessors, SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { type Cut, MAY_MEAN_GONE, type StreamMetadata } from '../metadata/metadata.ts'
+import { type Cut, type Cuts, MAY_MEAN_GONE, type StreamMetadata } from '../metadata/metadata.ts'
+import { continuationOf, unlessNotFound } from '../metadata/resolve.ts'
+import { streamsInState } from './state/streams.ts'
 import type { StoreContext } from '../store-context.ts'
-import { isReplaced, type Progress, progressOf } from './state/progress.ts'
+import { isReplaced, ofStream, type Progress, progressOf } from './state/progress.ts'
 import { shownReader } from './reader/reader-id.ts'
 
 /** How far a reader group is behind the tail. It is based on saved positions, which trail the readers by up to 5 s. */
@@ -46,7 +49,7 @@ export interface LagParts {
 }
 
 export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Promise<Lag> {
-  const unread = await unreadParts(parts, progressOf(state, parts.metadata.stream), wait)
+  const unread = await unreadOfGroup(parts, state, wait)
   const eventsIn = new Map(unread.map(({ segment, events }) => [segment, events]))
   const nowMs = parts.context.host.clock.now()
   const readers = state.readers.map((reader) => ({
@@ -63,11 +66,16 @@ export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Pro
 /** Who reads which segment, and what is left of each. Segments are sorted by key. */
 export async function assignmentOf(parts: LagParts, state: GroupState, wait: Wait): Promise<Assignment> {
   const { metadata, context } = parts
-  const unread = await unreadParts(parts, progressOf(state, metadata.stream), wait)
-  const ranges = await metadata.rangesOf(
-    unread.map(({ segment }) => segmentIdOfName(segment)),
-    wait,
-  )
+  const unread = await unreadOfGroup(parts, state, wait)
+  const ranges = new Map<string, KeyRange>()
+  for (const [stream, some] of Map.groupBy(unread, ({ segment }) => streamOfSegment(segment))) {
+    const finding = metadata.of(stream).rangesOf(
+      some.map(({ segment }) => segmentIdOfName(segment)),
+      wait,
+    )
+    const found = stream === metadata.stream ? await finding : await unlessNotFound(finding)
+    for (const [id, range] of found ?? []) ranges.set(metadata.of(stream).nameOf(id), range)
+  }
   const nowMs = context.host.clock.now()
   const sumOf = (some: readonly UnreadPart[]): Unread => {
     const { events, bytes, ms } = totalOf(some, nowMs)
@@ -77,9 +85,11 @@ export async function assignmentOf(parts: LagParts, state: GroupState, wait: Wai
   const take = (segments: Iterable<string>): AssignedSegment[] =>
     [...segments]
       .flatMap((segment) => {
-        const [id, part] = [segmentIdOfName(segment), left.get(segment)]
+        const part = left.get(segment)
         left.delete(segment)
-        return part === undefined ? [] : { id: showSegmentId(id), range: ranges.get(id), lag: sumOf([part]) }
+        return part === undefined
+          ? []
+          : { id: shownSegment(segment, metadata.stream), range: ranges.get(segment), lag: sumOf([part]) }
       })
       .toSorted((one, other) => (one.range?.low ?? 0) - (other.range?.low ?? 0))
   const readers = state.readers.map((reader) => ({
@@ -91,14 +101,75 @@ export async function assignmentOf(parts: LagParts, state: GroupState, wait: Wai
   return { stream: metadata.stream, lag: sumOf(unread), readers, unassigned, waiting: take(left.keys()) }
 }
 
-/** What follows a cut, as if a group stood there. `endSegments` is where that group stops. */
-export function partsAfter(
+/** A segment of another stream than the one that was asked for needs its full name. */
+function shownSegment(segment: string, stream: string): string {
+  return streamOfSegment(segment) === stream ? showSegmentId(segmentIdOfName(segment)) : segment
+}
+
+/** What the group has not read of any of its streams, and of those that they were switched to. */
+export async function unreadOfGroup(
   parts: LagParts,
-  { cut, endSegments = new Map() }: { cut: Cut; endSegments?: Offsets },
+  state: GroupState,
   wait: Wait,
 ): Promise<readonly UnreadPart[]> {
-  const positions = new Map([...cut].map(([id, offset]) => [parts.metadata.nameOf(id), offset]))
-  return unreadParts(parts, { positions, endSegments, lastCompleted: undefined }, wait)
+  const streams = await streamsInState(parts.metadata, state, wait)
+  return unreadOfAll(parts, { streams, progressIn: (stream) => progressOf(state, stream) }, wait)
+}
+
+/** The same for a group that stands at these cuts. */
+export function unreadAfter(
+  parts: LagParts,
+  { cuts, endSegments }: { cuts: Cuts; endSegments: Offsets },
+  wait: Wait,
+): Promise<readonly UnreadPart[]> {
+  const progressIn = (stream: string): Progress =>
+    progressAt(parts.metadata.of(stream), cuts.get(stream) ?? new Map(), ofStream(endSegments, stream))
+  return unreadOfAll(parts, { streams: [...cuts.keys()], progressIn }, wait)
+}
+
+async function unreadOfAll(
+  { context, metadata }: LagParts,
+  { streams, progressIn }: { streams: readonly string[]; progressIn(stream: string): Progress },
+  wait: Wait,
+): Promise<readonly UnreadPart[]> {
+  const found = new Map<string, readonly UnreadPart[]>()
+  /** The segments behind a switch that the group has yet to reach. */
+  const entries = new Map<string, readonly string[]>()
+  const queue = [...streams]
+  // The array grows during iteration.
+  for (const stream of queue) {
+    const [one, progress] = [metadata.of(stream), progressIn(stream)]
+    const positions = new Map([
+      ...(entries.get(stream) ?? []).map((name) => [name, 0] as const),
+      ...progress.positions,
+    ])
+    const unread = await unreadParts({ context, metadata: one }, { ...progress, positions }, wait)
+    found.set(stream, unread)
+    const names = new Set(
+      unread.map(({ segment }) => segment).filter((name) => !progress.endSegments.has(name)),
+    )
+    const next = (await continuationOf(one, wait))
+      .filter(({ predecessors }) => predecessors.some((id) => names.has(one.nameOf(id))))
+      .map(({ name }) => name)
+    if (next.length === 0) continue
+    entries.set(streamOfSegment(next[0]!), next)
+    queue.push(streamOfSegment(next[0]!))
+  }
+  return [...found.values()].flat()
+}
+
+function progressAt(metadata: StreamMetadata, cut: Cut, endSegments: Offsets): Progress {
+  const positions = new Map([...cut].map(([id, offset]) => [metadata.nameOf(id), offset]))
+  return { positions, endSegments, lastCompleted: undefined }
+}
+
+/** What follows a cut in its own stream. */
+export function partsAfter(
+  parts: LagParts,
+  { cut }: { cut: Cut },
+  wait: Wait,
+): Promise<readonly UnreadPart[]> {
+  return unreadParts(parts, progressAt(parts.metadata, cut, new Map()), wait)
 }
 
 /** Compares two positions by their offsets, so events that arrive between the two measurements do not count. */
@@ -127,7 +198,7 @@ export async function movementOf(
 /** What the group has not read of one segment. It begins at the offset `from`, which is infinite once all is read. */
 export type UnreadPart = Counted & { segment: string; from: number; bytes: number; isCorrupt: boolean }
 
-export async function unreadParts(
+async function unreadParts(
   { context, metadata }: LagParts,
   progress: Progress,
   wait: Wait,

@@ -11,22 +11,29 @@ import { CreateReaderGroupResponse, UpdateReaderGroupResponse } from '../../prot
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { groupNotFound, isMillraceError, resetPending } from '../errors.ts'
-import type { Cut } from '../metadata/metadata.ts'
+import type { Cut, Cuts } from '../metadata/metadata.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
 import { checkStreams, configOf, failed, type GroupIdentity, unlessDeleted } from './state/access.ts'
-import { checkStart, fromMessage, startingAt, startOf, toMessage } from './state/configuration.ts'
+import {
+  checkStart,
+  fromMessage,
+  startCutsOf,
+  startingAt,
+  startOf,
+  toMessage,
+} from './state/configuration.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 
-/** If `to` is undefined, the group starts at the head of the stream, wherever that is by then. */
+/** If `to` is undefined, the group starts at the head of each of `names`, wherever that is by then. */
 export async function resetGroup(
   identity: GroupIdentity,
   group: GroupSynchronizer,
-  to: Cut | undefined,
+  { names, to }: { readonly names: readonly string[]; readonly to: Cuts | undefined },
 ): Promise<void> {
   const { context, metadata } = identity
   const backoff = new Backoff(context.host)
-  const startingStreamCuts = startingAt(metadata.stream, to)
-  await checkStart({ ...group.state.config, startingStreamCuts }, metadata)
+  const start = startingAt(names, to, group.state.config.endingStreamCuts)
+  await checkStart({ ...group.state.config, ...start }, metadata)
   /** A stored configuration that the group cannot start from. */
   let useless: GroupConfig | undefined
   for (;;) {
@@ -37,14 +44,14 @@ export async function resetGroup(
       return { updates: same ? [{ kind: 'set-updating-config', updating: true }] : [], result: same }
     })
     if (flagged) {
-      const config = await storeConfig(identity, { ...(useless ?? present), startingStreamCuts })
+      const config = await storeConfig(identity, { ...(useless ?? present), ...start })
       if (config !== undefined) return finishOwn(identity, group, config)
       // The controller has a newer configuration. If another reset stored it, finish that reset and retry. If this
       // reset stored it and the response was lost, readers may have restarted already, and must not restart twice.
       useless = undefined
       const stored = await storedConfig(identity)
       try {
-        if (startsAt(stored, metadata.stream, to)) return await finishOwn(identity, group, stored)
+        if (startsAt(stored, to)) return await finishOwn(identity, group, stored)
         await startOver(identity, group, stored)
       } catch (error) {
         if (!isMillraceError(error) || error.code !== 'invalid-argument') throw error
@@ -68,10 +75,12 @@ async function finishOwn(
   }
 }
 
-function startsAt({ startingStreamCuts }: GroupConfig, stream: string, to: Cut | undefined): boolean {
-  const positions = startingStreamCuts.get(stream)?.positions
-  if (positions === undefined || to === undefined) return positions === to
-  return positions.size === to.size && [...to].every(([id, offset]) => positions.get(id) === offset)
+function startsAt(config: GroupConfig, to: Cuts = new Map()): boolean {
+  const cuts = startCutsOf(config)
+  const isSame = ([stream, cut]: readonly [string, Cut]): boolean =>
+    cuts.get(stream)?.size === cut.size &&
+    [...cut].every(([id, offset]) => cuts.get(stream)!.get(id) === offset)
+  return cuts.size === to.size && [...to].every(isSame)
 }
 
 /** Finishes a reset whose process seems to have died. */

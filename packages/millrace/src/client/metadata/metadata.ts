@@ -12,7 +12,14 @@ import {
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
-import { scopedName, segmentNameOfId, splitSegmentId, type StreamName } from '../../protocol/names.ts'
+import {
+  parseScopedName,
+  scopedName,
+  segmentNameOfId,
+  splitSegmentId,
+  type StreamName,
+  streamOfSegment,
+} from '../../protocol/names.ts'
 import {
   type ErrorCode,
   invalidArgument,
@@ -36,6 +43,9 @@ export interface Segment extends KeyRange {
 
 /** A position in a stream: an offset for each segment id. */
 export type Cut = ReadonlyMap<bigint, number>
+
+/** A position in several streams, by `scope/stream`. */
+export type Cuts = ReadonlyMap<string, Cut>
 
 export interface Successor extends Segment {
   /** All segments from which it inherited keys. */
@@ -75,6 +85,8 @@ export class StreamMetadata {
   readonly stream: string
   readonly info: StreamName
   readonly #controller: ControllerService
+  #others: Map<string, StreamMetadata> | undefined
+  #isStream = false
   /** The lowest segment number at the head. Coalesced, because every segment of a sealed stream looks it up. */
   readonly #firstNumbers: CoalescedRuns<number> = new CoalescedRuns(async () => {
     const numbers = [...(await this.head()).keys()].map((id) => splitSegmentId(id).number)
@@ -97,11 +109,48 @@ export class StreamMetadata {
     this.stream = scopedName(name.scope, name.stream)
   }
 
-  /** The open segments, sorted by key. Empty if the stream is sealed. Rejects `stream-not-found`. */
+  /** Whether the last answer showed that the name is a stream's own, not an alias or a set. */
+  get isStream(): boolean {
+    return this.#isStream
+  }
+
+  /** The lookups for another `scope/stream`, such as a member of this set. */
+  of(stream: string): StreamMetadata {
+    if (stream === this.stream) return this
+    let other = this.#others?.get(stream)
+    if (other === undefined) {
+      const { scope, name } = parseScopedName(stream)
+      other = new StreamMetadata(this.#controller, { scope, stream: name })
+      ;(this.#others ??= new Map()).set(stream, other)
+    }
+    return other
+  }
+
+  ofSegment(segment: string): StreamMetadata {
+    return this.of(streamOfSegment(segment))
+  }
+
+  /** A set has no cuts of its own, so the controller refuses to check one. */
+  async isSet(wait: Wait): Promise<boolean> {
+    try {
+      await this.coversAllKeys(new Map(), wait)
+      return false
+    } catch (error) {
+      if (error instanceof ControllerError && error.code === 'invalid-argument') return true
+      throw error
+    }
+  }
+
+  /**
+   * The open segments, sorted by key. Empty if the stream is sealed. For an alias or a set, they are those of the stream
+   * that takes its writes. Rejects `stream-not-found`.
+   */
   async current({ signal }: Wait = {}): Promise<readonly Segment[]> {
     const response = this.#controller.getCurrentSegments(this.info, { signal })
     const { segmentRanges } = await this.#orNotFound(response)
-    return segmentRanges.map((range) => this.segment(range))
+    const segments = segmentRanges.map((range) => this.segment(range))
+    if (segments.length > 0) this.#isStream = streamOfSegment(segments[0]!.name) === this.stream
+    return segments
   }
 
   /** Like `current`, but rejects `stream-sealed` if the stream is sealed. */
@@ -155,11 +204,29 @@ export class StreamMetadata {
     return ranges
   }
 
-  /** The position of the first event that has not been truncated. */
-  async head({ signal }: Wait = {}): Promise<Cut> {
+  /** The position of the first event that has not been truncated. Rejects `invalid-argument` for an alias or a set. */
+  async head(wait: Wait = {}): Promise<Cut> {
+    return this.ownCut(await this.heads(wait))
+  }
+
+  /** The head of the stream, of the oldest stream of an alias, or of each member of a set. */
+  async heads({ signal }: Wait = {}): Promise<Cuts> {
     const request = { streamInfo: this.info, timestamp: 0n }
     const { segments } = await this.#orNotFound(this.#controller.getSegments(request, { signal }))
-    return new Map(segments.map(({ segmentId, offset }) => [segmentId.segmentId, offset]))
+    const heads = new Map<string, Map<bigint, number>>()
+    for (const { segmentId, offset } of segments) {
+      const stream = scopedName(segmentId.streamInfo.scope, segmentId.streamInfo.stream)
+      heads.set(stream, (heads.get(stream) ?? new Map<bigint, number>()).set(segmentId.segmentId, offset))
+    }
+    this.#isStream = heads.has(this.stream)
+    return heads
+  }
+
+  /** For calls that only a stream supports. Throws `invalid-argument` if the position is that of an alias or a set. */
+  ownCut(cuts: Cuts): Cut {
+    const cut = cuts.get(this.stream)
+    if (cut !== undefined) return cut
+    throw invalidArgument(`${this.stream} is an alias or a set, and this call needs the name of a stream`)
   }
 
   /**
@@ -218,7 +285,21 @@ export class StreamMetadata {
   }
 
   /** `forgotten` if the segment was truncated away so long ago that the controller no longer knows its successors. */
-  async knownSuccessors(id: bigint, { signal }: Wait = {}): Promise<readonly Successor[] | 'forgotten'> {
+  async knownSuccessors(id: bigint, wait: Wait = {}): Promise<readonly Successor[] | 'forgotten'> {
+    const found = await this.#following(id, wait)
+    return found === 'forgotten' ? found : found.filter(({ name }) => streamOfSegment(name) === this.stream)
+  }
+
+  /**
+   * The segments of another stream that follow a final segment of this one, after a switch. Their predecessors are
+   * segments of this stream. To all other lookups, a switched stream is just sealed.
+   */
+  async continuation(id: bigint, wait: Wait): Promise<readonly Successor[]> {
+    const found = await this.#following(id, wait)
+    return found === 'forgotten' ? [] : found.filter(({ name }) => streamOfSegment(name) !== this.stream)
+  }
+
+  async #following(id: bigint, { signal }: Wait): Promise<readonly Successor[] | 'forgotten'> {
     const request = { streamInfo: this.info, segmentId: id }
     try {
       const { segments } = await this.#controller.getSegmentsImmediatelyFollowing(request, { signal })
@@ -323,8 +404,8 @@ export class StreamMetadata {
   }
 
   segment({ segmentId, minKey, maxKey }: SegmentRange): Segment {
-    const id = segmentId.segmentId
-    return { id, name: this.nameOf(id), low: minKey, high: maxKey }
+    const { segmentId: id, streamInfo } = segmentId
+    return { id, name: segmentNameOfId(streamInfo.scope, streamInfo.stream, id), low: minKey, high: maxKey }
   }
 
   async #orNotFound<T>(response: Promise<T>): Promise<T> {

@@ -1,8 +1,8 @@
 /** Stream cuts as text, in the format that Java's `StreamCut` uses. */
-import type { StreamName } from '../../protocol/names.ts'
+import { parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { looksLikeStreamCut, parseStreamCut, showStreamCut } from '../../protocol/stream-cut.ts'
-import { invalidArgument } from '../errors.ts'
+import { invalidArgument, type MillraceError } from '../errors.ts'
 import {
   isSegmentError,
   type KnownState,
@@ -11,12 +11,12 @@ import {
   type SegmentState,
   type Wait,
 } from '../wire/segment-calls.ts'
-import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 
 /**
  * An exact position in a stream: an opaque string that encodes one offset per segment. You can store it and pass it
  * wherever a `Position` is accepted. The format is that of `StreamCut.asText()` in Pravega's Java client, so
- * `StreamCut.from` reads it too.
+ * `StreamCut.from` reads it too. A position in a set has one such cut for each member, separated by commas.
  */
 export type StreamCut = string
 
@@ -26,12 +26,32 @@ export function showCut({ scope, stream }: StreamName, cut: Cut): StreamCut {
   return showStreamCut({ scope, stream, positions })
 }
 
+/** A set without members has no cuts, and every stream that joins it is read from its head. */
+export function showCuts(cuts: Cuts): StreamCut {
+  const shown = [...cuts.keys()].toSorted().map((name) => {
+    const { scope, name: stream } = parseScopedName(name)
+    return showCut({ scope, stream }, cuts.get(name)!)
+  })
+  return shown.length === 0 ? 'head' : shown.join(',')
+}
+
 /** Throws `invalid-argument` unless the text is a cut of this stream. */
 export function parseCut({ scope, stream }: StreamName, text: StreamCut): Cut {
+  const cuts = parseCuts(text)
+  const cut = cuts.get(scopedName(scope, stream))
+  if (cut === undefined) throw cutOfAnother(cuts, scopedName(scope, stream))
+  return cut
+}
+
+export function cutOfAnother(cuts: Cuts, name: string): MillraceError {
+  return invalidArgument(`The cut belongs to ${[...cuts.keys()].join(', ')}, not to ${name}`)
+}
+
+/** Throws `invalid-argument` unless the text is one or more cuts. */
+export function parseCuts(text: StreamCut): Cuts {
   try {
-    const cut = parseStreamCut(text)
-    if (cut.scope === scope && cut.stream === stream) return cut.positions
-    throw invalidArgument(`The cut belongs to ${cut.scope}/${cut.stream}, not to ${scope}/${stream}`)
+    const cuts = text.split(',').map(parseStreamCut)
+    return new Map(cuts.map(({ scope, stream, positions }) => [scopedName(scope, stream), positions]))
   } catch (error) {
     if (!(error instanceof ProtocolError)) throw error
     const shown = text.length > 40 ? `${text.slice(0, 40)}...` : text

@@ -1,6 +1,7 @@
 /** Decodes events one at a time from the batches that segment readers deliver. */
 import type { Meter } from '../stats.ts'
 import { EventPointers } from '../../protocol/event-pointer.ts'
+import { streamOfSegment } from '../../protocol/names.ts'
 import { decodeFailed } from '../errors.ts'
 import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
 import { isUnusableSchema } from '../schema.ts'
@@ -12,6 +13,8 @@ export interface Event<T> {
   readonly value: T
   /** The result of the stream's `key` function for this value. Undefined if `key` is `null` or the function throws. */
   readonly key: string | undefined
+  /** The `scope/stream` that stores the event. Through an alias or a set, it differs from the name that you read. */
+  readonly stream: string
   /**
    * The event's address, in the string format of Pravega's `EventPointer`. It is unique within the store and stays the
    * same on redelivery, so it works as an idempotency key.
@@ -63,6 +66,7 @@ export function keyOfValue<T>({ keyOf }: EventForm<T>, value: T): string | undef
 
 /** Decodes a batch event by event. */
 export class EventCursor<T> {
+  readonly stream: string
   readonly #form: EventForm<T>
   readonly #batch: EventBatch
   readonly #pointers: EventPointers
@@ -73,6 +77,7 @@ export class EventCursor<T> {
     this.#meter = meter
     this.#form = form
     this.#batch = batch
+    this.stream = streamOfSegment(batch.segment)
     this.#pointers = new EventPointers(batch.segment)
   }
 
@@ -92,7 +97,7 @@ export class EventCursor<T> {
       value = this.#form.values.decode(data, start + EVENT_HEADER_BYTES, end)
     } catch (error) {
       if (isUnusableSchema(error)) throw error
-      throw decodeFailed(this.#form.stream, this.pointerTo(start, end), error)
+      throw decodeFailed(this.stream, this.pointerTo(start, end), error)
     }
     return new StoredEvent(value, this, start, end)
   }
@@ -114,6 +119,7 @@ export class EventCursor<T> {
 class StoredEvent<T> implements Event<T> {
   readonly value: T
   readonly key: string | undefined
+  readonly stream: string
   readonly pointer: string
   readonly #cursor: EventCursor<T>
   readonly #end: number
@@ -121,6 +127,7 @@ class StoredEvent<T> implements Event<T> {
   constructor(value: T, cursor: EventCursor<T>, start: number, end: number) {
     this.value = value
     this.key = cursor.keyOf(value)
+    this.stream = cursor.stream
     this.pointer = cursor.pointerTo(start, end)
     this.#cursor = cursor
     this.#end = end

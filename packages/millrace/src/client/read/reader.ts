@@ -14,7 +14,7 @@ import {
 import { type Event, type EventBatch, EventCursor, type EventForm } from './events.ts'
 import { Meter, type ReaderStats } from '../stats.ts'
 import type { Closeable, StoreContext } from '../store-context.ts'
-import type { Cut } from '../metadata/metadata.ts'
+import type { Cuts } from '../metadata/metadata.ts'
 import { NO_WINDOW, type TimeWindow, TimeWindows } from '../time/time-windows.ts'
 import type { TimeContext } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -35,7 +35,7 @@ export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
    * waits for events, a few seconds after the writers.
    *
    * Without the stream's `time` option, the reader starts to fetch watermarks at the first call. Both bounds are always
-   * undefined for a reader of `segments`.
+   * undefined for a reader of `segments`, and while the position spans several streams.
    */
   timeWindow(): TimeWindow
   /** Returns a snapshot of this reader's metrics. It does no I/O, and also works after the reader has closed. */
@@ -123,7 +123,7 @@ export function skipsCorrupt({
 
 export interface EventSource {
   /** The acknowledged offset in each unfinished segment whose predecessors are finished. Undefined while unknown. */
-  readonly position?: Cut | undefined
+  readonly position?: Cuts | undefined
   /** Undefined after the last batch. Rejects with the signal's reason when that aborts. */
   next(signal: AbortSignal): Promise<EventBatch | undefined>
   /** Called periodically while a batch is being delivered. Resolves once the batch's claim is known to be current. */
@@ -211,7 +211,7 @@ export class EventReader<T> implements Reader<T> {
 
   #windowsOf(source: EventSource): TimeWindows {
     const { context, form } = this.#parts
-    const position = (): Cut | undefined => source.position
+    const position = (): Cuts | undefined => source.position
     this.#windows ??= new TimeWindows(context, { stream: form.stream, position, signal: this.#ended.signal })
     return this.#windows
   }

@@ -16,8 +16,8 @@ const EVENT_BYTES_TOTAL = 32 * 1024 * 1024
 /** The budget holds two chunks and a read of each segment while events are small. A larger event is read alone. */
 const BUDGET_PER_READ_BYTE = 4
 
-export interface SegmentChunk {
-  readonly id: bigint
+export interface SegmentChunk<K = bigint> {
+  readonly id: K
   readonly segment: string
   readonly chunk: Chunk
 }
@@ -32,13 +32,14 @@ export interface SegmentReadersOptions {
 
 export type SegmentPart = Pick<SegmentReaderOptions, 'segment' | 'offset' | 'endOffset' | 'isLeft'>
 
-export class SegmentReaders {
+/** `K` identifies a segment. An id is enough within one stream. */
+export class SegmentReaders<K = bigint> {
   readonly #parts: ConnectionParts
   readonly #options: SegmentReadersOptions
   readonly #budget: ByteBudget
-  readonly #readers = new Map<bigint, SegmentReader>()
+  readonly #readers = new Map<K, SegmentReader>()
   /** Segments with a chunk to take, in the order in which it arrived. */
-  readonly #ready = new Set<bigint>()
+  readonly #ready = new Set<K>()
   #wake: (() => void) | undefined
   /** The signal of the last call to `next`, which has `#onAbort` as a listener. */
   #signal: AbortSignal | undefined
@@ -55,7 +56,7 @@ export class SegmentReaders {
     return this.#readers.size
   }
 
-  add(id: bigint, from: SegmentPart): void {
+  add(id: K, from: SegmentPart): void {
     const reader = new SegmentReader(this.#parts, {
       ...from,
       skipCorrupt: this.#options.skipCorrupt,
@@ -72,13 +73,13 @@ export class SegmentReaders {
     reader.start()
   }
 
-  remove(id: bigint): void {
+  remove(id: K): void {
     this.#readers.get(id)?.close()
     this.#readers.delete(id)
     this.#ready.delete(id)
   }
 
-  take(): SegmentChunk | undefined {
+  take(): SegmentChunk<K> | undefined {
     for (const id of this.#ready) {
       this.#ready.delete(id)
       const reader = this.#readers.get(id)
@@ -94,7 +95,7 @@ export class SegmentReaders {
    * Waits until there is a chunk to take. Resolves with undefined if no segment is being read. Rejects when the caller's signal or the pool's
    * aborts. Wait for each call before the next one.
    */
-  async next(signal: AbortSignal | undefined): Promise<SegmentChunk | undefined> {
+  async next(signal: AbortSignal | undefined): Promise<SegmentChunk<K> | undefined> {
     for (;;) {
       const taken = this.take()
       if (taken !== undefined || this.size === 0) return taken

@@ -57,8 +57,9 @@ async function bench(world: World, segments: number): Promise<Bench> {
       const parts = { host, locations: new Locations(async () => address), pool: new StorePool(host) }
       const metadata = new StreamMetadata(controller.service, { scope: 'shop', stream: 'orders' })
       return new StreamSource(parts, metadata, {
-        from,
-        until,
+        kind: 'stream',
+        from: new Map([[metadata.stream, from]]),
+        until: until && new Map([[metadata.stream, until]]),
         skipCorrupt: false,
         onGap: (gap) => gaps.push(gap),
       })

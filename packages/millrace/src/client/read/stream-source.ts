@@ -1,258 +1,159 @@
 /**
- * Reads a whole stream without a group, from one cut and optionally up to another. To preserve per-key order, a segment
- * is read only after all its predecessors are finished.
+ * Reads a stream, an alias or a set without a group. Through an alias, it finishes one stream before it goes on at the
+ * place of the switch, so its position is always a cut of one stream. The members of a set are read side by side.
  */
-import { streamReplaced } from '../errors.ts'
-import type { Claim, EventBatch } from './events.ts'
-import type { EventSource } from './reader.ts'
-import { isSegmentError } from '../wire/segment-calls.ts'
+import { mapInParallel } from '../../base/queues.ts'
+import { orAborted, pause } from '../../base/waiting.ts'
+import { invalidArgument } from '../errors.ts'
+import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
+import { laterStreams, linkAfter, type NameKind, unlessNotFound } from '../metadata/resolve.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
-import { type Part, partBetween, passedBy, readersCut, unreadOfFirstKnown } from './segment-order.ts'
-import { SegmentReaders } from './segment-readers.ts'
-import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+import type { EventBatch } from './events.ts'
+import type { EventSource } from './reader.ts'
+import { SEGMENTS_AT_ONCE } from './segment-order.ts'
+import { type SegmentChunk, SegmentReaders } from './segment-readers.ts'
+import { type Gap, type SegmentClaim, StreamProgress } from './stream-progress.ts'
 
-/** Events lost to truncation or, if `error` is set, to corruption. */
-export interface Gap {
-  readonly segment: string
-  readonly from: number
-  /** Undefined if the length is unknown, because the segment was deleted or its container is corrupt. */
-  readonly to: number | undefined
-  readonly error?: unknown
-}
+export type { Gap }
+
+/** How often a reader of a set looks for new members. It reads them from their heads, so it misses nothing. */
+const MEMBERS_MS = 1000
 
 export interface StreamSourceOptions {
-  readonly from: Cut
-  readonly until?: Cut | undefined
+  readonly kind: NameKind
+  /** A member of a set that has no cut here is read from its head. */
+  readonly from: Cuts
+  /** A member of a set that has no cut here is not read. */
+  readonly until?: Cuts | undefined
   readonly skipCorrupt: boolean
   /** See `SegmentReadersOptions`. */
   readonly bytesMax?: number | undefined
   readonly onGap: (gap: Gap) => void
 }
 
-/** The application's acknowledged offset in a segment. */
-class Position implements Claim {
-  readonly lost = false
-  offset: number
-
-  constructor(offset: number) {
-    this.offset = offset
-  }
-
-  ack(offset: number): void {
-    if (offset > this.offset) this.offset = offset
-  }
-}
-
-interface Waiting {
-  readonly predecessors: readonly bigint[]
-  /** Those that have not been read to their ends. */
-  readonly unread: Set<bigint>
-}
+type Signal = AbortSignal | undefined
 
 export class StreamSource implements EventSource {
   readonly #metadata: StreamMetadata
   readonly #parts: ConnectionParts
   readonly #options: StreamSourceOptions
-  readonly #readers: SegmentReaders
-  /** Where reading began; undefined until then. */
-  #from: Cut | undefined
-  /** What to read if there is an `until`; known once reading has started. */
-  #part: Part | undefined
-  /** The segments that a mid-merge `from` has passed. Known once a segment of `from` is finished. */
-  #passed: ReadonlySet<bigint> | undefined
-  /** Segments that are being read, or have been read as far as there is anything for this reader. */
-  readonly #reading = new Map<bigint, Position>()
-  /** Successors of segments that have been read to their ends. They wait for other predecessors. */
-  readonly #waiting = new Map<bigint, Waiting>()
-  /** Cached from the last lookup, so that of thousands of forgotten segments only the first and last need one. */
-  #isForgotten = (_id: bigint): boolean => false
+  readonly #readers: SegmentReaders<SegmentClaim>
+  readonly #streams = new Map<string, StreamProgress>()
+  #isStarted = false
+  /** When to look for new members. */
+  #membersMs = 0
+  /** Ends the wait for that moment. */
+  #waiting: AbortController | undefined
 
   constructor(parts: ConnectionParts, metadata: StreamMetadata, options: StreamSourceOptions) {
     this.#parts = parts
     this.#metadata = metadata
     this.#options = options
-    this.#readers = new SegmentReaders(parts, options)
+    this.#readers = new SegmentReaders(parts, { ...options, onReady: () => this.#waiting?.abort(null) })
+    for (const [stream, cut] of options.from) this.#add(stream, cut)
   }
 
-  get from(): Cut {
-    return this.#options.from
-  }
-
-  /** The cut after all acknowledged events. Undefined until the first `next` has resolved the start. */
-  get position(): Cut | undefined {
-    if (this.#reading.size === 0) return undefined
-    const cut = new Map([...this.#reading].map(([id, { offset }]) => [id, offset]))
-    // Include the finished predecessors of waiting segments, or the cut would not cover all keys.
-    for (const { predecessors, unread } of this.#waiting.values())
-      for (const id of predecessors) if (!unread.has(id)) cut.set(id, -1)
-    return cut
+  /** The cuts after all acknowledged events. */
+  get position(): Cuts {
+    const cuts = new Map<string, Cut>()
+    for (const [stream, progress] of this.#streams) cuts.set(stream, progress.position)
+    return cuts
   }
 
   /** Undefined when everything has been read. Wait for each call before the next one. */
-  next(signal?: AbortSignal): Promise<EventBatch | undefined> {
-    return this.#metadata.unlessReplaced(this.#options.from, this.#next(signal), { signal })
-  }
-
-  async #next(signal: AbortSignal | undefined): Promise<EventBatch | undefined> {
-    if (this.#from === undefined) await this.#start(signal)
+  async next(signal?: AbortSignal): Promise<EventBatch | undefined> {
+    const { kind, until } = this.#options
+    if (!this.#isStarted) await this.#start(signal)
     for (;;) {
-      const taken = await this.#readers.next(signal)
-      if (taken === undefined) return undefined
-      const { id, segment, chunk } = taken
-      switch (chunk.kind) {
-        case 'events':
-          return { segment, offset: chunk.offset, data: chunk.data, claim: this.#reading.get(id) }
-        case 'gap': {
-          const { kind: _kind, ...gap } = chunk
-          if (gap.to !== undefined) this.#reading.get(id)?.ack(gap.to)
-          this.#options.onGap({ ...gap, segment })
-          break
-        }
-        case 'quarantined':
-          if (chunk.isLeft === true || this.#part?.limits.has(id) === true) await this.#leave(id, signal)
-          break
-        case 'limit':
-          this.#readers.remove(id)
-          break
-        case 'ended':
-          await this.#leave(id, signal)
-          break
-        case 'missing':
-          this.#options.onGap({ segment, from: chunk.from, to: undefined })
-          await this.#leave(id, signal)
-          break
-        case 'failed':
-          if (!isSegmentError(chunk.error, 'data-loss') || !(await this.#metadata.isGone(id, { signal })))
-            throw chunk.error
-          this.#options.onGap({ segment, from: this.#reading.get(id)!.offset, to: undefined })
-          await this.#leave(id, signal)
-          break
+      const taken = await (kind === 'set' && until === undefined
+        ? this.#nextOfSet(signal)
+        : this.#readers.next(signal))
+      if (taken === undefined) {
+        if (kind === 'alias' && (await this.#followSwitch(signal))) continue
+        return undefined
       }
+      const { id: claim, segment, chunk } = taken
+      if (chunk.kind === 'events') return { segment, offset: chunk.offset, data: chunk.data, claim }
+      await this.#unlessDeleted(claim.progress, claim.progress.handle(taken, signal))
     }
   }
 
   async close(): Promise<void> {
+    this.#waiting?.abort(null)
     this.#readers.close()
     this.#parts.pool.close()
   }
 
-  async #start(signal: AbortSignal | undefined): Promise<void> {
-    const { until } = this.#options
-    const findStart = async (): Promise<Cut> => {
-      const from = await readersCut(this.#metadata, this.#options.from, { signal })
-      if (until === undefined) return from
-      const to = await readersCut(this.#metadata, until, { signal })
-      this.#part = await partBetween(this.#metadata, { from, to }, { signal })
-      return from
+  #add(stream: string, from: Cut): StreamProgress {
+    const { until, onGap } = this.#options
+    const options = { host: this.#parts.host, readers: this.#readers, from, until: until?.get(stream), onGap }
+    const progress = new StreamProgress(this.#metadata.of(stream), options)
+    this.#streams.set(stream, progress)
+    return progress
+  }
+
+  async #start(signal: Signal): Promise<void> {
+    const { kind, until } = this.#options
+    const all = [...this.#streams.values()]
+    if (kind === 'alias' && until?.has(all[0]!.metadata.stream) === false) {
+      const { metadata } = all[0]!
+      if (!(await laterStreams(metadata, { signal })).some((stream) => until.has(stream)))
+        throw invalidArgument(
+          `The cuts do not define a valid range of ${this.#metadata.stream}: ${metadata.stream} does not continue in ${[...until.keys()].join(', ')}`,
+        )
     }
-    const needsNoLookup =
-      until === undefined && [...this.#options.from.values()].every((offset) => offset >= 0)
-    const from = needsNoLookup ? this.#options.from : await this.#metadata.ofOneHistory(findStart, { signal })
-    this.#from = from
-    await this.#readFrom(from, signal)
-    // If `from` is a mid-merge cut, the part lacks the segments that it has passed.
-    const { segments } = this.#part ?? {}
-    if (segments !== undefined && [...from.keys()].some((id) => !segments.has(id)))
-      await this.#skipPassed(signal)
+    await this.#startAll(all, signal)
+    if (kind === 'set') await this.#addMembers(signal)
+    this.#isStarted = true
   }
 
-  async #readFrom(cut: Cut, signal: AbortSignal | undefined): Promise<void> {
-    for (const [id, offset] of cut)
-      if (offset >= 0) this.#read(id, offset)
-      else this.#reading.set(id, new Position(offset))
-    // The others have been read to their ends. What follows them may be in the cut, too.
-    for (const [id, offset] of cut) if (offset < 0) await this.#readAfter(id, signal)
+  async #startAll(all: readonly StreamProgress[], signal: Signal): Promise<void> {
+    const { kind, until } = this.#options
+    const wanted = all.filter(({ metadata }) => kind !== 'set' || until?.has(metadata.stream) !== false)
+    await mapInParallel(wanted, SEGMENTS_AT_ONCE, (one) => this.#unlessDeleted(one, one.start(signal)))
   }
 
-  #read(id: bigint, offset: number): void {
-    this.#waiting.delete(id)
-    this.#reading.set(id, new Position(offset))
-    if (this.#part?.segments.has(id) === false) return
-    const segment = this.#metadata.nameOf(id)
-    const endOffset = this.#part?.limits.get(id)
-    this.#readers.add(id, { segment, offset, endOffset, isLeft: (wait) => this.#metadata.isLeft(id, wait) })
-  }
-
-  async #leave(id: bigint, signal: AbortSignal | undefined): Promise<void> {
-    this.#readers.remove(id)
-    await this.#readAfter(id, signal)
-  }
-
-  /** Continues with the successors of a finished segment. */
-  async #readAfter(id: bigint, signal: AbortSignal | undefined): Promise<void> {
-    if (this.#part?.limits.has(id) === true) return
-    const following = await this.#metadata.awaitSuccessors(id, { host: this.#parts.host, signal })
-    if (following === 'sealed') return
-    if (following === 'replaced') throw streamReplaced(this.#metadata.stream)
-    if (following === 'forgotten') return this.#readFromFirstKnown(id, signal)
-    if (this.#from?.has(id) === true && this.#passed === undefined) {
-      await this.#skipPassed(signal)
-      // If the segment is forgotten by now, so may be others that its successors would wait for.
-      return this.#readAfter(id, signal)
+  /** Resolves with whether there is another stream to read. */
+  async #followSwitch(signal: Signal): Promise<boolean> {
+    const { metadata } = [...this.#streams.values()][0]!
+    if (this.#options.until?.has(metadata.stream) === true) return false
+    const next = await linkAfter(metadata, { signal })
+    if (next === undefined) {
+      // A stream that was deleted just now must not look like the end of the alias.
+      await metadata.current({ signal })
+      return false
     }
-    this.#reading.delete(id)
-    if (this.#passed?.has(id) === true) return
-    for (const successor of following) this.#readWhenReady(successor.id, successor.predecessors, id)
+    this.#streams.clear()
+    await this.#add(next.metadata.stream, next.entry).start(signal)
+    return true
   }
 
-  /**
-   * Continues after a segment truncated so long ago that its successors are forgotten. After the last such segment,
-   * reading resumes in the first known epoch.
-   */
-  async #readFromFirstKnown(id: bigint, signal: AbortSignal | undefined): Promise<void> {
-    if (!this.#hasOtherForgotten(id)) {
-      const known = new Set(this.#reading.keys())
-      for (const { predecessors, unread } of this.#waiting.values())
-        for (const read of predecessors) if (!unread.has(read)) known.add(read)
-      const { segments, isForgotten } = await unreadOfFirstKnown(this.#metadata, [...known], { signal })
-      this.#isForgotten = isForgotten
-      if (!this.#hasOtherForgotten(id)) {
-        for (const [each, { predecessors }] of this.#waiting)
-          if (predecessors.some(isForgotten)) this.#waiting.delete(each)
-        for (const segment of segments) this.#read(segment.id, 0)
-      }
+  async #nextOfSet(signal: Signal): Promise<SegmentChunk<SegmentClaim>> {
+    const { host, pool } = this.#parts
+    for (;;) {
+      if (host.clock.monotonicMs() >= this.#membersMs) await this.#addMembers(signal)
+      const taken = this.#readers.take()
+      if (taken !== undefined) return taken
+      this.#waiting = new AbortController()
+      const waitMs = Math.max(0, this.#membersMs - host.clock.monotonicMs())
+      await orAborted(pause(host.clock, waitMs, this.#waiting.signal), signal, pool.closing)
     }
-    this.#reading.delete(id)
   }
 
-  /** Ignores segments in which reading stops, because they are never finished. */
-  #hasOtherForgotten(id: bigint): boolean {
-    const { segments, limits } = this.#part ?? {}
-    for (const other of this.#reading.keys())
-      if (
-        other !== id &&
-        this.#isForgotten(other) &&
-        segments?.has(other) !== false &&
-        limits?.has(other) !== true
-      )
-        return true
-    return false
-  }
-
-  /** Skips the segments that a mid-merge `from` has already passed. */
-  async #skipPassed(signal: AbortSignal | undefined): Promise<void> {
-    if (this.#passed !== undefined) return
-    const { read, next } = await this.#metadata.ofOneHistory(
-      () => passedBy(this.#metadata, this.#from!, { signal }),
-      { signal },
+  async #addMembers(signal: Signal): Promise<void> {
+    const heads = [...(await this.#metadata.heads({ signal }))]
+    const added = heads.flatMap(([stream, head]) =>
+      this.#streams.has(stream) ? [] : this.#add(stream, head),
     )
-    this.#passed = read
-    // Remove them now: a position that names a segment and all its successors is not a valid cut.
-    for (const id of read) {
-      this.#readers.remove(id)
-      this.#reading.delete(id)
-    }
-    for (const [id, predecessors] of next) this.#readWhenReady(id, predecessors)
+    await this.#startAll(added, signal)
+    this.#membersMs = this.#parts.host.clock.monotonicMs() + MEMBERS_MS
   }
 
-  /** Reads a segment once all its predecessors have been read to their ends, as `ended` has been. */
-  #readWhenReady(id: bigint, predecessors: readonly bigint[], ended?: bigint): void {
-    if (this.#from!.has(id)) return
-    const unread =
-      this.#waiting.get(id)?.unread ??
-      new Set(predecessors.filter((each) => this.#passed?.has(each) !== true))
-    if (ended !== undefined) unread.delete(ended)
-    this.#waiting.set(id, { predecessors, unread })
-    if (unread.size === 0) this.#read(id, 0)
+  /** A set goes on without a deleted member. If that is created again, it is a new member. */
+  async #unlessDeleted(progress: StreamProgress, step: Promise<void>): Promise<void> {
+    if (this.#options.kind !== 'set') return step
+    if (await unlessNotFound(step.then(() => true))) return
+    progress.close()
+    this.#streams.delete(progress.metadata.stream)
   }
 }

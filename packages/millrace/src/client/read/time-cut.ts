@@ -38,14 +38,14 @@ interface Age {
   readonly deletes: boolean
 }
 
-/** See `cutSince`. Rejects with `unsupported` if the server does not record arrival times. */
+/** See `cutSince`. `from` replaces the head. Rejects with `unsupported` if the server does not record arrival times. */
 export async function cutAtTime(
   metadata: StreamMetadata,
   { segments, clock }: { readonly segments: SegmentCalls; readonly clock: Clock },
-  { when, wait }: { readonly when: number | Age; readonly wait: Wait },
+  { when, wait, from }: { readonly when: number | Age; readonly wait: Wait; readonly from?: Cut | undefined },
 ): Promise<Cut> {
   const cut = await metadata.ofOneHistory(async () => {
-    const head = await metadata.head(wait)
+    const head = from ?? (await metadata.head(wait))
     const ahead = head.size === 1 ? undefined : await metadata.between(head, new Map(), wait)
     const isUnnamed = ({ id }: Successor): boolean => ahead === undefined || (ahead.has(id) && !head.has(id))
     const stream: SearchedStream = {

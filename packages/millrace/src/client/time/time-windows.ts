@@ -4,7 +4,7 @@ import { pause } from '../../base/waiting.ts'
 import { markStreamOf, parseScopedName, splitSegmentId } from '../../protocol/names.ts'
 import { decodeWatermark } from '../../protocol/watermark.ts'
 import { asMillraceError } from '../errors.ts'
-import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
+import { type Cut, type Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { readMarks } from './marks.ts'
 import type { TimeContext } from './writer-time.ts'
 
@@ -42,8 +42,9 @@ export class TimeWindows {
   /** Resolves after the first attempt to read watermarks. */
   readonly ready: Promise<void>
   readonly #context: TimeContext
-  readonly #stream: string
-  readonly #position: () => Cut | undefined
+  /** Changes when the reader follows a switch. */
+  #stream: string
+  readonly #positions: () => Cuts | undefined
   readonly #signal: AbortSignal
   #segment: string | undefined
   /** Where the next watermark starts. */
@@ -63,11 +64,11 @@ export class TimeWindows {
    */
   constructor(
     context: TimeContext,
-    reader: { stream: string; position: () => Cut | undefined; signal: AbortSignal },
+    reader: { stream: string; position: () => Cuts | undefined; signal: AbortSignal },
   ) {
     this.#context = context
     this.#stream = reader.stream
-    this.#position = reader.position
+    this.#positions = reader.position
     this.#signal = reader.signal
     reader.signal.addEventListener('abort', () => this.#hurry.abort())
     this.ready = this.#poll()
@@ -81,10 +82,23 @@ export class TimeWindows {
     return { from: this.#passed && dateOf(this.#passed.lowerMs), to: next && dateOf(next.upperMs) }
   }
 
+  /** Undefined unless the reader is in exactly one stream, because watermarks of different streams are unrelated. */
+  #position(): Cut | undefined {
+    const positions = this.#positions()
+    if (positions === undefined || positions.size === 0) return positions && new Map()
+    const [stream, cut] = [...positions][0]!
+    if (positions.size > 1 || stream !== this.#stream) {
+      this.#restart()
+      this.#segment = undefined
+      this.#stream = stream
+    }
+    return positions.size === 1 ? cut : undefined
+  }
+
   /** Moves to the reader's position. Returns whether that needs more watermarks. */
   #advance(): boolean {
     const position = this.#position()
-    if (position === undefined) return this.#pending.length === 0
+    if (position === undefined) return this.#pending.length === 0 && this.#positions() === undefined
     // The group was reset, or continues from the saved position of a reader that failed.
     if (this.#passed !== undefined && !hasPassed(position, this.#passed)) this.#restart()
     const pending = this.#pending
@@ -139,13 +153,15 @@ export class TimeWindows {
   /** Resolves with whether the segment has more watermarks. */
   async #readMore(): Promise<boolean> {
     const { controller, segments } = this.#context
+    const stream = this.#stream
     const wait = { signal: this.#signal }
     // After a failure, look the segment up again: the stream may have been recreated.
     if (this.#segment === undefined || this.#isFailing) {
-      const { scope, name } = parseScopedName(this.#stream)
+      const { scope, name } = parseScopedName(stream)
       const [open] = await new StreamMetadata(controller, { scope, stream: markStreamOf(name) }).writable(
         wait,
       )
+      if (stream !== this.#stream) return true
       if (open!.name !== this.#segment) this.#restart()
       this.#segment = open!.name
     }
@@ -153,8 +169,8 @@ export class TimeWindows {
     const { startOffset, writeOffset: until } = await segments.segmentState(segment, wait)
     const from = Math.max(offset, startOffset)
     const marks = from < until ? await readMarks(segments, { segment, from, until }, wait) : []
-    // The reader has gone back meanwhile.
-    if (this.#offset !== offset) return true
+    // The reader has gone back, or on to another stream, meanwhile.
+    if (this.#offset !== offset || this.#segment !== segment) return true
     this.#pending.push(...marks.map(({ payload }) => markOf(payload)))
     this.#offset = marks.at(-1)?.end ?? from
     this.#hasMore = this.#offset < until

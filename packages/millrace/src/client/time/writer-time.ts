@@ -9,6 +9,7 @@ import { randomUuid, showUuid } from '../../protocol/uuid.ts'
 import type { Report } from '../diagnostics.ts'
 import { asMillraceError, invalidArgument, MillraceError } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
+import { targetOf } from '../metadata/resolve.ts'
 import { tailOf } from '../read/cuts.ts'
 import type { SegmentCalls } from '../wire/segment-calls.ts'
 import { Completion } from '../write/completion.ts'
@@ -156,16 +157,18 @@ export class WriterTime {
 
   async #send(): Promise<void> {
     const { controller, segments, report } = this.#context
-    const { info: streamInfo, stream } = this.#metadata
+    const { stream } = this.#metadata
     const wait = { signal: this.#signal }
     const ms = this.#durableMs
     if (ms === Number.NEGATIVE_INFINITY) return
     try {
       // The tail is at or after the end of every durable event, whichever segments they went to.
-      const position = this.#note?.position ?? {
-        streamInfo,
-        cut: await tailOf(this.#metadata, segments, wait),
-      }
+      const target = await targetOf(this.#metadata, wait)
+      const known = this.#note?.position
+      const position =
+        known?.streamInfo === target.info
+          ? known
+          : { streamInfo: target.info, cut: await tailOf(target, segments, wait) }
       const note = { writer: this.#id, timestamp: BigInt(ms), position }
       const { result } = await controller.noteTimestampFromWriter(note, wait)
       if (result !== TimestampResponse.SUCCESS)

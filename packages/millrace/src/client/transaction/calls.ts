@@ -106,11 +106,10 @@ export async function beginTransaction(
       throw isLimit ? txnLimit(metadata.stream, error) : error
     })
   const uuid = uuidOfLongs(txnId.highBits, txnId.lowBits)
-  return {
-    calls: new TransactionCalls(parts, uuid),
-    segments: activeSegments.map((range) => metadata.segment(range)),
-    keyState,
-  }
+  const segments = activeSegments.map((range) => metadata.segment(range))
+  // The transaction stays with its stream, wherever an alias points later.
+  const own = segments.length === 0 ? metadata : metadata.ofSegment(segments[0]!.name)
+  return { calls: new TransactionCalls({ ...parts, metadata: own }, uuid), segments, keyState }
 }
 
 /** Throws `invalid-argument` if the id is not a UUID. */

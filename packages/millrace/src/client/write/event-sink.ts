@@ -55,6 +55,10 @@ export class EventSink {
     return this.#closed
   }
 
+  get hasWaiters(): boolean {
+    return this.#waiters.size > 0
+  }
+
   /** Whether no event is pending or waiting. */
   get idle(): boolean {
     return this.#bytes === 0 && this.#waiters.size === 0

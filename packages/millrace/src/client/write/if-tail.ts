@@ -3,7 +3,8 @@ import { orAborted } from '../../base/waiting.ts'
 import { looksLikeStreamCut } from '../../protocol/stream-cut.ts'
 import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
-import { parseCut, type StreamCut } from '../read/cuts.ts'
+import { targetOf } from '../metadata/resolve.ts'
+import { cutOfAnother, parseCuts, type StreamCut } from '../read/cuts.ts'
 import type { StoreContext } from '../store-context.ts'
 import { routeOf } from '../wire/routes.ts'
 import { isSegmentError, type Wait } from '../wire/segment-calls.ts'
@@ -26,7 +27,11 @@ export async function writeIfTail(
   const { stream } = metadata
   if (typeof ifTail !== 'string' || !looksLikeStreamCut(ifTail))
     throw invalidArgument("ifTail must be a stream cut, such as the result of stream.cut('tail')")
-  const cut = parseCut(metadata.info, ifTail)
+  const cuts = parseCuts(ifTail)
+  const target = cuts.has(stream) ? metadata : await targetOf(metadata, { signal })
+  if (target === metadata && !cuts.has(stream)) throw cutOfAnother(cuts, stream)
+  // The alias may have moved to another stream since the cut.
+  const cut = cuts.get(target.stream) ?? new Map<bigint, number>()
   if (events.length === 0) return
   const { key } = events[0]!
   if (events.some((event) => event.key !== key))
@@ -34,7 +39,7 @@ export async function writeIfTail(
   if (key === undefined && cut.size > 1)
     throw invalidArgument(`A write with ifTail needs a key, because ${stream} has several segments`)
   const data = oneAppendOf(events, stream)
-  const open = await metadata.writable({ signal })
+  const open = await target.writable({ signal })
   const { id, name } = routeOf(open, key === undefined ? 0 : context.keyHashes.of(key))!
   // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
   const expectedOffset = cut.get(id) ?? -1

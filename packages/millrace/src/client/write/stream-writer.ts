@@ -4,6 +4,9 @@
  * When a segment ends, only the keys routed to it move to the currently open segments. Any other key stays with its
  * segment until that one is seen to end, because moving it earlier could reorder its events. Until the new segments are
  * known, events wait in the ended segment's queue, after the rejected ones.
+ *
+ * Through an alias, the writer stays with the stream that it found first. A switch seals that stream, and the writer
+ * treats the segments of the next one as those of a scale.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 import { CoalescedRuns } from '../../base/queues.ts'
@@ -16,6 +19,7 @@ import {
   isMillraceError,
   MillraceError,
   storeClosed,
+  streamSealed,
 } from '../errors.ts'
 import { EventQueue } from './event-queue.ts'
 import { EventSink } from './event-sink.ts'
@@ -23,6 +27,7 @@ import { routeOf } from '../wire/routes.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
 import { SegmentWriter, type SegmentWriterParts } from './segment-writer.ts'
 import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
+import { linkAfter, unlessNotFound } from '../metadata/resolve.ts'
 
 export interface StreamWriterOptions {
   /** See `EventSinkOptions`. */
@@ -45,7 +50,7 @@ export class StreamWriter {
   readonly #options: StreamWriterOptions
   /** Sorted by key; empty until the segments are known. */
   #routes: readonly SegmentRoute[] = []
-  readonly #writers = new Map<bigint, SegmentWriter>()
+  readonly #writers = new Map<string, SegmentWriter>()
   /** The open segments, according to the controller. */
   readonly #segments: CoalescedRuns<readonly Segment[]>
   /** Writers whose segments have ended, while the controller is asked which segments come next. */
@@ -53,20 +58,70 @@ export class StreamWriter {
   /** Holds events until the segments are known. */
   readonly #early: EventQueue
   #opening = false
+  /** The stream of the last open segments. It differs from `#metadata` for an alias or a set. */
+  #target: StreamMetadata
+  /** New events wait in `#early` while the name is looked up again. */
+  #resolving = false
 
   constructor(parts: SegmentWriterParts, metadata: StreamMetadata, options: StreamWriterOptions) {
     this.#parts = parts
     this.#metadata = metadata
     this.#options = options
     this.#early = new EventQueue(parts.slabs)
-    this.#segments = new CoalescedRuns(() =>
-      options.orCreate(() => metadata.writable({ signal: this.#closing })),
-    )
+    this.#target = metadata
+    this.#segments = new CoalescedRuns(() => this.#openSegments())
     this.sink = new EventSink({
       bytesMax: options.bytesMax,
-      queueOf: (hash) => this.#queueOf(hash),
+      queueOf: (hash) => (this.#resolving ? this.#early : this.#queueOf(hash)),
       onClose: (error) => this.#close(error),
     })
+  }
+
+  /** Sends later events to the stream that an alias names now. Does nothing for the name of a stream. */
+  resolveAgain(): void {
+    // Events that wait for capacity would be overtaken.
+    if (this.#target === this.#metadata || this.#resolving || this.#opening || this.sink.hasWaiters) return
+    this.#resolving = true
+    void this.#moveToTarget().then(
+      () => {
+        this.#resolving = false
+        if (this.#routes.length > 0) this.#moveAll(this.#early)
+        else if (!this.sink.closed) void this.#open()
+      },
+      (error: unknown) => {
+        this.#resolving = false
+        this.#failQueue(this.#early, error)
+      },
+    )
+  }
+
+  async #moveToTarget(): Promise<void> {
+    const [open] = await this.#metadata.writable({ signal: this.#closing })
+    if (this.#metadata.ofSegment(open!.name) === this.#target) return
+    // After a switch, earlier events may still be on their way to the new stream, and must arrive first.
+    const backoff = new Backoff(this.#parts.host)
+    const isBusy = (): boolean => [...this.#writers.values()].some(({ queue }) => queue.bytes > 0)
+    while (this.#replacing.size > 0 || isBusy()) await backoff.wait(this.#closing)
+    for (const writer of this.#writers.values()) writer.close()
+    this.#writers.clear()
+    this.#routes = []
+    this.#target = this.#metadata
+  }
+
+  async #openSegments(): Promise<readonly Segment[]> {
+    const wait = { signal: this.#closing }
+    while (this.#target !== this.#metadata) {
+      const target = this.#target
+      const segments = await unlessNotFound(target.current(wait))
+      if (segments !== undefined && segments.length > 0) return segments
+      // Without the stream, only the name can tell where events go.
+      const next = segments === undefined ? this.#metadata : (await linkAfter(target, wait))?.metadata
+      if (next === undefined) throw streamSealed(target.stream)
+      this.#target = this.#metadata.of(next.stream)
+    }
+    const segments = await this.#options.orCreate(() => this.#metadata.writable(wait))
+    this.#target = this.#metadata.ofSegment(segments[0]!.name)
+    return segments
   }
 
   #close(error: Error): void {
@@ -114,7 +169,7 @@ export class StreamWriter {
 
   /** A segment that has taken over keys of several others has as many routes, and one writer. */
   #writerFor(segment: Segment): SegmentWriter {
-    let writer = this.#writers.get(segment.id)
+    let writer = this.#writers.get(segment.name)
     if (writer === undefined) {
       writer = new SegmentWriter(this.#parts, segment.name, {
         onDurable: (bytes) => this.sink.free(bytes),
@@ -131,7 +186,7 @@ export class StreamWriter {
           if (isSegmentError(error, 'data-loss')) void this.#leaveCorrupt(failed, segment)
         },
       })
-      this.#writers.set(segment.id, writer)
+      this.#writers.set(segment.name, writer)
     }
     return writer
   }
@@ -141,10 +196,13 @@ export class StreamWriter {
    * controller instead.
    */
   async #leaveCorrupt(writer: SegmentWriter, segment: Segment): Promise<void> {
-    const isLeft = await this.#metadata.isLeft(segment.id, { signal: this.#closing }).catch(
-      // After any other failure, the segment's next rejected event triggers a retry.
-      (error: unknown) => isMillraceError(error) && error.code === 'stream-not-found',
-    )
+    const isLeft = await this.#metadata
+      .ofSegment(segment.name)
+      .isLeft(segment.id, { signal: this.#closing })
+      .catch(
+        // After any other failure, the segment's next rejected event triggers a retry.
+        (error: unknown) => isMillraceError(error) && error.code === 'stream-not-found',
+      )
     // The container may be repaired by now, and may have stored the events in flight. It then reports the end itself.
     if (!isLeft || this.sink.closed || writer.ended || writer.queue.batchesInFlight > 0) return
     writer.close()
@@ -161,9 +219,9 @@ export class StreamWriter {
       const { first, end } = indexRangeOf(segment, routes)
       const replaced = routes
         .slice(first, end)
-        .flatMap((route) => (route.segment.id === segment.id ? this.#split(route, segments) : [route]))
+        .flatMap((route) => (route.segment.name === segment.name ? this.#split(route, segments) : [route]))
       this.#routes = [...routes.slice(0, first), ...replaced, ...routes.slice(end)]
-      this.#writers.delete(segment.id)
+      this.#writers.delete(segment.name)
       this.#moveAll(ended.queue)
     } catch (error) {
       this.#failQueue(ended.queue, error)
@@ -182,7 +240,7 @@ export class StreamWriter {
       const all = await this.#segments.run()
       const { first, end } = indexRangeOf(ended, all)
       const segments = all.slice(first, end)
-      if (segments.every(({ id }) => id !== ended.id)) return segments
+      if (segments.every(({ name }) => name !== ended.name)) return segments
       await backoff.wait(this.#closing)
     }
   }

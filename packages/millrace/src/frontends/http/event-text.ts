@@ -13,7 +13,7 @@ import type { Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream.ts'
 import { EVENT_HEADER_BYTES } from '../../client/write/event-queue.ts'
 import { showEventPointer } from '../../protocol/event-pointer.ts'
-import { segmentIdOfName } from '../../protocol/names.ts'
+import { streamOfSegment } from '../../protocol/names.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
 import { contentOf } from './event-bodies.ts'
@@ -56,6 +56,16 @@ interface Arrival {
   readonly until: number
 }
 
+export const EVENT_STREAM: Schema = {
+  type: 'string',
+  description: 'Only through an alias or a set: the `scope/stream` that stores the event',
+}
+
+/** The member `stream` of an event's object, with its comma. Empty if the stream is the one that was asked for. */
+export function streamMember(asked: string, stream: string): string {
+  return stream === asked ? '' : `,"stream":"${stream}"`
+}
+
 export class EventText {
   /** After the last event of the latest slice. */
   position: string
@@ -79,7 +89,7 @@ export class EventText {
     this.range = range
     this.#source = source
     this.#eventsLeft = range.limit ?? Infinity
-    this.position = showPosition(range.stream, source.from)
+    this.position = showPosition(range.stream, source.position)
   }
 
   /** An estimate of the events in memory: the current batch, and two like it that were read ahead. */
@@ -121,8 +131,10 @@ export class EventText {
   #slice({ segment, offset, data, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
     const { encoding, eventBytesMax = Infinity } = this.range
     const end = Math.min(data.length, (arrival?.until ?? Infinity) - offset)
-    const cut = this.#source.position!
-    const positionAt = positionsIn(this.range.stream, cut, segmentIdOfName(segment))
+    const cuts = this.#source.position
+    const positionAt = positionsIn(this.range.stream, cuts, segment)
+    const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
+    const stream = streamMember(this.range.stream, streamOfSegment(segment))
     const isSse = this.range.format === 'sse'
     let text = ''
     for (let isLast = false; !isLast; ) {
@@ -133,6 +145,7 @@ export class EventText {
       let content = isCut
         ? contentOf(data.subarray(start, start + eventBytesMax), 'base64')
         : contentOf(data.subarray(start, this.#at), encoding)
+      content += stream
       if (isCut || arrival !== undefined) content += `,"bytes":${bytes}`
       if (arrival !== undefined) {
         const lengthBytes = bytes + EVENT_HEADER_BYTES
@@ -140,7 +153,7 @@ export class EventText {
         content += `,"pointer":"${pointer}"${arrival.json}`
       }
       isLast = --this.#eventsLeft === 0 || this.#at >= end || text.length + content.length > SLICE_LENGTH
-      if (cut.size > SEGMENTS_MAX && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
+      if (segments > SEGMENTS_MAX && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
       else {
         const position = (this.position = positionAt(offset + this.#at))
         const json = `{${content},"position":"${position}"}`

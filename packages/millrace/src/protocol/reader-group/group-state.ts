@@ -1,7 +1,7 @@
 import { unreachable } from '../../base/assert.ts'
 import { javaHashCode } from '../hash.ts'
 import type { KeyRange } from '../key-range.ts'
-import { segmentIdOfName } from '../names.ts'
+import { segmentIdOfName, streamOfSegment } from '../names.ts'
 import { ProtocolError } from '../protocol-error.ts'
 import { LONG_MIN, type Long } from '../wire/commands.ts'
 import { GroupCheckpoints, isSilentCheckpoint, type Offsets } from './group-checkpoints.ts'
@@ -139,7 +139,7 @@ export class GroupState {
 
   /** The last reported offsets in the segments of `scope/stream` that have not been read to their ends. */
   lastReadPositions(stream: string): Map<string, number> {
-    const ofStream = [...this.#lastRead].filter(([segment]) => streamOf(segment) === stream)
+    const ofStream = [...this.#lastRead].filter(([segment]) => streamOfSegment(segment) === stream)
     return new Map(ofStream)
   }
 
@@ -153,7 +153,7 @@ export class GroupState {
     const positions = new Map<string, Map<string, number>>()
     for (const segments of [this.#unassigned, ...this.#assigned.values()]) {
       for (const [segment, offset] of segments) {
-        const stream = streamOf(segment)
+        const stream = streamOfSegment(segment)
         const ofStream = positions.get(stream) ?? new Map<string, number>()
         positions.set(stream, ofStream.set(segment, offset))
       }
@@ -385,10 +385,6 @@ export class GroupState {
 
 function illegal(problem: string): ProtocolError {
   return new ProtocolError('illegal-update', problem)
-}
-
-function streamOf(segment: string): string {
-  return segment.slice(0, segment.lastIndexOf('/'))
 }
 
 /**

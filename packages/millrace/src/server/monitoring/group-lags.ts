@@ -4,7 +4,7 @@
  */
 import type { Host, Timer } from '../../base/host.ts'
 import { nextLoopIteration, orAborted } from '../../base/waiting.ts'
-import { type UnreadPart, unreadParts } from '../../client/group/lag.ts'
+import { unreadOfGroup } from '../../client/group/lag.ts'
 import { progressOf } from '../../client/group/state/progress.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { Locations } from '../../client/wire/locations.ts'
@@ -167,15 +167,11 @@ function detailsOf({ figures }: TrackedGroup): number {
 
 async function measure(client: Client, replica: GroupReplica, signal: AbortSignal): Promise<Measured> {
   const state = await replica.fetch()
-  let unread: readonly UnreadPart[] = []
-  const positions = new Map<string, number>()
-  for (const stream of state.config.startingStreamCuts.keys()) {
-    signal.throwIfAborted()
-    const { scope, name } = parseScopedName(stream)
-    const metadata = new StreamMetadata(client.controller, { scope, stream: name })
-    const progress = progressOf(state, stream)
-    for (const [segment, offset] of progress.positions) positions.set(segment, offset)
-    unread = unread.concat(await unreadParts({ context: client, metadata }, progress, { signal }))
-  }
+  const { scope, name } = parseScopedName([...state.config.startingStreamCuts.keys()][0]!)
+  const metadata = new StreamMetadata(client.controller, { scope, stream: name })
+  const positions = new Map(
+    [...state.positions().keys()].flatMap((stream) => [...progressOf(state, stream).positions]),
+  )
+  const unread = await unreadOfGroup({ context: client, metadata }, state, { signal })
   return { state, positions, unread }
 }

@@ -5,28 +5,73 @@ import {
   segmentIdOfName,
   segmentNameOfId,
   splitSegmentId,
+  streamOfSegment,
 } from '../../../protocol/names.ts'
 import type { FirstKnown, Segment } from '../../metadata/metadata.ts'
-import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
+import { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
 import type { Following, FollowingSegment } from './following.ts'
 import type { Assignment } from './assignment.ts'
 
 /**
  * Completes finished segments, of which there can be thousands after a scale. A jump invalidates other successor
- * lookups, so it is batched only with jumps to the same epoch. The rest wait for the next round.
+ * lookups, so it is batched only with jumps to the same epoch. The rest, and other streams, wait for the next round.
  */
 export function complete(
   state: GroupState,
   reader: string,
   assignments: readonly Assignment[],
 ): { readonly completed: readonly Assignment[]; readonly updates: GroupUpdate[] } {
-  const ended = assignments.filter((one) => one.end?.kind === 'at-group-end' || answerOf(one) !== undefined)
-  if (ended.length === 0) return { completed: [], updates: [] }
+  const all = assignments.filter((one) => one.end?.kind === 'at-group-end' || answerOf(one) !== undefined)
+  if (all.length === 0) return { completed: [], updates: [] }
+  const stream = streamOfSegment(all[0]!.segment)
+  const ended = all.filter(({ segment }) => streamOfSegment(segment) === stream)
   const target = ended.some((one) => targetOf(one) === undefined) ? undefined : targetOf(ended[0]!)
   const completed = ended.filter((one) => targetOf(one) === target)
-  const completions = new Completions(state, reader)
-  return { completed, updates: completed.map((one) => completions.add(one)) }
+  const completions = new Completions(state, { reader, stream })
+  const updates = completed.map((one) => completions.add(one))
+  return { completed, updates: withoutEarlyStarts(state, { stream, completed, updates }) }
+}
+
+/**
+ * Java's state knows predecessors only by id, so a completion would also count for a waiting segment of another stream
+ * (`GroupState`). In that case the correct result is written as a full state, which every reader adopts.
+ */
+function withoutEarlyStarts(
+  state: GroupState,
+  {
+    stream,
+    completed,
+    updates,
+  }: { stream: string; completed: readonly Assignment[]; updates: GroupUpdate[] },
+): GroupUpdate[] {
+  const strangers = [...state.future].filter(([name]) => streamOfSegment(name) !== stream)
+  // After a switch, segments of the next stream do wait for this one.
+  const follows = (name: string, one: Assignment): boolean => {
+    const answer = answerOf(one)
+    return answer?.kind === 'successors' && answer.successors.some(({ segment }) => segment === name)
+  }
+  const affected = strangers.filter(([name, ids]) =>
+    completed.some((one) => ids.has(one.id) && !follows(name, one)),
+  )
+  if (affected.length === 0) return updates
+  const copy = new GroupState(state.compact())
+  for (const update of updates) copy.apply(update)
+  const full = copy.compact()
+  const [future, unassigned, lastRead] = [
+    new Map(full.future),
+    new Map(full.unassigned),
+    new Map(full.lastRead),
+  ]
+  for (const [name, ids] of affected) {
+    future.set(
+      name,
+      [...ids].filter((id) => !completed.some((one) => one.id === id && follows(name, one))),
+    )
+    unassigned.delete(name)
+    lastRead.delete(name)
+  }
+  return [{ ...full, future, unassigned, lastRead }]
 }
 
 function answerOf({ end }: Assignment): Following | undefined {
@@ -43,20 +88,24 @@ function targetOf(assignment: Assignment): bigint | undefined {
 class Completions {
   readonly #state: GroupState
   readonly #reader: string
+  /** The stream of the completed segments. */
+  readonly #stream: string
   /** The group's segments and their key ranges, including waiting ones and those that this batch adds or completes. */
   readonly #present = new Map<string, KeyRange | undefined>()
   readonly #completed = new Set<string>()
   /** Predecessors that the group does not have yet, each mapped to a segment that waits for it. */
   readonly #awaited = new Map<bigint, string>()
 
-  constructor(state: GroupState, reader: string) {
+  constructor(state: GroupState, { reader, stream }: { reader: string; stream: string }) {
+    this.#stream = stream
     this.#state = state
     this.#reader = reader
     for (const name of [...state.readable(), ...state.future.keys()])
       this.#present.set(name, state.rangeOf(name))
-    const known = new Set([...this.#present.keys()].map(segmentIdOfName))
+    const isOwn = (name: string): boolean => streamOfSegment(name) === stream
+    const known = new Set([...this.#present.keys()].filter(isOwn).map(segmentIdOfName))
     for (const [name, ids] of state.future)
-      for (const id of ids) if (!known.has(id)) this.#awaited.set(id, name)
+      for (const id of isOwn(name) ? ids : []) if (!known.has(id)) this.#awaited.set(id, name)
   }
 
   add(assignment: Assignment): GroupUpdate {
@@ -146,7 +195,7 @@ class Completions {
     isMeant: (id: bigint) => boolean,
   ): readonly { readonly id: bigint; readonly range: KeyRange | undefined }[] {
     return [...this.#present]
-      .filter(([name]) => !this.#completed.has(name))
+      .filter(([name]) => !this.#completed.has(name) && streamOfSegment(name) === this.#stream)
       .map(([name, range]) => ({ id: segmentIdOfName(name), range }))
       .filter(({ id }) => isMeant(id))
   }

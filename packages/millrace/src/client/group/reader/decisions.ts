@@ -158,7 +158,7 @@ function join(state: GroupState, member: Member): Proposal<ReaderDecision> {
 }
 
 function isFinished(state: GroupState, member: Member): boolean {
-  if (state.isEndOfData) return true
+  if (state.isEndOfData) return member.isSet !== true || member.bounds !== undefined
   if (member.bounds === undefined || availableTo(state, member).length > 0) return false
   if ([...member.assignments.values()].some(({ end }) => end?.kind !== 'at-cut')) return false
   return !mayInherit(state, member.bounds, member)

@@ -3,12 +3,12 @@ import type { Host } from '../../../base/host.ts'
 import type { KeyRange } from '../../../protocol/key-range.ts'
 import { segmentIdOfName } from '../../../protocol/names.ts'
 import type { GroupState, Jump } from '../../../protocol/reader-group/group-state.ts'
-import type { FirstKnown, StreamMetadata } from '../../metadata/metadata.ts'
+import type { FirstKnown, StreamMetadata, Successor } from '../../metadata/metadata.ts'
 import { unreadOfFirstKnown } from '../../read/segment-order.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
 
 export type Following =
-  /** The segments that took over its keys; none if the stream was sealed. */
+  /** The segments that took over its keys; none if the stream was sealed. After a switch they are in the next stream. */
   | { readonly kind: 'successors'; readonly successors: readonly FollowingSegment[] }
   /**
    * The stream was deleted and recreated. The group continues at the new stream's `first` known epoch and skips what
@@ -36,14 +36,18 @@ export async function followingOf(
 ): Promise<Following> {
   const id = segmentIdOfName(segment)
   const following = await metadata.awaitSuccessors(id, wait)
-  if (following === 'sealed') return { kind: 'successors', successors: [] }
+  if (following === 'sealed') return asFollowing(await metadata.continuation(id, wait))
   if (following === 'replaced') return { kind: 'replaced', first: await metadata.firstKnown(wait) }
   if (following === 'forgotten') {
     // The segment's key range is more precise than inferring it from the group's other segments.
     const hasKeys = group.state.rangeOf(segment) !== undefined
     const first = hasKeys
       ? metadata.firstKnown(wait)
-      : unreadOfFirstKnown(metadata, group.state.readable().map(segmentIdOfName), wait)
+      : unreadOfFirstKnown(
+          metadata,
+          [...(group.state.positions().get(metadata.stream)?.keys() ?? [])].map(segmentIdOfName),
+          wait,
+        )
     await Promise.allSettled([first])
     // The epoch may belong to a stream that was recreated after the first lookup.
     const isSame = (await metadata.knownSuccessors(id, wait)) === 'forgotten'
@@ -51,6 +55,10 @@ export async function followingOf(
       ? { kind: 'forgotten', first: await first }
       : followingOf({ metadata, group }, segment, wait)
   }
+  return asFollowing(following)
+}
+
+function asFollowing(following: readonly Successor[]): Following {
   const successors = following.map(({ name, low, high, predecessors }) => ({
     segment: name,
     range: { low, high },

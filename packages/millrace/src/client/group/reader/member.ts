@@ -22,6 +22,8 @@ export interface Member {
   /** The segments whose events the application is processing. The reader cannot release them. */
   readonly delivering: ReadonlySet<Assignment>
   readonly bounds: ReadingBounds | undefined
+  /** The group reads a set, so it can get new segments after it has finished all others. */
+  readonly isSet?: boolean
   readonly timers: Timers
   /** Whether the connection that carried the last heartbeat is still open. */
   readonly isHeard: boolean

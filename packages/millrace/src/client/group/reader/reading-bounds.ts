@@ -1,8 +1,16 @@
 /** Where a group reader with an `until` position stops. */
-import { parseSegmentName, segmentIdOf, segmentIdOfName, splitSegmentId } from '../../../protocol/names.ts'
+import { mapInParallel } from '../../../base/queues.ts'
+import {
+  parseSegmentName,
+  segmentIdOf,
+  segmentIdOfName,
+  splitSegmentId,
+  streamOfSegment,
+} from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
-import { partBetween, readersCut } from '../../read/segment-order.ts'
-import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
+import { partBetween, readersCut, SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
+import type { Cut, Cuts, StreamMetadata } from '../../metadata/metadata.ts'
+import { laterStreams } from '../../metadata/resolve.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
 
 export interface ReadingBounds {
@@ -14,6 +22,33 @@ export interface ReadingBounds {
   isBefore(segment: string, offset: number): boolean
 }
 
+/** The bounds in all streams. A stream without a cut is read to its end if a switch leads from it to one with a cut. */
+export async function boundsAtAll(
+  until: Cuts,
+  { metadata, state }: { metadata: StreamMetadata; state: GroupState },
+  wait: Wait,
+): Promise<ReadingBounds> {
+  const earlier = new Set<string>()
+  for (const stream of state.positions().keys()) {
+    if (until.has(stream)) continue
+    const chain = [stream, ...(await laterStreams(metadata.of(stream), wait))]
+    const last = chain.findIndex((one) => until.has(one))
+    for (const one of chain.slice(0, Math.max(last, 0))) earlier.add(one)
+  }
+  const bounds = new Map(
+    await mapInParallel([...until], SEGMENTS_AT_ONCE, async ([stream, cut]) => {
+      return [stream, await boundsAt(cut, { metadata: metadata.of(stream), state }, wait)] as const
+    }),
+  )
+  return {
+    limitOf: (segment) => bounds.get(streamOfSegment(segment))?.limitOf(segment),
+    endAt: (segment, offset) => bounds.get(streamOfSegment(segment))?.endAt(segment, offset),
+    isBefore: (segment, offset) =>
+      bounds.get(streamOfSegment(segment))?.isBefore(segment, offset) ??
+      earlier.has(streamOfSegment(segment)),
+  }
+}
+
 /** `state` is that of the group, as it was when the cut was made or before. */
 export async function boundsAt(
   until: Cut,
@@ -22,6 +57,7 @@ export async function boundsAt(
 ): Promise<ReadingBounds> {
   const present = new Set(state.readable())
   for (const [segment, awaited] of state.future) {
+    if (streamOfSegment(segment) !== metadata.stream) continue
     present.add(segment)
     // Readers may get these, too, if the stream was deleted or has forgotten them (completions.ts).
     for (const id of awaited) present.add(metadata.nameOf(id))

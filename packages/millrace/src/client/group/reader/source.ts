@@ -11,12 +11,13 @@
 import { ByteBudget } from '../../../base/byte-budget.ts'
 import type { Host, Run } from '../../../base/host.ts'
 import { orAborted, sleep } from '../../../base/waiting.ts'
-import { segmentIdOfName } from '../../../protocol/names.ts'
+import { segmentIdOfName, streamOfSegment } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
 import { groupMismatch, isMillraceError, MillraceError, readerReplaced } from '../../errors.ts'
-import type { Cut } from '../../metadata/metadata.ts'
+import type { Cut, Cuts, StreamMetadata } from '../../metadata/metadata.ts'
+import { unlessNotFound } from '../../metadata/resolve.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
 import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
@@ -25,7 +26,8 @@ import type { Gap } from '../../read/stream-source.ts'
 import { openPool } from '../../store-context.ts'
 import { isSegmentError, type Wait } from '../../wire/segment-calls.ts'
 import type { StorePool } from '../../wire/store-pool.ts'
-import type { GroupIdentity } from '../state/access.ts'
+import { configOf, type GroupIdentity } from '../state/access.ts'
+import { mayRead } from '../state/streams.ts'
 import { Alarm } from './alarm.ts'
 import { decide, isMember, leave, type Progress, type ReaderDecision, recordNow } from './decisions.ts'
 import { followingOf, isOutdated } from './following.ts'
@@ -59,6 +61,7 @@ export interface GroupSourceParts {
   /** Ends with the reader, which lets others remove it. */
   readonly run: Run
   readonly bounds: ReadingBounds | undefined
+  readonly isSet: boolean
   readonly skipCorrupt: boolean
   readonly bytesMax?: number | undefined
   readonly meter?: Meter | undefined
@@ -79,13 +82,15 @@ export class GroupSource implements EventSource {
   readonly #parts: GroupSourceParts
   readonly #host: Host
   readonly #pool: StorePool
-  readonly #readers: Pick<SegmentReaders, 'add' | 'remove' | 'take' | 'close'>
+  readonly #readers: Pick<SegmentReaders<Assignment>, 'add' | 'remove' | 'take' | 'close'>
   /** The segments that this reader owns, by name. */
   readonly #assignments = new Map<string, Assignment>()
   /** Segments that this reader has released and no other reader has acquired yet. */
   readonly #offered = new Set<string>()
   /** A semaphore for successor lookups. After thousands of segments are merged, each response lists all of them. */
   readonly #successorLookups = new ByteBudget({ bytesMax: SEGMENTS_AT_ONCE })
+  /** Other streams than the group's own name: whether they are known to belong to the group, or are being checked. */
+  readonly #verified = new Map<string, boolean>()
   readonly #closing = new AbortController()
   readonly #stopListening: () => void
   readonly #alarm: Alarm
@@ -124,7 +129,10 @@ export class GroupSource implements EventSource {
     const { skipCorrupt, bytesMax, whole, meter } = parts
     this.#readers =
       whole?.start(onReady) ??
-      new SegmentReaders({ host, locations, pool: this.#pool, meter }, { skipCorrupt, bytesMax, onReady })
+      new SegmentReaders<Assignment>(
+        { host, locations, pool: this.#pool, meter },
+        { skipCorrupt, bytesMax, onReady },
+      )
     this.#timers = firstTimers(host.clock.monotonicMs())
     this.#alarm = new Alarm(host.clock)
     this.#stopListening = parts.group.onChange(() => {
@@ -135,11 +143,13 @@ export class GroupSource implements EventSource {
   }
 
   /** The position of the whole group, as far as the other readers have recorded theirs. */
-  get position(): Cut {
-    const { group, identity } = this.#parts
-    const { state } = group
-    const { stream } = identity.metadata
-    const offsets = state.positions().get(stream) ?? new Map<string, number>()
+  get position(): Cuts {
+    const positions = [...this.#parts.group.state.positions()]
+    return new Map(positions.map(([stream, offsets]) => [stream, this.#positionIn(stream, offsets)]))
+  }
+
+  #positionIn(stream: string, offsets: Map<string, number>): Cut {
+    const { state } = this.#parts.group
     // Java readers record their offsets only at checkpoints, but report them with their lag.
     const ofJava = state.readers.flatMap((other) =>
       isMarked(other) ? [] : [...state.segmentsOf(other)!.keys()],
@@ -151,7 +161,8 @@ export class GroupSource implements EventSource {
           offsets.set(segment, reported.get(segment)!)
     }
     for (const segment of state.segmentsOf(this.#parts.reader)?.keys() ?? [])
-      offsets.set(segment, this.#assignments.get(segment)?.position ?? offsets.get(segment)!)
+      if (offsets.has(segment))
+        offsets.set(segment, this.#assignments.get(segment)?.position ?? offsets.get(segment)!)
     return new Map([...offsets].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
   }
 
@@ -268,13 +279,15 @@ export class GroupSource implements EventSource {
    * removed before it could leave. Returns a function that stops waiting for that.
    */
   #recordWhenLeft(): () => void {
-    const { group, identity, reader } = this.#parts
+    const { group, reader } = this.#parts
     const stopListening = group.onChange(() => {
       if (group.state.isReaderOnline(reader)) return
       stopListening()
-      const positions = group.state.positions().get(identity.metadata.stream)
-      for (const assignment of this.#assignments.values())
-        assignment.recorded = positions?.get(assignment.segment) ?? assignment.recorded
+      const positions = group.state.positions()
+      for (const assignment of this.#assignments.values()) {
+        const { segment, recorded } = assignment
+        assignment.recorded = positions.get(streamOfSegment(segment))?.get(segment) ?? recorded
+      }
     })
     return stopListening
   }
@@ -293,9 +306,7 @@ export class GroupSource implements EventSource {
   #take(): EventBatch | undefined {
     if (!this.#hasLease) return undefined
     for (let taken = this.#readers.take(); taken !== undefined; taken = this.#readers.take()) {
-      const { id, segment, chunk } = taken
-      const assignment = this.#assignments.get(segment)
-      if (assignment === undefined) continue
+      const { id: assignment, segment, chunk } = taken
       switch (chunk.kind) {
         case 'events':
           this.#delivering.add(assignment)
@@ -311,14 +322,14 @@ export class GroupSource implements EventSource {
           break
         case 'limit':
           if (chunk.repairedAt !== undefined) this.#parts.bounds?.endAt(segment, chunk.repairedAt)
-          this.#readers.remove(id)
+          this.#readers.remove(assignment)
           this.#setEnd(assignment)
           this.#alarm.ring()
           break
         case 'ended':
         case 'missing':
           if (chunk.kind === 'missing') this.#reportMissed({ segment, from: chunk.from, to: undefined })
-          this.#readers.remove(id)
+          this.#readers.remove(assignment)
           this.#findFollowing(assignment)
           break
         case 'failed':
@@ -331,8 +342,11 @@ export class GroupSource implements EventSource {
   }
 
   #reportMissed(gap: Gap): void {
-    const { context, metadata } = this.#parts.identity
-    context.report({ kind: 'events-missed', stream: metadata.stream, ...gap })
+    this.#parts.identity.context.report({
+      kind: 'events-missed',
+      stream: streamOfSegment(gap.segment),
+      ...gap,
+    })
   }
 
   async #run(): Promise<void> {
@@ -417,6 +431,7 @@ export class GroupSource implements EventSource {
       assignments: this.#assignments,
       delivering: this.#delivering,
       bounds,
+      isSet: this.#parts.isSet,
       timers: { ...this.#timers, heartbeatMs },
       isHeard: this.#isHeard,
       dead: group.heartbeats.dead(group.state),
@@ -431,7 +446,7 @@ export class GroupSource implements EventSource {
     if (proposal.result.kind === 'progress')
       for (const assignment of proposal.result.released) {
         assignment.paused = true
-        this.#readers.remove(assignment.id)
+        this.#readers.remove(assignment)
       }
     return proposal
   }
@@ -467,7 +482,7 @@ export class GroupSource implements EventSource {
       if (this.#wakeConsumer !== undefined) this.#markResumed()
     }
     this.#heartbeat = progress.heartbeat ?? this.#heartbeat
-    const { context, metadata, name } = this.#parts.identity
+    const { context, name } = this.#parts.identity
     for (const reader of progress.removed)
       context.report({ kind: 'reader-silent', group: name, reader: shownReader(reader) })
     this.#timers = progress.timers
@@ -483,8 +498,6 @@ export class GroupSource implements EventSource {
       const assignment = new Assignment(segment, offset, () => {
         this.#lostAcks = 'new'
       })
-      // Any group member can write a segment name into the state, and it would be read with this client's permissions.
-      if (segment !== metadata.nameOf(assignment.id)) throw groupMismatch(name, metadata.stream, [segment])
       this.#assignments.set(segment, assignment)
       this.#read(assignment)
     }
@@ -531,15 +544,46 @@ export class GroupSource implements EventSource {
     if (this.#hasLease) this.#wakeConsumer?.()
   }
 
+  #metadataOf({ segment }: Assignment): StreamMetadata {
+    return this.#parts.identity.metadata.ofSegment(segment)
+  }
+
+  /**
+   * Any group member can write a segment name into the state, and it would be read with this client's permissions. The
+   * first segment of another stream waits for a check against the controller's configuration, and for the next round.
+   */
+  #isVerified(assignment: Assignment): boolean {
+    const { identity } = this.#parts
+    const { segment, id } = assignment
+    const metadata = this.#metadataOf(assignment)
+    const { stream } = metadata
+    const mismatch = (): MillraceError => groupMismatch(identity.name, identity.metadata.stream, [segment])
+    if (segment !== metadata.nameOf(id)) throw mismatch()
+    if (metadata === identity.metadata) return true
+    if (this.#verified.has(stream)) return this.#verified.get(stream)!
+    this.#verified.set(stream, false)
+    const { signal } = this.#closing
+    const verify = async (): Promise<void> => {
+      const config = await configOf(identity)
+      if (config === undefined || !(await mayRead(identity.metadata, { config, stream }, { signal })))
+        throw mismatch()
+      this.#verified.set(stream, true)
+      this.#alarm.ring()
+    }
+    verify().catch((error: unknown) => signal.aborted || this.#fail(error))
+    return false
+  }
+
   #read(assignment: Assignment): void {
-    assignment.paused = false
+    assignment.paused = !this.#isVerified(assignment)
+    if (assignment.paused) return
     if (assignment.position < 0) return this.#findFollowing(assignment)
     if (this.#setEnd(assignment)) return this.#alarm.ring()
     const { id, segment, position } = assignment
     const { groupEnd, cut } = this.#limitsOf(segment)
     const isLeft = (wait: Wait): Promise<boolean> =>
-      this.#parts.identity.metadata.isLeft(id, wait).catch(saysLeft)
-    this.#readers.add(id, { segment, offset: position, endOffset: Math.min(groupEnd, cut), isLeft })
+      this.#metadataOf(assignment).isLeft(id, wait).catch(saysLeft)
+    this.#readers.add(assignment, { segment, offset: position, endOffset: Math.min(groupEnd, cut), isLeft })
   }
 
   /** Returns whether the assignment has reached a limit. */
@@ -565,7 +609,7 @@ export class GroupSource implements EventSource {
    */
   #passQuarantined(assignment: Assignment, { isLeft = false }: { readonly isLeft?: boolean }): void {
     this.#parts.bounds?.endAt(assignment.segment, assignment.position)
-    if (this.#setEnd(assignment) || isLeft) this.#readers.remove(assignment.id)
+    if (this.#setEnd(assignment) || isLeft) this.#readers.remove(assignment)
     if (assignment.end !== undefined) this.#alarm.ring()
     else if (isLeft) this.#findFollowing(assignment)
   }
@@ -573,11 +617,11 @@ export class GroupSource implements EventSource {
   /** Corruption in a segment that was truncated or deleted is not data loss, so report the segment as missing. */
   async #failUnlessGone(assignment: Assignment, error: unknown): Promise<void> {
     const { signal } = this.#closing
-    const isGone = await this.#parts.identity.metadata.isGone(assignment.id, { signal })
+    const isGone = await this.#metadataOf(assignment).isGone(assignment.id, { signal })
     if (signal.aborted || assignment.lost) return
     if (!isGone) return this.#fail(error)
     this.#reportMissed({ segment: assignment.segment, from: assignment.position, to: undefined })
-    this.#readers.remove(assignment.id)
+    this.#readers.remove(assignment)
     this.#findFollowing(assignment)
   }
 
@@ -593,14 +637,17 @@ export class GroupSource implements EventSource {
   #findFollowing(assignment: Assignment): void {
     assignment.end = { kind: 'ended', following: undefined }
     const { signal } = this.#closing
-    const { identity, group } = this.#parts
+    const { group, isSet } = this.#parts
     const find = async (): Promise<void> => {
       if (signal.aborted || assignment.lost) return
       const asked = group.state.lastJump
-      const following = await followingOf({ metadata: identity.metadata, group }, assignment.segment, {
-        host: this.#host,
-        signal,
-      })
+      const metadata = this.#metadataOf(assignment)
+      const finding = followingOf({ metadata, group }, assignment.segment, { host: this.#host, signal })
+      // A set goes on without a deleted member.
+      const following = (await (isSet ? unlessNotFound(finding) : finding)) ?? {
+        kind: 'successors',
+        successors: [],
+      }
       assignment.end = { kind: 'ended', following, asked }
       this.#alarm.ring()
     }
@@ -621,7 +668,7 @@ export class GroupSource implements EventSource {
   #drop(assignment: Assignment): void {
     assignment.lost = true
     this.#delivering.delete(assignment)
-    this.#readers.remove(assignment.id)
+    this.#readers.remove(assignment)
     this.#assignments.delete(assignment.segment)
   }
 

@@ -4,6 +4,7 @@
  */
 import type { Chunk } from '../../read/segment-reader.ts'
 import type { SegmentChunk, SegmentPart } from '../../read/segment-readers.ts'
+import type { Assignment } from './assignment.ts'
 
 const NO_EVENTS = Buffer.alloc(0)
 
@@ -12,7 +13,7 @@ export class WholeSegments {
   readonly breaks: Map<bigint, number> = new Map()
   /** Where the reader stops in each of its segments. */
   readonly #ends = new Map<bigint, number | undefined>()
-  #chunks: SegmentChunk[] = []
+  #chunks: SegmentChunk<Assignment>[] = []
   #onReady = (): void => undefined
 
   start(onReady: () => void): this {
@@ -20,10 +21,10 @@ export class WholeSegments {
     return this
   }
 
-  add(id: bigint, from: SegmentPart): void {
-    const { segment, offset, endOffset = Number.POSITIVE_INFINITY } = from
-    this.#ends.set(id, Number.isFinite(endOffset) ? endOffset : undefined)
-    this.put({ id, segment }, { kind: 'events', data: NO_EVENTS, offset })
+  add(assignment: Assignment, from: SegmentPart): void {
+    const { offset, endOffset = Number.POSITIVE_INFINITY } = from
+    this.#ends.set(assignment.id, Number.isFinite(endOffset) ? endOffset : undefined)
+    this.put(assignment, { kind: 'events', data: NO_EVENTS, offset })
   }
 
   has({ id }: { readonly id: bigint }): boolean {
@@ -44,22 +45,22 @@ export class WholeSegments {
   }
 
   /** Tells the reader what has become of a segment. Has no effect if it no longer has the segment. */
-  put({ id, segment }: Omit<SegmentChunk, 'chunk'>, chunk: Chunk): void {
-    if (!this.#ends.has(id)) return
-    this.#chunks.push({ id, segment, chunk })
+  put(assignment: Assignment, chunk: Chunk): void {
+    if (!this.has(assignment)) return
+    this.#chunks.push({ id: assignment, segment: assignment.segment, chunk })
     this.#onReady()
   }
 
-  take(): SegmentChunk | undefined {
+  take(): SegmentChunk<Assignment> | undefined {
     return this.#chunks.shift()
   }
 
-  remove(id: bigint): void {
+  remove({ id }: { readonly id: bigint }): void {
     this.#ends.delete(id)
-    this.#chunks = this.#chunks.filter((each) => each.id !== id)
+    this.#chunks = this.#chunks.filter((each) => each.id.id !== id)
   }
 
   close(): void {
-    for (const id of this.#ends.keys()) this.remove(id)
+    for (const id of this.#ends.keys()) this.remove({ id })
   }
 }

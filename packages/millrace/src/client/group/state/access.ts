@@ -14,7 +14,7 @@ import {
   invalidArgument,
   MillraceError,
 } from '../../errors.ts'
-import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
+import type { Cuts, StreamMetadata } from '../../metadata/metadata.ts'
 import type { StoreContext } from '../../store-context.ts'
 import { segmentCalls } from '../../wire/segment-client.ts'
 import {
@@ -31,7 +31,7 @@ import { GroupSynchronizer } from './synchronizer.ts'
 
 export interface GroupIdentity {
   readonly context: StoreContext
-  /** The stream that the group reads. */
+  /** The stream, alias or set that the group reads, or one of several. */
   readonly metadata: StreamMetadata
   /** `scope/group`; the scope is that of the stream. */
   readonly name: string
@@ -39,14 +39,14 @@ export interface GroupIdentity {
 
 export class GroupAccess {
   readonly #identity: GroupIdentity
-  readonly #startOfNew: () => Promise<Cut | undefined>
+  readonly #startOfNew: () => Promise<Cuts | undefined>
   readonly #keeps: Kept | undefined
   #opened: Promise<GroupSynchronizer> | undefined
 
   /** `startOfNew` says where a new group starts; undefined is the head. It creates the stream if that is missing. */
   constructor(
     identity: GroupIdentity,
-    { startOfNew, keeps }: { startOfNew: () => Promise<Cut | undefined>; keeps: Kept | undefined },
+    { startOfNew, keeps }: { startOfNew: () => Promise<Cuts | undefined>; keeps: Kept | undefined },
   ) {
     this.#identity = identity
     this.#startOfNew = startOfNew
@@ -145,9 +145,9 @@ async function logSegment({ controller }: StoreContext, name: string): Promise<s
   }
 }
 
-/** Throws `group-mismatch` unless the group reads this stream alone. */
+/** Throws `group-mismatch` unless the group reads this name, alone or with others. */
 export function checkStreams({ name, metadata }: GroupIdentity, { startingStreamCuts }: GroupConfig): void {
-  if (startingStreamCuts.size === 1 && startingStreamCuts.has(metadata.stream)) return
+  if (startingStreamCuts.has(metadata.stream)) return
   throw groupMismatch(name, metadata.stream, [...startingStreamCuts.keys()])
 }
 
@@ -172,7 +172,7 @@ export async function unlessDeleted<R extends { readonly status: number }>(
 ): Promise<R> {
   const response = await call()
   if (response.status !== FAILURE) return response
-  await metadata.current()
+  await metadata.heads()
   // Either the stream was recreated since, or the failure has another cause and will recur.
   return call()
 }

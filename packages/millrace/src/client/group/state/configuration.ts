@@ -4,6 +4,7 @@
  */
 import type { ReaderGroupConfiguration, StreamCut as SentCut } from '../../../protocol/controller/messages.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
+import { mapInParallel } from '../../../base/queues.ts'
 import type { KeyRange } from '../../../protocol/key-range.ts'
 import {
   segmentIdOfName,
@@ -25,9 +26,12 @@ import {
   type Passed,
   passedBy,
   readersCut,
+  SEGMENTS_AT_ONCE,
   unreadOfFirstKnown,
 } from '../../read/segment-order.ts'
-import type { Cut, FirstKnown, StreamMetadata } from '../../metadata/metadata.ts'
+import { laterStreams } from '../../metadata/resolve.ts'
+import { inMidSwitch, namesOf } from './streams.ts'
+import type { Cut, Cuts, FirstKnown, StreamMetadata } from '../../metadata/metadata.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
 
 /** Java's defaults. Java's readers release segments only after a checkpoint, so groups take one automatically. */
@@ -49,10 +53,10 @@ export const RETENTION: Readonly<Record<Kept, GroupConfig['retention']>> = {
   unreleased: GroupRetention.MANUAL,
 }
 
-/** For a new group that reads one stream, from its head if `from` is undefined. */
+/** For a new group that reads a stream, an alias or a set, from its head if `from` is undefined. */
 export function newGroupConfig(
   stream: string,
-  { from, keeps }: { readonly from?: Cut | undefined; readonly keeps?: Kept | undefined } = {},
+  { from, keeps }: { readonly from?: Cuts | undefined; readonly keeps?: Kept | undefined } = {},
   groupId: string,
 ): GroupConfig {
   return {
@@ -62,17 +66,29 @@ export function newGroupConfig(
     retention: keeps === undefined ? GroupRetention.NONE : RETENTION[keeps],
     generation: 0,
     groupId,
-    startingStreamCuts: startingAt(stream, from),
-    // Java expects an entry for each stream, even if it has no end.
-    endingStreamCuts: new Map([[stream, undefined]]),
+    ...startingAt([stream], from),
   }
 }
 
-export function startingAt(stream: string, from: Cut | undefined): ConfiguredCuts {
-  const { scope, name } = parseScopedName(stream)
-  // Checkpoints of earlier versions name no segment if the group had finished its stream.
-  const isBounded = from !== undefined && from.size > 0
-  return new Map([[stream, isBounded ? { scope, stream: name, positions: from } : undefined]])
+/** The names come first. For an alias or a set, the cuts follow under the names of their own streams. */
+export function startingAt(
+  names: readonly string[],
+  from: Cuts | undefined,
+  ends: ConfiguredCuts = new Map(),
+): Pick<GroupConfig, 'startingStreamCuts' | 'endingStreamCuts'> {
+  const cuts = new Map<string, StreamCut | undefined>(names.map((name) => [name, undefined]))
+  for (const [stream, positions] of from ?? []) {
+    const { scope, name } = parseScopedName(stream)
+    // Checkpoints of earlier versions name no segment if the group had finished its stream.
+    if (positions.size > 0) cuts.set(stream, { scope, stream: name, positions })
+  }
+  // Java expects an entry for each stream, even if it has no end.
+  const endingStreamCuts = new Map([...cuts.keys()].map((name) => [name, ends.get(name)]))
+  return { startingStreamCuts: cuts, endingStreamCuts }
+}
+
+export function startCutsOf({ startingStreamCuts }: GroupConfig): Cuts {
+  return new Map([...startingStreamCuts].flatMap(([name, cut]) => (cut ? [[name, cut.positions]] : [])))
 }
 
 /** `group` is `scope/group`. */
@@ -111,7 +127,14 @@ export function fromMessage(message: ReaderGroupConfiguration): GroupConfig {
  * cut, every reader would fail.
  */
 export async function checkStart(config: GroupConfig, metadata: StreamMetadata): Promise<void> {
-  const [first] = config.startingStreamCuts.get(metadata.stream)?.positions.keys() ?? []
+  const cuts = startCutsOf(config)
+  if (cuts.size === 0) return
+  await mapInParallel([...cuts], SEGMENTS_AT_ONCE, ([stream, cut]) => checkKnown(metadata.of(stream), cut))
+  await startOf(config, metadata, {})
+}
+
+async function checkKnown(metadata: StreamMetadata, cut: Cut): Promise<void> {
+  const [first] = cut.keys()
   if (first === undefined) return
   // Segments of an earlier incarnation of the stream have lower numbers, and stand for the head.
   const isUnknown = (await metadata.after(first, {})) === 'replaced'
@@ -123,26 +146,105 @@ export async function checkStart(config: GroupConfig, metadata: StreamMetadata):
     throw invalidArgument(
       `${metadata.stream} has no segment ${showSegmentId(first)}. Is the cut from another store, or was this one restored from an older backup?`,
     )
-  await startOf(config, metadata, {})
 }
 
-/** The first state of a group that reads one stream. */
-export function startOf(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
-  return metadata.ofOneHistory((first) => findStart(config, { metadata, first }, wait), wait)
+/** What one stream, or several in the middle of a switch, add to the first state of a group. */
+interface Start extends Pick<CompactGroup, 'unassigned' | 'future' | 'ranges'> {
+  /** Whether the group has passed segments that it would otherwise wait for. */
+  readonly isMidMerge: boolean
+}
+
+/** The first state of a group. */
+export async function startOf(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
+  const cuts = startCutsOf(config)
+  const streams = new Set(cuts.keys())
+  for (const name of await namesOf(metadata, config, wait)) {
+    const named = metadata.of(name)
+    if (cuts.has(name)) continue
+    for (const stream of named.isStream ? [name] : (await named.heads(wait)).keys()) {
+      const later = cuts.size === 0 || cuts.has(stream) ? [] : await laterStreams(metadata.of(stream), wait)
+      if (!later.some((one) => cuts.has(one))) streams.add(stream)
+    }
+  }
+  const switching = await inMidSwitch(metadata, [...cuts.keys()], wait)
+  const others = [...streams].filter((stream) => !switching.has(stream)).map((stream) => metadata.of(stream))
+  const starts = [
+    await midSwitchStart(metadata, new Map([...cuts].filter(([stream]) => switching.has(stream))), wait),
+    ...(await mapInParallel(others, SEGMENTS_AT_ONCE, (one) =>
+      one.ofOneHistory((first) => findStart(config, { metadata: one, first }, wait), wait),
+    )),
+  ]
+  const unassigned = new Map(starts.flatMap((start) => [...start.unassigned]))
+  const ranges = new Map(starts.flatMap((start) => [...start.ranges]))
+  const common = { config, endSegments: endSegmentsOf(config), updatingConfig: false }
+  if (unassigned.size > 0 && !starts.some(({ isMidMerge }) => isMidMerge)) {
+    const segments = [...unassigned].map(
+      ([name, offset]) => [name, { offset, range: ranges.get(name) }] as const,
+    )
+    return { ...common, kind: 'start', segments: new Map(segments) }
+  }
+  return {
+    ...common,
+    kind: 'compact',
+    checkpoints: new GroupCheckpoints().record(),
+    distanceToTail: new Map(),
+    future: new Map(starts.flatMap((start) => [...start.future])),
+    assigned: new Map(),
+    unassigned,
+    lastRead: unassigned,
+    ranges,
+  }
+}
+
+/**
+ * A checkpoint in the middle of a switch names only the segments that the group was reading. Any predecessor that none of
+ * them leads to is finished, and its successors must not wait for it.
+ */
+async function midSwitchStart(metadata: StreamMetadata, cuts: Cuts, wait: Wait): Promise<Start> {
+  const unassigned = new Map<string, number>()
+  const ranges = new Map<string, KeyRange | undefined>()
+  for (const [stream, cut] of cuts) {
+    const one = metadata.of(stream)
+    const known = await one.rangesOf([...cut.keys()], wait)
+    for (const [id, offset] of cut) {
+      unassigned.set(one.nameOf(id), offset)
+      ranges.set(one.nameOf(id), known.get(id))
+    }
+  }
+  const unread = new Set(unassigned.keys())
+  const after = new Map<string, { readonly range: KeyRange; readonly predecessors: readonly string[] }>()
+  // The set grows during iteration.
+  for (const segment of unread) {
+    const [one, id] = [metadata.ofSegment(segment), segmentIdOfName(segment)]
+    for (const next of [...(await one.successors(id, wait)), ...(await one.continuation(id, wait))]) {
+      const predecessors = next.predecessors.map((each) => one.nameOf(each))
+      after.set(next.name, { range: { low: next.low, high: next.high }, predecessors })
+      unread.add(next.name)
+    }
+  }
+  const future = new Map<string, readonly bigint[]>()
+  for (const [name, { range, predecessors }] of after) {
+    const awaited = predecessors.filter((each) => unread.has(each))
+    if (awaited.length === predecessors.length) continue
+    future.set(name, awaited.map(segmentIdOfName))
+    ranges.set(name, range)
+  }
+  return { unassigned, future, ranges, isMidMerge: future.size > 0 }
 }
 
 async function findStart(
   config: GroupConfig,
   { metadata, first }: { readonly metadata: StreamMetadata; readonly first: FirstKnown | undefined },
   wait: Wait,
-): Promise<GroupInit> {
+): Promise<Start> {
   const cut = config.startingStreamCuts.get(metadata.stream)?.positions
   const whole = cut === undefined ? await metadata.head(wait) : await withMissing(metadata, cut, wait)
   const start = new Map(await readersCut(metadata, whole, wait))
-  const common = { config, endSegments: endSegmentsOf(config), updatingConfig: false }
   // Only the whole cut shows which keys its forgotten segments had, so jump now, unless the group has an end cut.
   const forgotten =
-    common.endSegments.size > 0 ? [] : [...start.keys()].filter((id) => first?.isForgotten(id))
+    config.endingStreamCuts.get(metadata.stream) !== undefined
+      ? []
+      : [...start.keys()].filter((id) => first?.isForgotten(id))
   if (forgotten.length > 0)
     for (const { id } of (await unreadOfFirstKnown(metadata, [...start.keys()], wait)).segments)
       start.set(id, 0)
@@ -150,36 +252,28 @@ async function findStart(
   // Java does not record ranges. They identify the unread keys if the stream later forgets these segments.
   const ranges = new Map(await metadata.rangesOf([...start.keys(), ...passed.next.keys()], wait))
   for (const id of forgotten) ranges.set(id, NO_KEYS)
-  if (passed.read.size > 0) return { ...common, ...midMergeStart(metadata, start, { ...passed, ranges }) }
-  const segments = [...start].map(
-    ([id, offset]) => [metadata.nameOf(id), { offset, range: ranges.get(id) }] as const,
-  )
-  return { ...common, kind: 'start', segments: new Map(segments) }
+  return startAt(metadata, start, { ...passed, ranges })
 }
 
-/** The initial state for a mid-merge cut. Successors wait only for those predecessors that are not finished. */
-function midMergeStart(
+/** After a mid-merge cut, successors wait only for those predecessors that are not finished. */
+function startAt(
   metadata: StreamMetadata,
   start: Cut,
   { read, next, ranges }: Passed & { readonly ranges: ReadonlyMap<bigint, KeyRange> },
-): Omit<CompactGroup, 'config' | 'endSegments' | 'updatingConfig'> {
+): Start {
   const unassigned = new Map<string, number>()
   for (const [id, offset] of start) if (!read.has(id)) unassigned.set(metadata.nameOf(id), offset)
   const future = new Map<string, readonly bigint[]>()
-  for (const [id, predecessors] of next) {
+  for (const [id, predecessors] of read.size > 0 ? next : []) {
     const unread = predecessors.filter((predecessor) => !read.has(predecessor))
     if (unread.length === 0) unassigned.set(metadata.nameOf(id), 0)
     // Readers find the others when they finish one of the predecessors.
     else if (unread.length < predecessors.length) future.set(metadata.nameOf(id), unread)
   }
   return {
-    kind: 'compact',
-    checkpoints: new GroupCheckpoints().record(),
-    distanceToTail: new Map(),
+    isMidMerge: read.size > 0,
     future,
-    assigned: new Map(),
     unassigned,
-    lastRead: unassigned,
     ranges: new Map(
       [...unassigned.keys(), ...future.keys()].map((segment) => [
         segment,

@@ -1,4 +1,4 @@
-import { segmentIdOfName, splitSegmentId } from '../../../protocol/names.ts'
+import { segmentIdOfName, splitSegmentId, streamOfSegment } from '../../../protocol/names.ts'
 import type { Offsets } from '../../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { isMillraceError } from '../../errors.ts'
@@ -23,7 +23,11 @@ export function progressOf(state: GroupState, stream: string): Progress {
     const read = lastRead.get(segment) ?? offset
     if (offset >= 0 && read > offset && !state.unassigned.has(segment)) positions.set(segment, read)
   }
-  return { positions, endSegments: state.endSegments, lastCompleted: state.lastCompleted }
+  return { positions, endSegments: ofStream(state.endSegments, stream), lastCompleted: state.lastCompleted }
+}
+
+export function ofStream(offsets: Offsets, stream: string): Offsets {
+  return new Map([...offsets].filter(([segment]) => streamOfSegment(segment) === stream))
 }
 
 /** Whether the group's stream was deleted and recreated, and the group has read nothing of the new one. */

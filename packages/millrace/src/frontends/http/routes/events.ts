@@ -15,7 +15,7 @@ import {
   optionsFor,
   WRITE_SCHEMA,
 } from '../event-bodies.ts'
-import { EVENT_BYTES_MAX_QUERY, EventText, type Range, Sender } from '../event-text.ts'
+import { EVENT_BYTES_MAX_QUERY, EVENT_STREAM, EventText, type Range, Sender } from '../event-text.ts'
 import { Feeds } from '../feeds.ts'
 import { lastEvents } from '../last-events.ts'
 import { object, STREAM_PARAMS, type StreamParams } from '../openapi.ts'
@@ -97,6 +97,7 @@ const READ = {
           schema: {},
           'x-item-schema': optional({
             ...EVENT_CONTENT,
+            stream: EVENT_STREAM,
             position: TEXT,
             bytes: { ...COUNT, description: 'The size of the whole event' },
             pointer: TEXT,

@@ -13,6 +13,7 @@ import { parseScopedName, scopedName } from '../../../protocol/names.ts'
 import type { TruncatePreview } from '../../../protocol/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { contentOf, EVENT_CONTENT } from '../event-bodies.ts'
+import { EVENT_STREAM, streamMember } from '../event-text.ts'
 import { NAME, object } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
@@ -78,8 +79,12 @@ const POLL = optional({
   },
 })
 const EVENT = object(
-  { ...EVENT_CONTENT, pointer: { ...TEXT, description: 'Unique, and the same on redelivery' } },
-  Object.keys(EVENT_CONTENT),
+  {
+    ...EVENT_CONTENT,
+    stream: EVENT_STREAM,
+    pointer: { ...TEXT, description: 'Unique, and the same on redelivery' },
+  },
+  [...Object.keys(EVENT_CONTENT), 'stream'],
 )
 
 type GroupRequest = FastifyRequest<{ Params: Params }>
@@ -312,8 +317,10 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       // The group may have been reset during the wait, or the caller may have lost a right.
       if (events.length > 0 && find(request, await existing(request)) !== reader)
         return { events: [], ended: false }
+      const [asked] = streamsOf(config)
       const shown = events.map(
-        ({ value, pointer }) => `{${contentOf(value as Buffer)},"pointer":"${pointer}"}`,
+        ({ value, stream, pointer }) =>
+          `{${contentOf(value as Buffer)}${streamMember(asked!, stream)},"pointer":"${pointer}"}`,
       )
       return asJson(reply, `{"events":[${shown.join(',')}],${JSON.stringify(rest).slice(1)}`)
     },
@@ -397,9 +404,9 @@ function streamsOf({ startingStreamCuts }: ReaderGroupConfiguration): readonly s
   return startingStreamCuts.map(({ streamInfo }) => scopedName(streamInfo.scope, streamInfo.stream))
 }
 
-/** Undefined for a Java group that reads several streams or another scope, which our client cannot. */
+/** The first name that the group reads in its own scope. Our client opens a group through such a name. */
 function ownStream({ scope, startingStreamCuts: cuts }: ReaderGroupConfiguration): string | undefined {
-  return cuts.length === 1 && cuts[0]!.streamInfo.scope === scope ? cuts[0]!.streamInfo.stream : undefined
+  return cuts.find(({ streamInfo }) => streamInfo.scope === scope)?.streamInfo.stream
 }
 
 /** Changes when the group is reset or recreated. */
@@ -410,7 +417,7 @@ function versionOf({ readerGroupId, generation }: ReaderGroupConfiguration): str
 function streamNameOf(config: ReaderGroupConfiguration): { scope: string; stream: string } {
   const stream = ownStream(config)
   if (stream !== undefined) return { scope: config.scope, stream }
-  const remedy = 'Use the Java client for groups that read several streams or another scope'
+  const remedy = 'Use the Java client for groups that read only streams of other scopes'
   throw new HttpError(
     409,
     `The group ${config.scope}/${config.readerGroupName} reads ${streamsOf(config).join(', ')}. ${remedy}`,

@@ -1,0 +1,99 @@
+/**
+ * The streams of a group. Its configuration has names: streams, aliases or sets. Its state has segments, which show the
+ * streams that it reads now.
+ */
+import { mapInParallel } from '../../../base/queues.ts'
+import { parseScopedName } from '../../../protocol/names.ts'
+import type { GroupConfig } from '../../../protocol/reader-group/group-config.ts'
+import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
+import type { StreamMetadata } from '../../metadata/metadata.ts'
+import { laterStreams, resolve, unlessNotFound } from '../../metadata/resolve.ts'
+import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
+import type { Wait } from '../../wire/segment-calls.ts'
+
+/** The names that a group was created for. The other entries of its configuration are start positions within those. */
+export async function namesOf(
+  metadata: StreamMetadata,
+  { startingStreamCuts }: GroupConfig,
+  wait: Wait,
+): Promise<readonly string[]> {
+  const names = new Set(startingStreamCuts.keys())
+  for (const name of names) {
+    if (names.size === 1) break
+    const resolved = await unlessNotFound(resolve(metadata.of(name), wait))
+    if (resolved === undefined) continue
+    // The position may be in a stream that has left the set since, or that the alias no longer names.
+    const inner =
+      resolved.kind === 'stream'
+        ? await laterStreams(metadata.of(name), wait)
+        : [...names].filter((other) => startingStreamCuts.get(other) !== undefined && other !== name)
+    for (const stream of inner) names.delete(stream)
+  }
+  return [...names]
+}
+
+/**
+ * The streams in which the group has segments, and those that it has finished or is yet to begin. A stream that the
+ * group has left through a switch is not among them.
+ */
+export async function streamsOf(
+  metadata: StreamMetadata,
+  { config, reading }: { readonly config: GroupConfig; readonly reading: Iterable<string> },
+  wait: Wait,
+): Promise<readonly string[]> {
+  const streams = new Set(reading)
+  if ([...config.startingStreamCuts.keys()].every((name) => streams.has(name))) return [...streams]
+  for (const name of await namesOf(metadata, config, wait)) {
+    if (streams.has(name)) continue
+    const resolved = await unlessNotFound(resolve(metadata.of(name), wait))
+    // The alias may point elsewhere by now.
+    if (resolved?.kind !== 'set' && resolved?.kind !== 'stream' && streams.size > 0) continue
+    const others = (resolved?.streams ?? [name]).filter((stream) => !streams.has(stream))
+    await mapInParallel(others, SEGMENTS_AT_ONCE, async (stream) => {
+      const later = await laterStreams(metadata.of(stream), wait)
+      if (!later.some((one) => streams.has(one))) streams.add(later.at(-1) ?? stream)
+    })
+  }
+  return [...streams]
+}
+
+export function streamsInState(
+  metadata: StreamMetadata,
+  state: GroupState,
+  wait: Wait,
+): Promise<readonly string[]> {
+  return streamsOf(metadata, { config: state.config, reading: state.positions().keys() }, wait)
+}
+
+/** Those of the streams that a switch connects with another of them. A group has such streams while it passes a switch. */
+export async function inMidSwitch(
+  metadata: StreamMetadata,
+  streams: readonly string[],
+  wait: Wait,
+): Promise<ReadonlySet<string>> {
+  const found = new Set<string>()
+  if (streams.length > 1)
+    await mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) => {
+      for (const later of await laterStreams(metadata.of(stream), wait))
+        if (streams.includes(later)) found.add(stream).add(later)
+    })
+  return found
+}
+
+/**
+ * Whether the stream can belong to a group with this configuration, which must be the controller's. What an alias or a
+ * set has named earlier is not recorded, so each stands for all streams of its scope.
+ */
+export async function mayRead(
+  metadata: StreamMetadata,
+  { config, stream }: { readonly config: GroupConfig; readonly stream: string },
+  wait: Wait,
+): Promise<boolean> {
+  if (config.startingStreamCuts.has(stream)) return true
+  for (const name of config.startingStreamCuts.keys()) {
+    if (parseScopedName(name).scope !== parseScopedName(stream).scope) continue
+    const kind = (await unlessNotFound(resolve(metadata.of(name), wait)))?.kind ?? 'stream'
+    if (kind !== 'stream' || (await laterStreams(metadata.of(name), wait)).includes(stream)) return true
+  }
+  return false
+}

@@ -1,0 +1,102 @@
+/**
+ * Finds the streams behind a name, which may be that of a stream, an alias or a set. The controller's answers name the
+ * real stream of every segment, and all further lookups go to that stream.
+ */
+import { mapInParallel } from '../../base/queues.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { isMillraceError } from '../errors.ts'
+import { lastSegments } from '../read/cuts.ts'
+import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import type { Cut, StreamMetadata, Successor } from './metadata.ts'
+
+export type NameKind = 'stream' | 'alias' | 'set'
+
+export interface Resolved {
+  readonly kind: NameKind
+  /** Where readers begin: the stream itself, the oldest stream of an alias, or all members of a set. */
+  readonly streams: readonly string[]
+}
+
+/** Rejects `stream-not-found`. */
+export async function resolve(metadata: StreamMetadata, wait: Wait): Promise<Resolved> {
+  const own = { kind: 'stream', streams: [metadata.stream] } as const
+  if (metadata.isStream) return own
+  try {
+    const streams = [...(await metadata.heads(wait)).keys()]
+    return { kind: await kindOf(metadata, streams, wait), streams }
+  } catch (error) {
+    // Corruption of the oldest epochs must not block access to the rest.
+    if (error instanceof ControllerError && error.code === 'data-loss') return own
+    throw error
+  }
+}
+
+/** `streams` are those of a position of this name. */
+export async function kindOf(
+  metadata: StreamMetadata,
+  streams: readonly string[],
+  wait: Wait,
+): Promise<NameKind> {
+  if (streams.includes(metadata.stream)) return 'stream'
+  return (await metadata.isSet(wait)) ? 'set' : 'alias'
+}
+
+/** The stream that takes the writes to this name now. */
+export async function targetOf(metadata: StreamMetadata, wait: Wait): Promise<StreamMetadata> {
+  const [open] = metadata.isStream ? [] : await metadata.current(wait)
+  return open === undefined ? metadata : metadata.ofSegment(open.name)
+}
+
+/** The segments in which a switched stream continues. Empty for any other stream, also a deleted one. */
+export async function continuationOf(metadata: StreamMetadata, wait: Wait): Promise<readonly Successor[]> {
+  const find = async (): Promise<readonly Successor[]> => {
+    if ((await metadata.current(wait)).length > 0) return []
+    const last = await lastSegments(metadata, wait)
+    const found = await mapInParallel(last, SEGMENTS_AT_ONCE, (id) => metadata.continuation(id, wait))
+    return [...new Map(found.flat().map((segment) => [segment.name, segment])).values()]
+  }
+  return (await unlessNotFound(find())) ?? []
+}
+
+export interface Link {
+  readonly metadata: StreamMetadata
+  /** The place of the switch. Events before it were loaded earlier. Undefined for the first stream of a chain. */
+  readonly entry?: Cut
+}
+
+/** The stream that follows a switched one. */
+export async function linkAfter(metadata: StreamMetadata, wait: Wait): Promise<Required<Link> | undefined> {
+  const segments = await continuationOf(metadata, wait)
+  if (segments.length === 0) return undefined
+  return {
+    metadata: metadata.ofSegment(segments[0]!.name),
+    entry: new Map(segments.map(({ id }) => [id, 0])),
+  }
+}
+
+/** The stream, and those that it was switched to, oldest first. */
+export async function chainOf(metadata: StreamMetadata, wait: Wait): Promise<readonly Link[]> {
+  const chain: Link[] = [{ metadata }]
+  // The array grows during iteration.
+  for (const link of chain) {
+    const next = await linkAfter(link.metadata, wait)
+    if (next !== undefined) chain.push(next)
+  }
+  return chain
+}
+
+/** The names of the streams that this one was switched to, oldest first. */
+export async function laterStreams(metadata: StreamMetadata, wait: Wait): Promise<readonly string[]> {
+  return (await chainOf(metadata, wait)).slice(1).map((link) => link.metadata.stream)
+}
+
+/** Undefined if the stream does not exist, or was recreated. */
+export async function unlessNotFound<T>(answer: Promise<T>): Promise<T | undefined> {
+  try {
+    return await answer
+  } catch (error) {
+    if (isMillraceError(error) && error.code === 'stream-not-found') return undefined
+    throw error
+  }
+}

@@ -1,0 +1,75 @@
+/** Resolves a position to cuts: one for a stream or an alias, and one for each member of a set. */
+import { mapInParallel } from '../../base/queues.ts'
+import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
+import { chainOf, type Link, resolve } from '../metadata/resolve.ts'
+import type { StoreContext } from '../store-context.ts'
+import { checkReached, cutOfAnother, type CutOptions, parseCuts, tailOf } from './cuts.ts'
+import { type Position, timeOf } from './positions.ts'
+import { SEGMENTS_AT_ONCE } from './segment-order.ts'
+import { cutAtTime } from './time-cut.ts'
+
+export interface SeekOptions extends CutOptions {
+  /** Older events may be deleted. */
+  readonly deletes?: boolean
+  /** For truncation, where the controller checks for itself whether the cut is past the end. */
+  readonly mayBeBeyond?: boolean
+  /** When the application asked, on the monotonic clock. An age counts from then. */
+  readonly askedMs?: number
+  /** Follows switches even if the name is not an alias, as groups do. */
+  readonly follows?: boolean
+}
+
+export async function seek(
+  { context, metadata }: { context: Pick<StoreContext, 'host' | 'segments'>; metadata: StreamMetadata },
+  position: Position,
+  options: SeekOptions,
+): Promise<Cuts> {
+  const { segments } = context
+  const { clock } = context.host
+  const { deletes = false, askedMs = clock.monotonicMs(), signal } = options
+  const wait = { signal }
+  const time = timeOf(position, clock.now())
+  if (time === 'head') return metadata.heads(wait)
+  if (typeof time === 'string' && time !== 'tail') {
+    const cuts = await ownCuts(metadata, parseCuts(time), options)
+    if (options.mayBeBeyond !== true)
+      await mapInParallel([...cuts], SEGMENTS_AT_ONCE, ([stream, cut]) =>
+        checkReached(metadata.of(stream), segments, { cut, wait }),
+      )
+    return cuts
+  }
+  const find = async (chain: readonly Link[]): Promise<readonly [string, Cut]> => {
+    const [{ metadata: one, entry }, ...later] =
+      time === 'tail' ? [chain.at(-1)!] : (chain as [Link, ...Link[]])
+    if (time === 'tail') return [one.stream, await tailOf(one, segments, options)]
+    const isAge = typeof position === 'object' && 'agoMs' in position
+    const when = isAge ? { agoMs: position.agoMs, askedMs, deletes } : time
+    const cut = await cutAtTime(one, { segments, clock }, { when, wait, from: entry })
+    if (later.length === 0) return [one.stream, cut]
+    const end = await tailOf(one, segments, wait)
+    return [...end].every(([id, offset]) => cut.get(id) === offset) ? find(later) : [one.stream, cut]
+  }
+  return new Map(await mapInParallel(await chainsOf(metadata, options), SEGMENTS_AT_ONCE, find))
+}
+
+async function chainsOf(
+  metadata: StreamMetadata,
+  { follows = false, signal }: SeekOptions,
+): Promise<readonly (readonly Link[])[]> {
+  const { kind, streams } = await resolve(metadata, { signal })
+  return mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) =>
+    follows || kind === 'alias'
+      ? chainOf(metadata.of(stream), { signal })
+      : [{ metadata: metadata.of(stream) }],
+  )
+}
+
+/** Drops the cuts of other streams, such as former members of a set. Rejects `invalid-argument` if none is left. */
+async function ownCuts(metadata: StreamMetadata, cuts: Cuts, options: SeekOptions): Promise<Cuts> {
+  if (cuts.size === 1 && cuts.has(metadata.stream)) return cuts
+  const chains = await chainsOf(metadata, options)
+  const streams = new Set(chains.flat().map((link) => link.metadata.stream))
+  const own = new Map([...cuts].filter(([stream]) => streams.has(stream)))
+  if (own.size === 0) throw cutOfAnother(cuts, metadata.stream)
+  return own
+}

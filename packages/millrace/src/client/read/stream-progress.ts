@@ -1,0 +1,270 @@
+/**
+ * Decides which segments of one stream a reader without a group reads, from one cut and optionally up to another. To
+ * preserve per-key order, a segment is read only after all its predecessors are finished.
+ */
+import type { Host } from '../../base/host.ts'
+import { streamReplaced } from '../errors.ts'
+import type { Claim } from './events.ts'
+import { isSegmentError } from '../wire/segment-calls.ts'
+import { type Part, partBetween, passedBy, readersCut, unreadOfFirstKnown } from './segment-order.ts'
+import type { SegmentChunk, SegmentReaders } from './segment-readers.ts'
+import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+
+/** Events lost to truncation or, if `error` is set, to corruption. */
+export interface Gap {
+  readonly segment: string
+  readonly from: number
+  /** Undefined if the length is unknown, because the segment was deleted or its container is corrupt. */
+  readonly to: number | undefined
+  readonly error?: unknown
+}
+
+interface StreamProgressOptions {
+  readonly host: Host
+  /** Shared by all streams of the reader. */
+  readonly readers: SegmentReaders<SegmentClaim>
+  readonly from: Cut
+  readonly until: Cut | undefined
+  readonly onGap: (gap: Gap) => void
+}
+
+/** The application's acknowledged offset in a segment. */
+export class SegmentClaim implements Claim {
+  readonly lost = false
+  readonly progress: StreamProgress
+  readonly id: bigint
+  offset: number
+
+  constructor(progress: StreamProgress, id: bigint, offset: number) {
+    this.progress = progress
+    this.id = id
+    this.offset = offset
+  }
+
+  ack(offset: number): void {
+    if (offset > this.offset) this.offset = offset
+  }
+}
+
+interface Waiting {
+  readonly predecessors: readonly bigint[]
+  /** Those that have not been read to their ends. */
+  readonly unread: Set<bigint>
+}
+
+export class StreamProgress {
+  readonly #metadata: StreamMetadata
+  readonly #options: StreamProgressOptions
+  /** Where reading began; undefined until then. */
+  #from: Cut | undefined
+  /** What to read if there is an `until`; known once reading has started. */
+  #part: Part | undefined
+  /** The segments that a mid-merge `from` has passed. Known once a segment of `from` is finished. */
+  #passed: ReadonlySet<bigint> | undefined
+  /** Segments that are being read, or have been read as far as there is anything for this reader. */
+  readonly #reading = new Map<bigint, SegmentClaim>()
+  /** Successors of segments that have been read to their ends. They wait for other predecessors. */
+  readonly #waiting = new Map<bigint, Waiting>()
+  /** Cached from the last lookup, so that of thousands of forgotten segments only the first and last need one. */
+  #isForgotten = (_id: bigint): boolean => false
+
+  constructor(metadata: StreamMetadata, options: StreamProgressOptions) {
+    this.#metadata = metadata
+    this.#options = options
+  }
+
+  get metadata(): StreamMetadata {
+    return this.#metadata
+  }
+
+  /** The cut after all acknowledged events. */
+  get position(): Cut {
+    if (this.#reading.size === 0) return this.#options.from
+    const cut = new Map([...this.#reading].map(([id, { offset }]) => [id, offset]))
+    // Include the finished predecessors of waiting segments, or the cut would not cover all keys.
+    for (const { predecessors, unread } of this.#waiting.values())
+      for (const id of predecessors) if (!unread.has(id)) cut.set(id, -1)
+    return cut
+  }
+
+  start(signal: AbortSignal | undefined): Promise<void> {
+    return this.#metadata.unlessReplaced(this.#options.from, this.#start(signal), { signal })
+  }
+
+  /** Handles any chunk but one of events. */
+  handle(taken: SegmentChunk<SegmentClaim>, signal: AbortSignal | undefined): Promise<void> {
+    return this.#metadata.unlessReplaced(this.#options.from, this.#handle(taken, signal), { signal })
+  }
+
+  close(): void {
+    for (const id of this.#reading.keys()) this.#stop(id)
+  }
+
+  async #handle(
+    { id: claim, segment, chunk }: SegmentChunk<SegmentClaim>,
+    signal: AbortSignal | undefined,
+  ): Promise<void> {
+    const { id } = claim
+    switch (chunk.kind) {
+      case 'events':
+        break
+      case 'gap': {
+        const { kind: _kind, ...gap } = chunk
+        if (gap.to !== undefined) claim.ack(gap.to)
+        this.#options.onGap({ ...gap, segment })
+        break
+      }
+      case 'quarantined':
+        if (chunk.isLeft === true || this.#part?.limits.has(id) === true) await this.#leave(id, signal)
+        break
+      case 'limit':
+        this.#stop(id)
+        break
+      case 'ended':
+        await this.#leave(id, signal)
+        break
+      case 'missing':
+        this.#options.onGap({ segment, from: chunk.from, to: undefined })
+        await this.#leave(id, signal)
+        break
+      case 'failed':
+        if (!isSegmentError(chunk.error, 'data-loss') || !(await this.#metadata.isGone(id, { signal })))
+          throw chunk.error
+        this.#options.onGap({ segment, from: claim.offset, to: undefined })
+        await this.#leave(id, signal)
+        break
+    }
+  }
+
+  async #start(signal: AbortSignal | undefined): Promise<void> {
+    const { until } = this.#options
+    const findStart = async (): Promise<Cut> => {
+      const from = await readersCut(this.#metadata, this.#options.from, { signal })
+      if (until === undefined) return from
+      const to = await readersCut(this.#metadata, until, { signal })
+      this.#part = await partBetween(this.#metadata, { from, to }, { signal })
+      return from
+    }
+    const needsNoLookup =
+      until === undefined && [...this.#options.from.values()].every((offset) => offset >= 0)
+    const from = needsNoLookup ? this.#options.from : await this.#metadata.ofOneHistory(findStart, { signal })
+    this.#from = from
+    await this.#readFrom(from, signal)
+    // If `from` is a mid-merge cut, the part lacks the segments that it has passed.
+    const { segments } = this.#part ?? {}
+    if (segments !== undefined && [...from.keys()].some((id) => !segments.has(id)))
+      await this.#skipPassed(signal)
+  }
+
+  async #readFrom(cut: Cut, signal: AbortSignal | undefined): Promise<void> {
+    for (const [id, offset] of cut)
+      if (offset >= 0) this.#read(id, offset)
+      else this.#reading.set(id, new SegmentClaim(this, id, offset))
+    // The others have been read to their ends. What follows them may be in the cut, too.
+    for (const [id, offset] of cut) if (offset < 0) await this.#readAfter(id, signal)
+  }
+
+  #read(id: bigint, offset: number): void {
+    this.#waiting.delete(id)
+    this.#stop(id)
+    const claim = new SegmentClaim(this, id, offset)
+    this.#reading.set(id, claim)
+    if (this.#part?.segments.has(id) === false) return
+    const segment = this.#metadata.nameOf(id)
+    const endOffset = this.#part?.limits.get(id)
+    this.#options.readers.add(claim, {
+      segment,
+      offset,
+      endOffset,
+      isLeft: (wait) => this.#metadata.isLeft(id, wait),
+    })
+  }
+
+  #stop(id: bigint): void {
+    const claim = this.#reading.get(id)
+    if (claim !== undefined) this.#options.readers.remove(claim)
+  }
+
+  async #leave(id: bigint, signal: AbortSignal | undefined): Promise<void> {
+    this.#stop(id)
+    await this.#readAfter(id, signal)
+  }
+
+  /** Continues with the successors of a finished segment. */
+  async #readAfter(id: bigint, signal: AbortSignal | undefined): Promise<void> {
+    if (this.#part?.limits.has(id) === true) return
+    const following = await this.#metadata.awaitSuccessors(id, { host: this.#options.host, signal })
+    if (following === 'sealed') return
+    if (following === 'replaced') throw streamReplaced(this.#metadata.stream)
+    if (following === 'forgotten') return this.#readFromFirstKnown(id, signal)
+    if (this.#from?.has(id) === true && this.#passed === undefined) {
+      await this.#skipPassed(signal)
+      // If the segment is forgotten by now, so may be others that its successors would wait for.
+      return this.#readAfter(id, signal)
+    }
+    this.#reading.delete(id)
+    if (this.#passed?.has(id) === true) return
+    for (const successor of following) this.#readWhenReady(successor.id, successor.predecessors, id)
+  }
+
+  /**
+   * Continues after a segment truncated so long ago that its successors are forgotten. After the last such segment,
+   * reading resumes in the first known epoch.
+   */
+  async #readFromFirstKnown(id: bigint, signal: AbortSignal | undefined): Promise<void> {
+    if (!this.#hasOtherForgotten(id)) {
+      const known = new Set(this.#reading.keys())
+      for (const { predecessors, unread } of this.#waiting.values())
+        for (const read of predecessors) if (!unread.has(read)) known.add(read)
+      const { segments, isForgotten } = await unreadOfFirstKnown(this.#metadata, [...known], { signal })
+      this.#isForgotten = isForgotten
+      if (!this.#hasOtherForgotten(id)) {
+        for (const [each, { predecessors }] of this.#waiting)
+          if (predecessors.some(isForgotten)) this.#waiting.delete(each)
+        for (const segment of segments) this.#read(segment.id, 0)
+      }
+    }
+    this.#reading.delete(id)
+  }
+
+  /** Ignores segments in which reading stops, because they are never finished. */
+  #hasOtherForgotten(id: bigint): boolean {
+    const { segments, limits } = this.#part ?? {}
+    for (const other of this.#reading.keys())
+      if (
+        other !== id &&
+        this.#isForgotten(other) &&
+        segments?.has(other) !== false &&
+        limits?.has(other) !== true
+      )
+        return true
+    return false
+  }
+
+  /** Skips the segments that a mid-merge `from` has already passed. */
+  async #skipPassed(signal: AbortSignal | undefined): Promise<void> {
+    if (this.#passed !== undefined) return
+    const { read, next } = await this.#metadata.ofOneHistory(
+      () => passedBy(this.#metadata, this.#from!, { signal }),
+      { signal },
+    )
+    this.#passed = read
+    // Remove them now: a position that names a segment and all its successors is not a valid cut.
+    for (const id of read) {
+      this.#stop(id)
+      this.#reading.delete(id)
+    }
+    for (const [id, predecessors] of next) this.#readWhenReady(id, predecessors)
+  }
+
+  /** Reads a segment once all its predecessors have been read to their ends, as `ended` has been. */
+  #readWhenReady(id: bigint, predecessors: readonly bigint[], ended?: bigint): void {
+    if (this.#from!.has(id)) return
+    const unread =
+      this.#waiting.get(id)?.unread ??
+      new Set(predecessors.filter((each) => this.#passed?.has(each) !== true))
+    if (ended !== undefined) unread.delete(ended)
+    this.#waiting.set(id, { predecessors, unread })
+    if (unread.size === 0) this.#read(id, 0)
+  }
+}
