@@ -137,8 +137,13 @@ test(
       const { key, pointer } = event
       strictEqual(key, order(1).customer)
       match(pointer, /^shop\/orders\/0\.#epoch\.0:0-\d+$/)
-      deepStrictEqual(JSON.parse(JSON.stringify(event)), { value: order(1), key, pointer })
-      deepStrictEqual({ ...event }, { value: order(1), key, pointer })
+      deepStrictEqual(JSON.parse(JSON.stringify(event)), {
+        value: order(1),
+        key,
+        stream: 'shop/orders',
+        pointer,
+      })
+      deepStrictEqual({ ...event }, { value: order(1), key, stream: 'shop/orders', pointer })
       match(inspect(event), /key: '.*pointer: 'shop/s)
     }
     const others = store.stream<Order>('shop/orders', {

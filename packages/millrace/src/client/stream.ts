@@ -58,7 +58,7 @@ import type { EventSink } from './write/event-sink.ts'
 import type { Source } from './write/segment-writer.ts'
 import { StreamWriter } from './write/stream-writer.ts'
 import { type Cut, type Cuts, StreamMetadata } from './metadata/metadata.ts'
-import { kindOf, laterStreams, resolve } from './metadata/resolve.ts'
+import { laterStreams, resolve } from './metadata/resolve.ts'
 import type { Topology } from './metadata/topology.ts'
 import { watchTopology } from './scaling/watch.ts'
 import {
@@ -771,7 +771,7 @@ export class StreamHandle<T> implements Stream<T> {
       options.until === undefined
         ? undefined
         : await this.#seek(options.until, { signal, breaks: new Map(), askedMs })
-    const kind = await kindOf(this.#metadata, [...from.keys()], { signal })
+    const kind = await this.#metadata.kindOf([...from.keys()], { signal })
     return new StreamSource(this.#connections(meter), this.#metadata, {
       kind,
       from,

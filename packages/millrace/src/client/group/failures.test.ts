@@ -163,11 +163,11 @@ test(
     const cut = { streamInfo: { scope: 'shop', stream: 'orders' }, cut: new Map() }
     await controller.updateReaderGroup({
       ...config!,
-      startingStreamCuts: [...config!.startingStreamCuts, cut],
+      startingStreamCuts: [cut],
     })
     const state = await stateOf('shop/returning')
     await state.write(() => [{ kind: 'set-updating-config', updating: true }])
-    await rejects(reading.over, failsWith('group-mismatch', /shop\/returns, shop\/orders/))
+    await rejects(reading.over, failsWith('group-mismatch', /reads shop\/orders, not shop\/returns/))
   }),
 )
 

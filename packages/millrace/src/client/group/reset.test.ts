@@ -134,7 +134,7 @@ test('reset: nothing is written for a reset that gives the group other streams',
     const returns = { streamInfo: { scope: 'shop', stream: 'returns' }, cut: new Map() }
     await controller.updateReaderGroup({
       ...config!,
-      startingStreamCuts: [...config!.startingStreamCuts, returns],
+      startingStreamCuts: [returns],
     })
     const segments = createSegmentCalls({ host, locate: SEGMENT_STORE })
     const before = await segments.segmentState('shop/_RGbilling/0.#epoch.0')

@@ -2,6 +2,7 @@
 import type { Host } from '../../base/host.ts'
 import { CoalescedRuns } from '../../base/queues.ts'
 import { Backoff, orAborted } from '../../base/waiting.ts'
+import type { NameKind } from '../../protocol/controller/admin.ts'
 import type { SegmentRange, StreamConfig } from '../../protocol/controller/messages.ts'
 import {
   type CallContext,
@@ -130,15 +131,10 @@ export class StreamMetadata {
     return this.of(streamOfSegment(segment))
   }
 
-  /** A set has no cuts of its own, so the controller refuses to check one. */
-  async isSet(wait: Wait): Promise<boolean> {
-    try {
-      await this.coversAllKeys(new Map(), wait)
-      return false
-    } catch (error) {
-      if (error instanceof ControllerError && error.code === 'invalid-argument') return true
-      throw error
-    }
+  /** `streams` are those of a position of this name. Only an alias or a set needs a call, which Pravega lacks. */
+  async kindOf(streams: readonly string[], { signal }: Wait): Promise<NameKind> {
+    if (streams.includes(this.stream)) return 'stream'
+    return (await this.#controller.describeName(this.info, { signal })).kind
   }
 
   /**

@@ -3,14 +3,13 @@
  * real stream of every segment, and all further lookups go to that stream.
  */
 import { mapInParallel } from '../../base/queues.ts'
+import type { NameKind } from '../../protocol/controller/admin.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { isMillraceError } from '../errors.ts'
 import { lastSegments } from '../read/cuts.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Cut, StreamMetadata, Successor } from './metadata.ts'
-
-export type NameKind = 'stream' | 'alias' | 'set'
 
 export interface Resolved {
   readonly kind: NameKind
@@ -24,22 +23,12 @@ export async function resolve(metadata: StreamMetadata, wait: Wait): Promise<Res
   if (metadata.isStream) return own
   try {
     const streams = [...(await metadata.heads(wait)).keys()]
-    return { kind: await kindOf(metadata, streams, wait), streams }
+    return { kind: await metadata.kindOf(streams, wait), streams }
   } catch (error) {
     // Corruption of the oldest epochs must not block access to the rest.
     if (error instanceof ControllerError && error.code === 'data-loss') return own
     throw error
   }
-}
-
-/** `streams` are those of a position of this name. */
-export async function kindOf(
-  metadata: StreamMetadata,
-  streams: readonly string[],
-  wait: Wait,
-): Promise<NameKind> {
-  if (streams.includes(metadata.stream)) return 'stream'
-  return (await metadata.isSet(wait)) ? 'set' : 'alias'
 }
 
 /** The stream that takes the writes to this name now. */

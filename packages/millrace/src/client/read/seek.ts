@@ -1,7 +1,7 @@
 /** Resolves a position to cuts: one for a stream or an alias, and one for each member of a set. */
 import { mapInParallel } from '../../base/queues.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
-import { chainOf, type Link, resolve } from '../metadata/resolve.ts'
+import { chainOf, type Link, resolve, unlessNotFound } from '../metadata/resolve.ts'
 import type { StoreContext } from '../store-context.ts'
 import { checkReached, cutOfAnother, type CutOptions, parseCuts, tailOf } from './cuts.ts'
 import { type Position, timeOf } from './positions.ts'
@@ -67,7 +67,7 @@ async function chainsOf(
 /** Drops the cuts of other streams, such as former members of a set. Rejects `invalid-argument` if none is left. */
 async function ownCuts(metadata: StreamMetadata, cuts: Cuts, options: SeekOptions): Promise<Cuts> {
   if (cuts.size === 1 && cuts.has(metadata.stream)) return cuts
-  const chains = await chainsOf(metadata, options)
+  const chains = (await unlessNotFound(chainsOf(metadata, options))) ?? []
   const streams = new Set(chains.flat().map((link) => link.metadata.stream))
   const own = new Map([...cuts].filter(([stream]) => streams.has(stream)))
   if (own.size === 0) throw cutOfAnother(cuts, metadata.stream)

@@ -4,9 +4,10 @@
  */
 import { mapInParallel } from '../../base/queues.ts'
 import { orAborted, pause } from '../../base/waiting.ts'
+import type { NameKind } from '../../protocol/controller/admin.ts'
 import { invalidArgument } from '../errors.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
-import { laterStreams, linkAfter, type NameKind, unlessNotFound } from '../metadata/resolve.ts'
+import { laterStreams, linkAfter, unlessNotFound } from '../metadata/resolve.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 import type { EventBatch } from './events.ts'
 import type { EventSource } from './reader.ts'

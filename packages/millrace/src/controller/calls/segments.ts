@@ -103,9 +103,10 @@ export function segmentQueries(
     const sealed = last.find(({ id }) => id === segmentId)
     if (sealed === undefined) return response
     const next = { scope: streamInfo.scope, stream: continuedIn.stream }
+    // If the place of the switch was truncated away and forgotten, readers go on with what is left.
     const fresh = await ask(next, (known) =>
       matchesIncarnation(known, { segmentNumber: continuedIn.number })
-        ? segmentsOfEpoch(known, continuedIn.epoch)
+        ? segmentsOfEpoch(known, Math.max(continuedIn.epoch, firstKnownEpoch(known)))
         : undefined,
     )
     if (fresh === undefined)

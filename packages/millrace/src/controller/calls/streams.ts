@@ -44,6 +44,7 @@ type StreamCalls = Pick<
   | 'scale'
   | 'checkScale'
   | 'checkStreamExists'
+  | 'describeName'
   | 'getStreamConfiguration'
   | 'listSubscribers'
   | 'updateSubscriberStreamCut'
@@ -195,6 +196,9 @@ export function streamCalls(
       const isOver = epoch < currentEpoch(record)
       return { status: isOver ? ScaleStatusResponse.SUCCESS : ScaleStatusResponse.IN_PROGRESS }
     },
+
+    // The resolver answers for aliases and sets.
+    describeName: async () => ({ kind: 'stream' }),
 
     async checkStreamExists(streamInfo) {
       return { exists: (await read(streamInfo)) !== undefined }

@@ -59,7 +59,7 @@ interface Call {
 /** The fields that lead to the `StreamInfo` of a request. `getURI` and `createStream` are never resolved. */
 const PATHS: { readonly [N in RpcName]?: readonly string[] } = {
   ...withPath([], 'sealStream', 'deleteStream', 'getCurrentSegments', 'checkStreamExists'),
-  ...withPath([], 'getDelegationToken', 'listSubscribers', 'getStreamConfiguration'),
+  ...withPath([], 'getDelegationToken', 'listSubscribers', 'getStreamConfiguration', 'describeName'),
   ...withPath(['streamInfo'], 'updateStream', 'truncateStream', 'scale', 'checkScale', 'isStreamCutValid'),
   ...withPath(['streamInfo'], 'getEpochSegments', 'getSegments', 'getSegmentsBetween', 'isSegmentValid'),
   ...withPath(['streamInfo'], 'getSegmentsImmediatlyFollowing', 'getSegmentsImmediatelyFollowing'),
@@ -135,6 +135,7 @@ export function resolving(
     // Java's writer keeps asking for tokens by the name that it opened, also after it has followed a switch.
     if (record === undefined)
       return callByName(service, { ...call, context: { ...context, alsoInToken: streams } })
+    if (rpc === 'describeName') return { kind: record.kind }
     const named: NamedCall = {
       rpc,
       request,

@@ -167,6 +167,7 @@ export const CALL_RIGHTS: CallRights = {
   getStreamConfiguration: stream('describe'),
   listStreamsInScopeForTag: listIn,
   // Millrace's own calls.
+  describeName: stream('describe'),
   pointAlias: aliasChange,
   // The resolver fills in `ifTarget`, the stream that the switch seals.
   switchAlias: (change) => [

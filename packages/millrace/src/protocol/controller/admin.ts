@@ -3,11 +3,16 @@
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
 import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
+import type { StreamName } from '../names.ts'
 import type { ScopeSettings, ScopeUpdate } from '../tenants.ts'
 import type { CallContext, RpcName } from './service.ts'
 
+/** What a name in a scope stands for. A name that nothing has counts as a stream. */
+export type NameKind = 'stream' | 'alias' | 'set'
+
 /* biome-ignore format: one line an RPC */
 export interface AdminService {
+  describeName(request: StreamName, call?: CallContext): Promise<{ readonly kind: NameKind }>
   pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   deleteAlias(request: AliasName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
@@ -26,6 +31,7 @@ interface AdminCall {
 }
 
 export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
+  describeName: { names: ['scope', 'stream'] },
   pointAlias: { names: ['scope', 'alias', 'target'], changes: true },
   switchAlias: { names: ['scope', 'alias', 'target'], changes: true },
   deleteAlias: { names: ['scope', 'alias'], changes: true },
