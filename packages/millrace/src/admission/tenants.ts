@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../base/host.ts'
 import { untilAborted } from '../base/waiting.ts'
-import { isInternalName, primarySegmentName } from '../protocol/names.ts'
+import { isInternalName, primarySegmentName, scopedName, type StreamName } from '../protocol/names.ts'
 import type { ScopeDemand, ScopeRules, TenantDemand, TenantRules } from '../protocol/tenants.ts'
 import { MClock, Rate, type Write, WriteQueue } from './mclock.ts'
 
@@ -27,7 +27,7 @@ export interface Turn {
   /** Whether the write must not enter the log yet. */
   readonly isWaiting: boolean
   /** Call it when the write is durable, has failed or is given up. Further calls do nothing. */
-  end(): void
+  readonly end: () => void
 }
 
 /** Totals since the scope became active in this process. */
@@ -132,6 +132,14 @@ export class Tenants {
     return this.#rules.get(scope)?.guarantees.has(stream) === true
   }
 
+  /** Writers with different keys should not share a connection. Undefined for a segment whose writes never wait. */
+  connectionKeyOf(segment: string): string | undefined {
+    const user = this.#scheduled(segment)
+    if (user === undefined) return undefined
+    const isGuaranteed = this.hasGuarantee(user.scope, user.stream)
+    return isGuaranteed ? scopedName(user.scope, user.stream) : user.scope
+  }
+
   /** How long the scope needs to get back within its rate limit, in whole ms. It charges nothing. */
   delayMs(scope: string, direction: Direction): number {
     const tenant = this.#tenants.get(scope)
@@ -146,8 +154,8 @@ export class Tenants {
    * Undefined for a write that is not scheduled.
    */
   enter(segment: string, bytes: number, resume: () => void): Turn | undefined {
-    const user = this.isActive ? userPartsOf(segment) : undefined
-    if (user === undefined || !(this.#hasCapacity || this.#rules.has(user.scope))) return undefined
+    const user = this.#scheduled(segment)
+    if (user === undefined) return undefined
     const clock = this.#clock
     const sinceMs = clock.monotonicMs()
     const tenant = this.#tenantOf(user.scope, sinceMs)
@@ -222,6 +230,11 @@ export class Tenants {
     return [...this.#tenants.values()]
   }
 
+  #scheduled(segment: string): StreamName | undefined {
+    const user = this.isActive ? userPartsOf(segment) : undefined
+    return user && (this.#hasCapacity || this.#rules.has(user.scope)) ? user : undefined
+  }
+
   #readLimited(name: string): Tenant | undefined {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
     if (user === undefined || this.#rules.get(user.scope)?.readBytesPerSecond === undefined) return undefined
@@ -257,7 +270,7 @@ function withRate(rate: Rate | undefined, bytesPerSecond: number | undefined): R
 }
 
 /** Undefined for an internal stream. */
-function userPartsOf(name: string): { readonly scope: string; readonly stream: string } | undefined {
+function userPartsOf(name: string): StreamName | undefined {
   const [scope = '', stream = ''] = name.split('/', 2)
   return isInternalName(scope) || isInternalName(stream) ? undefined : { scope, stream }
 }

@@ -27,12 +27,13 @@ export async function connectTo(
     const found = locations.find(segment, { signal: signal ?? pool.closing })
     const location = await orAborted(found, pool.closing, signal)
     const whenMoved = watchOf({ host, locations }, segment, location)
+    const key = pool.connectionKeyOf(segment)
     try {
       const connection =
-        pool.openTo(location) ??
+        pool.openTo(location, key) ??
         (await new Promise<StoreConnection | undefined>((resolve, reject) => {
           const stop = whenMoved(() => resolve(undefined))
-          void pool.connect(location, { signal }).finally(stop).then(resolve, reject)
+          void pool.connect(location, { signal }, key).finally(stop).then(resolve, reject)
         }))
       if (connection === undefined) continue
       connection.whenMoved = whenMoved

@@ -27,6 +27,7 @@ import {
 } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
 import { encodeHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
+import { asPoolingAdvice, type PoolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import type { Wait } from './segment-calls.ts'
 import { TOKEN_ENDED, type Tokens } from './tokens.ts'
@@ -100,6 +101,7 @@ export interface ConnectionOptions {
   readonly storeId?: string | undefined
   /** Called for the first reply to a request. */
   readonly onAnswered?: (() => void) | undefined
+  readonly onAdvice?: ((advice: PoolingAdvice) => void) | undefined
 }
 
 /** Rejects with `NetworkError`, `IncompatibleStoreError`, `WrongStoreError` or the reason of the signal. */
@@ -168,6 +170,7 @@ export class StoreConnection {
   /** The store id in the segment store's hello. */
   #peerStoreId: string | undefined
   readonly #onAnswered: (() => void) | undefined
+  readonly #onAdvice: ConnectionOptions['onAdvice']
   #hasAnswered = false
   readonly #frames: FrameReader = new FrameReader({ beforeHello: true })
   readonly #listeners = new Map<string, Listener>()
@@ -212,11 +215,13 @@ export class StoreConnection {
       patience = 1,
       storeId,
       onAnswered,
+      onAdvice,
     }: ConnectionOptions & { readonly address: Address; readonly connection: Connection },
   ) {
     this.#tokens = tokens
     this.#storeId = storeId
     this.#onAnswered = onAnswered
+    this.#onAdvice = onAdvice
     this.#host = host
     this.address = address
     this.#keepAliveMs = keepAliveMs
@@ -426,7 +431,9 @@ export class StoreConnection {
       this.#hasAnswered = true
       this.#onAnswered?.()
     }
-    if (message.kind === 'hello') this.#greet(message)
+    const advice = asPoolingAdvice(message)
+    if (advice !== undefined) this.#onAdvice?.(advice)
+    else if (message.kind === 'hello') this.#greet(message)
     else if (message.kind === 'keep-alive') this.#keepAliveReturned()
     else if (message.kind === 'auth-token-check-failed' && this.#tokens?.renewAfter(message) === true)
       this.#retryWithNewToken(message)

@@ -1,11 +1,13 @@
 /**
  * Holds one connection per store, opened on demand and reopened after a failure. Calls, appends and each reader have
- * separate pools, to avoid head-of-line blocking.
+ * separate pools, to avoid head-of-line blocking. A store with tenants asks for further connections: one per scope and one per
+ * guaranteed stream (`pooling-advice.ts`).
  *
  * The pool backs off between attempts, so callers can call `connect` again immediately after a failure.
  */
 import { type Host, NetworkError, showAddress } from '../../base/host.ts'
 import { Backoff, orAborted, throwIfAborted } from '../../base/waiting.ts'
+import type { PoolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import type { Report } from '../diagnostics.ts'
 import type { Location } from './locations.ts'
 import type { Reachability } from './reachability.ts'
@@ -22,6 +24,8 @@ const STABLE_MS = 1000
 const PATIENT_MS = 30_000
 /** A store without a connection is forgotten after this long, since the nodes of a cluster come and go. */
 const UNUSED_MS_MAX = 60_000
+/** Further scopes and guaranteed streams share the first connection, so that one client cannot use up a server's connections. */
+const CONNECTION_KEYS_MAX = 256
 
 interface PooledStore {
   connection: StoreConnection | undefined
@@ -43,6 +47,9 @@ export class StorePool {
   readonly #keepAliveMs: number | undefined
   /** By address and store id: a connection is verified for one id only. */
   readonly #stores = new Map<string, PooledStore>()
+  /** What stores have advised, by `scope/stream`. */
+  readonly #connectionKeys = new Map<string, string>()
+  readonly #distinctKeys = new Set<string>()
   readonly #closing: AbortController = new AbortController()
 
   /**
@@ -77,9 +84,14 @@ export class StorePool {
     return waiting
   }
 
+  /** Segments of one store share a connection if they have the same key. */
+  connectionKeyOf(segment: string): string {
+    return (this.#connectionKeys.size > 0 && this.#connectionKeys.get(streamOf(segment))) || ''
+  }
+
   /** The connection to this store, if it is open. */
-  openTo(address: Location): StoreConnection | undefined {
-    const connection = this.#stores.get(keyOf(address))?.connection
+  openTo(address: Location, connectionKey = ''): StoreConnection | undefined {
+    const connection = this.#stores.get(keyOf(address, connectionKey))?.connection
     return connection?.closed === false ? connection : undefined
   }
 
@@ -87,9 +99,9 @@ export class StorePool {
    * Rejects with `NetworkError` if the attempt fails, which other callers may share; with `IncompatibleStoreError` or
    * `WrongStoreError`; with `unavailable` from `Reachability`; or with the reason of the signal or of `closing`.
    */
-  async connect(address: Location, { signal }: Wait = {}): Promise<StoreConnection> {
+  async connect(address: Location, { signal }: Wait = {}, connectionKey = ''): Promise<StoreConnection> {
     throwIfAborted([this.closing, signal])
-    const store = this.#storeAt(address)
+    const store = this.#storeAt(keyOf(address, connectionKey))
     if (store.connection?.closed === false) return store.connection
     store.wantedMs = this.#host.clock.monotonicMs()
     this.reachability?.check(address)
@@ -136,6 +148,7 @@ export class StorePool {
       tokens: this.tokens,
       patience: store.connection?.patience,
       storeId: address.storeId,
+      onAdvice: (advice) => this.#follow(advice),
       onAnswered: () => this.reachability?.answered(address),
     })
     if (store.connection?.closed === false) {
@@ -162,8 +175,12 @@ export class StorePool {
     return connection
   }
 
-  #storeAt(address: Location): PooledStore {
-    const key = keyOf(address)
+  #follow({ segment, correctHost: key }: PoolingAdvice): void {
+    if (this.#distinctKeys.size < CONNECTION_KEYS_MAX) this.#distinctKeys.add(key)
+    if (this.#distinctKeys.has(key)) this.#connectionKeys.set(streamOf(segment), key)
+  }
+
+  #storeAt(key: string): PooledStore {
     let store = this.#stores.get(key)
     if (store === undefined) {
       const nowMs = this.#host.clock.monotonicMs()
@@ -183,6 +200,10 @@ export class StorePool {
   }
 }
 
-function keyOf(address: Location): string {
-  return `${showAddress(address)} ${address.storeId ?? ''}`
+function keyOf(address: Location, connectionKey: string): string {
+  return `${showAddress(address)} ${address.storeId ?? ''} ${connectionKey}`
+}
+
+function streamOf(segment: string): string {
+  return segment.slice(0, segment.lastIndexOf('/'))
 }

@@ -5,6 +5,7 @@
  * Each session starts with a setup, to which the store responds with this writer's last stored event number. Everything
  * up to it is durable, and the rest is resent in order. A session ends when:
  * - the connection breaks. A new session starts.
+ * - the store has advised another connection, and nothing is in flight. A new session starts.
  * - the segment is sealed or deleted. The owner moves pending events to its successors.
  * - the store rejects an append for another reason. Queued events fail. The store acknowledges everything that it
  *   stored before it sends a rejection.
@@ -68,7 +69,7 @@ export interface SegmentWriterOwner {
 }
 
 /** Why a session ended. After `moved` another store may have the segment, or a new setup tells which event comes next. */
-type SessionEnd = 'broken' | 'moved' | 'ended' | 'unknown-outcome' | Error
+type SessionEnd = 'broken' | 'moved' | 'advised' | 'ended' | 'unknown-outcome' | Error
 
 export class SegmentWriter {
   readonly segment: string
@@ -138,7 +139,7 @@ export class SegmentWriter {
           if (end === 'ended') this.#parts.meter?.retried(this.queue.eventsInFlight)
           this.#owner.onEnded(this, { isOutcomeUnknown: end === 'unknown-outcome' })
         } else if (end instanceof Error) this.#fail(end)
-        else {
+        else if (end !== 'advised') {
           this.#parts.locations.forget(this.segment)
           // After a broken connection the pool itself pauses before it connects again.
           if (end === 'moved') await this.#backoff.wait(this.#parts.pool.closing)
@@ -158,6 +159,8 @@ export class SegmentWriter {
 
   async #attempt(): Promise<SessionEnd> {
     this.#isSetUp = false
+    const { pool } = this.#parts
+    const connectionKey = pool.connectionKeyOf(this.segment)
     try {
       const connection = await connectTo(this.#parts, this.segment)
       // `close` ends the session that it finds, so none may begin after it.
@@ -170,6 +173,7 @@ export class SegmentWriter {
           segment: this.segment,
           writerId: this.#writerId,
           queue: this.queue,
+          mustMove: () => pool.connectionKeyOf(this.segment) !== connectionKey,
           onSetUp: () => (this.#isSetUp = true),
           onDurable: (bytes) => {
             this.#backoff.reset()
@@ -196,6 +200,8 @@ interface SessionParts {
   readonly segment: string
   readonly writerId: string
   readonly queue: EventQueue
+  /** Whether the segment belongs on another connection by now. */
+  mustMove(): boolean
   onSetUp(): void
   /** Events have become durable and left the queue. */
   onDurable(bytes: number): void
@@ -245,6 +251,7 @@ class Session {
   sendOn(): void {
     if (this.#state !== 'open') return
     const { connection, queue } = this.#parts
+    if (this.#parts.mustMove()) return queue.batchesInFlight === 0 ? this.end('advised') : undefined
     this.#keepAlive(queue.events > 0)
     for (let next = queue.peek(); next !== undefined; next = queue.peek()) {
       const inFlight = queue.batchesInFlight

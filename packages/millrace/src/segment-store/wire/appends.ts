@@ -1,12 +1,15 @@
 /**
  * The writers of one connection and their appends. An append is held while the log cannot tell yet whether the disk has
- * space for it, and the connection then stops reading. While a transaction segment is created, only its writer waits.
+ * space for it, or until it is its tenant's turn. The connection then stops reading. While a transaction segment is
+ * created, only its writer waits.
  */
+import type { Turn } from '../../admission/tenants.ts'
 import { totalLength } from '../../base/received-bytes.ts'
 import { isTransactionSegment, userStreamOf } from '../../protocol/names.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL } from '../../protocol/segment-attributes.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
 import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
+import { poolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import { attributeOf, deletedSegment, type Segment } from '../state/segment.ts'
 import { APPEND_BYTES_MAX, CREATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
@@ -53,6 +56,8 @@ export class Appends {
   #sessionsMax = SESSIONS_MAX_FIRST
   /** An append that waits until the log knows whether the disk has space for it. */
   #held: { readonly session: WriterSession; readonly append: SessionAppend } | undefined
+  /** An append that waits for its turn. */
+  #queued: { readonly turn: Turn; readonly append: SessionAppend } | undefined
   /** Ids of writers for which the segment of a transaction is being created. */
   readonly #creating = new Set<string>()
   #closed = false
@@ -80,6 +85,10 @@ export class Appends {
     )
   }
 
+  get awaitTurn(): boolean {
+    return this.#queued !== undefined
+  }
+
   /** Whether the token of a writer has expired. */
   get needToken(): boolean {
     for (const session of this.#sessions.values()) if (!session.stillAuthorized()) return true
@@ -88,7 +97,7 @@ export class Appends {
 
   /** Size of the append that waits. */
   get heldBytes(): number {
-    return this.#held?.append.length ?? 0
+    return (this.#held ?? this.#queued)?.append.length ?? 0
   }
 
   /** Submits the append that has waited. False if there is none. */
@@ -103,6 +112,8 @@ export class Appends {
   /** Ends all sessions, since the connection is closed. */
   close(): void {
     this.#closed = true
+    this.#queued?.turn.end()
+    this.#queued = undefined
     this.#held = undefined
     for (const session of this.#sessions.values()) this.#forget(session)
   }
@@ -160,6 +171,7 @@ export class Appends {
     this.#shared.writers.get(key)?.replace()
     this.#shared.writers.set(key, session)
     this.#connection.flow.charge('session', bytesOf(session))
+    this.#advise(session)
     this.#connection.answer(container, {
       kind: 'append-setup',
       requestId,
@@ -204,7 +216,7 @@ export class Appends {
       const isOvertaken = expectedOffset >= 0 && expectedOffset !== segment.length
       this.#connection.reportGroupWrite(segment.name, data, { isOvertaken })
     }
-    this.#submit(session, {
+    this.#schedule(session, {
       kind: 'append',
       segment,
       writerId: session.writerId,
@@ -215,6 +227,38 @@ export class Appends {
       data,
       length,
     })
+  }
+
+  #schedule(session: WriterSession, append: SessionAppend): void {
+    const { tenants } = this.#connection
+    const { segment, length } = append
+    if (!tenants.isActive || session.hasEnded || segment.sealed) return this.#submit(session, append)
+    const submit = (own: SessionAppend): void => {
+      this.#submit(session, own)
+      if (turn !== undefined) session.container.whenDurable({ settle: turn.end })
+    }
+    // It submits even if the connection is blocked: a client that reads no replies must not occupy the log's window.
+    const turn = tenants.enter(segment.name, length, () => {
+      const queued = this.#queued!
+      this.#queued = undefined
+      if (session.container.failure?.code === 'moved') {
+        session.redirect(queued.append.requestId)
+        queued.turn.end()
+      } else submit(queued.append)
+      this.#connection.regulate()
+    })
+    this.#advise(session)
+    if (turn?.isWaiting === true) this.#queued = { turn, append: withOwnData(append) }
+    else submit(append)
+  }
+
+  /** Tells our client which connection to use for the writer. */
+  #advise(session: WriterSession): void {
+    const { tenants, isJava, isRust } = this.#connection
+    const key = isJava || isRust ? undefined : tenants.connectionKeyOf(session.segment.name)
+    if (key === undefined || key === session.connectionKey) return
+    session.connectionKey = key
+    this.#connection.reply(poolingAdvice(session.segment.name, key))
   }
 
   #submit(session: WriterSession, append: SessionAppend): void {

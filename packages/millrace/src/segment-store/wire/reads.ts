@@ -78,14 +78,38 @@ export class Reads {
       })
     }
     const stillAuthorized = connection.stillAuthorized(message.delegationToken)
+    const throttle = this.#isCharged ? connection.tenants.throttleRead(name) : undefined
     const read = new PendingRead(this, {
       segment,
       offset,
       requestId,
-      suggested: suggestedLength,
+      suggested: Math.min(suggestedLength, throttle?.bytesMax ?? Infinity),
       stillAuthorized,
     })
-    void this.#answer(container, read, isAtTail)
+    if (throttle === undefined || throttle.delayMs === 0) void this.#answer(container, read, isAtTail)
+    else this.#answerLater(container, read, throttle.delayMs)
+  }
+
+  /** Inside a cluster, the reader is Kafka's broker on another node. It charges its own clients. */
+  get #isCharged(): boolean {
+    const { tenants, isInside, store } = this.#connection
+    return tenants.isActive && !(isInside && store.isNode)
+  }
+
+  /** Only this read waits. The connection goes on, and answers keep-alives. */
+  #answerLater(container: Container, read: PendingRead, delayMs: number): void {
+    const { flow, store } = this.#connection
+    const timer = store.host.clock.setTimer(delayMs, () => read.wake?.())
+    read.wake = () => {
+      read.wake = undefined
+      timer.cancel()
+      this.#pending.delete(read)
+      flow.charge('session', -PENDING_READ_BYTES)
+      // Like a read at the tail, it says nothing about the store's latency.
+      if (!read.isCancelled()) void this.#answer(container, read, true)
+    }
+    this.#pending.add(read)
+    flow.charge('session', PENDING_READ_BYTES)
   }
 
   /** Separate from `read`, so that a parked read does not keep the message: its token can have 64 KiB. */
@@ -181,6 +205,7 @@ export class Reads {
     const head = { segment: segment.name, offset, atTail, endOfSegment, requestId }
     const connection = this.#connection
     connection.store.loads.traffic.read(segment, offset, length)
+    if (this.#isCharged) connection.tenants.chargeRead(segment.name, length)
     this.#countReply(length)
     // A short reply is copied. As a view it would pin whole cache blocks.
     if (length <= READ_BYTES_SHORT) {

@@ -4,7 +4,7 @@
  * this connection.
  *
  * The connection stops reading while its flow is blocked, while the client does not read its replies, or while a request
- * waits for disk space.
+ * waits for disk space or for its tenant's turn.
  */
 import type { AdmissionControl } from '../../admission/control.ts'
 import { EVERYONE, type Flow, type FlowHandler } from '../../admission/flow.ts'
@@ -360,6 +360,7 @@ export class ServerConnection implements ClientConnection {
     return (
       this.#held?.mustWait() === true ||
       this.#appends.awaitDisk ||
+      this.#appends.awaitTurn ||
       this.#reads.areMany ||
       this.store.isStalled
     )

@@ -54,6 +54,8 @@ export class WriterSession implements Waiting {
   /** Whether the segment holds the state of a reader group. */
   readonly isOfGroup: boolean
   readonly counts: WriterCounts
+  /** The last pooling advice that the client got for this writer. */
+  connectionKey: string | undefined
   readonly #connection: ClientConnection
   /** Appends without an answer, oldest first. */
   readonly #pending = new Fifo<PendingAppend>()
@@ -105,6 +107,11 @@ export class WriterSession implements Waiting {
 
   get remote(): string {
     return this.#connection.remote
+  }
+
+  /** Whether appends are ignored. */
+  get hasEnded(): boolean {
+    return this.#ended
   }
 
   /** The writer sends events again, or may have to. */

@@ -47,6 +47,7 @@ const STREAM = per(['scope', 'stream'], (s) => s.streams)
 const GROUP = per(['scope', 'group'], (s) => s.groups)
 const READER = per(['scope', 'group', 'reader'], (s) => s.readers)
 const WRITER = per(['scope', 'stream', 'client', 'writer'], (s) => s.writers)
+const TENANT = per(['scope'], (s) => s.server.admission.tenants.stats().map((one) => [[one.scope], one]))
 const ARCHIVE = per([], ({ archive }) => (archive === undefined ? [] : [[[], archive]]))
 const TIERED_STREAM = per(['scope', 'stream'], (s) => (s.archive === undefined ? [] : s.streams))
 const OPERATION = per(['operation'], ({ server }) =>
@@ -209,6 +210,11 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('traffic_bytes_max', SERVER, 'Memory of the cache, all pools and all connections at their limits', (s) => totalBytesOf(s.server.admission.budget)),
     gauge('controller_calls', SERVER, 'Controller calls in flight, including background work', (s) => s.held.calls),
     gauge('controller_changes', SERVER, 'Scopes, streams, groups and transactions that are being changed', (s) => s.held.changes),
+  ],
+  Scheduling: [
+    counter('scope_write_delay_seconds_total', TENANT, 'Time that writes have waited for a rate limit or for their share of --capacity, summed over requests', (t) => t.delayedMs.write / 1000),
+    counter('scope_read_delay_seconds_total', TENANT, 'Time that reads have waited for a rate limit, summed over requests', (t) => t.delayedMs.read / 1000),
+    counter('scope_guarantee_missed_seconds_total', TENANT, 'Time in which a write within its guarantee was still not durable after 1 s', (t) => t.guaranteeMissedMs / 1000),
   ],
   HTTP: [
     counter('http_requests_total', STATUS, 'Finished HTTP requests; the status is 499 if the client left before the response', (count) => count),
