@@ -11,6 +11,7 @@
  * The exit status is 0 if all cases passed, 1 if one failed, and 2 if they could not run.
  */
 import { parseArgs } from 'node:util'
+import { aliasCases, aliasCasesOf } from './aliases.ts'
 import { type Case, cases } from './cases.ts'
 import { endOnSignals } from './child.ts'
 import { clusterCases } from './cluster/cases.ts'
@@ -67,7 +68,8 @@ await needJava()
 await using storage = storageKind && (await startStorage(storageKind))
 if (storage !== undefined) deployClustersOn(storage)
 for (const language of languages)
-  if ([...sharedCases(language), ...ownServerCases(language)].some(isChosen)) await language.prepare()
+  if ([...sharedCases(language), ...ownServerCases(language), ...aliasCasesOf(language)].some(isChosen))
+    await language.prepare()
 const outcomes = [...(await runOnOne()), ...(given === undefined ? await runCases() : [])]
 const ran = outcomes.filter((outcome) => outcome !== 'none')
 if (ran.length === 0) console.log(`no case matches ${positionals.join(' or ')}`)
@@ -135,11 +137,13 @@ async function runCases(): Promise<Outcome[]> {
     ...keyValueTableCases,
     ...permissionCases,
     ...refusalCases,
+    ...aliasCases,
     ...mixedCases,
     ...mixedElasticCases,
     ...watermarkCases,
     ...mixedStateCases,
     ...languages.flatMap(ownServerCases),
+    ...languages.flatMap(aliasCasesOf),
   ].filter(isChosen)
   const alone = [...elasticCases(values), ...openTransactionCases(values)].filter(isChosen)
   const outcomes = await runTogether(together)

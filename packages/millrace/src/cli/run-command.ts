@@ -40,6 +40,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'create, list, describe and delete scopes',
     load: async () => (await import('./commands/scope.ts')).scopeCommand,
   },
+  alias: {
+    summary: 'point, switch, list and delete second names for streams',
+    load: async () => (await import('./commands/alias.ts')).aliasCommand,
+  },
   group: {
     summary: 'create, list, describe and delete reader groups',
     load: async () => (await import('./commands/group.ts')).groupCommand,

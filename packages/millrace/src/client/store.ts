@@ -2,10 +2,12 @@
 import type { Host } from '../base/host.ts'
 import { KeyedQueue } from '../base/queues.ts'
 import { sleep } from '../base/waiting.ts'
+import type { AliasInfo } from '../protocol/aliases.ts'
 import type { ControllerClient } from '../protocol/controller/service.ts'
 import { parseSegmentName, segmentIdOf } from '../protocol/names.ts'
 import type { Report } from './diagnostics.ts'
 import { storeClosed } from './errors.ts'
+import { type Alias, aliasHandle, listAliases } from './metadata/alias.ts'
 import { parseStreamName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
 import { listStreams } from './metadata/listing.ts'
@@ -54,6 +56,21 @@ export interface Store extends Closeable {
    * @throws `unauthorized` without permission to list or describe them.
    */
   streams(options?: ListOptions): AsyncIterable<StreamInfo>
+  /**
+   * Returns a handle that manages an alias: a second name for a stream, which can move to another stream. This does no
+   * I/O.
+   *
+   * @param name `scope/alias`, with the same rules as for {@link Store.stream}. No stream may have the same name.
+   * @throws `invalid-argument` for an invalid name.
+   * @example
+   * ```ts
+   * await store.alias('shop/orders').point('shop/orders-v1')
+   * await store.alias('shop/orders').switch('shop/orders-v2')
+   * ```
+   */
+  alias(name: string): Alias
+  /** Lists the aliases on whose targets the caller has a permission, across all scopes by default. */
+  aliases(options?: Omit<ListOptions, 'tag'>): AsyncIterable<AliasInfo>
   /**
    * Returns a handle to a key-value table. This does no I/O: the first write creates the table. Values are stored as
    * JSON unless there is a `codec`.
@@ -253,6 +270,17 @@ class StoreHandle implements Store {
     checkOptions('streams()', options, { scope: true, tag: true, signal: true })
     const { scope, tag, signal } = options
     return listStreams(this.#context, { scope, tag, signal })
+  }
+
+  alias(name: string): Alias {
+    this.#closing.signal.throwIfAborted()
+    return aliasHandle(this.#context.controller, name)
+  }
+
+  aliases(options: Omit<ListOptions, 'tag'> = {}): AsyncIterable<AliasInfo> {
+    this.#closing.signal.throwIfAborted()
+    checkOptions('aliases()', options, { scope: true, signal: true })
+    return listAliases(this.#context.controller, options)
   }
 
   table<V = Json>(name: string, options: TableOptions<V> = {}): Table<V> {

@@ -1,4 +1,4 @@
-/** An alias as the controller, our client and the HTTP API describe it. All names are without their scope. */
+/** An alias. The client and the HTTP API give each name as `scope/name`, and the controller's calls without its scope. */
 export interface AliasInfo {
   readonly name: string
   /** The stream that takes the alias's writes. */

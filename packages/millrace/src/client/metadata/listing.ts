@@ -51,7 +51,10 @@ async function describeOrSkip(
 }
 
 /** Only an empty page ends a listing (pravega.md 40). */
-async function* scopesOf({ controller }: StoreContext, { signal }: Wait): AsyncGenerator<string> {
+export async function* scopesOf(
+  { controller }: Pick<StoreContext, 'controller'>,
+  { signal }: Wait,
+): AsyncGenerator<string> {
   let token = ''
   for (;;) {
     const page = await controller.listScopes({ continuationToken: { token } }, { signal })

@@ -66,7 +66,8 @@ export class Aliases {
     },
 
     listAliases: async ({ scope, alias }) => {
-      const all = await this.list(await this.#open(scope), alias)
+      const open = await this.#with.scopes.open(scope)
+      const all = open === undefined ? [] : await this.list(open, alias)
       return { aliases: all.map(({ name, target, streams }) => ({ scope, name, target, streams })) }
     },
   }
@@ -116,12 +117,6 @@ export class Aliases {
     })
   }
 
-  async #open(scope: string): Promise<ScopeTable> {
-    const open = await this.#with.scopes.open(scope)
-    if (open === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
-    return open
-  }
-
   async #change(
     { scope, alias, target, ifTarget }: AliasChange,
     change: (open: ScopeTable, before: (AliasInfo & AliasRecord) | undefined) => Promise<void>,
@@ -131,7 +126,8 @@ export class Aliases {
     if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
     if (typeof (ifTarget ?? '') !== 'string')
       throw new ControllerError('invalid-argument', 'ifTarget must be the name of a stream, or null')
-    const open = await this.#open(scope)
+    const open = await this.#with.scopes.open(scope)
+    if (open === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
     return this.#with.names.withLock(open, async () => {
       await change(open, (await this.list(open, alias))[0])
       const [after] = await this.list(open, alias)

@@ -74,13 +74,13 @@ export function aliasKind(streams: Streams): NameKind<Pick<AliasRecord, 'first' 
         case 'checkStreamExists':
         case 'getStreamConfiguration':
         case 'getEpochSegments':
+        case 'isStreamCutValid':
         case 'listCompletedTransactions':
         case 'listSubscribers':
         case 'noteTimestampFromWriter':
         case 'removeWriter':
           return call.on(target)
         case 'getSegmentsBetween':
-        case 'isStreamCutValid':
           // A cut has ids but no stream names.
           if (chain.length === 1) return call.on(target)
           break

@@ -13,6 +13,7 @@ import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
 import { addRateLimits } from './rate-limits.ts'
 import { activityRoutes } from './routes/activity.ts'
+import { aliasRoutes } from './routes/aliases.ts'
 import { chunkRoutes } from './routes/chunks.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { eventRoutes } from './routes/events.ts'
@@ -31,6 +32,7 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   eventRoutes,
   scopeRoutes,
   streamRoutes,
+  aliasRoutes,
   historyRoutes,
   chunkRoutes,
   groupRoutes,

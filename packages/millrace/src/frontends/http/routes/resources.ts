@@ -37,6 +37,7 @@ export const RESET_PREVIEW: Properties = {
 type Parameter =
   | 'scope'
   | 'stream'
+  | 'alias'
   | 'group'
   | 'reader'
   | 'table'
@@ -50,6 +51,7 @@ type Parameter =
 const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   scope: SCOPE,
   stream: NAME,
+  alias: NAME,
   group: NAME,
   reader: NAME,
   table: NAME,

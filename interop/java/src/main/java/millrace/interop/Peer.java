@@ -12,6 +12,7 @@ import io.pravega.client.stream.EventStreamReader;
 import io.pravega.client.stream.EventStreamWriter;
 import io.pravega.client.stream.EventWriterConfig;
 import io.pravega.client.stream.ReaderConfig;
+import io.pravega.client.stream.ReaderGroup;
 import io.pravega.client.stream.ReaderGroupConfig;
 import io.pravega.client.stream.Serializer;
 import io.pravega.client.stream.Stream;
@@ -28,6 +29,7 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * {@code Peer URI [CA]}: the Java client, driven by the {@link Commands} of another program. CA is a file with the authority for TLS.
@@ -40,6 +42,7 @@ import java.util.concurrent.TimeUnit;
  * group SCOPE GROUP STREAM...                     creates a reader group
  * read SCOPE GROUP READER COUNT                   reads COUNT events as a reader of the group, which it then leaves
  *                                                 -> event WRITER KEY SEQUENCE BYTES, for each
+ * share SCOPE GROUP READERS COUNT                 the same with several readers, which also ask for the unread bytes
  * batch SCOPE STREAM                              reads the whole stream -> event ..., for each
  * begin SCOPE STREAM                              begins a transaction -> transaction ID
  * find SCOPE STREAM ID                            opens a transaction that another program began -> status STATUS
@@ -89,6 +92,9 @@ public final class Peer {
                 return;
             case "read":
                 read(words);
+                return;
+            case "share":
+                share(words);
                 return;
             case "batch":
                 batch(words);
@@ -229,6 +235,35 @@ public final class Peer {
                     throw new AssertionError("no event for 30 s after " + got + " of " + count);
                 }
             }
+        }
+    }
+
+    private void share(String[] words) throws Exception {
+        AtomicInteger left = new AtomicInteger(Integer.parseInt(words[4]));
+        try (EventStreamClientFactory events = EventStreamClientFactory.withScope(words[1], config);
+                ReaderGroupManager groups = ReaderGroupManager.withScope(words[1], config);
+                ReaderGroup group = groups.getReaderGroup(words[2])) {
+            List<CompletableFuture<Void>> readers = new ArrayList<>();
+            for (int i = 0; i < Integer.parseInt(words[3]); i++) {
+                EventStreamReader<byte[]> reader = events.createReader("reader-" + i, words[2], Fixture.BYTES, ReaderConfig.builder().build());
+                readers.add(CompletableFuture.runAsync(() -> {
+                    try (reader) {
+                        while (left.get() > 0) {
+                            byte[] event = reader.readNextEvent(Readers.TURN_MS).getEvent();
+                            if (event != null) {
+                                tell(event);
+                                left.decrementAndGet();
+                            }
+                        }
+                    }
+                }, task -> new Thread(task).start()));
+            }
+            while (readers.stream().noneMatch(CompletableFuture::isDone)) {
+                group.getMetrics().unreadBytes();
+                TimeUnit.MILLISECONDS.sleep(100);
+            }
+            left.set(0);
+            Fixture.joinAll(readers);
         }
     }
 

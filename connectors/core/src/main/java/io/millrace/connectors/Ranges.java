@@ -39,7 +39,9 @@ final class Ranges {
   }
 
   Cut head() {
-    return Cut.of(stream.toString(), stream.await("read", stream.controller.getSegmentsAtTime(stream.name, 0)));
+    Map<Segment, Long> offsets = stream.await("read", stream.controller.getSegmentsAtTime(stream.name, 0));
+    offsets.keySet().forEach(stream::idOf);
+    return Cut.of(stream.toString(), offsets);
   }
 
   Cut tail() {
@@ -58,7 +60,15 @@ final class Ranges {
 
   List<Long> openSegments() {
     var current = stream.controller.getCurrentSegments(stream.name.getScope(), stream.name.getStreamName());
-    return ids(stream.await("use", current).getSegments());
+    List<Long> open = ids(stream.await("use", current).getSegments());
+    if (open.isEmpty()) requireNotContinued();
+    return open;
+  }
+
+  /** A switch seals a stream, but its last segments have successors. A job must not end as if it had read everything. */
+  private void requireNotContinued() {
+    List<Long> all = ids(stream.await("read", stream.controller.getSuccessors(head().toPravega())).getSegments());
+    if (!all.isEmpty()) stream.await("read", successors(all.get(all.size() - 1)));
   }
 
   Cut resolve(String option, String bound) {
@@ -228,7 +238,7 @@ final class Ranges {
     return stream.controller.getSuccessors(stream.segment(segment)).thenApply(found -> {
       Map<Long, List<Long>> successors = new TreeMap<>();
       found.getSegmentToPredecessor()
-          .forEach((next, before) -> successors.put(next.getSegment().getSegmentId(), new ArrayList<>(before)));
+          .forEach((next, before) -> successors.put(stream.idOf(next.getSegment()), new ArrayList<>(before)));
       return successors;
     });
   }
@@ -257,8 +267,8 @@ final class Ranges {
     return ranges.stream().flatMap(range -> range.predecessors().stream()).collect(Collectors.toSet());
   }
 
-  private static List<Long> ids(Collection<Segment> segments) {
-    return segments.stream().map(Segment::getSegmentId).sorted().collect(Collectors.toCollection(ArrayList::new));
+  private List<Long> ids(Collection<Segment> segments) {
+    return segments.stream().map(stream::idOf).sorted().collect(Collectors.toCollection(ArrayList::new));
   }
 
   private <T> Map<Long, T> forAll(Collection<Long> segments, Function<Long, CompletableFuture<T>> request) {

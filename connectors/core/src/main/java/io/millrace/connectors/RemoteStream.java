@@ -41,6 +41,14 @@ final class RemoteStream {
     return new Segment(name.getScope(), name.getStreamName(), id);
   }
 
+  /** Positions have no stream names, so a segment of another stream must not be taken for one of this stream. */
+  long idOf(Segment segment) {
+    if (segment.getStream().equals(name)) return segment.getSegmentId();
+    throw new MillraceException("Stream " + this + " is an alias or a set, or was switched: it leads to stream "
+        + segment.getStream().getScopedName() + ". The connector supports only one stream. Name that one in the option "
+        + "'stream', and run the job without its state");
+  }
+
   /** The action completes the sentence "Cannot ... stream scope/name". */
   <T> T await(String action, Future<T> result) {
     try {

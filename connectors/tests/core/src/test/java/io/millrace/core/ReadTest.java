@@ -56,6 +56,22 @@ class ReadTest {
   }
 
   @Test
+  @DisplayName("aliases: an alias, and a stream that was switched, fail instead of yielding wrong segments")
+  void aliases() {
+    TestStream old = server.createStream(2);
+    TestStream next = server.createStream(2);
+    String alias = old.name() + "-alias";
+    server.request("PUT", "/api/aliases/" + alias, "{\"target\":\"" + old.name() + "\"}");
+    assertFails("is an alias", () -> open(server.stream(alias)));
+    try (StreamClient client = open(old)) {
+      long segment = client.openSegments().get(0);
+      server.request("POST", "/api/aliases/" + alias + "/switch", "{\"target\":\"" + next.name() + "\"}");
+      assertFails("leads to stream " + next.name(), () -> client.successors(segment));
+      assertFails("leads to stream " + next.name(), client::tail);
+    }
+  }
+
+  @Test
   @DisplayName("advance: batches keep their limit, each key is in one range, and every cut can be a start")
   void advance() {
     TestStream stream = scaledStream();

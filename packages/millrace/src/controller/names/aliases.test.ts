@@ -1,0 +1,212 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  CreateStreamStatus,
+  GroupRetention,
+  type SegmentId,
+  TxnState,
+  TxnStatus,
+} from '../../protocol/controller/messages.ts'
+import type { ControllerService } from '../../protocol/controller/service.ts'
+import { splitSegmentId } from '../../protocol/names.ts'
+import { crashAt } from '../../testing/fakes/segments.ts'
+import {
+  type ControllerFixture,
+  cutOf,
+  fixed,
+  groupConfig,
+  openController,
+  streamConfig,
+  streamInfo,
+} from '../../testing/harness/controller.ts'
+import { begin, orders, request, segmentsOf } from '../../testing/harness/transaction.ts'
+
+const alias = { scope: 'shop', alias: 'orders' }
+const [v1, v2] = [streamInfo('shop/v1'), streamInfo('shop/v2')]
+const keeping = groupConfig('shop/g', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
+
+/** The alias `orders` points at `v1`. The streams `v1`, `v2` and `v3` have 3, 2 and 1 segments. */
+async function givenAlias(): Promise<ControllerFixture> {
+  const fixture = openController()
+  const { service } = fixture
+  await service.createScope({ scope: 'shop' })
+  for (const nth of [1, 2, 3])
+    await service.createStream(streamConfig(`shop/v${nth}`, { scalingPolicy: fixed(4 - nth) }))
+  await service.pointAlias({ ...alias, target: 'v1', ifTarget: null })
+  return fixture
+}
+
+/** `stream/number.epoch` */
+function show({ streamInfo: { stream }, segmentId }: SegmentId): string {
+  const { number, epoch } = splitSegmentId(segmentId)
+  return `${stream}/${number}.${epoch}`
+}
+
+async function current(service: ControllerService, info = orders): Promise<string[]> {
+  return (await service.getCurrentSegments(info)).segmentRanges.map(({ segmentId }) => show(segmentId))
+}
+
+async function head(service: ControllerService): Promise<string[]> {
+  const { segments } = await service.getSegments({ streamInfo: orders, timestamp: 0n })
+  return segments.map(({ segmentId }) => show(segmentId))
+}
+
+async function subscribed(service: ControllerService): Promise<string[]> {
+  const streams: string[] = []
+  for (const stream of ['v1', 'v2', 'v3'])
+    if ((await service.listSubscribers({ scope: 'shop', stream })).subscribers.length > 0)
+      streams.push(stream)
+  return streams
+}
+
+test('aliases: a switch gives the last segments successors in a fresh epoch of the next stream', async () => {
+  await using fixture = closing(await givenAlias())
+  const { service, fake } = fixture
+  deepStrictEqual(await current(service, streamInfo('shop/_MARKorders')), ['_MARKv1/0.0'])
+  await service.switchAlias({ ...alias, target: 'v2' })
+  deepStrictEqual(segmentsOf(fake, 'v1'), ['(0.0)', '(1.0)', '(2.0)'])
+  const { segments } = await service.getSegmentsImmediatelyFollowing({ streamInfo: v1, segmentId: 1n })
+  deepStrictEqual(
+    segments.map(({ segment, value }) => [show(segment.segmentId), value]),
+    [
+      ['v2/3.1', [0n, 1n]],
+      ['v2/4.1', [1n, 2n]],
+    ],
+  )
+  // Java's `unreadBytes()` while its group crosses the switch.
+  const rest = await service.getSegmentsBetween({ streamInfo: v2, from: cutOf({ '1.4': 0 }), to: new Map() })
+  deepStrictEqual(rest.segments.map(show), ['v2/4.1'])
+
+  deepStrictEqual((await service.switchAlias({ ...alias, target: 'v3' })).streams, ['v1', 'v2', 'v3'])
+  deepStrictEqual(await current(service), ['v3/5.1'])
+  deepStrictEqual(await current(service, v1), [])
+  deepStrictEqual(await head(service), ['v1/0.0', 'v1/1.0', 'v1/2.0'])
+})
+
+test('aliases: a writer that opens during a switch gets open segments', async () => {
+  await using fixture = closing(await givenAlias())
+  let isOver = false
+  const switching = fixture.service.switchAlias({ ...alias, target: 'v2' }).finally(() => (isOver = true))
+  const opening = async (open: () => Promise<readonly unknown[]>): Promise<void> => {
+    for (let more = true; more; more = !isOver) ok((await open()).length > 0)
+  }
+  const transaction = async (): Promise<readonly string[]> =>
+    (await begin({ service: fixture.service })).parts
+  await Promise.all([switching, opening(() => current(fixture.service)), opening(transaction)])
+})
+
+test('aliases: an open transaction stays with its stream after point, and aborts at a switch', async () => {
+  await using fixture = closing(await givenAlias())
+  const { service } = fixture
+  const first = await begin({ service })
+  await service.pointAlias({ ...alias, target: 'v2' })
+  strictEqual((await service.commitTransaction(request(first))).status, TxnStatus.SUCCESS)
+  const second = await begin({ service })
+  await service.switchAlias({ ...alias, target: 'v3' })
+  strictEqual((await service.checkTransactionState(request(second))).state, TxnState.ABORTED)
+  strictEqual((await service.commitTransaction(request(second))).status, TxnStatus.FAILURE)
+})
+
+test('aliases: after a crash at any step, a switch has happened entirely or not at all, and can be repeated', async () => {
+  for (let [nth, isDone] = [1, false]; !isDone; nth++) {
+    await using given = closing(await givenAlias())
+    const { fake } = given
+    await given.service.createReaderGroup(keeping)
+    await begin({ service: given.service })
+    await given.close()
+    const crashing = openController(fake, fake.connect(crashAt(nth, true)))
+    const change = { ...alias, target: 'v2', ifTarget: 'v1' }
+    isDone = await crashing.service.switchAlias(change).then(Boolean, () => false)
+    await crashing.close()
+
+    await using next = closing(openController(fake))
+    const isSwitched = (await current(next.service))[0]!.startsWith('v2/')
+    const sealed = segmentsOf(fake, 'v1').filter((segment) => segment.startsWith('('))
+    strictEqual(sealed.length, isSwitched ? 3 : 0, `step ${nth}`)
+    deepStrictEqual((await next.service.switchAlias(change)).streams, ['v1', 'v2'])
+    const following = await next.service.getSegmentsImmediatelyFollowing({ streamInfo: v1, segmentId: 1n })
+    deepStrictEqual(
+      following.segments.map(({ segment }) => show(segment.segmentId)),
+      await current(next.service),
+    )
+    deepStrictEqual(await subscribed(next.service), ['v1', 'v2'])
+  }
+})
+
+test('aliases: old streams can be truncated, and deleted oldest first', async () => {
+  await using fixture = closing(await givenAlias())
+  const { service, fake } = fixture
+  fake.append('shop/v1/0.#epoch.0', 100)
+  for (const target of ['v2', 'v3']) await service.switchAlias({ ...alias, target })
+  await service.truncateStream({ streamInfo: v1, cut: cutOf({ 0: 100, 1: 0, 2: 0 }) })
+  strictEqual((await service.getSegments({ streamInfo: orders, timestamp: 0n })).segments[0]!.offset, 100)
+  deepStrictEqual(await current(service, v1), [])
+
+  await rejects(service.deleteStream(v2), /Delete shop\/v1 first/)
+  await service.deleteStream(v1)
+  await service.createStream(streamConfig('shop/v1'))
+  deepStrictEqual(await head(service), ['v2/0.0', 'v2/1.0'])
+  deepStrictEqual((await service.switchAlias({ ...alias, target: 'v1' })).streams, ['v2', 'v3', 'v1'])
+  await service.deleteScopeRecursive({ scope: 'shop' })
+  await service.createScope({ scope: 'shop' })
+  deepStrictEqual(await service.listAliases({ scope: 'shop' }), { aliases: [] })
+})
+
+test('aliases: a subscription follows a switch, moves with a reset after point, and ends with its group', async () => {
+  await using fixture = closing(await givenAlias())
+  const { service } = fixture
+  await service.createReaderGroup(keeping)
+  await service.switchAlias({ ...alias, target: 'v2' })
+  await service.pointAlias({ ...alias, target: 'v3' })
+  deepStrictEqual(await subscribed(service), ['v1', 'v2'])
+  await service.updateReaderGroup(keeping)
+  deepStrictEqual(await subscribed(service), ['v3'])
+  await service.deleteAlias(alias)
+  await service.deleteReaderGroup({ ...keeping, readerGroup: 'g' })
+  deepStrictEqual(await subscribed(service), [])
+})
+
+test('aliases: bad input is refused by name, and changes nothing', async () => {
+  await using fixture = closing(await givenAlias())
+  const { service, fake } = fixture
+  await service.switchAlias({ ...alias, target: 'v2' })
+  await service.createStream(streamConfig('shop/closed'))
+  await service.sealStream(streamInfo('shop/closed'))
+  const stored = (): unknown => [
+    [...fake.tables.keys()].map((table) => fake.dump(table)),
+    segmentsOf(fake, 'v3'),
+  ]
+  const before = stored()
+  for (const change of [service.pointAlias, service.switchAlias]) {
+    await rejects(change({ ...alias, target: 'none' }), /not-found: Stream shop\/none does not exist/)
+    await rejects(change({ ...alias, target: 'closed' }), /stream-sealed: Stream shop\/closed/)
+    await rejects(change({ ...alias, target: 'orders' }), /must be a stream, not the alias shop\/orders/)
+    await rejects(change({ ...alias, target: '_MARKv3' }), /Invalid stream name/)
+    for (const ifTarget of ['v1', null])
+      await rejects(change({ ...alias, target: 'v3', ifTarget }), /conflict: .* points at shop\/v2/)
+  }
+  await rejects(
+    service.pointAlias({ ...alias, alias: 'v3', target: 'v2' }),
+    /The stream shop\/v3 has this name/,
+  )
+  await rejects(
+    service.switchAlias({ ...alias, alias: 'none', target: 'v3' }),
+    /There is no alias shop\/none/,
+  )
+  await rejects(service.switchAlias({ ...alias, target: 'v1' }), /shop\/v1 is already a stream of the alias/)
+  for (const end of [service.sealStream, service.deleteStream]) {
+    await rejects(end(v2), /the alias shop\/orders points at it/)
+    await rejects(end(orders), /shop\/orders is an alias/)
+  }
+  strictEqual(
+    (await service.createStream(streamConfig('shop/orders'))).status,
+    CreateStreamStatus.STREAM_EXISTS,
+  )
+  await using old = closing(openController(fake, fake.connect(), { isUpgraded: () => false }))
+  await rejects(old.service.pointAlias({ ...alias, alias: 'other', target: 'v3' }), /upgrade --finish/)
+  deepStrictEqual(stored(), before)
+})
+
+function closing(fixture: ControllerFixture): ControllerFixture & AsyncDisposable {
+  return { ...fixture, [Symbol.asyncDispose]: fixture.close }
+}

@@ -1,0 +1,65 @@
+import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
+import { slowTest } from '../../../testing/size.ts'
+
+const PATH = '/api/aliases/shop/orders'
+
+test('aliases over HTTP: point, switch, list and delete', async (t) => {
+  const { call, store } = await serveHttp(t)
+  for (const name of ['shop/v1', 'shop/v2']) await store.stream(name, { key: null }).create()
+  const point = { method: 'PUT', json: { target: 'v1', ifTarget: null } }
+  await answer(call(PATH, point))
+  await answer(call('/api/aliases/shop/all', point))
+  const info = { name: 'shop/orders', target: 'shop/v2', streams: ['shop/v1', 'shop/v2'] }
+  deepStrictEqual(await answer(call(`${PATH}/switch`, { json: { target: 'shop/v2' } })), info)
+  strictEqual((await refusal(call(PATH, point), 409)).code, 'conflict')
+  await refusal(call(PATH, { method: 'PUT', json: { target: 'other/v1' } }), 400)
+  await refusal(call('/api/streams/shop/v2', { method: 'DELETE' }), 409)
+  deepStrictEqual(await answer(call('/api/aliases?limit=1')), {
+    items: [{ ...info, name: 'shop/all' }],
+    next: 'shop/all',
+  })
+  deepStrictEqual(await answer(call('/api/aliases?after=shop/all')), { items: [info] })
+  await answer(call(PATH, { method: 'DELETE' }))
+  for (const method of ['GET', 'DELETE']) await refusal(call(PATH, { method }), 404)
+})
+
+test('aliases over HTTP: only the rights on the streams count', async (t) => {
+  const on = (stream: string, permission: string): string => `prn::/scope:shop/stream:${stream},${permission}`
+  const users = {
+    named: on('orders', 'READ_UPDATE'),
+    first: `${on('v1', 'WRITE')};${on('v1', 'READ')}`,
+    second: `prn::/scope:shop,READ_UPDATE;${on('v2', 'READ_UPDATE')}`,
+    stranger: on('other', 'READ_UPDATE'),
+  }
+  const { call, store } = await serveHttp(t, { users })
+  for (const name of ['shop/v1', 'shop/v2']) await store.stream(name, { key: null }).create()
+  await store.alias('shop/orders').point('v1')
+  const write = (as: string): Promise<Response> =>
+    call('/api/streams/shop/orders/events?key=k', { as, json: 1 })
+  ok((await write('first')).ok)
+  match((await refusal(write('named'), 403)).detail, /shop\/v1/)
+  doesNotMatch((await refusal(write('stranger'), 403)).detail, /v1/)
+  deepStrictEqual(await answer(call('/api/aliases?scope=shop', { as: 'second' })), { items: [] })
+  await refusal(call(PATH, { as: 'named', method: 'DELETE' }), 403)
+  // A switch would seal v1.
+  for (const json of [{ target: 'v2' }, { target: 'v2', ifTarget: 'v1' }])
+    await refusal(call(`${PATH}/switch`, { as: 'second', json }), 403)
+
+  await store.alias('shop/orders').switch('v2')
+  await refusal(write('first'), 403)
+  ok((await write('second')).ok)
+})
+
+slowTest('aliases over HTTP: retention goes on in a stream that was switched', async (t) => {
+  const { call, store } = await serveHttp(t)
+  const old = store.stream<number>('shop/v1', { key: null, create: { retention: { ageMs: 1000 } } })
+  await store.stream('shop/v2', { key: null }).create()
+  await old.write(1)
+  await store.alias('shop/orders').point('v1')
+  await answer(call(`${PATH}/switch`, { json: { target: 'v2' } }))
+  const signal = AbortSignal.timeout(60_000)
+  while ((await old.info({ signal })).bytes > 0) await sleep(100)
+})
