@@ -13,7 +13,7 @@ export type { ConsumeOptions } from './client/group/consume.ts'
 export type { Lag } from './client/group/lag.ts'
 export type { Group, GroupOptions, GroupReadOptions, GroupSegmentsOptions } from './client/group/group.ts'
 export type { GroupSegment } from './client/group/handout.ts'
-export type { Retention, Scaling, StreamPolicy, Tiering } from './client/metadata/policy.ts'
+export type { Guarantee, Retention, Scaling, StreamPolicy, Tiering } from './client/metadata/policy.ts'
 export type { GroupReader, Reader, ReadOptions, SegmentPart, StreamReader } from './client/read/reader.ts'
 export type { SegmentInfo, SegmentsOptions } from './client/parts/segments.ts'
 export type { Closeable } from './client/store-context.ts'
@@ -24,6 +24,15 @@ export type {
   StandardSchemaResult,
   StandardSchemaV1,
 } from './client/schema.ts'
+export type { Scope } from './client/scope.ts'
+export type {
+  ExceededLimit,
+  Quota,
+  ScopeSettings,
+  ScopeUpdate,
+  ScopeUsage,
+  SoftLimit,
+} from './protocol/tenants.ts'
 export type { State, StateOptions } from './client/state/state.ts'
 export type { Credentials, CredentialsSource } from './client/wire/credentials.ts'
 export type { Wait } from './client/wire/segment-calls.ts'

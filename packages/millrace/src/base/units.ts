@@ -14,3 +14,8 @@ export function readSize(text: string): number {
   const match = /^(\d+(?:\.\d+)?)\s*([kmgt]?)i?b?$/i.exec(text.trim())
   return match === null ? Number.NaN : Math.round(Number(match[1]) * SIZES[match[2]!.toLowerCase()]!)
 }
+
+/** Converts a rate such as `50MB/s` to bytes per second. The units are those of `readSize`, and `/s` is optional. */
+export function readRate(text: string): number {
+  return readSize(text.trim().replace(/\/s$/, ''))
+}

@@ -21,6 +21,10 @@ export function showBytes(bytes: number): string {
   return `${value.toFixed(1)} ${UNITS[unit]}`
 }
 
+export function showRate(bytesPerSecond: number): string {
+  return `${showBytes(bytesPerSecond)}/s`
+}
+
 export function showSeconds(ms: number): string {
   return `${(ms / 1000).toFixed(1)} s`
 }

@@ -1,6 +1,6 @@
 /** Parsers for the arguments of options. */
 import { InvalidArgumentError } from 'commander'
-import { readSize, readSpan } from '../base/units.ts'
+import { readRate, readSize, readSpan } from '../base/units.ts'
 import { looksLikeStreamCut } from '../protocol/stream-cut.ts'
 import type { Position } from '../client/read/positions.ts'
 
@@ -12,6 +12,10 @@ export function parseDuration(text: string): number {
 /** In bytes. */
 export function parseSize(text: string): number {
   return checked(readSize(text), 'It must be a number of bytes, such as 4096, 64KiB or 10GiB.')
+}
+
+export function parseBytesPerSecond(text: string): number {
+  return checked(readRate(text), 'It must be a rate, such as 512KiB/s or 2MB/s.')
 }
 
 /** Help text for options that take a position. */

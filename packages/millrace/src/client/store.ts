@@ -20,6 +20,7 @@ import { KeyHashes } from './write/key-hashes.ts'
 import { Tokens } from './wire/tokens.ts'
 import { SlabPool } from './write/slabs.ts'
 import { type Closeable, openPool, type StoreContext } from './store-context.ts'
+import { type Scope, scopeHandle } from './scope.ts'
 import { type State, StateHandle, type StateOptions } from './state/state.ts'
 import { Meter, type ReaderStats, type WriterStats } from './stats.ts'
 import type { StorePool } from './wire/store-pool.ts'
@@ -97,6 +98,12 @@ export interface Store extends Closeable {
    * ```
    */
   state<S, C>(name: string, options: StateOptions<S, C>): State<S, C>
+  /**
+   * Returns a handle to the quota and usage of a scope. This does no I/O.
+   *
+   * @throws `invalid-argument` for an invalid name.
+   */
+  scope(name: string): Scope
   /**
    * Issues a token that lets a browser read or write one stream for a short time. It survives server restarts. It ends
    * early if this client's credentials expire, or if its user or API token is removed or loses the permission.
@@ -292,6 +299,11 @@ class StoreHandle implements Store {
   state<S, C>(name: string, options: StateOptions<S, C>): State<S, C> {
     this.#closing.signal.throwIfAborted()
     return new StateHandle(this.#context, parseStreamName(name), options)
+  }
+
+  scope(name: string): Scope {
+    this.#closing.signal.throwIfAborted()
+    return scopeHandle(this.#context.controller, name)
   }
 
   token(options: TokenOptions): Promise<string> {

@@ -117,7 +117,7 @@ export interface StreamOptions<T> {
  *
  * Calls have no timeout. They retry through outages until they succeed or their `signal` aborts. Besides the codes
  * listed on each method, calls can reject with `stream-not-found`, `invalid-argument`, `unauthorized`, `disk-full`,
- * `memory-full`, `data-loss`, `unavailable` and `closed`.
+ * `memory-full`, `quota-exceeded`, `no-capacity`, `data-loss`, `unavailable` and `closed`.
  */
 export interface Stream<T = Json> {
   /** The full name, `scope/stream`. */
@@ -667,7 +667,14 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   /** Pravega's server silently drops the fields that Millrace has added to its protocol. */
-  #checkSupported(policy: StreamPolicy, { retentionPolicy, tiering }: StreamConfig): void {
+  #checkSupported(
+    policy: StreamPolicy,
+    { retentionPolicy, tiering, guaranteedBytesPerSecond }: StreamConfig,
+  ): void {
+    if (policy.guarantee && guaranteedBytesPerSecond === undefined) {
+      const problem = `The server has no guarantees, and has set only the rest of the policy of ${this.name}. Upgrade it, or omit \`guarantee\``
+      throw new MillraceError('unsupported', problem, { stream: this.name })
+    }
     if (hasTiering(policy) && tiering === undefined) {
       const problem = `The server has no tiering policies, and has set only the rest of the policy of ${this.name}. Upgrade it, or omit \`tiering\``
       throw new MillraceError('unsupported', problem, { stream: this.name })
@@ -851,7 +858,7 @@ export class StreamHandle<T> implements Stream<T> {
       throw new MillraceError('internal', `The controller failed to create ${this.name}`, {
         stream: this.name,
       })
-    if (hasTwoLimits(policy) || hasTiering(policy))
+    if (hasTwoLimits(policy) || hasTiering(policy) || policy.guarantee)
       this.#checkSupported(policy, await this.#metadata.config())
     return true
   }

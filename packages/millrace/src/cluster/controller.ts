@@ -21,6 +21,7 @@ import {
 } from '../protocol/controller/service.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth } from '../protocol/segment-load.ts'
+import type { ScopeUsage, TenantDemand, TenantRules } from '../protocol/tenants.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { SharedLog } from '../segment-store/shared-log/shared-log.ts'
@@ -59,6 +60,8 @@ export interface ControllerHost {
         guard(service: ControllerService): ControllerService
       }
     | undefined
+  /** Enforces the rules of tenants in this process. */
+  readonly tenants: { setRules(rules: TenantRules): void; demand(): TenantDemand }
   /** See `SegmentServer.takeInside`. */
   takeInside(connection: PeerConnection): (reason: Error) => void
 }
@@ -125,6 +128,10 @@ export class ClusterController {
     return this.#active?.controller.stats() ?? IDLE
   }
 
+  tenants(): readonly ScopeUsage[] {
+    return this.#active?.controller.tenants() ?? []
+  }
+
   async createTransactionSegment(segment: string): Promise<void> {
     const { refusal } = await this.#parts.routes.forward(CONTROLLER_CONTAINER, (to) =>
       this.#parts.peers.call(to, 'createTransactionSegment', { segment }),
@@ -182,9 +189,11 @@ export class ClusterController {
       return { response: await active.controller.topics(name, request as never) }
     },
 
-    report: async ({ term, tokens, isRepeat }): Promise<Report> => {
-      const { store, log, access } = this.#parts
+    report: async ({ term, tokens, isRepeat, rules }): Promise<Report> => {
+      const { store, log, access, tenants } = this.#parts
       this.#requireLatest(term)
+      const demand = tenants.demand()
+      if (rules !== undefined) tenants.setRules(rules)
       this.#reportedGrowth = [...(isRepeat ? this.#reportedGrowth : []), ...store.loads.grown.take()]
       return {
         loads: store.loads.loads(),
@@ -193,6 +202,7 @@ export class ClusterController {
         isDiskFull: store.isDiskFull,
         hasCorruption: store.containers.some(({ failure }) => failure?.code === 'damaged'),
         logged: log.takeLoads(),
+        demand,
         tokens: this.#active?.term === term ? tokens?.version : tokens && access?.tokens?.follow(tokens),
       }
     },
@@ -202,6 +212,11 @@ export class ClusterController {
       const served = this.#parts.served()
       const done = await this.#parts.store.deleteAllIn(scope, this.#known.ended.signal)
       return { containers: done.filter((id) => served.includes(id)) }
+    },
+
+    bytesOf: async ({ scopes }) => {
+      const bytes = await this.#parts.store.bytesOf(scopes)
+      return { containers: [...bytes.keys()], bytes }
     },
 
     tablesIn: async ({ scope }) => ({
@@ -240,6 +255,19 @@ export class ClusterController {
       memory: {
         add: (scope, bytes) => memory.add(scope, bytes),
         shortage: (scope) => reports.shortage(scope),
+      },
+      tenants: {
+        measure: async (scopes) => {
+          const replies = await this.#askOwners(
+            (id) => peers.call(id, 'bytesOf', { scopes }, { signal }),
+            signal,
+          )
+          // A container that has moved meanwhile is in two replies.
+          return new Map(replies.flatMap(({ bytes }) => [...bytes])).values()
+        },
+        publish: async (rules) => {
+          if (reports.setRules(rules)) await within(host.clock, PATIENCE_MS, () => reports.ask())
+        },
       },
       mayHaveCorruption: () => reports.hasCorruption,
       // Only the owner knows. The cost is a few needless requests.

@@ -7,6 +7,7 @@ import type { CallContext, RpcName } from '../protocol/controller/service.ts'
 import type { TopicCalls } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
 import type { Arrivals, ArrivalsQuery } from '../protocol/stream-history.ts'
+import type { TenantDemand, TenantRules } from '../protocol/tenants.ts'
 import type { Position } from '../segment-store/shared-log/backend.ts'
 import type { Destination } from './peer-port.ts'
 import type { Roster } from './roster.ts'
@@ -39,7 +40,13 @@ export interface PeerCalls {
   /** See `Broker.serve`. */
   broker(request: { request: object }): Promise<{ response: object }>
   /** The controller asks each node once a second. `isRepeat` says that the previous reply was lost. */
-  report(request: { term: number; tokens: TokenFeed | undefined; isRepeat: boolean }): Promise<Report>
+  report(request: {
+    term: number
+    tokens: TokenFeed | undefined
+    isRepeat: boolean
+    /** This node's share. Absent until the controller has read them: the node then keeps those that it has. */
+    rules?: TenantRules | undefined
+  }): Promise<Report>
   /** See `Archive.chunksOf`. */
   chunks(request: { segment: string; after: number }): Promise<Elsewhere | { chunks: ArchivedChunk[] }>
   /** All segments are in the container. */
@@ -50,6 +57,10 @@ export interface PeerCalls {
   /** The replies list the containers for which they hold. */
   deleteAllIn(request: { term: number; scope: string }): Promise<{ containers: number[] }>
   tablesIn(request: { scope: string }): Promise<{ containers: number[]; tables: string[] }>
+  /** See `SegmentStore.bytesOf`. */
+  bytesOf(request: {
+    scopes: readonly string[]
+  }): Promise<{ containers: number[]; bytes: Map<number, Map<string, number>> }>
 }
 
 export type Caller = Pick<CallContext, 'authorization' | 'peer' | 'remoteAddress' | 'hasCredentials'>
@@ -93,4 +104,5 @@ export interface Report {
   /** See `SharedLog.takeLoads`. */
   readonly logged: readonly (readonly [container: number, bytes: number])[]
   readonly tokens: TokenFeed['version'] | undefined
+  readonly demand?: TenantDemand
 }

@@ -1,4 +1,5 @@
-/** What the controller knows about all nodes. It asks each for a report once a second, and gives it the tokens' keys. */
+/** What the controller knows about all nodes. It asks each for a report once a second, and gives it the tokens' keys and its share of the tenants' rules. */
+import { isDeepStrictEqual } from 'node:util'
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Clock, Timer } from '../base/host.ts'
 import { CoalescedRuns } from '../base/queues.ts'
@@ -7,12 +8,14 @@ import type { GrowthSource } from '../controller/retention/retainer.ts'
 import type { Volume } from '../controller/stream/segment-budget.ts'
 import { SYSTEM_SCOPE } from '../protocol/names.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
+import type { TenantRules } from '../protocol/tenants.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import { scopeOf } from '../segment-store/state/state-memory.ts'
 import { Balancer } from './balance.ts'
 import type { Report } from './peer-calls.ts'
 import type { Peers } from './peers.ts'
 import type { Rosters } from './rosters.ts'
+import { sharesOf } from './shares.ts'
 
 export const REPORT_MS = 1000
 /** Batches the revocations of many deletions. */
@@ -43,6 +46,9 @@ export class Reports implements LoadSource, GrowthSource, Volume {
   #onAppended: (() => void) | undefined
   #onGrown: (() => void) | undefined
   #soon: Timer | undefined
+  #rules: TenantRules | undefined
+  /** Divided at the start of each round, so that the shares of one round add up to the limits. */
+  #shares = new Map<MemberId, TenantRules>()
 
   constructor(parts: ReportsParts) {
     this.#parts = parts
@@ -53,10 +59,20 @@ export class Reports implements LoadSource, GrowthSource, Volume {
     parts.signal.addEventListener('abort', () => (stop(), this.#soon?.cancel()))
   }
 
+  /** The next round delivers the rules. Returns whether they differ from the last ones. */
+  setRules(rules: TenantRules): boolean {
+    const isNew = !isDeepStrictEqual(rules, this.#rules ?? new Map())
+    this.#rules = rules
+    return isNew
+  }
+
   /** Resolves when all members have answered or failed. */
   async ask(): Promise<void> {
     const ids = this.#parts.rosters.current.members.map(({ id }) => id)
     for (const id of this.#reporters.keys()) if (!ids.includes(id)) this.#reporters.delete(id)
+    const demands = ids.map((id) => this.#reporters.get(id)?.last?.demand)
+    const shares = this.#rules === undefined ? [] : sharesOf(this.#rules, demands)
+    this.#shares = new Map(shares.map((rules, nth) => [ids[nth]!, rules]))
     await Promise.all(
       ids.map((id) => {
         const reporter: Reporter = this.#reporters.get(id) ?? {
@@ -75,7 +91,12 @@ export class Reports implements LoadSource, GrowthSource, Volume {
     if (signal.aborted) return
     const tokens = this.#parts.tokens()
     if (tokens !== undefined) tokens.onRevoked = this.#askSoon
-    const request = { term, tokens: tokens?.feed(term, reporter.last?.tokens), isRepeat: reporter.isRepeat }
+    const request = {
+      term,
+      tokens: tokens?.feed(term, reporter.last?.tokens),
+      isRepeat: reporter.isRepeat,
+      rules: this.#shares.get(id),
+    }
     const report = await peers.call(id, 'report', request, { signal }).catch(() => undefined)
     reporter.isRepeat = report === undefined
     if (report === undefined) return

@@ -22,6 +22,7 @@ import {
 } from '../protocol/controller/service.ts'
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { ScopeUsage } from '../protocol/tenants.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams } from './autoscale/remembered-streams.ts'
 import { scalableStreams } from './autoscale/scalable-streams.ts'
@@ -58,6 +59,7 @@ import { tableCalls } from './calls/tables.ts'
 import { tenantCalls } from './calls/tenants.ts'
 import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
+import { type TenantOptions, Tenants, type TenantSite } from './tenant/tenants.ts'
 import { topicCalls } from './topics.ts'
 import { transactionCalls } from './calls/transactions.ts'
 import { type TransactionLimits, transactionLimits } from './transaction/lifecycle.ts'
@@ -106,6 +108,8 @@ export interface ControllerOptions extends Endpoints {
   readonly history?: HistoryLimits | undefined
   /** Called with `scope/stream` once a scale is stored, whatever its cause. */
   readonly onScale?: ((stream: string) => void) | undefined
+  /** If absent, no bytes are counted, and only the quotas on streams and segments are enforced. */
+  readonly tenants?: TenantOptions
   /** If absent, streams scale only on request. */
   readonly autoScaling?: {
     readonly loads: LoadSource
@@ -136,6 +140,7 @@ export interface ControllerSite
   readonly format: () => number
   readonly loads: LoadSource
   readonly growth: GrowthSource
+  readonly tenants: TenantSite
   readonly isCluster?: boolean
 }
 
@@ -160,6 +165,8 @@ export interface Controller {
   /** Makes a service that passes its calls on to `unresolved` accept aliases and sets. */
   resolving(service: ControllerService): ControllerService
   stats(): ControllerStats
+  /** The scopes that have settings, with their usage as of the last check. */
+  tenants(): readonly ScopeUsage[]
   /**
    * Resumes the work of the previous controller, which the first call would otherwise trigger. Retries until the store
    * is reachable. Resolves when the work has started or the controller is closed. Never rejects.
@@ -168,7 +175,7 @@ export interface Controller {
   /**
    * Executes work that earlier controllers postponed for corrupt containers that have since been repaired. Do not serve
    * writers before this resolves: a writer could append to a segment that the stream has already replaced, and those
-   * events would be lost or reordered.
+   * events would be lost or reordered. It also publishes the rules of tenants.
    *
    * Failed work is retried later. Resolves after the first attempt, or after 10 s, because on a full disk the work may
    * depend on clients freeing space. Never rejects.
@@ -193,7 +200,10 @@ export function createController(options: ControllerOptions): Controller {
   const parts = { ...options, onFailure, closing: interrupting.signal }
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
-  const { scopes, streams, transactions, watermarks, retainer, resolver, aliases } = assemble(parts, queue)
+  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases } = assemble(
+    parts,
+    queue,
+  )
   const calls: ControllerService = {
     ...scopeCalls(scopes, streams),
     ...aliases.calls,
@@ -210,7 +220,7 @@ export function createController(options: ControllerOptions): Controller {
     ...watermarkCalls(watermarks),
     ...groupCalls(scopes, host.random),
     ...tableCalls(scopes),
-    ...tenantCalls(scopes),
+    ...tenantCalls(tenants),
   }
   const topics = topicCalls({
     scopes,
@@ -233,7 +243,12 @@ export function createController(options: ControllerOptions): Controller {
     if (caughtUp === undefined) {
       const tried = new AbortController()
       caughtUp = pause(host.clock, CATCH_UP_MS_MAX, tried.signal, { weak: true })
-      void track(retryWithBackoff(() => streams.resume().finally(() => tried.abort())))
+      const attempt = async (): Promise<void> => {
+        const done = await Promise.allSettled([streams.resume(), tolerateCorruption(tenants.load())])
+        tried.abort()
+        for (const each of done) if (each.status === 'rejected') throw each.reason
+      }
+      void track(retryWithBackoff(attempt))
     }
     return caughtUp
   }
@@ -351,6 +366,7 @@ export function createController(options: ControllerOptions): Controller {
       watermarkWriters: watermarks.writers,
       ...transactions.stats(),
     }),
+    tenants: () => tenants.all(),
     start,
     catchUp,
     topics: (async (name, request) => {
@@ -373,6 +389,7 @@ export function createController(options: ControllerOptions): Controller {
         ...running,
         transactions.close(),
         watermarks.close(),
+        tenants.close(),
         autoScaler?.close(),
         retainer?.close(),
       ])
@@ -421,6 +438,7 @@ const NOT_CAUSED_BY_CALLER: ReadonlySet<string> = new Set([
 ])
 
 const NO_LIMIT: ScopeMemory = { add: () => undefined, shortage: () => undefined }
+const UNMEASURED: TenantSite = { measure: async () => [], publish: async () => undefined }
 const NEVER_FULL: Volume = {
   isDiskFull: false,
   measure: () => Promise.resolve(),
@@ -437,6 +455,7 @@ function assemble(
 ): {
   scopes: Scopes
   streams: Streams
+  tenants: Tenants
   transactions: Transactions
   watermarks: Watermarks
   retainer: Retainer | undefined
@@ -473,6 +492,7 @@ function assemble(
     mayHaveCorruption: options.mayHaveCorruption,
     memory,
     isNameTaken: async (open, name) => (await names.find(open, name)) !== undefined,
+    tenants: (): Tenants => tenants,
     onScale: options.onScale,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),
@@ -522,6 +542,7 @@ function assemble(
       names,
       closing,
       clientTablesIn: options.tablesIn ?? (async () => []),
+      onTenant: (scope, tenant) => tenants.onScope(scope, tenant),
       deleteRest: options.deleteAllIn ?? (async () => undefined),
       records: new Records(stored, { codec: SCOPE_CODEC, cacheBytesMax: cacheBytesMax / 8 }),
     },
@@ -543,8 +564,15 @@ function assemble(
     kinds: { alias: aliasKind(streams) },
     chainOf: (open, stream) => chainOf(streams, open, stream),
   }
+  const tenants: Tenants = new Tenants({
+    ...(options.tenants ?? UNMEASURED),
+    clock,
+    now: () => time.now(),
+    scopes,
+    streams,
+  })
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments })
-  return { scopes, streams, transactions, watermarks, retainer, resolver, aliases }
+  return { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases }
 }
 
 function wallTime(clock: Clock): StoreTime {

@@ -3,7 +3,6 @@ import { unreachable } from '../base/assert.ts'
 import type { Random } from '../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
-import type { ScopeSettings } from '../protocol/tenants.ts'
 import { Directory, type ListedName } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/queues.ts'
@@ -14,6 +13,7 @@ import { pagesOf, type RecordKey, type Records } from './records/records.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
 import type { Tables } from './table/tables.ts'
+import type { TenantRecord } from './tenant/settings.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import type { Transactions } from './transaction/transactions.ts'
 import { Workflow } from './records/workflow.ts'
@@ -31,7 +31,7 @@ export interface ScopeRecord {
    */
   readonly id: string
   /** Absent until something is set. Earlier releases keep this field, and ignore it. */
-  readonly tenant?: ScopeSettings
+  readonly tenant?: TenantRecord
 }
 
 export const SCOPE_CODEC: RecordCodec<ScopeRecord> = plainCodec('scope')
@@ -72,6 +72,8 @@ export class Scopes {
       closing: AbortSignal
       /** Deletes the segments that remain in a scope after its streams and groups are gone. */
       deleteRest: (scope: string) => Promise<unknown>
+      /** Called after each write of a scope's record. A scope that is being deleted has no settings. */
+      onTenant: (scope: ScopeTable, tenant: TenantRecord | undefined) => void
     },
     groupsOf: (scopes: ScopeTables) => Groups,
   ) {
@@ -96,6 +98,8 @@ export class Scopes {
         written: ({ key }, record) => {
           const isListed = record !== undefined && record.state.kind !== 'deleting'
           this.#directory.update(SCOPES_TABLE, key, isListed ? [] : undefined)
+          const open = { scope: key, table: tableOf(key, record?.id ?? '') }
+          dependencies.onTenant(open, isListed ? record.tenant : undefined)
         },
         invalidate: () => this.#directory.forget(SCOPES_TABLE),
       },
@@ -171,6 +175,14 @@ export class Scopes {
           yield { scope: key, table: tableOf(key, record.id) }
   }
 
+  /** The active scopes that have settings, unordered. */
+  async *everyTenant(): AsyncGenerator<ScopeTable & { readonly tenant: TenantRecord }> {
+    for await (const page of this.#records.list(SCOPES_TABLE, ''))
+      for (const { key, record } of page)
+        if (record.state.kind === 'active' && record.tenant !== undefined)
+          yield { scope: key, table: tableOf(key, record.id), tenant: record.tenant }
+  }
+
   /** The groups of all scopes that subscribe to streams of this name. */
   async subscribersOf(stream: StreamName): Promise<readonly Subscriber[]> {
     const all: Subscriber[] = []
@@ -208,11 +220,11 @@ export class Scopes {
   /** Resolves with the result of `change` once it is stored, or with undefined if the scope does not exist. */
   changeTenant(
     scope: string,
-    change: (before: ScopeSettings | undefined) => ScopeSettings,
-  ): Promise<ScopeSettings | undefined> {
-    return this.#workflow.change<ScopeSettings | undefined>(keyOf(scope), (record) => {
-      if (record === undefined) return { answer: undefined }
-      const tenant = change(record.tenant)
+    change: (before: TenantRecord | undefined) => TenantRecord | undefined,
+  ): Promise<TenantRecord | undefined> {
+    return this.#workflow.change<TenantRecord | undefined>(keyOf(scope), (record) => {
+      const tenant = record && change(record.tenant)
+      if (record === undefined || tenant === undefined) return { answer: undefined }
       return { next: { ...record, tenant }, answerFor: () => tenant }
     })
   }

@@ -20,8 +20,9 @@ export interface Quota {
 
 /** What an administrator has set for a scope. */
 export interface ScopeSettings {
+  /** Empty if the scope has no limits. */
   readonly quota: Quota
-  /** The scope's share of a saturated server, relative to other scopes. Default: 1. */
+  /** The scope's share of a saturated server, relative to other scopes: an integer from 1 to 1000. Default: 1. */
   readonly weight: number
 }
 
@@ -31,6 +32,7 @@ export interface ScopeUpdate {
   readonly weight?: number | null | undefined
 }
 
+/** The fields of a {@link Quota} that have a grace period. */
 export type SoftLimit = 'bytes' | 'streams' | 'segments'
 
 /** A soft limit that a scope exceeds. */
@@ -55,6 +57,7 @@ export interface ScopeUsage extends ScopeSettings {
   readonly guaranteedBytesPerSecond: number
   /** The write rate that is guaranteed to each segment of a stream. */
   readonly guarantees: readonly { readonly stream: string; readonly bytesPerSecond: number }[]
+  /** Empty while the scope is within its quota. */
   readonly exceeded: readonly ExceededLimit[]
 }
 

@@ -4,6 +4,7 @@
  */
 import { Histogram } from '../base/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
+import { visitInSlices } from '../base/slices.ts'
 import { pause } from '../base/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
@@ -307,6 +308,23 @@ export class SegmentStore {
         .filter((name) => container.find(name)?.attributes.has(TABLE_ID))
         .flatMap((name) => tableOfStream(name.split('/')[1]!) ?? []),
     )
+  }
+
+  /** The bytes that each scope stores in each container that is here, in the log or in the archive. */
+  async bytesOf(scopes: readonly string[]): Promise<Map<number, Map<string, number>>> {
+    const wanted = new Set(scopes)
+    const all = new Map<number, Map<string, number>>()
+    for (const { id, segments, failure } of this.containers) {
+      if (failure?.code === 'moved') continue
+      const bytes = new Map<string, number>()
+      await visitInSlices(this.host.clock, segments, ({ name, table, length, startOffset }) => {
+        const scope = name.slice(0, name.indexOf('/'))
+        if (wanted.has(scope))
+          bytes.set(scope, (bytes.get(scope) ?? 0) + (table?.bytes ?? length - startOffset))
+      })
+      all.set(id, bytes)
+    }
+    return all
   }
 
   /**

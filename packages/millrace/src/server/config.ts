@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
 import { textOfFile } from '../base/text.ts'
-import { readSize, readSpan } from '../base/units.ts'
+import { readRate, readSize, readSpan } from '../base/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
 import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
 import { userNameProblem } from '../protocol/names.ts'
@@ -56,6 +56,8 @@ export interface ServerConfig extends ClusterConfig {
   readonly retention: Retention | undefined
   /** Size limits in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
+  /** The write rate that this process sustains, in bytes per second. Undefined: no weights or guarantees. */
+  readonly capacity: number | undefined
   /** The longest lease that a transaction may ask for. */
   readonly transactionLeaseMaxMs: number
   /** How long the outcome of a transaction is remembered. */
@@ -459,6 +461,19 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     isList: true,
     parse: parseScopeSizes,
   },
+  capacity: {
+    flag: '--capacity',
+    env: 'MILLRACE_CAPACITY',
+    key: 'capacity',
+    argument: 'RATE',
+    help: 'write rate that this server sustains, such as 200MB/s; weights and guaranteed rates need it',
+    fallback: undefined,
+    parse(text) {
+      const rate = readRate(text)
+      if (!(rate >= 64 * 1024)) throw new Error('must be a rate of at least 64KiB/s, such as 200MB/s')
+      return rate
+    },
+  },
   transactionLeaseMaxMs: {
     flag: '--transaction-lease-max',
     env: 'MILLRACE_TRANSACTION_LEASE_MAX',
@@ -679,6 +694,7 @@ export function readConfig(sources: {
     segmentsMax: value('segmentsMax'),
     retention: value('retention'),
     scopeSizes: value('scopeSizes'),
+    capacity: value('capacity'),
     transactionLeaseMaxMs: value('transactionLeaseMaxMs'),
     transactionRetentionMs: value('transactionRetentionMs'),
     tlsCert,

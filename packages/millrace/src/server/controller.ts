@@ -1,4 +1,5 @@
 /** Starts and stops the controller of a server. */
+import type { Tenants } from '../admission/tenants.ts'
 import type { Clock, Host } from '../base/host.ts'
 import { pause } from '../base/waiting.ts'
 import { type Retention, retentionPolicyOf } from '../client/metadata/policy.ts'
@@ -36,8 +37,9 @@ export function siteOf(parts: {
   store: SegmentStore
   segments: SegmentCalls
   listeners: Listeners | undefined
+  tenants: Tenants
 }): ControllerSite {
-  const { advertise, store, segments, listeners } = parts
+  const { advertise, store, segments, listeners, tenants } = parts
   const self = locator({
     inside: CONTROLLER_ADDRESS,
     outside: listeners?.controllerAddress,
@@ -57,6 +59,10 @@ export function siteOf(parts: {
     memory: store.stateMemory,
     loads: store.loads,
     growth: store.loads.grown,
+    tenants: {
+      measure: async (scopes) => (await store.bytesOf(scopes)).values(),
+      publish: async (rules) => tenants.setRules(rules),
+    },
     mayHaveCorruption: () => store.containers.some(({ failure }) => failure !== undefined),
     hasTable: (table) => store.containerOf(table).find(table) !== undefined,
     tablesIn: async (scope) => store.tablesIn(scope),
@@ -65,7 +71,7 @@ export function siteOf(parts: {
 }
 
 export function startController(parts: {
-  settings: ControllerSettings
+  settings: ControllerSettings & { readonly capacity?: number | undefined }
   host: Host
   store: SegmentStore
   site: ControllerSite
@@ -84,6 +90,11 @@ export function startController(parts: {
     history: settings.history,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},
+    tenants: {
+      ...site.tenants,
+      capacity: settings.capacity,
+      onEvent: (event) => onEvent({ kind: 'quota', event }),
+    },
     autoScaling: {
       loads,
       settings: settings.autoScaling,

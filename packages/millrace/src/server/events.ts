@@ -4,6 +4,7 @@ import type { AuditEvent } from '../access/guarded-calls.ts'
 import type { ClusterEvent } from '../cluster/options.ts'
 import type { AutoScaleEvent } from '../controller/autoscale/auto-scaler.ts'
 import type { RetentionEvent } from '../controller/retention/retainer.ts'
+import type { QuotaEvent } from '../controller/tenant/tenants.ts'
 import type { ArchiveEvent } from '../segment-store/archive/archive.ts'
 import type { CorruptRead } from '../segment-store/container/container.ts'
 import type { RecoverySummary } from '../segment-store/log/durable-log.ts'
@@ -29,6 +30,7 @@ export type ServerEvent =
   | { readonly kind: 'store-failed'; readonly error: Error }
   | { readonly kind: 'auto-scaling'; readonly event: AutoScaleEvent }
   | { readonly kind: 'retention'; readonly event: RetentionEvent }
+  | { readonly kind: 'quota'; readonly event: QuotaEvent }
   | { readonly kind: 'clock'; readonly event: ClockEvent }
   | { readonly kind: 'audit'; readonly event: AuditEvent }
   | { readonly kind: 'archive'; readonly event: ArchiveEvent }

@@ -358,6 +358,7 @@ async function start(options: ServerOptions): Promise<Server> {
         '--scope-size': JSON.stringify(
           [...(options.scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b)),
         ),
+        ...(options.capacity !== undefined && { '--capacity': String(options.capacity) }),
         'the settings of transactions': JSON.stringify(options.transactions ?? {}),
         'the settings of auto-scaling': JSON.stringify(options.autoScaling ?? {}),
       },
@@ -366,6 +367,7 @@ async function start(options: ServerOptions): Promise<Server> {
       create,
       access,
       guard: admission.guard,
+      tenants: admission.tenants,
       addresses: advertisedAddresses(listen!, listeners!),
       takeInside: segmentServer.takeInside,
       takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
@@ -381,7 +383,9 @@ async function start(options: ServerOptions): Promise<Server> {
     })
     const own =
       node === undefined
-        ? create(siteOf({ advertise: listen?.advertise, store, segments, listeners }))
+        ? create(
+            siteOf({ advertise: listen?.advertise, store, segments, listeners, tenants: admission.tenants }),
+          )
         : undefined
     const control = own?.controller ?? node!.controller
     const { forLocal, forNetwork } = own ?? node!.controller
@@ -442,7 +446,11 @@ async function start(options: ServerOptions): Promise<Server> {
       store,
       node,
       segmentServer,
-      controller: { stats: () => control.stats(), service: own?.controller.service ?? forLocal },
+      controller: {
+        stats: () => control.stats(),
+        tenants: () => control.tenants(),
+        service: own?.controller.service ?? forLocal,
+      },
       groupReplicas,
       measures: {
         ...counts.totals,
@@ -562,7 +570,7 @@ function serverOf(parts: {
   admission: AdmissionControl
   node: ClusterNode | undefined
   segmentServer: SegmentServer
-  controller: Pick<Controller, 'stats'> & { service: ControllerService }
+  controller: Pick<Controller, 'stats' | 'tenants'> & { service: ControllerService }
   groupReplicas: GroupReplicas
   measures: Measures
   requiresLogin: () => boolean
@@ -598,6 +606,7 @@ function serverOf(parts: {
       return segmentServer.stats().connections
     },
     stats: () => ({ ...segmentServer.stats(), ...controller.stats() }),
+    tenants: () => controller.tenants(),
     connectController: () => connectLocalController(host, CONTROLLER_ADDRESS),
     controller: controller.service,
     groupReplicas: parts.groupReplicas,

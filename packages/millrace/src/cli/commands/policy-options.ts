@@ -10,7 +10,7 @@ import {
 } from '../../client/metadata/policy.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showBytes, showCount, showDuration } from '../show.ts'
-import { parseSize, parseDuration, parsePositiveInteger } from '../units.ts'
+import { parseBytesPerSecond, parseSize, parseDuration, parsePositiveInteger } from '../units.ts'
 
 export interface PolicyOptions {
   readonly segments?: number
@@ -23,6 +23,7 @@ export interface PolicyOptions {
   readonly retainBytesMax?: number
   readonly archiveAfter?: number | 'never' | 'default'
   readonly keepLocal?: number | 'default'
+  readonly guarantee?: number | 'none'
   readonly tag?: readonly string[]
 }
 
@@ -93,6 +94,13 @@ export function addPolicyOptions(command: Command): Command {
       ),
     )
     .addOption(
+      option(
+        '--guarantee <rate>',
+        'write rate that each segment gets on a busy server, such as 2MB/s; none removes it',
+        orNone(parseBytesPerSecond),
+      ),
+    )
+    .addOption(
       new Option(
         '--tag <name=value>',
         'add a tag for filtering with stream list --tag; repeatable',
@@ -129,11 +137,15 @@ export function tieringOf(options: PolicyOptions, present: Tiering = {}): Tierin
 export function policyOf(options: PolicyOptions): StreamPolicy {
   const scaling = scalingOf(options)
   const retention = retentionOf(options)
+  const { guarantee } = options
   return {
     ...(scaling === undefined ? {} : { scaling }),
     ...(retention === undefined ? {} : { retention }),
     ...(options.tag === undefined ? {} : { tags: tagsFrom(options.tag) }),
     ...((options.archiveAfter ?? options.keepLocal) === undefined ? {} : { tiering: tieringOf(options) }),
+    ...(guarantee !== undefined && {
+      guarantee: guarantee === 'none' ? null : { bytesPerSecond: guarantee },
+    }),
   }
 }
 

@@ -6,6 +6,7 @@ import { groupOfStream, isInternalName } from '../../protocol/names.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { scopeNames, streamNames, tableNames } from './listing.ts'
 import { checkNewName } from '../names.ts'
+import { addQuotaVerbs } from './quota.ts'
 import { withController } from '../session.ts'
 import { showCount } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
@@ -16,7 +17,9 @@ interface Options extends VerbOptions {
 }
 
 export function scopeCommand(terminal: Terminal): Command {
-  const command = new Command('scope').description('create, list, describe and delete scopes')
+  const command = new Command('scope').description(
+    'create, list, describe and delete scopes, and set their quotas',
+  )
   addVerb(command, 'create', ['<scope>'], 'create a scope')
     .option('--if-not-exists', 'succeed if the scope already exists')
     .action((scope: string, options: Options) => create(terminal, scope, options))
@@ -26,6 +29,7 @@ export function scopeCommand(terminal: Terminal): Command {
   addVerb(command, 'describe', ['<scope>'], 'count the streams, groups and tables of a scope').action(
     (scope: string, options: Options) => describe(terminal, scope, options),
   )
+  addQuotaVerbs(command, terminal)
   addVerb(command, 'delete', ['<scope>'], 'delete a scope')
     .option('--recursive', 'also delete all its streams, groups and tables')
     .option('--yes', 'skip the confirmation prompt')

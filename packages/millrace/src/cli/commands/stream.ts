@@ -23,7 +23,7 @@ import {
 } from './policy-options.ts'
 import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
-import { showAbout, showAgo, showBytes, showCount, showNumber, showTable } from '../show.ts'
+import { showAbout, showAgo, showBytes, showCount, showNumber, showRate, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
@@ -256,6 +256,9 @@ function showInfo(info: StreamInfo): string {
             `${showTiering(policy.tiering)}${tiers === undefined ? ' (no effect: this store has no archive)' : ''}`,
           ],
         ]),
+    ...(policy.guarantee
+      ? [['guarantee', `${showRate(policy.guarantee.bytesPerSecond)} for each segment`]]
+      : []),
     ...(policy.tags === undefined ? [] : [['tags', tagsOf(policy.tags).join(', ')]]),
     ['head', info.head],
     ['tail', info.tail],

@@ -40,6 +40,18 @@ export interface StreamPolicy {
    * events. Pass `{}` for the defaults. A Pravega server rejects it with `unsupported`.
    */
   readonly tiering?: Tiering | undefined
+  /**
+   * A write rate that each segment gets even while other clients saturate the server. Pass `null` for none. A change that
+   * needs more than the server or the scope's quota has left is rejected with `no-capacity`; that includes scaling. A
+   * Pravega server rejects it with `unsupported`.
+   */
+  readonly guarantee?: Guarantee | null | undefined
+}
+
+/** A minimum write rate, averaged over 10 s. What a segment does not use goes to others. */
+export interface Guarantee {
+  /** For each segment. A positive integer. */
+  readonly bytesPerSecond: number
 }
 
 /** When events are copied to the archive, and when their local copy is deleted. Durations are integers, 0 or more. */
@@ -95,7 +107,13 @@ export type Retention = {
 
 /** Throws `invalid-argument` for an unknown field. */
 export function checkPolicy(policy: StreamPolicy): void {
-  checkOptions('a stream policy', policy, { scaling: true, retention: true, tags: true, tiering: true })
+  checkOptions('a stream policy', policy, {
+    scaling: true,
+    retention: true,
+    tags: true,
+    tiering: true,
+    guarantee: true,
+  })
 }
 
 const KILOBYTE = 1024
@@ -111,7 +129,7 @@ const BYTES_PER_SECOND = 32 * 1024 * KILOBYTE
 
 const DEFAULT_SCALING: Scaling = { bytesPerSecond: BYTES_PER_SECOND }
 
-/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`. */
+/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering` and `guarantee`. */
 export function configOf(
   policy: StreamPolicy,
   streamInfo: StreamConfig['streamInfo'],
@@ -129,7 +147,14 @@ export function configOf(
     timestampAggregationTimeout: present?.timestampAggregationTimeout ?? 0n,
     rolloverSizeBytes: present?.rolloverSizeBytes ?? 0n,
     ...(policy.tiering !== undefined && { tiering: tieringPolicyOf(policy.tiering) }),
+    ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond: guaranteedRateOf(policy.guarantee) }),
   }
+}
+
+function guaranteedRateOf(guarantee: Guarantee | null): bigint {
+  if (guarantee === null) return 0n
+  checkOptions('guarantee', guarantee, { bytesPerSecond: true })
+  return checkedLong('bytesPerSecond', guarantee.bytesPerSecond)
 }
 
 /** Whether the stream's configuration matches every field of the policy. */
@@ -142,13 +167,15 @@ function show(config: StreamConfig): string {
   return JSON.stringify({ ...policyOf(config), tags: (config.tags?.tag ?? []).toSorted() })
 }
 
-export function policyOf({ scalingPolicy, retentionPolicy, tags, tiering }: StreamConfig): StreamPolicy {
+export function policyOf(config: StreamConfig): StreamPolicy {
+  const { scalingPolicy, retentionPolicy, tags, tiering, guaranteedBytesPerSecond = 0n } = config
   const retention = retentionOf(retentionPolicy)
   return {
     scaling: scalingOf(scalingPolicy),
     ...(retention === undefined ? {} : { retention }),
     ...(tags === undefined || tags.tag.length === 0 ? {} : { tags: tagsFrom(tags.tag) }),
     ...(hasTiering({ tiering }) && { tiering: tieringOf(tiering) }),
+    ...(guaranteedBytesPerSecond > 0n && { guarantee: { bytesPerSecond: Number(guaranteedBytesPerSecond) } }),
   }
 }
 

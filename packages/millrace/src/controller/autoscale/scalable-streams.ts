@@ -1,6 +1,7 @@
 /** The auto-scaler's view of streams: it can only describe and scale them. */
 import type { Clock } from '../../base/host.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
+import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
@@ -12,6 +13,7 @@ import {
   overlapping,
   segmentsBetweenEpochs,
 } from '../stream/history.ts'
+import { refuse, type Refused } from '../stream/refusal.ts'
 import type { Epoch, StreamSegment } from '../stream/segment.ts'
 import type { StreamOutcome, Streams } from '../stream/streams.ts'
 
@@ -66,10 +68,17 @@ export function scalableStreams(
     },
     async scale({ scope, stream }, change) {
       const open = await scopes.open(scope)
-      const outcome = open === undefined ? 'missing' : await streams.scale(open, stream, change)
+      const outcome =
+        open === undefined ? 'missing' : await streams.scale(open, stream, change).catch(asRefusal)
       return outcome === 'missing' || 'refused' in outcome ? outcome : 'done'
     },
   }
+}
+
+function asRefusal(error: unknown): Refused {
+  const rejected = parseRejection(error)
+  if (rejected === undefined) throw error
+  return refuse('not-admitted', rejected.text)
 }
 
 interface Controlled {

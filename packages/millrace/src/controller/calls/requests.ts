@@ -33,6 +33,8 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     config.rolloverSizeBytes >= 0n,
     `The rollover size is at least 0 bytes, not ${config.rolloverSizeBytes}`,
   )
+  const guarantee = config.guaranteedBytesPerSecond ?? 0n
+  check(guarantee >= 0n, `A guarantee is at least 0 bytes per second, not ${guarantee}`)
   const tags = config.tags?.tag ?? []
   check(tags.length <= TAGS_MAX, `A stream has at most ${TAGS_MAX} tags, not ${tags.length}`)
   for (const tag of tags)
@@ -47,6 +49,7 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     timestampAggregationTimeout: config.timestampAggregationTimeout,
     rolloverSizeBytes: config.rolloverSizeBytes,
     ...tieringOf(config.tiering),
+    ...(guarantee > 0n && { guaranteedBytesPerSecond: guarantee }),
   }
 }
 

@@ -32,6 +32,7 @@ import type { Refused } from '../stream/refusal.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import type { StreamSubscribers } from '../stream/subscribers.ts'
+import type { Tenants } from '../tenant/tenants.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 
 type StreamCalls = Pick<
@@ -57,6 +58,7 @@ export function streamCalls(
   parts: {
     aliases: Aliases
     transactions: Transactions
+    tenants: Tenants
     clock: Clock
     retentionOfNew: RetentionPolicy | undefined
     hasArchive: boolean
@@ -117,6 +119,7 @@ export function streamCalls(
         return { status: CreateStreamStatus.INVALID_STREAM_NAME }
       const open = await scopes.open(scope)
       if (open === undefined) return { status: CreateStreamStatus.SCOPE_NOT_FOUND }
+      if (settings.guaranteedBytesPerSecond !== undefined) await tenants.prepareGuarantee(scope)
       try {
         const { SUCCESS, STREAM_EXISTS } = CreateStreamStatus
         return {
@@ -133,12 +136,15 @@ export function streamCalls(
       const keepsScaling = call?.metadata?.[KEEPS_SCALING] !== undefined
       const keepsRetention = call?.metadata?.[KEEPS_RETENTION] !== undefined
       const setsTiering = config.tiering !== undefined
+      if (settings.guaranteedBytesPerSecond !== undefined)
+        await tenants.prepareGuarantee(config.streamInfo.scope)
       const event = {
         kind: 'configure',
         settings,
         keepsScaling,
         keepsRetention,
         setsTiering,
+        setsGuarantee: config.guaranteedBytesPerSecond !== undefined,
         nowMs: clock.now(),
       } as const
       const outcome = await change(config.streamInfo, call, (open, stream, which) =>

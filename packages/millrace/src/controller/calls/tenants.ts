@@ -1,17 +1,16 @@
-/** Controller calls for quotas, usage and guarantees. */
-import { rejection } from '../../protocol/controller/rejection.ts'
-import type { ControllerService } from '../../protocol/controller/service.ts'
-import type { Scopes } from '../scopes.ts'
-import { DEFAULT_SETTINGS, updated } from '../tenant/settings.ts'
+/** Controller calls for the quota and the usage of a scope. */
+import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import { SYSTEM_SCOPE } from '../../protocol/names.ts'
+import type { Tenants } from '../tenant/tenants.ts'
 
-export function tenantCalls(scopes: Scopes): Pick<ControllerService, 'updateScope'> {
+export function tenantCalls(tenants: Tenants): Pick<ControllerService, 'updateScope' | 'getScopeUsage'> {
   return {
     async updateScope({ scope, ...update }) {
-      const settings = await scopes.changeTenant(scope, (before) =>
-        updated(before ?? DEFAULT_SETTINGS, update),
-      )
-      if (settings === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
-      return settings
+      if (scope === SYSTEM_SCOPE)
+        throw new ControllerError('invalid-argument', `The scope ${scope} has no quota`)
+      return tenants.update(scope, update)
     },
+
+    getScopeUsage: ({ scope }) => tenants.usage(scope),
   }
 }

@@ -70,6 +70,8 @@ export interface StreamSettings {
   readonly timestampAggregationTimeout: bigint
   readonly rolloverSizeBytes: bigint
   readonly tiering?: TieringPolicy
+  /** For each segment. */
+  readonly guaranteedBytesPerSecond?: bigint
 }
 
 export type StreamState =
@@ -154,6 +156,8 @@ interface Configuration {
   readonly keepsRetention?: boolean
   /** Otherwise the tiering policy is preserved, because Pravega's clients do not know it. */
   readonly setsTiering?: boolean
+  /** The same for the guarantee. */
+  readonly setsGuarantee?: boolean
 }
 
 export type StreamUpdate =
@@ -461,7 +465,13 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
       'is-topic',
       'The stream is a compacted Kafka topic, and retention would delete the last values of its keys. To allow that, first set cleanup.policy=compact,delete',
     )
-  const settings = { ...event.settings, retentionPolicy, ...(tiering && { tiering }) }
+  const { guaranteedBytesPerSecond } = event.setsGuarantee === true ? event.settings : record.settings
+  const settings = {
+    ...event.settings,
+    retentionPolicy,
+    ...(tiering && { tiering }),
+    ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
+  }
   if (event.keepsScaling === true) {
     const { scalingPolicy } = record.settings
     return { record: { ...record, settings: { ...settings, scalingPolicy } } }

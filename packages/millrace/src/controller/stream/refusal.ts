@@ -25,6 +25,8 @@ export type RefusalCode =
   | 'is-topic'
   | 'below-minimum'
   | 'too-many-segments'
+  /** An automatic split does not fit the scope's quota, or the guarantees. */
+  | 'not-admitted'
   /** There are 2^31 segment numbers, and as many epochs. */
   | 'out-of-numbers'
 

@@ -95,6 +95,13 @@ export interface RetentionHooks {
   onChange(name: StreamName, what: 'subscribers' | 'policy'): void
 }
 
+/** See `Tenants`. */
+export interface TenantHooks {
+  admit(name: StreamName, record: StreamRecord | undefined, next: StreamRecord): Promise<void>
+  onStream(name: StreamName, record: StreamRecord | undefined): void
+  invalidate(name: StreamName): void
+}
+
 const STREAM_PREFIX = 's/'
 
 export class Streams {
@@ -110,6 +117,7 @@ export class Streams {
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionHooks | undefined
+  readonly #tenants: () => TenantHooks
   readonly #workflow: Workflow<StreamRecord, StreamKey>
   readonly #directory: Directory
 
@@ -125,6 +133,7 @@ export class Streams {
     /** See `ControllerOptions`. */
     mayHaveCorruption?: (() => boolean) | undefined
     memory: ScopeMemory
+    tenants: () => TenantHooks
     /** Whether an alias or a set has the name. */
     isNameTaken?: (scope: ScopeTable, name: string) => Promise<boolean>
     /** Undefined if retention policies are not enforced. */
@@ -144,6 +153,7 @@ export class Streams {
     this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#isNameTaken = dependencies.isNameTaken
     this.#queue = queue
+    this.#tenants = dependencies.tenants
     this.#retention = dependencies.retention
     this.#directory = new Directory(
       { scan: (table) => listedStreams(records, table) },
@@ -156,13 +166,17 @@ export class Streams {
         isReadable,
         execute: (key, record) => this.#execute(key, record),
         written: (key, record) => {
+          this.#tenants().onStream(key, record)
           if (record?.state.kind === 'scaling') dependencies.onScale?.(`${key.scope}/${key.stream}`)
           const isListed = record !== undefined && record.state.kind !== 'deleting'
           this.#directory.update(key.table, key.stream, isListed ? record.settings.tags : undefined)
           if (record?.settings.retentionPolicy === undefined || record.state.kind === 'sealed')
             this.#retention?.onChange(key, 'policy')
         },
-        invalidate: (key) => this.#directory.forget(key.table),
+        invalidate: (key) => {
+          this.#directory.forget(key.table)
+          this.#tenants().invalidate(key)
+        },
       },
     )
   }
@@ -390,7 +404,11 @@ export class Streams {
   ): Promise<R> {
     const key = keyOf(scope, stream)
     return this.#budget.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
-      this.#decide<R>(key, (record, interrupted) => decide(reserve, record, interrupted)),
+      this.#decide<R>(key, async (record, interrupted) => {
+        const change = await decide(reserve, record, interrupted)
+        if ('next' in change) await this.#tenants().admit(key, record, change.next)
+        return change
+      }),
     )
   }
 

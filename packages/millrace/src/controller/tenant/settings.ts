@@ -1,8 +1,16 @@
-/** Validates and applies changes to a scope's quota and weight. */
+/** A scope's quota and weight: how they change, and what they allow. Pure functions. */
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { Quota, ScopeSettings, ScopeUpdate } from '../../protocol/tenants.ts'
+import type { Quota, ScopeSettings, ScopeUpdate, SoftLimit } from '../../protocol/tenants.ts'
 
-export const DEFAULT_SETTINGS: ScopeSettings = { quota: {}, weight: 1 }
+/** Part of the scope's record. */
+export interface TenantRecord extends ScopeSettings {
+  /** The start of each running grace period, in store time. */
+  readonly exceededSinceMs: { readonly [Limit in SoftLimit]?: number }
+}
+
+export const NO_SETTINGS: TenantRecord = { quota: {}, weight: 1, exceededSinceMs: {} }
+
+export const SOFT_LIMITS: readonly SoftLimit[] = ['bytes', 'streams', 'segments']
 
 const WEIGHT_MAX = 1000
 
@@ -17,7 +25,9 @@ const QUOTA_MIN: Readonly<Record<keyof Quota, number>> = {
   guaranteedBytesPerSecond: 0,
 }
 
-export function updated(before: ScopeSettings, update: ScopeUpdate): ScopeSettings {
+/** Throws `invalid-argument`. */
+export function updated(before: TenantRecord, update: ScopeUpdate): TenantRecord {
+  if (update.quota !== undefined && typeof update.quota !== 'object') throw invalid('quota must be an object')
   const quota: Record<string, number> = update.quota === null ? {} : { ...before.quota }
   for (const [name, value] of Object.entries(update.quota ?? {})) {
     if (!Object.hasOwn(QUOTA_MIN, name))
@@ -26,16 +36,53 @@ export function updated(before: ScopeSettings, update: ScopeUpdate): ScopeSettin
     else if (value !== undefined)
       quota[name] = integer(`quota.${name}`, value, QUOTA_MIN[name as keyof Quota])
   }
-  const weight = update.weight === undefined ? before.weight : (update.weight ?? DEFAULT_SETTINGS.weight)
+  const weight = update.weight === undefined ? before.weight : (update.weight ?? NO_SETTINGS.weight)
   if (integer('weight', weight, 1) > WEIGHT_MAX) throw invalid(`weight must be at most ${WEIGHT_MAX}`)
-  return { quota, weight }
+  return { ...before, quota, weight }
 }
 
-export function integer(name: string, value: unknown, min: number): number {
+/** The most that the scope's guarantees may add up to. A rate above its own write limit could not be kept. */
+export function allowanceOf({
+  guaranteedBytesPerSecond = Infinity,
+  writeBytesPerSecond = Infinity,
+}: Quota): number {
+  return Math.min(guaranteedBytesPerSecond, writeBytesPerSecond)
+}
+
+/** Starts and ends grace periods. Returns the same record if none does. */
+export function observed(
+  record: TenantRecord,
+  used: Readonly<Record<SoftLimit, number>>,
+  nowMs: number,
+): TenantRecord {
+  const exceeded = SOFT_LIMITS.filter((limit) => used[limit] > (record.quota[limit] ?? Infinity))
+  if (exceeded.join() === Object.keys(record.exceededSinceMs).join()) return record
+  const entries = exceeded.map((limit) => [limit, record.exceededSinceMs[limit] ?? nowMs] as const)
+  return { ...record, exceededSinceMs: Object.fromEntries(entries) }
+}
+
+export function hasGraceEnded(
+  { quota, exceededSinceMs }: TenantRecord,
+  limit: SoftLimit,
+  nowMs: number,
+): boolean {
+  const sinceMs = exceededSinceMs[limit]
+  if (sinceMs === undefined || quota[limit] === undefined) return false
+  return nowMs - sinceMs >= (quota.graceMs ?? Infinity)
+}
+
+export function refusalOf(scope: string, quota: Quota, limit: SoftLimit): string {
+  const remedy = { bytes: 'Truncate or delete', streams: 'Delete', segments: 'Scale down, seal or delete' }[
+    limit
+  ]
+  return `The scope ${scope} has used up its quota of ${quota[limit]} ${limit}. ${remedy} streams, or ask an administrator to raise the quota`
+}
+
+function integer(name: string, value: unknown, min: number): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= min) return value
-  throw invalid(`${name} must be an integer of at least ${min}, but is ${JSON.stringify(value)}`)
+  throw invalid(`${name} must be an integer of at least ${min}, not ${JSON.stringify(value)}`)
 }
 
-export function invalid(problem: string): ControllerError {
+function invalid(problem: string): ControllerError {
   return new ControllerError('invalid-argument', problem)
 }

@@ -4,7 +4,7 @@
  */
 import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
 import type { StreamName } from '../names.ts'
-import type { ScopeSettings, ScopeUpdate } from '../tenants.ts'
+import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../tenants.ts'
 import type { CallContext, RpcName } from './service.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
@@ -19,6 +19,7 @@ export interface AdminService {
   /** Sorted by name. With `alias`, at most that one. */
   listAliases(request: { readonly scope: string; readonly alias?: string }, call?: CallContext): Promise<{ readonly aliases: readonly (AliasInfo & { readonly scope: string })[] }>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
+  getScopeUsage(request: { readonly scope: string }, call?: CallContext): Promise<ScopeUsage>
 }
 
 export type AdminRpcName = keyof AdminService
@@ -37,6 +38,7 @@ export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
   deleteAlias: { names: ['scope', 'alias'], changes: true },
   listAliases: { names: ['scope'] },
   updateScope: { names: ['scope'], changes: true },
+  getScopeUsage: { names: ['scope'] },
 }
 
 export const ADMIN_RPC_NAMES: readonly AdminRpcName[] = Object.keys(ADMIN_CALLS) as AdminRpcName[]

@@ -53,6 +53,13 @@ export function* problemsOfServer(server: Server, volume: Volume | undefined): G
     yield warning('archive-behind', `Events have waited ${showSpan(archive.waitingMs)} to be archived.`, 'Search the log for "archiv", and check the bandwidth to the storage.')
   if (memory > 0.7)
     yield warning('state-memory-high', `Metadata and tables use ${Math.floor(100 * memory)}% of their memory.`, 'Delete unused streams and table entries, or raise --max-old-space-size.')
+  for (const { scope, exceeded } of server.tenants())
+    for (const { limit, isEnforced } of exceeded) {
+      const remedy = `Run "millrace scope usage ${scope}". Delete what the scope does not need, or raise its quota.`
+      yield isEnforced
+        ? critical('quota-enforced', `The scope ${scope} exceeds its quota of ${limit}, and its growth is refused.`, remedy)
+        : warning('quota-exceeded', `The scope ${scope} exceeds its quota of ${limit}.`, remedy)
+    }
   for (const { kind, subject, detail, atMs } of server.incidents.values()) {
     if (server.host.clock.now() - atMs > INCIDENT_MS) continue
     if (kind === 'hot-segment')

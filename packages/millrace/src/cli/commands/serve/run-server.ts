@@ -147,6 +147,7 @@ async function start(
     containers: config.containers,
     retention: config.retention,
     scopeSizes: config.scopeSizes,
+    capacity: config.capacity,
     transactions: { leaseMsMax: config.transactionLeaseMaxMs, keptMs: config.transactionRetentionMs },
     autoScaling: {
       holdOffMs: config.mergeHoldOffMs,
@@ -224,6 +225,8 @@ function logEvent(
       return logScale(log, event.event)
     case 'retention':
       return logRetention(log, event.event)
+    case 'quota':
+      return logQuota(log, event.event)
     case 'archive':
       return logArchive(log, event.event)
     case 'cluster':
@@ -291,6 +294,17 @@ function logScale(log: ServerLog, event: ScaleEvent): void {
       )
     }
   }
+}
+
+function logQuota(log: ServerLog, event: Extract<ServerEvent, { kind: 'quota' }>['event']): void {
+  if (event.kind === 'failed')
+    return log.write('warn', { err: event.error }, 'checking quotas failed and will be retried')
+  const { kind, ...fields } = event
+  const { scope, limit } = fields
+  if (kind === 'met')
+    return log.write('info', fields, `the scope ${scope} is within its quota of ${limit} again`)
+  const effect = kind === 'enforced' ? ', and its grace period has ended: growth is refused' : ''
+  log.write('warn', fields, `the scope ${scope} exceeds its quota of ${limit}${effect}`)
 }
 
 type RetentionEvent = Extract<ServerEvent, { kind: 'retention' }>['event']

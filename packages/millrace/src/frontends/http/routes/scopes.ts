@@ -1,9 +1,12 @@
 /** `/api/scopes`. */
 import type { FastifyInstance } from 'fastify'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
-import { object, SCOPE } from '../openapi.ts'
+import type { ScopeUpdate } from '../../../protocol/tenants.ts'
+import { signalOf } from '../context.ts'
+import { object, type Schema, SCOPE } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
+  arrayOf,
   BOOLEAN,
   COUNT,
   createdOrNot,
@@ -18,6 +21,18 @@ import {
   scopesAfter,
   TEXT,
 } from './resources.ts'
+
+const quotaOf = (amount: Schema): Schema =>
+  optional({
+    bytes: amount,
+    streams: amount,
+    segments: amount,
+    graceMs: { ...amount, description: 'How long one of these may be exceeded before growth is refused' },
+    writeBytesPerSecond: amount,
+    readBytesPerSecond: amount,
+    guaranteedBytesPerSecond: { ...amount, description: 'The most that all guarantees may add up to' },
+  })
+const SETTINGS = { scope: TEXT, quota: quotaOf(COUNT), weight: COUNT }
 
 export function scopeRoutes(app: FastifyInstance): void {
   const route = routesOf(app, 'scopes')
@@ -61,6 +76,51 @@ export function scopeRoutes(app: FastifyInstance): void {
         for await (const _ of namesOf(controller, kind, { scope })) counts[`${kind}s`]++
       return { scope, ...counts }
     },
+  )
+
+  route<ScopeUpdate>(
+    'PATCH /api/scopes/:scope',
+    {
+      operationId: 'updateScope',
+      summary: 'Change the quota and the weight of a scope',
+      description: 'For administrators. An omitted member keeps its value, and `null` removes it.',
+      body: {
+        ...optional({
+          quota: { ...quotaOf({ ...COUNT, type: ['integer', 'null'] }), type: ['object', 'null'] },
+          weight: { type: ['integer', 'null'], minimum: 1, maximum: 1000 },
+        }),
+        minProperties: 1,
+      },
+      response: ok('The settings that are now in force', SETTINGS),
+    },
+    async ({ session, params: { scope }, body }) => ({
+      scope,
+      ...(await session.store.scope(scope).update(body)),
+    }),
+  )
+
+  route(
+    'GET /api/scopes/:scope/usage',
+    {
+      operationId: 'getScopeUsage',
+      summary: 'Get what a scope uses, and its quota',
+      response: ok('Measured now', {
+        ...SETTINGS,
+        bytes: COUNT,
+        streams: COUNT,
+        segments: COUNT,
+        guaranteedBytesPerSecond: COUNT,
+        guarantees: arrayOf(object({ stream: TEXT, bytesPerSecond: COUNT })),
+        exceeded: arrayOf(
+          object({
+            limit: { ...TEXT, enum: ['bytes', 'streams', 'segments'] },
+            sinceMs: { ...COUNT, description: 'When the grace period started, in ms since 1970' },
+            isEnforced: BOOLEAN,
+          }),
+        ),
+      }),
+    },
+    ({ session, params: { scope } }, reply) => session.store.scope(scope).usage({ signal: signalOf(reply) }),
   )
 
   route<undefined, { recursive?: boolean }>(

@@ -60,6 +60,11 @@ const policyOf = (amount: Schema, segments: Schema): Schema =>
       ...optional({ archiveAfterMs: { anyOf: [MS, { ...TEXT, enum: ['never'] }] }, keepLocalMs: MS }),
       description: 'When events are archived, and how long they then stay local. `{}` restores the defaults',
     },
+    guarantee: {
+      ...object({ bytesPerSecond: POSITIVE }),
+      type: ['object', 'null'],
+      description: 'The write rate that each segment gets on a busy server. `null` removes it',
+    },
   })
 const POLICY = policyOf(POSITIVE, SEGMENTS)
 /** Pravega's clients and its REST API can store values that our own API refuses, such as 0. */

@@ -558,6 +558,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool hasArchive = 1002;
    */
   hasArchive?: boolean | undefined;
+
+  /**
+   * Ours, for each segment. An update without it keeps the stream's guarantee, and 0 removes it.
+   *
+   * @generated from field: optional int64 guaranteedBytesPerSecond = 1003;
+   */
+  guaranteedBytesPerSecond?: bigint | undefined;
 };
 
 /**

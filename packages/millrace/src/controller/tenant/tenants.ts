@@ -1,0 +1,319 @@
+/**
+ * Decides what each tenant may do, and publishes that as `TenantRules` for the processes to enforce.
+ *
+ * A tenant is a scope whose record has settings. It gets them with its first quota, weight or guarantee. Other scopes are
+ * neither counted nor measured, so a store without tenants does no work here.
+ */
+import type { Clock, Timer } from '../../base/host.ts'
+import { CoalescedRuns } from '../../base/queues.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import type { StreamName } from '../../protocol/names.ts'
+import type {
+  ScopeSettings,
+  ScopeUpdate,
+  ScopeUsage,
+  SoftLimit,
+  TenantRules,
+} from '../../protocol/tenants.ts'
+import type { Scopes } from '../scopes.ts'
+import type { StreamRecord } from '../stream/lifecycle.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { type Counts, countsOf, Ledger } from './ledger.ts'
+import {
+  allowanceOf,
+  hasGraceEnded,
+  NO_SETTINGS,
+  observed,
+  refusalOf,
+  SOFT_LIMITS,
+  type TenantRecord,
+  updated,
+} from './settings.ts'
+
+/** What differs between one server and a cluster. */
+export interface TenantSite {
+  /** For each container, the bytes that these scopes store in it. */
+  measure(scopes: readonly string[]): Promise<Iterable<ReadonlyMap<string, number>>>
+  /** Resolves when the processes that can be reached have the rules. The rates are those of the whole store. Never rejects. */
+  publish(rules: TenantRules): Promise<void>
+}
+
+export type QuotaEvent =
+  /** `exceeded`: the grace period starts. `enforced`: it has ended. `met`: the scope is within the limit again. */
+  | {
+      readonly kind: 'exceeded' | 'enforced' | 'met'
+      readonly scope: string
+      readonly limit: SoftLimit
+      readonly used: number
+      readonly quota: number | undefined
+    }
+  /** A check failed, and will be repeated. */
+  | { readonly kind: 'failed'; readonly error: unknown }
+
+export interface TenantOptions extends TenantSite {
+  /** `--capacity`. Without it, guarantees are refused. */
+  readonly capacity?: number | undefined
+  readonly onEvent?: ((event: QuotaEvent) => void) | undefined
+}
+
+interface Parts extends TenantOptions {
+  readonly clock: Clock
+  /** Store time. */
+  readonly now: () => number
+  readonly scopes: Pick<Scopes, 'open' | 'everyTenant' | 'changeTenant'>
+  readonly streams: Pick<Streams, 'everyRecord'>
+}
+
+interface Tenant {
+  readonly scope: string
+  readonly ledger: Ledger
+  record: TenantRecord
+  bytes: number
+  /** The last event of each limit. */
+  readonly reported: { [Limit in SoftLimit]?: QuotaEvent['kind'] }
+}
+
+const CHECK_MS = { min: 1000, max: 10_000 }
+/** A check visits every segment of the store. If that takes long, the pause after it is this many times longer. */
+const PAUSE_FACTOR = 10
+
+export class Tenants {
+  readonly #parts: Parts
+  readonly #tenants = new Map<string, Tenant>()
+  readonly #checks = new CoalescedRuns(() => this.#check())
+  #loaded: Promise<void> | undefined
+  #timer: Timer | undefined
+  #isClosed = false
+
+  constructor(parts: Parts) {
+    this.#parts = parts
+  }
+
+  /** Reads the tenants and publishes their rules, once. A grace period that has ended is enforced from the start. */
+  load(): Promise<void> {
+    return (this.#loaded ??= this.#load().catch((error: unknown) => {
+      this.#loaded = undefined
+      throw error
+    }))
+  }
+
+  async #load(): Promise<void> {
+    for await (const { tenant, ...open } of this.#parts.scopes.everyTenant()) this.onScope(open, tenant)
+    await this.#loadLedgers()
+    // In a cluster this may wait for a failed node.
+    void this.#publish()
+  }
+
+  /** A corrupt scope must not stop the others. The calls on it report the error. */
+  async #loadLedgers(): Promise<void> {
+    for (const { ledger } of this.#tenants.values()) await ledger.load().catch(() => undefined)
+  }
+
+  /** Call it after each write of a scope's record. */
+  onScope(open: ScopeTable, record: TenantRecord | undefined): void {
+    const known = this.#tenants.get(open.scope)
+    if (record === undefined) {
+      if (this.#tenants.delete(open.scope)) void this.#publish()
+    } else if (known !== undefined) known.record = record
+    else {
+      this.#tenants.set(open.scope, this.#newTenant(open, record))
+      this.#checkIn(CHECK_MS.min)
+    }
+  }
+
+  /** Call it after each write of a stream's record. */
+  onStream({ scope, stream }: StreamName, record: StreamRecord | undefined): void {
+    const ledger = this.#tenants.get(scope)?.ledger
+    if (ledger === undefined) return
+    const hadGuarantee = ledger.guarantees.has(stream)
+    ledger.set(stream, countsOf(stream, record))
+    if (hadGuarantee || ledger.guarantees.has(stream)) void this.#publish()
+  }
+
+  /** Call it after a write of a stream's record has failed. */
+  invalidate({ scope }: StreamName): void {
+    this.#tenants.get(scope)?.ledger.invalidate()
+  }
+
+  /**
+   * Call it before a stream gets a guarantee, so that the next controller finds the guarantee. Not under the stream's lock:
+   * the deletion of a scope takes the scope's lock first.
+   */
+  async prepareGuarantee(scope: string): Promise<void> {
+    if (this.#parts.capacity === undefined) return
+    await this.load()
+    if (!this.#tenants.has(scope))
+      await this.#parts.scopes.changeTenant(scope, (record) => record ?? NO_SETTINGS)
+  }
+
+  /**
+   * Call it under the stream's lock, before `next` is written. Rejects `quota-exceeded` or `no-capacity`. An admitted change
+   * counts at once, so that concurrent ones cannot take the same room.
+   */
+  async admit(name: StreamName, record: StreamRecord | undefined, next: StreamRecord): Promise<void> {
+    const { scope, stream } = name
+    const [before, after] = [countsOf(stream, record), countsOf(stream, next)]
+    const grows = (count: keyof Counts): boolean => after[count] > before[count]
+    if (!grows('streams') && !grows('segments') && !grows('guaranteedBytesPerSecond')) return
+    await this.load()
+    const tenant = this.#tenants.get(scope)
+    await tenant?.ledger.load()
+    if (grows('guaranteedBytesPerSecond')) this.#requireCapacity(name, after)
+    if (tenant === undefined) return
+    const { quota } = tenant.record
+    const total = tenant.ledger.totalWith(stream, after)
+    for (const limit of ['streams', 'segments'] as const) {
+      if (!grows(limit) || total[limit] <= (quota[limit] ?? Infinity)) continue
+      const isOver = tenant.ledger.total[limit] > quota[limit]!
+      if (quota.graceMs === 0 || (isOver && hasGraceEnded(tenant.record, limit, this.#parts.now())))
+        throw rejection('quota-exceeded', refusalOf(scope, quota, limit))
+    }
+    tenant.ledger.set(stream, after)
+  }
+
+  /** Containers move, and one node may come to own all guaranteed segments. So a cluster has the room of one node. */
+  #requireCapacity({ scope, stream }: StreamName, counts: Counts): void {
+    const { capacity } = this.#parts
+    const { segments, guaranteedBytesPerSecond: needed } = counts
+    const problem = `Cannot guarantee ${needed / segments} bytes/s to ${segments === 1 ? 'the segment' : `each of ${segments} segments`} of ${scope}/${stream}`
+    if (capacity === undefined)
+      throw rejection('no-capacity', `${problem}: the server was started without --capacity`)
+    const own = this.#tenants.get(scope)
+    const ofScope = (own?.ledger.totalWith(stream, counts).guaranteedBytesPerSecond ?? needed) - needed
+    let ofAll = ofScope
+    for (const other of this.#tenants.values())
+      if (other !== own) ofAll += other.ledger.total.guaranteedBytesPerSecond
+    const [inQuota, inCapacity] = [
+      allowanceOf(own?.record.quota ?? {}) - ofScope,
+      Math.floor(capacity / 2) - ofAll,
+    ]
+    const left = Math.max(0, Math.min(inQuota, inCapacity))
+    if (needed <= left) return
+    const bound = inQuota < inCapacity ? "the scope's quota" : "half of the server's capacity"
+    throw rejection('no-capacity', `${problem}: ${bound} leaves ${left} bytes/s for the stream`)
+  }
+
+  /** Resolves when the new settings are in force. Rejects `not-found`, `invalid-argument` or `conflict`. */
+  async update(scope: string, update: ScopeUpdate): Promise<ScopeSettings> {
+    await this.load()
+    await this.#tenants.get(scope)?.ledger.load()
+    const record = await this.#parts.scopes.changeTenant(scope, (before = NO_SETTINGS) => {
+      const next = updated(before, update)
+      const guaranteed = this.#tenants.get(scope)?.ledger.total.guaranteedBytesPerSecond ?? 0
+      if (guaranteed <= allowanceOf(next.quota)) return next
+      const problem = `The streams of ${scope} have guarantees of ${guaranteed} bytes/s, more than the new quota allows`
+      throw rejection('conflict', `${problem}. Lower the guarantees first`)
+    })
+    if (record === undefined) throw noScope(scope)
+    await this.#checks.run()
+    return { quota: record.quota, weight: record.weight }
+  }
+
+  /** Measures the scope now. Rejects `not-found`. */
+  async usage(scope: string): Promise<ScopeUsage> {
+    await this.load()
+    const open = await this.#parts.scopes.open(scope)
+    if (open === undefined) throw noScope(scope)
+    const known = this.#tenants.get(scope)
+    const tenant = known ?? this.#newTenant(open, NO_SETTINGS)
+    await tenant.ledger.load()
+    if (known !== undefined) await this.#checks.run()
+    else await this.#measure([tenant])
+    return this.#usageOf(tenant)
+  }
+
+  /** The usage of all tenants, as of the last check. */
+  all(): ScopeUsage[] {
+    return Array.from(this.#tenants.values(), (tenant) => this.#usageOf(tenant))
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#timer?.cancel()
+    await this.#checks.settle()
+  }
+
+  #newTenant(open: ScopeTable, record: TenantRecord): Tenant {
+    const ledger = new Ledger(() => this.#parts.streams.everyRecord(open))
+    return { scope: open.scope, record, ledger, bytes: 0, reported: {} }
+  }
+
+  #usageOf({ scope, record, ledger, bytes }: Tenant): ScopeUsage {
+    const exceeded = SOFT_LIMITS.flatMap((limit) => {
+      const sinceMs = record.exceededSinceMs[limit]
+      const isEnforced = hasGraceEnded(record, limit, this.#parts.now())
+      return sinceMs === undefined ? [] : [{ limit, sinceMs: Math.round(sinceMs), isEnforced }]
+    })
+    const guarantees = Array.from(ledger.guarantees, ([stream, bytesPerSecond]) => ({
+      stream,
+      bytesPerSecond,
+    }))
+    return { scope, quota: record.quota, weight: record.weight, bytes, ...ledger.total, guarantees, exceeded }
+  }
+
+  #checkIn(ms: number): void {
+    const { clock } = this.#parts
+    if (this.#isClosed || this.#timer !== undefined) return
+    const check = async (): Promise<void> => {
+      const startMs = clock.monotonicMs()
+      await this.#checks.run().catch((error: unknown) => this.#report({ kind: 'failed', error }))
+      const pauseMs = PAUSE_FACTOR * (clock.monotonicMs() - startMs)
+      this.#timer = undefined
+      if (this.#tenants.size > 0) this.#checkIn(Math.min(Math.max(pauseMs, CHECK_MS.min), CHECK_MS.max))
+    }
+    this.#timer = clock.setTimer(ms, () => void check(), { weak: true })
+  }
+
+  /** Measures all tenants, starts and ends their grace periods, and publishes the rules. */
+  async #check(): Promise<void> {
+    if (this.#isClosed) return
+    const tenants = [...this.#tenants.values()]
+    await this.#measure(tenants)
+    for (const tenant of tenants)
+      await this.#observe(tenant).catch((error: unknown) => this.#report({ kind: 'failed', error }))
+    await this.#publish()
+  }
+
+  async #measure(tenants: readonly Tenant[]): Promise<void> {
+    const containers = [...(await this.#parts.measure(tenants.map(({ scope }) => scope)))]
+    for (const tenant of tenants)
+      tenant.bytes = containers.reduce((sum, bytes) => sum + (bytes.get(tenant.scope) ?? 0), 0)
+  }
+
+  async #observe(tenant: Tenant): Promise<void> {
+    const { scope, ledger, reported } = tenant
+    await ledger.load()
+    if (this.#tenants.get(scope) !== tenant) return
+    const [used, nowMs] = [{ ...ledger.total, bytes: tenant.bytes }, this.#parts.now()]
+    if (observed(tenant.record, used, nowMs) !== tenant.record)
+      await this.#parts.scopes.changeTenant(scope, (record) => record && observed(record, used, nowMs))
+    const { record } = tenant
+    for (const limit of SOFT_LIMITS) {
+      const isMet = record.exceededSinceMs[limit] === undefined
+      const kind = isMet ? 'met' : hasGraceEnded(record, limit, nowMs) ? 'enforced' : 'exceeded'
+      if (kind !== (reported[limit] ?? 'met'))
+        this.#report({ kind, scope, limit, used: used[limit], quota: record.quota[limit] })
+      reported[limit] = kind
+    }
+  }
+
+  #publish(): Promise<void> {
+    const nowMs = this.#parts.now()
+    const rules = Array.from(this.#tenants.values(), ({ scope, record, ledger }) => {
+      const { quota, weight } = record
+      const { writeBytesPerSecond, readBytesPerSecond } = quota
+      const refusal = hasGraceEnded(record, 'bytes', nowMs) ? refusalOf(scope, quota, 'bytes') : undefined
+      const guarantees = new Map(ledger.guarantees)
+      return [scope, { weight, writeBytesPerSecond, readBytesPerSecond, refusal, guarantees }] as const
+    })
+    return this.#parts.publish(new Map(rules))
+  }
+
+  #report(event: QuotaEvent): void {
+    if (!this.#isClosed) this.#parts.onEvent?.(event)
+  }
+}
+
+function noScope(scope: string): Error {
+  return rejection('not-found', `There is no scope ${scope}`)
+}
