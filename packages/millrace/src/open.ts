@@ -33,6 +33,8 @@ export interface OpenOptions {
    * heap.
    */
   readonly memoryBytesMax?: number | undefined
+  /** The write rate that this process sustains, in bytes per second. Weights and guaranteed rates need it. */
+  readonly capacity?: number | undefined
   /**
    * Whether to share the store if another process owns the directory. With `false`, `open` rejects with `locked`
    * instead. The default is `true`, or `false` if `listen` is set.
@@ -156,16 +158,19 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
     archive: true,
     localBytesMax: true,
     memoryBytesMax: true,
+    capacity: true,
     join: true,
     listen: true,
     report: true,
     reportIntervalMs: true,
   })
-  const { listen, memoryBytesMax = MEMORY_BYTES, join = listen === undefined } = options
+  const { listen, capacity, memoryBytesMax = MEMORY_BYTES, join = listen === undefined } = options
   if (typeof memoryBytesMax !== 'number' || !(memoryBytesMax > 0))
     throw invalidArgument(
       `memoryBytesMax must be a positive number of bytes, not '${String(memoryBytesMax)}'`,
     )
+  if (capacity !== undefined && !(Number.isFinite(capacity) && capacity > 0))
+    throw invalidArgument(`capacity must be a positive number of bytes per second, not '${String(capacity)}'`)
   if (join && listen !== undefined)
     throw invalidArgument(
       '`listen` cannot be combined with `join: true`: only the process that owns the directory can listen',
@@ -177,6 +182,7 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
       host: nodeHost(),
       data,
       memoryBytes: memoryBytesMax,
+      capacity,
       stateBytesMax: halfOfHeap(),
       holder: 'an application that opened it',
       join,

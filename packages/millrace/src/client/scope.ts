@@ -27,7 +27,7 @@ export interface Scope {
   /**
    * Measures what the scope uses, and tells which limits it exceeds.
    *
-   * @throws `unauthorized` without permission to read the scope.
+   * @throws `unauthorized` without any permission in the scope.
    */
   usage(options?: Wait): Promise<ScopeUsage>
 }

@@ -209,6 +209,7 @@ export function createController(options: ControllerOptions): Controller {
     ...aliases.calls,
     ...streamCalls(scopes, streams, {
       aliases,
+      tenants,
       transactions,
       clock: host.clock,
       retentionOfNew: options.retention?.ofNew,

@@ -55,8 +55,6 @@ export interface ScopeUsage extends ScopeSettings {
   readonly segments: number
   /** The sum of the guarantees of all open segments. */
   readonly guaranteedBytesPerSecond: number
-  /** The write rate that is guaranteed to each segment of a stream. */
-  readonly guarantees: readonly { readonly stream: string; readonly bytesPerSecond: number }[]
   /** Empty while the scope is within its quota. */
   readonly exceeded: readonly ExceededLimit[]
 }

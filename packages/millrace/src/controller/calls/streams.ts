@@ -65,7 +65,7 @@ export function streamCalls(
     isCluster: boolean
   },
 ): StreamCalls {
-  const { aliases, transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
+  const { aliases, tenants, transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
 
   function supportedSettingsOf(config: StreamConfig): ReturnType<typeof settingsOf> {
     if (isCluster && config.tiering?.archiveAfterMs === BigInt(NEVER))

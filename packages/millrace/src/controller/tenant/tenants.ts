@@ -244,11 +244,7 @@ export class Tenants {
       const isEnforced = hasGraceEnded(record, limit, this.#parts.now())
       return sinceMs === undefined ? [] : [{ limit, sinceMs: Math.round(sinceMs), isEnforced }]
     })
-    const guarantees = Array.from(ledger.guarantees, ([stream, bytesPerSecond]) => ({
-      stream,
-      bytesPerSecond,
-    }))
-    return { scope, quota: record.quota, weight: record.weight, bytes, ...ledger.total, guarantees, exceeded }
+    return { scope, quota: record.quota, weight: record.weight, bytes, ...ledger.total, exceeded }
   }
 
   #checkIn(ms: number): void {

@@ -177,7 +177,7 @@ export const CALL_RIGHTS: CallRights = {
   deleteAlias: ({ scope }) => [right('update', scopeResource(scope))],
   listAliases: ({ scope }) => [right('describe', scopeResource(scope))],
   updateScope: administration,
-  getScopeUsage: ({ scope }) => [right('read', scopeResource(scope))],
+  getScopeUsage: ({ scope }) => [right('describe', scopeResource(scope))],
 }
 
 /** Calls whose required right is on a parent of the resource that they affect. */

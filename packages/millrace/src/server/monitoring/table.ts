@@ -4,6 +4,7 @@
  */
 import { totalBytesOf } from '../../admission/budget.ts'
 import { VERSION } from '../../base/version.ts'
+import { SOFT_LIMITS } from '../../controller/tenant/settings.ts'
 import type { Labeled, Metric } from './series.ts'
 import type { HistogramValue, Sample } from './snapshot.ts'
 import type { Sources } from './sources.ts'
@@ -48,6 +49,15 @@ const GROUP = per(['scope', 'group'], (s) => s.groups)
 const READER = per(['scope', 'group', 'reader'], (s) => s.readers)
 const WRITER = per(['scope', 'stream', 'client', 'writer'], (s) => s.writers)
 const TENANT = per(['scope'], (s) => s.server.admission.tenants.stats().map((one) => [[one.scope], one]))
+const USAGE = per(['scope'], (s) => s.server.tenants().map((usage) => [[usage.scope], usage]))
+const SOFT_LIMIT = per(['scope', 'limit'], (s) =>
+  s.server.tenants().flatMap((usage) =>
+    SOFT_LIMITS.map((limit) => {
+      const isEnforced = usage.exceeded.some((one) => one.limit === limit && one.isEnforced)
+      return [[usage.scope, limit], { used: usage[limit], quota: usage.quota[limit], isEnforced }] as const
+    }),
+  ),
+)
 const ARCHIVE = per([], ({ archive }) => (archive === undefined ? [] : [[[], archive]]))
 const TIERED_STREAM = per(['scope', 'stream'], (s) => (s.archive === undefined ? [] : s.streams))
 const OPERATION = per(['operation'], ({ server }) =>
@@ -211,7 +221,11 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('controller_calls', SERVER, 'Controller calls in flight, including background work', (s) => s.held.calls),
     gauge('controller_changes', SERVER, 'Scopes, streams, groups and transactions that are being changed', (s) => s.held.changes),
   ],
-  Scheduling: [
+  Tenants: [
+    gauge('scope_used', SOFT_LIMIT, "The bytes, streams or segments of a scope that has a quota, weight or guarantee; from the controller's node", (l) => l.used),
+    gauge('scope_quota', SOFT_LIMIT, 'The soft limit on them; absent if there is none', (l) => l.quota),
+    gauge('scope_quota_enforced', SOFT_LIMIT, '1 if the grace period of the limit has ended, and growth is refused', (l) => Number(l.isEnforced)),
+    gauge('scope_guaranteed_bytes_per_second', USAGE, 'The sum of the guarantees of all open segments', (u) => u.guaranteedBytesPerSecond),
     counter('scope_write_delay_seconds_total', TENANT, 'Time that writes have waited for a rate limit or for their share of --capacity, summed over requests', (t) => t.delayedMs.write / 1000),
     counter('scope_read_delay_seconds_total', TENANT, 'Time that reads have waited for a rate limit, summed over requests', (t) => t.delayedMs.read / 1000),
     counter('scope_guarantee_missed_seconds_total', TENANT, 'Time in which a write within its guarantee was still not durable after 1 s', (t) => t.guaranteeMissedMs / 1000),

@@ -34,6 +34,28 @@ test('scopes over HTTP: create, count, and delete only when empty or recursively
   await refusal(call('/api/scopes/_system?recursive=true', DELETE), 400)
 })
 
+test('quotas over HTTP: only an administrator sets one, and only members of the scope see its usage', async (t) => {
+  const owner = 'prn::/scope:shop,READ_UPDATE;prn::/scope:shop/*,READ_UPDATE'
+  const users = { admin: 'prn::*,READ_UPDATE', owner, other: 'prn::/scope:web,READ' }
+  const { call, store } = await serveHttp(t, { users })
+  await store.table('shop/stock').put('tea', 1)
+  const patch = (as: string, json: object) => call('/api/scopes/shop', { method: 'PATCH', as, json })
+  const quota = { bytes: 1, streams: 0, graceMs: 0 }
+  await refusal(patch('owner', { quota }), 403)
+  await refusal(patch('admin', { quota: { bytes: -1 } }), 400)
+  await answer(patch('admin', { quota }))
+  const changed = await answer(patch('admin', { quota: { bytes: null }, weight: 3 }))
+  deepStrictEqual(changed, { scope: 'shop', quota: { streams: 0, graceMs: 0 }, weight: 3 })
+  await refusal(call('/api/scopes/shop/usage', { as: 'other' }), 403)
+  strictEqual(
+    (await answer<{ bytes: number }>(call('/api/scopes/shop/usage', { as: 'owner' }))).bytes > 0,
+    true,
+  )
+  const create = (json: object) => call('/api/streams/shop/orders', { ...PUT, as: 'owner', json })
+  strictEqual((await refusal(create({}), 507)).code, 'quota-exceeded')
+  strictEqual((await refusal(create({ guarantee: { bytesPerSecond: 1 } }), 409)).code, 'no-capacity')
+})
+
 test('lists over HTTP: pages continue across scopes, and show only what the caller may see', async (t) => {
   const users = { admin: 'prn::*,READ_UPDATE', shop: 'prn::/scope:a.b,READ;prn::/scope:a.b/*,READ' }
   const http = await serveHttp(t, { users })

@@ -110,7 +110,6 @@ export function scopeRoutes(app: FastifyInstance): void {
         streams: COUNT,
         segments: COUNT,
         guaranteedBytesPerSecond: COUNT,
-        guarantees: arrayOf(object({ stream: TEXT, bytesPerSecond: COUNT })),
         exceeded: arrayOf(
           object({
             limit: { ...TEXT, enum: ['bytes', 'streams', 'segments'] },

@@ -1,0 +1,237 @@
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Host } from '../../base/host.ts'
+import { createStore, type Store } from '../../client/store.ts'
+import type { Stream } from '../../client/stream.ts'
+import type { ScopeUpdate } from '../../protocol/tenants.ts'
+import { problemsOfServer } from '../../server/activity/problems.ts'
+import { Metrics } from '../../server/monitoring/metrics.ts'
+import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
+import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+
+const KILOBYTE = 'x'.repeat(1000)
+const OVER_QUOTA = { code: 'quota-exceeded', message: /The scope shop has used up its quota/ }
+
+interface Served {
+  readonly server: Server
+  readonly store: Store
+  readonly events: readonly ServerEvent[]
+  close(): Promise<void>
+}
+
+async function serve(host: Host, options: Partial<ServerOptions> = {}): Promise<Served> {
+  const events: ServerEvent[] = []
+  const onEvent = (event: ServerEvent): void => void events.push(event)
+  const server = await startServer({ host, data: 'data', containers: 2, onEvent, ...options })
+  const store = createStore({ host: server.host, controller: server.connectController() })
+  return { server, store, events, close: () => store.close().then(() => server.close()) }
+}
+
+const streamOf = (store: Store, name: string): Stream<string> => store.stream<string>(name, { key: null })
+
+const fixed = (segments: number, bytesPerSecond: number) => ({
+  scaling: { segments },
+  guarantee: { bytesPerSecond },
+})
+
+test('quotas: bytes warn first, and are refused after a grace period that a crash does not reset', async () => {
+  await simulate(1, async (world) => {
+    const node = world.node('a')
+    const first = await serve(node.host)
+    const before = streamOf(first.store, 'shop/orders')
+    await before.create()
+    await first.store.scope('shop').update({ quota: { bytes: 5000, graceMs: 60_000 } })
+    await before.writeAll(Array.from({ length: 10 }, () => KILOBYTE))
+    await world.sleep(40_000)
+    await before.write('within the grace period')
+    const codes = ({ server }: Served): string[] =>
+      Array.from(problemsOfServer(server, undefined), ({ code }) => code)
+    deepStrictEqual(codes(first), ['quota-exceeded'])
+    node.crash()
+    await world.sleep(25_000)
+
+    const second = await serve(node.restart())
+    const { server, store, events, close } = second
+    ok(server.admission.tenants.refusalOf('shop/orders'), 'enforced before the first client')
+    const orders = streamOf(store, 'shop/orders')
+    await rejects(orders.write('late'), OVER_QUOTA)
+    await streamOf(store, 'other/orders').write('a neighbour')
+    strictEqual((await Array.fromAsync(orders.read({ until: 'tail' }))).length, 11)
+    const group = orders.group('billing')
+    let count = 0
+    for await (const _ of group.reader()) if (++count === 11) break
+    await group.delete()
+    await world.sleep(2000)
+    deepStrictEqual(codes(second), ['quota-enforced'])
+    const metrics = new Metrics(server)
+    const page = String(await metrics.page())
+    await metrics.close()
+    match(page, /^millrace_scope_used\{.*"bytes".*\} 10\d{3}$/m)
+    match(page, /^millrace_scope_quota_enforced\{.*"bytes".*\} 1$/m)
+
+    await orders.truncate('tail')
+    await world.sleep(2000)
+    await orders.write('again')
+    deepStrictEqual(
+      events.flatMap((one) => (one.kind === 'quota' ? one.event.kind : [])),
+      ['enforced', 'met'],
+    )
+    await close()
+  })
+})
+
+test('quotas: streams and segments only warn without a grace period, and never block shrinking', async () => {
+  await simulate(1, async (world) => {
+    const { server, store, close } = await serve(world.node('a').host)
+    const [shop, a, b] = [store.scope('shop'), streamOf(store, 'shop/a'), streamOf(store, 'shop/b')]
+    await a.create({ scaling: { segments: 3 } })
+    await shop.update({ quota: { streams: 1, segments: 2 } })
+    await b.write('stays')
+    await world.sleep(10_000)
+    const { streams, segments, exceeded } = await shop.usage()
+    deepStrictEqual(
+      [streams, segments, ...exceeded.map(({ isEnforced }) => isEnforced)],
+      [2, 4, false, false],
+    )
+
+    await shop.update({ quota: { graceMs: 5000 } })
+    await rejects(streamOf(store, 'shop/c').create(), OVER_QUOTA)
+    await rejects(a.scale(4), OVER_QUOTA)
+    await b.write('bytes have no limit')
+    await b.group('billing').create()
+    await a.update({ scaling: { segments: 1 } })
+    await b.delete()
+
+    await shop.update({ quota: { streams: 3, segments: null, graceMs: 0 } })
+    const creations = await Promise.allSettled(
+      [...'defgh'].map((name) => streamOf(store, `shop/${name}`).create()),
+    )
+    strictEqual(creations.filter(({ status }) => status === 'fulfilled').length, 2)
+
+    await server.controller.deleteScopeRecursive({ scope: 'shop' })
+    await a.create()
+    deepStrictEqual([(await shop.usage()).quota, server.admission.tenants.isActive], [{}, false])
+    await close()
+  })
+})
+
+test('quotas: bad input is refused by name, and changes nothing', async () => {
+  await simulate(1, async (world) => {
+    const { store, close } = await serve(world.node('a').host)
+    const [shop, orders] = [store.scope('shop'), streamOf(store, 'shop/orders')]
+    await rejects(shop.update({ weight: 2 }), { code: 'not-found' })
+    await rejects(shop.usage(), { code: 'not-found' })
+    await orders.create()
+    await shop.update({ quota: { bytes: 7 } })
+    const quotas = [
+      { bytes: -1 },
+      { bytes: Number.NaN },
+      { streams: '5' },
+      { writeBytesPerSecond: 0 },
+      { size: 1 },
+      5,
+    ]
+    for (const update of [
+      ...quotas.map((quota) => ({ quota })),
+      { weight: 0 },
+      { weight: 1001 },
+      { bytes: 1 },
+    ])
+      await rejects(shop.update(update as ScopeUpdate), { code: 'invalid-argument' })
+    deepStrictEqual(await shop.update({}), { quota: { bytes: 7 }, weight: 1 })
+    await rejects(orders.update({ guarantee: { bytesPerSecond: 0 } }), { code: 'invalid-argument' })
+    await rejects(orders.update(fixed(1, 1000)), { code: 'no-capacity', message: /without --capacity/ })
+    strictEqual((await orders.info()).policy.guarantee, undefined)
+    await close()
+  })
+})
+
+test('guarantees: are admitted only if they fit the capacity and the quota, also after a restart', async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('a')
+    const first = await serve(host, { capacity: 20e6 })
+    await streamOf(first.store, 'web/clicks').create(fixed(2, 2e6))
+    await first.close()
+
+    const { store, close } = await serve(host, { capacity: 20e6 })
+    const [shop, orders] = [store.scope('shop'), streamOf(store, 'shop/orders')]
+    await rejects(orders.create(fixed(4, 2e6)), {
+      code: 'no-capacity',
+      message: /capacity leaves 6000000 bytes\/s/,
+    })
+    await rejects(orders.info(), { code: 'stream-not-found' })
+    await orders.create(fixed(2, 2e6))
+    await orders.update({ tags: { keeps: 'the guarantee' } })
+    deepStrictEqual((await orders.info()).policy.guarantee, { bytesPerSecond: 2e6 })
+    await rejects(orders.scale(4), { code: 'no-capacity' })
+    await rejects(orders.update({ scaling: { segments: 4 } }), { code: 'no-capacity' })
+
+    await rejects(shop.update({ quota: { writeBytesPerSecond: 3e6 } }), { code: 'conflict' })
+    for (const quota of [
+      { writeBytesPerSecond: 5e6 },
+      { writeBytesPerSecond: null, guaranteedBytesPerSecond: 5e6 },
+    ]) {
+      await shop.update({ quota })
+      await rejects(orders.update(fixed(2, 3e6)), {
+        code: 'no-capacity',
+        message: /quota leaves 5000000 bytes\/s/,
+      })
+    }
+    await orders.update({ guarantee: null })
+    await streamOf(store, 'web/clicks').seal()
+    const creations = await Promise.allSettled(
+      [...'abcd'].map((scope) => streamOf(store, `${scope}/s`).create(fixed(1, 5e6))),
+    )
+    strictEqual(creations.filter(({ status }) => status === 'fulfilled').length, 2)
+    await close()
+  })
+})
+
+test('guarantees: an automatic split that does not fit leaves the stream as it is, and says why', async () => {
+  await simulate(1, async (world) => {
+    const { store, events, close } = await serve(world.node('a').host, { capacity: 20e6 })
+    const clicks = store.stream<number>('shop/clicks', { key: (n) => String(n % 97) })
+    await clicks.create({ scaling: { eventsPerSecond: 50 }, guarantee: { bytesPerSecond: 6e6 } })
+    for (let n = 0; n < 3000; n += 100, await world.sleep(500))
+      await clicks.writeAll(Array.from({ length: 100 }, (_, index) => n + index))
+    strictEqual((await clicks.info()).topology.segments.length, 1)
+    const event = events.find((one) => one.kind === 'auto-scaling')?.event
+    ok(event?.kind === 'refused')
+    match(event.reason, /leaves 10000000 bytes\/s/)
+    await close()
+  })
+})
+
+test('quotas: a cluster counts the bytes of all nodes, shares one rate, and keeps refusing after a fail-over', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 6 })
+    for (const name of 'abc') await cluster.start(name)
+    const store = cluster.client('client')
+    const shop = store.scope('shop')
+    const orders = store.stream<string>('shop/orders', { key: (value) => value.slice(0, 4) })
+    await orders.create({ scaling: { segments: 12 } })
+    await world.sleep(30_000)
+    await shop.update({ quota: { writeBytesPerSecond: 100_000 } })
+    const startMs = world.nowMs
+    await Promise.all(
+      Array.from({ length: 20 }, async (_, writer) => {
+        for (let n = 0; n < 10; n++) await orders.write(`${writer}-${n}`.padEnd(10_000))
+      }),
+    )
+    const seconds = (world.nowMs - startMs) / 1000
+    ok(seconds > 15 && seconds < 28, `2 MB took ${seconds} s`)
+    strictEqual((await shop.usage()).bytes, (await orders.info()).bytes)
+
+    await shop.update({ quota: { bytes: 1_900_000, graceMs: 0 } })
+    cluster.kill(cluster.controllerNode!)
+    await cluster.start('d')
+    await world.sleep(5000)
+    for (const { admission } of cluster.servers.values()) ok(admission.tenants.refusalOf('shop/orders'))
+    await rejects(orders.write('more'), OVER_QUOTA)
+    await shop.update({ quota: null })
+    await orders.write('more')
+    await store.close()
+    for (const name of cluster.servers.keys()) await cluster.stop(name)
+  })
+})
