@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { NetworkError, TlsError } from '../base/host.ts'
+import { rejection } from '../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
 import { failsWith, withClient } from '../testing/harness/client.ts'
 import {
@@ -79,6 +80,8 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
   'reader-replaced': readerReplaced('shop/billing', 'anna'),
   locked: new MillraceError('locked', '/data is in use by process 7'),
   'disk-full': fromSegment('disk-full', `${SEGMENT}: the disk is full`),
+  'quota-exceeded': asMillraceError(rejection('quota-exceeded', 'shop has used up its quota'), S),
+  'no-capacity': asMillraceError(rejection('no-capacity', '5 bytes/s are left'), S),
   'memory-full': asMillraceError(
     new ControllerError('resource-exhausted', 'memory-full: scope shop has 9 MiB in memory'),
     S,
@@ -130,6 +133,8 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   ],
   locked: [true, '/data is in use by process 7'],
   'disk-full': [true, 'shop/orders/0.#epoch.0: the disk is full'],
+  'quota-exceeded': [false, 'shop has used up its quota'],
+  'no-capacity': [false, '5 bytes/s are left'],
   'memory-full': [true, 'scope shop has 9 MiB in memory'],
   'data-loss': [false, 'shop/orders/0.#epoch.0: block 7 is damaged'],
   unavailable: [true, 'Cannot connect to a:1: nothing there'],

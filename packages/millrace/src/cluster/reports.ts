@@ -1,11 +1,11 @@
 /** What the controller knows about all nodes. It asks each for a report once a second, and gives it the tokens' keys and its share of the tenants' rules. */
-import { isDeepStrictEqual } from 'node:util'
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Clock, Timer } from '../base/host.ts'
 import { CoalescedRuns } from '../base/queues.ts'
 import type { LoadSource } from '../controller/autoscale/auto-scaler.ts'
 import type { GrowthSource } from '../controller/retention/retainer.ts'
 import type { Volume } from '../controller/stream/segment-budget.ts'
+import { textOfMessage } from '../protocol/controller/local-messages.ts'
 import { SYSTEM_SCOPE } from '../protocol/names.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
 import type { TenantRules } from '../protocol/tenants.ts'
@@ -61,7 +61,7 @@ export class Reports implements LoadSource, GrowthSource, Volume {
 
   /** The next round delivers the rules. Returns whether they differ from the last ones. */
   setRules(rules: TenantRules): boolean {
-    const isNew = !isDeepStrictEqual(rules, this.#rules ?? new Map())
+    const isNew = textOfMessage(rules) !== textOfMessage(this.#rules ?? new Map())
     this.#rules = rules
     return isNew
   }

@@ -51,7 +51,7 @@ export function addQuotaVerbs(command: Command, terminal: Terminal): void {
 
 async function setQuota(terminal: Terminal, scope: string, options: VerbOptions): Promise<void> {
   const given = FLAGS.flatMap(([flag, field]) => {
-    const value = (options as Readonly<Record<string, number | 'none' | undefined>>)[flag]
+    const value = Reflect.get(options, flag) as number | 'none' | undefined
     return value === undefined ? [] : [[field, value === 'none' ? null : value] as const]
   })
   if (given.length === 0)

@@ -57,10 +57,11 @@ test('quotas: bytes warn first, and are refused after a grace period that a cras
     const orders = streamOf(store, 'shop/orders')
     await rejects(orders.write('late'), OVER_QUOTA)
     await streamOf(store, 'other/orders').write('a neighbour')
-    strictEqual((await Array.fromAsync(orders.read({ until: 'tail' }))).length, 11)
-    const group = orders.group('billing')
     let count = 0
-    for await (const _ of group.reader()) if (++count === 11) break
+    for await (const _ of orders.read({ until: 'tail' })) count++
+    strictEqual(count, 11)
+    const group = orders.group('billing')
+    for await (const _ of group.reader()) if (--count === 0) break
     await group.delete()
     await world.sleep(2000)
     deepStrictEqual(codes(second), ['quota-enforced'])
@@ -105,7 +106,7 @@ test('quotas: streams and segments only warn without a grace period, and never b
 
     await shop.update({ quota: { streams: 3, segments: null, graceMs: 0 } })
     const creations = await Promise.allSettled(
-      [...'defgh'].map((name) => streamOf(store, `shop/${name}`).create()),
+      ['d', 'e', 'f', 'g'].map((name) => streamOf(store, `shop/${name}`).create()),
     )
     strictEqual(creations.filter(({ status }) => status === 'fulfilled').length, 2)
 
@@ -181,7 +182,7 @@ test('guarantees: are admitted only if they fit the capacity and the quota, also
     await orders.update({ guarantee: null })
     await streamOf(store, 'web/clicks').seal()
     const creations = await Promise.allSettled(
-      [...'abcd'].map((scope) => streamOf(store, `${scope}/s`).create(fixed(1, 5e6))),
+      ['a', 'b', 'c', 'd'].map((scope) => streamOf(store, `${scope}/s`).create(fixed(1, 5e6))),
     )
     strictEqual(creations.filter(({ status }) => status === 'fulfilled').length, 2)
     await close()

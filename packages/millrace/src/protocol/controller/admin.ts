@@ -5,7 +5,7 @@
 import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
 import type { StreamName } from '../names.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../tenants.ts'
-import type { CallContext, RpcName } from './service.ts'
+import type { CallContext } from './call-context.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
 export type NameKind = 'stream' | 'alias' | 'set'
@@ -43,6 +43,6 @@ export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
 
 export const ADMIN_RPC_NAMES: readonly AdminRpcName[] = Object.keys(ADMIN_CALLS) as AdminRpcName[]
 
-export const ADMIN_CHANGES: ReadonlySet<RpcName> = new Set(
+export const ADMIN_CHANGES: ReadonlySet<string> = new Set(
   ADMIN_RPC_NAMES.filter((rpc) => ADMIN_CALLS[rpc].changes),
 )

@@ -4,9 +4,12 @@
  * throw a `ControllerError`. Millrace's own calls are in `admin.ts`.
  */
 import { ADMIN_CHANGES, ADMIN_RPC_NAMES, type AdminRpcName, type AdminService } from './admin.ts'
+import type { CallContext } from './call-context.ts'
 import type * as m from './messages.ts'
 import type { Address } from '../../base/host.ts'
 import type { Identity } from '../access/identity.ts'
+
+export type { CallContext }
 
 /* biome-ignore format: one line an RPC */
 export interface ControllerService extends AdminService {
@@ -96,7 +99,7 @@ export const NON_IDEMPOTENT: ReadonlySet<RpcName> = new Set<RpcName>([
   'createKeyValueTable',
   'deleteKeyValueTable',
   'commitTransaction',
-  ...ADMIN_CHANGES,
+  ...ADMIN_RPC_NAMES.filter((rpc) => ADMIN_CHANGES.has(rpc)),
 ])
 
 /**
@@ -149,31 +152,6 @@ export type Identify = (
  * or undefined for a public call. Otherwise throws an `unauthenticated` `ControllerError`.
  */
 export type Admit = (rpc: RpcName, caller: CallContext) => Identity | undefined
-
-/** Describes the caller to the service. The transport fills it in; callers only set `signal` and `metadata`. */
-export interface CallContext {
-  /** The host and port that the caller used to reach the controller. */
-  readonly authority?: string | undefined
-  /** The two ends of the caller's connection. */
-  readonly localAddress?: Address | undefined
-  readonly remoteAddress?: Address | undefined
-  /** Absent if the caller is unauthenticated, or access control is off. */
-  readonly identity?: Identity | undefined
-  /** Whether the caller sent credentials or a client certificate. They are not checked while access control is off. */
-  readonly hasCredentials?: boolean | undefined
-  /** The arguments of `Identify`. A node of a cluster passes them on to the controller's node. */
-  readonly authorization?: string | undefined
-  readonly peer?: string | undefined
-  readonly metadata?: Readonly<Record<string, string>> | undefined
-  /** From the resolver of aliases and sets: for the resource of such a name, those whose rights are checked instead. */
-  readonly standsFor?: ReadonlyMap<string | undefined, readonly string[]> | undefined
-  /** From the same resolver: more streams of the scope, for which the token of `getDelegationToken` is valid too. */
-  readonly alsoInToken?: readonly string[] | undefined
-  /** Cancels the wait, but does not undo what the call has started. */
-  readonly signal?: AbortSignal | undefined
-  /** Receives the work that continues after the call was cancelled. */
-  readonly onAbandoned?: ((work: Promise<unknown>) => void) | undefined
-}
 
 export type ControllerErrorCode =
   | 'cancelled'

@@ -120,6 +120,7 @@ export class SimServer {
       streams: (options) => store.streams(options),
       table: (name, options) => store.table(name, options),
       state: (name, options) => store.state(name, options),
+      scope: (name) => store.scope(name),
       token: (options) => store.token(options),
       stats: () => store.stats(),
       close: () => store.close(),
