@@ -24,6 +24,7 @@ const PARTS = [
   'watermarks',
   'groups',
   'scale-out',
+  'tenants',
   'http',
   'kafka',
   'connectors',

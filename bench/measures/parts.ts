@@ -20,6 +20,7 @@ import { measureRestart } from './restart.ts'
 import { measureRetention } from './retention.ts'
 import { runWorkloads } from './runs.ts'
 import { measureScaleOut } from './scale-out.ts'
+import { measureTenants } from './tenants.ts'
 import { measureSegments } from './segments.ts'
 import { measureStart } from './start.ts'
 import { measureStreams } from './streams.ts'
@@ -41,6 +42,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   watermarks: measureWatermarks,
   groups: measureGroups,
   'scale-out': measureScaleOut,
+  tenants: measureTenants,
   http: measureHttp,
   kafka: measureKafka,
   connectors: measureConnectors,

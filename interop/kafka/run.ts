@@ -13,15 +13,21 @@ import { clientCases } from './client-cases.ts'
 import { faultCases } from './faults.ts'
 import { mixedCases } from './mixed.ts'
 import { securityCases } from './security.ts'
+import { tenantCases } from './tenants.ts'
 import { toolCases } from './tools.ts'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: { cluster: { type: 'boolean', default: false }, list: { type: 'boolean', default: false } },
 })
-const cases = [...clientCases, ...toolCases, ...mixedCases, ...securityCases, ...faultCases].filter(
-  ({ needsCluster }) => values.cluster || needsCluster !== true,
-)
+const cases = [
+  ...clientCases,
+  ...toolCases,
+  ...mixedCases,
+  ...tenantCases,
+  ...securityCases,
+  ...faultCases,
+].filter(({ needsCluster }) => values.cluster || needsCluster !== true)
 const unknown = positionals.find((pattern) => !cases.some(({ name }) => name.includes(pattern)))
 if (unknown !== undefined) {
   console.error(`No case matches '${unknown}'. --list prints their names.`)
