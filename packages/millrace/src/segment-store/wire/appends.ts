@@ -245,6 +245,8 @@ export class Appends {
         session.redirect(queued.append.requestId)
         queued.turn.end()
       } else submit(queued.append)
+      // The append has kept its reservation of memory while it waited.
+      this.#connection.flow.expect(0)
       this.#connection.regulate()
     })
     this.#advise(session)
