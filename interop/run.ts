@@ -32,6 +32,7 @@ import { ownServerCases, type Language, sharedCases } from './python-rust.ts'
 import { refusalCases } from './refusals.ts'
 import { needRust, startRust } from './rust.ts'
 import { withDirectory } from './server.ts'
+import { setCases } from './sets.ts'
 import { watermarkCases } from './watermarks.ts'
 
 const NOTHING_CHOSEN = 3
@@ -141,6 +142,7 @@ async function runCases(): Promise<Outcome[]> {
     ...mixedCases,
     ...mixedElasticCases,
     ...watermarkCases,
+    ...setCases,
     ...mixedStateCases,
     ...languages.flatMap(ownServerCases),
     ...languages.flatMap(aliasCasesOf),

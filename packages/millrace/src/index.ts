@@ -33,6 +33,8 @@ export type {
   ScopeUsage,
   SoftLimit,
 } from './protocol/tenants.ts'
+export type { SetChangeOptions, SetOptions, StreamSet } from './client/set/set.ts'
+export type { SetChange, SetInfo, SetPolicy, SetSettings, SetUpdate } from './protocol/sets.ts'
 export type { State, StateOptions } from './client/state/state.ts'
 export type { Credentials, CredentialsSource } from './client/wire/credentials.ts'
 export type { Wait } from './client/wire/segment-calls.ts'

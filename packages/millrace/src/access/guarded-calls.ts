@@ -243,6 +243,11 @@ const LISTS: { readonly [N in RpcName]?: List } = {
     resourceOf: ({ scope, target }: { scope: string; target: string }) => streamResource(scope, target),
     nameOf: String,
   },
+  listSets: {
+    items: 'sets',
+    resourceOf: (set: string) => streamResource(...(set.split('/') as [string, string])),
+    nameOf: String,
+  },
   listSubscribers: { items: 'subscribers', resourceOf: subscriberResource, nameOf: String },
 }
 

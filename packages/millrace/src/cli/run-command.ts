@@ -36,6 +36,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'create, list, describe, seal and delete streams',
     load: async () => (await import('./commands/stream.ts')).streamCommand,
   },
+  set: {
+    summary: 'manage sets of streams, which are read as one',
+    load: async () => (await import('./commands/set.ts')).setCommand,
+  },
   scope: {
     summary: 'create, list, describe and delete scopes',
     load: async () => (await import('./commands/scope.ts')).scopeCommand,

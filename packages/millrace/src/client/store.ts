@@ -21,6 +21,7 @@ import { Tokens } from './wire/tokens.ts'
 import { SlabPool } from './write/slabs.ts'
 import { type Closeable, openPool, type StoreContext } from './store-context.ts'
 import { type Scope, scopeHandle } from './scope.ts'
+import { SetHandle, type SetOptions, type StreamSet } from './set/set.ts'
 import { type State, StateHandle, type StateOptions } from './state/state.ts'
 import { Meter, type ReaderStats, type WriterStats } from './stats.ts'
 import type { StorePool } from './wire/store-pool.ts'
@@ -72,6 +73,19 @@ export interface Store extends Closeable {
   alias(name: string): Alias
   /** Lists the aliases on whose targets the caller has a permission, across all scopes by default. */
   aliases(options?: Omit<ListOptions, 'tag'>): AsyncIterable<AliasInfo>
+  /**
+   * Returns a handle to a set: the streams of a scope that have a prefix or given tags, read as one. This does no I/O.
+   *
+   * @param name `scope/set`, with the same rules as for {@link Store.stream}. No stream or alias may have the name.
+   * @throws `invalid-argument` for an invalid name or option.
+   * @example
+   * ```ts
+   * const eu = store.set('shop/eu')
+   * await eu.create({ prefix: 'eu-' })
+   * for await (const { stream, value } of eu.read({ until: 'tail' })) console.log(stream, value)
+   * ```
+   */
+  set<T = Json>(name: string, options?: SetOptions<T>): StreamSet<T>
   /**
    * Returns a handle to a key-value table. This does no I/O: the first write creates the table. Values are stored as
    * JSON unless there is a `codec`.
@@ -288,6 +302,11 @@ class StoreHandle implements Store {
     this.#closing.signal.throwIfAborted()
     checkOptions('aliases()', options, { scope: true, signal: true })
     return listAliases(this.#context.controller, options)
+  }
+
+  set<T = Json>(name: string, options: SetOptions<T> = {}): StreamSet<T> {
+    this.#closing.signal.throwIfAborted()
+    return new SetHandle(this.#context, parseStreamName(name), options)
   }
 
   table<V = Json>(name: string, options: TableOptions<V> = {}): Table<V> {

@@ -47,6 +47,8 @@ import { retainableStreams } from './retention/retainable-streams.ts'
 import { retainedStreams } from './retention/retained-streams.ts'
 import { type GrowthSource, Retainer, type RetentionEvent } from './retention/retainer.ts'
 import { isSharedTable, SCOPE_CODEC, Scopes } from './scopes.ts'
+import { Sets } from './sets/sets.ts'
+import { setKind } from './sets/through-set.ts'
 import { segmentQueries, type Endpoints } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
@@ -197,16 +199,22 @@ export function createController(options: ControllerOptions): Controller {
   const interrupting = new AbortController()
   const interrupt = (): void =>
     interrupting.abort(new ControllerError('unavailable', 'The controller is closed'))
-  const parts = { ...options, onFailure, closing: interrupting.signal }
+  const parts = {
+    ...options,
+    onFailure,
+    closing: interrupting.signal,
+    service: (): ControllerService => unresolved,
+  }
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
-  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases } = assemble(
+  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets } = assemble(
     parts,
     queue,
   )
   const calls: ControllerService = {
     ...scopeCalls(scopes, streams),
     ...aliases.calls,
+    ...sets.calls,
     ...streamCalls(scopes, streams, {
       aliases,
       tenants,
@@ -219,7 +227,7 @@ export function createController(options: ControllerOptions): Controller {
     ...segmentQueries(scopes, streams, options),
     ...transactionCalls(scopes, transactions),
     ...watermarkCalls(watermarks),
-    ...groupCalls(scopes, host.random),
+    ...groupCalls(scopes, sets, host.random),
     ...tableCalls(scopes),
     ...tenantCalls(tenants),
   }
@@ -297,6 +305,7 @@ export function createController(options: ControllerOptions): Controller {
     autoScaler?.start()
     await retryWithBackoff(prepare)
     retainer?.start()
+    void track(retryWithBackoff(() => tolerateCorruption(sets.resume())))
     await track(retryWithBackoff(() => tolerateCorruption(watermarks.resume())))
   }
 
@@ -391,6 +400,7 @@ export function createController(options: ControllerOptions): Controller {
         transactions.close(),
         watermarks.close(),
         tenants.close(),
+        sets.close(),
         autoScaler?.close(),
         retainer?.close(),
       ])
@@ -451,6 +461,7 @@ function assemble(
   options: ControllerOptions & {
     onFailure: NonNullable<ControllerOptions['onFailure']>
     closing: AbortSignal
+    service: () => ControllerService
   },
   queue: KeyedQueue,
 ): {
@@ -462,6 +473,7 @@ function assemble(
   retainer: Retainer | undefined
   resolver: ResolverParts
   aliases: Aliases
+  sets: Sets
 } {
   const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
@@ -494,6 +506,10 @@ function assemble(
     memory,
     isNameTaken: async (open, name) => (await names.find(open, name)) !== undefined,
     tenants: (): Tenants => tenants,
+    sets: {
+      withPolicy: (...call) => sets.withPolicy(...call),
+      onChange: (...call) => sets.onChange(...call),
+    },
     onScale: options.onScale,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),
@@ -559,10 +575,23 @@ function assemble(
       }),
   )
   const aliases = new Aliases({ scopes, names, streams, transactions, clock })
+  const sets: Sets = new Sets({
+    host,
+    closing,
+    queue,
+    segments,
+    scopes,
+    names,
+    streams,
+    transactions,
+    service: options.service,
+    watchSize: (name) => retainer?.watchSet(name),
+    onFailure: (error) => onFailure({ rpc: 'updateSet', error }),
+  })
   const resolver: ResolverParts = {
     scopes,
     names,
-    kinds: { alias: aliasKind(streams) },
+    kinds: { alias: aliasKind(streams), set: setKind(streams) },
     chainOf: (open, stream) => chainOf(streams, open, stream),
   }
   const tenants: Tenants = new Tenants({
@@ -572,8 +601,8 @@ function assemble(
     scopes,
     streams,
   })
-  const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments })
-  return { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases }
+  const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
+  return { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets }
 }
 
 function wallTime(clock: Clock): StoreTime {
@@ -587,13 +616,22 @@ function wallTime(clock: Clock): StoreTime {
 function retainerOf(
   { host, segments, containers, retention, time }: ControllerOptions & { time: StoreTime },
   controlled: Parameters<typeof retainableStreams>[0],
+  sets: Sets,
 ): Retainer | undefined {
   if (retention === undefined) return undefined
   const { clock, random } = host
   const { growth, scopeSizes = new Map(), onEvent } = retention
   const retained = retainedStreams({ segments, random, containers })
   const streams = retainableStreams(controlled, (inMs) => time.soonest(inMs))
-  return new Retainer({ clock, growth, streams, retained, scopeSizes, onEvent })
+  return new Retainer({
+    clock,
+    growth,
+    streams,
+    retained,
+    scopeSizes,
+    sizeOfSet: (name) => sets.sizeOf(name),
+    onEvent,
+  })
 }
 
 /** Aborting the signal stops the wait for the response, but not work that has already started. */

@@ -27,10 +27,12 @@ export interface PolicyOptions {
   readonly tag?: readonly string[]
 }
 
+function option(flags: string, help: string, parse: (text: string) => unknown): Option {
+  return new Option(flags, help).argParser(parse)
+}
+
 export function addPolicyOptions(command: Command): Command {
-  const option = (flags: string, help: string, parse: (text: string) => unknown): Option =>
-    new Option(flags, help).argParser(parse)
-  return command
+  command
     .addOption(
       option('--segments <n>', 'a fixed number of segments, without automatic scaling', parsePositiveInteger),
     )
@@ -51,34 +53,7 @@ export function addPolicyOptions(command: Command): Command {
     .addOption(
       option('--segments-min <n>', 'minimum number of segments for automatic scaling', parsePositiveInteger),
     )
-    .addOption(
-      option(
-        '--retain-for <duration>',
-        'delete events older than this, such as 7d; none removes the limit',
-        orNone(parseDuration),
-      ),
-    )
-    .addOption(
-      option(
-        '--retain-for-max <duration>',
-        'hard age limit, which applies even to events that a group has not read',
-        parseDuration,
-      ),
-    )
-    .addOption(
-      option(
-        '--retain-bytes <size>',
-        'delete the oldest events beyond this size, such as 10GiB; none removes the limit',
-        orNone(parseSize),
-      ),
-    )
-    .addOption(
-      option(
-        '--retain-bytes-max <size>',
-        'hard size limit, which applies even to events that a group has not read',
-        parseSize,
-      ),
-    )
+  return addRetentionOptions(command)
     .addOption(
       option(
         '--archive-after <duration>',
@@ -108,8 +83,40 @@ export function addPolicyOptions(command: Command): Command {
     )
 }
 
+export function addRetentionOptions(command: Command): Command {
+  return command
+    .addOption(
+      option(
+        '--retain-for <duration>',
+        'delete events older than this, such as 7d; none removes the limit',
+        orNone(parseDuration),
+      ),
+    )
+    .addOption(
+      option(
+        '--retain-for-max <duration>',
+        'hard age limit, which applies even to events that a group has not read',
+        parseDuration,
+      ),
+    )
+    .addOption(
+      option(
+        '--retain-bytes <size>',
+        'delete the oldest events beyond this size, such as 10GiB; none removes the limit',
+        orNone(parseSize),
+      ),
+    )
+    .addOption(
+      option(
+        '--retain-bytes-max <size>',
+        'hard size limit, which applies even to events that a group has not read',
+        parseSize,
+      ),
+    )
+}
+
 /** `none` stands for no limit. */
-function orNone(parse: (text: string) => number): (text: string) => number | 'none' {
+export function orNone(parse: (text: string) => number): (text: string) => number | 'none' {
   return (text) => (text === 'none' ? text : parse(text))
 }
 
@@ -194,11 +201,11 @@ function retentionOf(options: PolicyOptions): Retention | null | undefined {
 }
 
 function checkMaximum(
-  option: string,
+  flag: string,
   { min, max }: { min: number | undefined; max: number | undefined },
 ): void {
   if (min !== undefined && max !== undefined && max < min)
-    throw new CommandError(Exit.usage, `${option}-max must not be less than ${option}`)
+    throw new CommandError(Exit.usage, `${flag}-max must not be less than ${flag}`)
 }
 
 function atMostOne(options: Readonly<Record<string, unknown>>): void {

@@ -155,3 +155,27 @@ test('cluster: users can be added node by node, and a stream token follows its i
     await rejects(countWithToken(), failsWith('unauthorized'))
   }, files.settingsOf)
 })
+
+test('cluster: a set grants nothing, and a reader fails on a member that it may not read', async () => {
+  const rights = ['prn::/scope:shop/stream:eu-secret,NONE', 'prn::/scope:shop,READ_UPDATE']
+  const [CAROL, CAROL_LINES] = userOf('carol', [...rights, 'prn::/scope:shop/*,READ_UPDATE'].join(';'))
+  const files = new UsersFiles([ALICE_LINES, BOB_LINES, CAROL_LINES])
+  await withThreeNodes(async ({ connect }) => {
+    const [alice, bob, carol] = [connect(ALICE), connect(BOB), connect(CAROL)]
+    const eu = carol.set<number>('shop/eu')
+    await alice.stream<number>('shop/eu-open', { key: null }).write(1)
+    await rejects(bob.set('shop/eu').create({ prefix: 'eu-' }), failsWith('unauthorized'))
+    await eu.create({ prefix: 'eu-', writesTo: 'eu-open' })
+    await rejects(bob.stream<number>('shop/eu', { key: null }).write(2), failsWith('unauthorized'))
+    const running = eu.group('billing').reader()[Symbol.asyncIterator]()
+    strictEqual((await running.next()).value?.value, 1)
+
+    const next = rejects(running.next(), failsWith('unauthorized'))
+    await alice.stream<number>('shop/eu-secret', { key: null }).write(3)
+    await next
+    await rejects(eu.read()[Symbol.asyncIterator]().next(), failsWith('unauthorized'))
+    await rejects(eu.group('other').create(), failsWith('unauthorized'))
+    await rejects(eu.streams(), failsWith('unauthorized'))
+    await rejects(eu.update({ bytesMax: 1 }), failsWith('unauthorized'))
+  }, files.settingsOf)
+})

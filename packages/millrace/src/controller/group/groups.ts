@@ -7,7 +7,7 @@ import {
   type StreamCut,
 } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
-import { type GroupRecord, subscriptionsOf, updateGroup } from './record.ts'
+import { type GroupRecord, type Joined, subscribedMembers, subscriptionsOf, updateGroup } from './record.ts'
 import { type KeyedQueue, toArray } from '../../base/queues.ts'
 import { GROUP_STREAM_ROLLOVER_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import type { Names } from '../names/names.ts'
@@ -76,10 +76,29 @@ export class Groups {
     return (await this.#workflow.read(keyOf(scope, group)))?.config
   }
 
+  record(scope: ScopeTable, group: string): Promise<GroupRecord | undefined> {
+    return this.#workflow.read(keyOf(scope, group))
+  }
+
+  /** Replaces `joined`, and subscribes to the new members. Does nothing if the group was reset or deleted meanwhile. */
+  setJoined(scope: ScopeTable, { config }: GroupRecord, joined: Joined): Promise<void> {
+    return this.#workflow.change<void>(keyOf(scope, config.readerGroupName), (record) => {
+      if (
+        record?.config.generation !== config.generation ||
+        record.config.readerGroupId !== config.readerGroupId
+      )
+        return { answer: undefined }
+      const kept = new Set(subscribedMembers({ ...record, joined }))
+      const left = subscribedMembers(record).filter((stream) => !kept.has(stream))
+      return { next: { ...record, state: { kind: 'updating', left }, joined }, answerFor: () => undefined }
+    })
+  }
+
   /** Resolves with the stored configuration. */
   create(
     scope: ScopeTable,
     config: ReaderGroupConfiguration,
+    joined?: Joined,
   ): Promise<ReaderGroupConfiguration | RefusedGroup> {
     const key = keyOf(scope, config.readerGroupName)
     return this.#streams.reserveWhile(key, (reserve) =>
@@ -87,13 +106,17 @@ export class Groups {
         if (record !== undefined) return { answer: record.config }
         reserve(sizeOf(config))
         if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
-        return { next: { state: { kind: 'creating' }, config }, answerFor: () => config }
+        return { next: { state: { kind: 'creating' }, config, joined }, answerFor: () => config }
       }),
     )
   }
 
   /** Resolves with the new generation. */
-  update(scope: ScopeTable, config: ReaderGroupConfiguration): Promise<bigint | 'missing' | RefusedGroup> {
+  update(
+    scope: ScopeTable,
+    config: ReaderGroupConfiguration,
+    joined?: Joined,
+  ): Promise<bigint | 'missing' | RefusedGroup> {
     const key = keyOf(scope, config.readerGroupName)
     return this.#streams.reserveWhile(key, (reserve) =>
       this.#workflow.change<bigint | 'missing' | RefusedGroup>(key, async (record) => {
@@ -104,7 +127,7 @@ export class Groups {
         reserve(sizeOf(config))
         if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
         await this.#checkCanUnsubscribe(record.config)
-        const next = updateGroup(record, config)
+        const next = { ...updateGroup(record, config), joined }
         return { next, answerFor: () => next.config.generation }
       }),
     )
@@ -147,13 +170,15 @@ export class Groups {
     for await (const page of this.#records.list(table, GROUP_PREFIX))
       for (const { key, record } of page) {
         const { state, config } = record
-        if (state.kind === 'deleting' || !subscriptionsOf(config).includes(subscribed)) continue
+        const all = [...subscriptionsOf(config), ...subscribedMembers(record)]
+        if (state.kind === 'deleting' || !all.includes(subscribed)) continue
         const name = scopedName(scope, key.slice(GROUP_PREFIX.length))
         yield { name, groupId: config.readerGroupId, generation: config.generation, cut: undefined }
       }
   }
 
-  async #carryOut(key: GroupKey, { state, config }: GroupRecord): Promise<GroupRecord | undefined> {
+  async #carryOut(key: GroupKey, record: GroupRecord): Promise<GroupRecord | undefined> {
+    const { state, config } = record
     const stateStream = groupStreamOf(key.group)
     switch (state.kind) {
       case 'active':
@@ -171,13 +196,13 @@ export class Groups {
         break
       }
       case 'deleting':
-        await this.#unsubscribe(key, subscriptionsOf(config))
+        await this.#unsubscribe(key, [...subscriptionsOf(config), ...subscribedMembers(record)])
         await this.#transactions.endStream(key, stateStream, { kind: 'delete', force: true })
         return undefined
       default:
         return unreachable(state)
     }
-    return { state: { kind: 'active' }, config }
+    return { ...record, state: { kind: 'active' } }
   }
 
   /** False if one of the streams does not exist. Rejects if a subscriber table is corrupt. */

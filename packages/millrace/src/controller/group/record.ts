@@ -18,7 +18,12 @@ export interface GroupRecord {
   readonly state: GroupState
   /** As the client sent it, except for id and generation. */
   readonly config: ReaderGroupConfiguration
+  /** Only for the group of a set. */
+  readonly joined?: Joined | undefined
 }
+
+/** The members of a set that the group's state has got, each with the number of the stream's first segment. */
+export type Joined = ReadonlyMap<string, number>
 
 export const GROUP_CODEC: RecordCodec<GroupRecord> = plainCodec('reader group')
 
@@ -28,12 +33,18 @@ export function subscriptionsOf(config: ReaderGroupConfiguration): readonly stri
   return [...new Set(config.startingStreamCuts.map(streamOf))]
 }
 
+/** The members, as `scope/stream`, that the group subscribes to. Some may have left the set since. */
+export function subscribedMembers({ config, joined }: GroupRecord): readonly string[] {
+  if (config.retentionType === GroupRetention.NONE) return []
+  return [...(joined?.keys() ?? [])].map((stream) => scopedName(config.scope, stream))
+}
+
 /** The record after an update, with the next generation and the subscriptions to remove. */
 export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguration): GroupRecord {
   const next = { ...config, generation: config.generation + 1n }
   const kept = new Set(subscriptionsOf(next))
   const left = subscriptionsOf(record.config).filter((stream) => !kept.has(stream))
-  return { state: { kind: 'updating', left }, config: next }
+  return { state: { kind: 'updating', left: [...left, ...subscribedMembers(record)] }, config: next }
 }
 
 function streamOf({ streamInfo }: StreamCut): string {

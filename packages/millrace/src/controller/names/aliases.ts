@@ -14,6 +14,7 @@ import { userNameProblem } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/state-changes.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
+import { requireNoCommonSet } from '../sets/members.ts'
 import { currentEpoch, currentSegments, nextSegmentNumber } from '../stream/history.ts'
 import {
   changeStream,
@@ -172,6 +173,7 @@ export class Aliases {
     if (before.streams.includes(target))
       throw rejection('conflict', `${scope}/${target} is already a stream of the alias ${scope}/${alias}`)
     await this.#requireUsable(open, target)
+    await requireNoCommonSet(this.#with, open, [from, target])
     const targets = await this.#targetsWith(open, target)
     await names.change(open, (all) => ({ ...all, targets }))
     for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {

@@ -6,6 +6,7 @@ import type { KeyedQueue } from '../../base/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
+import type { SetSettings } from '../../protocol/sets.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
@@ -20,7 +21,12 @@ export interface AliasRecord {
   readonly former: readonly string[]
 }
 
-export type NameRecord = AliasRecord
+export interface SetRecord {
+  readonly kind: 'set'
+  readonly settings: SetSettings
+}
+
+export type NameRecord = AliasRecord | SetRecord
 
 export interface ScopeNames {
   readonly byName: ReadonlyMap<string, NameRecord>

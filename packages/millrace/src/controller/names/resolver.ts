@@ -16,6 +16,7 @@ import {
   STREAM_TOKEN,
 } from '../../protocol/controller/service.ts'
 import { markStreamOf, type StreamName, streamOfMarks } from '../../protocol/names.ts'
+import type { SetName } from '../../protocol/sets.ts'
 import type { Scopes } from '../scopes.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { NameRecord, Names } from './names.ts'
@@ -186,6 +187,9 @@ export function resolving(
       const named = [...startingStreamCuts, ...endingStreamCuts].map(({ streamInfo }) => streamInfo)
       const resolvable = named.filter(({ scope }) => names.mayHaveAny(scope))
       if (resolvable.length > 0) return onGroup(call, resolvable)
+    } else if (rpc === 'describeSet') {
+      const { scope, set: stream } = request as SetName
+      return onGroup(call, [{ scope, stream }])
     } else if (rpc === 'switchAlias' && (request as AliasChange).ifTarget === undefined)
       return onSwitch(call, request as AliasChange)
     return callByName(service, call)

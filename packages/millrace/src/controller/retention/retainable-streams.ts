@@ -52,8 +52,11 @@ export interface EnforcementResult {
 export interface RetainableStreams {
   /** Deletes what the stream's policy does not retain. Undefined if it has no enforceable policy. */
   enforce(name: StreamName, growth: { readonly bytesPerMs: number }): Promise<EnforcementResult | undefined>
-  /** Deletes the oldest events of a scope until it holds about `bytes`. Sealed streams are not touched or counted. */
-  enforceScope(scope: string, bytes: number): Promise<EnforcementResult>
+  /**
+   * Deletes the oldest events of a scope, or of `only` some of its streams, until they hold about `bytes`. Sealed
+   * streams are not touched or counted.
+   */
+  enforceScope(scope: string, bytes: number, only?: Selection): Promise<EnforcementResult>
   /**
    * Calls `forget` if the stream has no enforceable policy. Holds the stream's lock, so it cannot get one meanwhile.
    */
@@ -61,6 +64,9 @@ export interface RetainableStreams {
   /** All streams with a policy, in pages. Slow in a large store. */
   everyRetained(): AsyncIterable<readonly StreamName[]>
 }
+
+/** Selects streams of a scope by name and tags. */
+export type Selection = (stream: string, tags: readonly string[]) => boolean
 
 interface Controlled {
   readonly scopes: Pick<Scopes, 'open' | 'everyScope'>
@@ -101,7 +107,7 @@ export function retainableStreams(
         truncated: byTime.truncated || bySize.truncated,
       }
     },
-    async enforceScope(scope, bytes) {
+    async enforceScope(scope, bytes, only = () => true) {
       const open = await scopes.open(scope)
       const found: RetainedStream[] = []
       if (open !== undefined)
@@ -110,8 +116,8 @@ export function retainableStreams(
             if (
               !isInternalName(stream) &&
               !record.settings.tags.includes(STATE_TAG) &&
-              isDeleting(record.topic?.configs ?? {}) &&
-              canBeTruncated(record)
+              only(stream, record.settings.tags) &&
+              losesOldEvents(record)
             )
               found.push(new RetainedStream(controlled, { open, stream, record }))
       return shrinkTogether(found, bytes)
@@ -151,6 +157,31 @@ function limitsOfStream({ settings: { retentionPolicy } }: Retained): PolicyLimi
 
 function isRetained(record: StreamRecord | undefined): record is Retained {
   return record?.settings.retentionPolicy !== undefined && canBeTruncated(record)
+}
+
+/** Whether a limit that covers several streams applies to this one. A compacted topic keeps its old events. */
+export function losesOldEvents(record: StreamRecord): boolean {
+  return isDeleting(record.topic?.configs ?? {}) && canBeTruncated(record)
+}
+
+/** About how many bytes of the streams are beyond their policies, or beyond a total of `bytesMax`. */
+export async function bytesBeyond(
+  controlled: Controlled,
+  streams: readonly { open: ScopeTable; stream: string; record: StreamRecord }[],
+  bytesMax: number = Infinity,
+): Promise<number> {
+  let [stored, kept] = [0, 0]
+  await inParallel(streams, CALL_CONCURRENCY, async (found) => {
+    if (!losesOldEvents(found.record)) return
+    const measured = await new RetainedStream(controlled, found).measure()
+    const { head } = measured
+    const { time, size }: PolicyLimits = isRetained(found.record) ? limitsOfStream(found.record) : {}
+    const cut = time && (await cutSince(measured, { head, since: { about: 'younger', value: time.min } }))
+    const [all, young] = await Promise.all([measured.bytesAfter(head), measured.bytesAfter(cut ?? head)])
+    stored += all
+    kept += Math.min(young, size?.min ?? Infinity)
+  })
+  return stored - Math.min(kept, bytesMax)
 }
 
 async function shrinkTogether(streams: readonly RetainedStream[], limit: number): Promise<EnforcementResult> {

@@ -20,11 +20,12 @@ import {
 } from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import type { SegmentGrowth } from '../../protocol/segment-load.ts'
+import type { SetName } from '../../protocol/sets.ts'
 import { isFast } from './decide.ts'
 import { retryDelayMs } from '../autoscale/settings.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { Deadlines, type Scheduled } from '../transaction/deadlines.ts'
-import type { EnforcementResult, RetainableStreams } from './retainable-streams.ts'
+import type { EnforcementResult, RetainableStreams, Selection } from './retainable-streams.ts'
 import type { RetainedStreams } from './retained-streams.ts'
 
 /** Segment growth, as tracked by the segment store. */
@@ -35,8 +36,16 @@ export interface GrowthSource {
   onceGrown(callback: () => void): void
 }
 
-/** A stream with a policy, or a scope with a size limit. */
-export type Retained = StreamName | { readonly scope: string; readonly stream?: undefined }
+/** A stream with a policy, or a scope or set with a size limit. */
+export type Retained =
+  | StreamName
+  | { readonly scope: string; readonly stream?: undefined; readonly set?: string }
+
+/** The size limit of a set. */
+export interface SetSize {
+  readonly bytes: number
+  readonly selects: Selection
+}
 
 export type RetentionEvent =
   | (Retained & { readonly kind: 'truncated' })
@@ -52,6 +61,8 @@ export interface RetainerParts {
   readonly retained: RetainedStreams
   /** Size limit in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
+  /** Undefined if the set has no size limit, or is gone. */
+  readonly sizeOfSet?: (name: SetName) => Promise<SetSize | undefined>
   readonly onEvent?: ((event: RetentionEvent) => void) | undefined
 }
 
@@ -106,6 +117,8 @@ interface Watched extends Scheduled {
 export class Retainer {
   readonly #parts: RetainerParts
   readonly #watched = new Map<string, Watched>()
+  /** The watched sets of each scope. */
+  readonly #sets = new Map<string, Set<string>>()
   readonly #deadlines: Deadlines<Watched>
   /** Due, but waiting for a concurrency slot. */
   readonly #due = new Set<Watched>()
@@ -154,6 +167,12 @@ export class Retainer {
     else if (watched.isBusy) watched.hasReports = true
     // Hundreds of groups may report every few seconds.
     else if (watched.isHeld) this.#checkIn(watched, afterReportsMs(watched))
+  }
+
+  /** Call when a set with a size limit, or one of its members, has changed. */
+  watchSet({ scope, set }: SetName): void {
+    this.#sets.set(scope, (this.#sets.get(scope) ?? new Set<string>()).add(set))
+    this.#checkSoon(this.#watch({ scope, set }))
   }
 
   // Finding streams.
@@ -265,6 +284,9 @@ export class Retainer {
       const key = scopedName(name.scope, name.stream)
       const watched = this.#watched.get(key)
       count(this.#watched.get(name.scope), bytes)
+      // The tags of the stream are not known here. Counting too much only brings a check forward.
+      for (const set of this.#sets.get(name.scope) ?? [])
+        count(this.#watched.get(keyOf({ scope: name.scope, set })), bytes)
       count(watched, bytes)
       if (watched === undefined && isFirst) unknown.set(key, name)
     }
@@ -363,9 +385,18 @@ export class Retainer {
     const { streams, scopeSizes } = this.#parts
     const { name } = watched
     let result: EnforcementResult | undefined
-    if (name.stream === undefined)
+    if (name.stream !== undefined) result = await streams.enforce(name, watched)
+    else if (name.set === undefined)
       result = await streams.enforceScope(name.scope, scopeSizes.get(name.scope)!)
-    else result = await streams.enforce(name, watched)
+    else {
+      const size = await this.#parts.sizeOfSet?.({ scope: name.scope, set: name.set })
+      if (size !== undefined) result = await streams.enforceScope(name.scope, size.bytes, size.selects)
+      else if (!watched.isOutdated) {
+        this.#watched.delete(keyOf(name))
+        this.#sets.get(name.scope)?.delete(name.set)
+        return Infinity
+      }
+    }
     if (result === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
     if (result.truncated) this.#report({ kind: 'truncated', ...name })
     if (result.failure !== undefined) this.#report({ kind: 'failed', name, error: result.failure })
@@ -397,8 +428,9 @@ export class Retainer {
   }
 }
 
-function keyOf({ scope, stream }: Retained): string {
-  return stream === undefined ? scope : scopedName(scope, stream)
+function keyOf(name: Retained): string {
+  if (name.stream !== undefined) return scopedName(name.scope, name.stream)
+  return name.set === undefined ? name.scope : `${name.scope} ${name.set}`
 }
 
 function afterReportsMs({ checkMs }: Watched): number {

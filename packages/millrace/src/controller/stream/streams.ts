@@ -102,6 +102,18 @@ export interface TenantHooks {
   invalidate(name: StreamName): void
 }
 
+/** Lets sets follow the streams that are created or reconfigured. */
+export interface SetHooks {
+  /** Called under the stream's lock. Resolves with the record to store, or rejects to refuse the change. */
+  withPolicy(
+    scope: ScopeTable,
+    stream: string,
+    change: { record: StreamRecord; before: StreamRecord | undefined },
+  ): Promise<StreamRecord>
+  /** Called after the write, without `tags` if its outcome is unknown. */
+  onChange(scope: ScopeTable, stream: string, tags: readonly string[] | undefined): void
+}
+
 const STREAM_PREFIX = 's/'
 
 export class Streams {
@@ -118,6 +130,9 @@ export class Streams {
   readonly #queue: KeyedQueue
   readonly #retention: RetentionHooks | undefined
   readonly #tenants: () => TenantHooks
+  readonly #sets: SetHooks | undefined
+  /** Records with new settings, until they are written. */
+  readonly #configured = new WeakSet<StreamRecord>()
   readonly #workflow: Workflow<StreamRecord, StreamKey>
   readonly #directory: Directory
 
@@ -136,6 +151,7 @@ export class Streams {
     tenants: () => TenantHooks
     /** Whether an alias or a set has the name. */
     isNameTaken?: (scope: ScopeTable, name: string) => Promise<boolean>
+    sets?: SetHooks
     /** Undefined if retention policies are not enforced. */
     retention?: RetentionHooks | undefined
     /** See `ControllerOptions`. */
@@ -154,6 +170,7 @@ export class Streams {
     this.#isNameTaken = dependencies.isNameTaken
     this.#queue = queue
     this.#tenants = dependencies.tenants
+    this.#sets = dependencies.sets
     this.#retention = dependencies.retention
     this.#directory = new Directory(
       { scan: (table) => listedStreams(records, table) },
@@ -172,10 +189,13 @@ export class Streams {
           this.#directory.update(key.table, key.stream, isListed ? record.settings.tags : undefined)
           if (record?.settings.retentionPolicy === undefined || record.state.kind === 'sealed')
             this.#retention?.onChange(key, 'policy')
+          if (record !== undefined && this.#configured.delete(record))
+            this.#sets?.onChange(key, key.stream, record.settings.tags)
         },
         invalidate: (key) => {
           this.#directory.forget(key.table)
           this.#tenants().invalidate(key)
+          this.#sets?.onChange(key, key.stream, undefined)
         },
       },
     )
@@ -259,16 +279,25 @@ export class Streams {
           'out-of-range',
           `Streams named ${scope.scope}/${stream} have used all 2^31 segment numbers`,
         )
-      if (settings.retentionPolicy !== undefined)
-        await this.#retention?.remember({ scope: scope.scope, stream })
-      const next = newStream({
+      const made = newStream({
         settings,
         firstNumber,
         hasMark: !isMarkStream(stream),
         nowMs: this.#clock.now(),
       })
-      return { next: { ...next, ...more }, answerFor: () => 'created' }
+      const next = await this.#withPolicy(scope, stream, { record: { ...made, ...more }, before: undefined })
+      if (next.settings.retentionPolicy !== undefined)
+        await this.#retention?.remember({ scope: scope.scope, stream })
+      return { next, answerFor: () => 'created' }
     })
+  }
+
+  async #withPolicy(...[scope, stream, change]: Parameters<SetHooks['withPolicy']>): Promise<StreamRecord> {
+    const { record, before } = change
+    if (record.settings === before?.settings || isInternalName(stream)) return record
+    const next = (await this.#sets?.withPolicy(scope, stream, change)) ?? record
+    this.#configured.add(next)
+    return next
   }
 
   /**
@@ -371,14 +400,13 @@ export class Streams {
       const created = change.record.state.kind === 'scaling' ? currentSegments(change.record).length : 0
       const tagged = tagsAsSegments(change.record.settings, record.settings)
       if (created + tagged > 0) reserve(created + tagged)
-      if (changesRetention(record, change.record))
-        await this.#retention?.remember({ scope: scope.scope, stream })
+      const next = await this.#withPolicy(scope, stream, { record: change.record, before: record })
+      if (changesRetention(record, next)) await this.#retention?.remember({ scope: scope.scope, stream })
       // Notify retention again after the write, because a check that ran before it saw the old policy.
       return {
-        next: change.record,
+        next,
         answerFor: () => {
-          if (changesRetention(record, change.record))
-            this.#retention?.onChange(keyOf(scope, stream), 'policy')
+          if (changesRetention(record, next)) this.#retention?.onChange(keyOf(scope, stream), 'policy')
           return 'done'
         },
       }

@@ -22,6 +22,7 @@ import { historyRoutes } from './routes/history.ts'
 import { monitoringRoutes } from './routes/monitoring.ts'
 import { scopeRoutes } from './routes/scopes.ts'
 import { sessionRoutes } from './routes/session.ts'
+import { setRoutes } from './routes/sets.ts'
 import { streamRoutes } from './routes/streams.ts'
 import { tableRoutes } from './routes/tables.ts'
 import { tokenRoutes } from './routes/tokens.ts'
@@ -33,6 +34,7 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   scopeRoutes,
   streamRoutes,
   aliasRoutes,
+  setRoutes,
   historyRoutes,
   chunkRoutes,
   groupRoutes,

@@ -97,6 +97,12 @@ function aliasChange({ scope, target }: RequestOf<'pointAlias'>): readonly Right
   return [right('update', scopeResource(scope)), ...stream('update')({ scope, stream: target })]
 }
 
+/** A set can delete the events of streams that do not exist yet, so it needs a right that covers every name. */
+function setChange({ scope }: { readonly scope: string }): readonly Right[] {
+  const resource = scopeResource(scope)
+  return [right('update', resource), right('update', resource && `${resource}/stream:*`)]
+}
+
 /**
  * A token never exceeds the caller's permission, so this only refuses a writer early. Java requests a read token to get
  * a segment's length, and older clients state no operation.
@@ -176,6 +182,12 @@ export const CALL_RIGHTS: CallRights = {
   ],
   deleteAlias: ({ scope }) => [right('update', scopeResource(scope))],
   listAliases: ({ scope }) => [right('describe', scopeResource(scope))],
+  createSet: setChange,
+  updateSet: setChange,
+  deleteSet: setChange,
+  // The resolver replaces the set by its members.
+  describeSet: ({ scope, set }) => [right('describe', streamResource(scope, set))],
+  listSets: ({ scope }) => [right('describe', scopeResource(scope))],
   updateScope: administration,
   getScopeUsage: ({ scope }) => [right('describe', scopeResource(scope))],
 }
@@ -188,6 +200,9 @@ const SUBJECTS: { readonly [N in RpcName]?: (request: RequestOf<N>) => string | 
   pointAlias: ({ scope, alias }) => streamResource(scope, alias),
   switchAlias: ({ scope, alias }) => streamResource(scope, alias),
   deleteAlias: ({ scope, alias }) => streamResource(scope, alias),
+  createSet: ({ scope, set }) => streamResource(scope, set),
+  updateSet: ({ scope, set }) => streamResource(scope, set),
+  deleteSet: ({ scope, set }) => streamResource(scope, set),
   updateScope: ({ scope }) => scopeResource(scope),
 }
 

@@ -4,6 +4,7 @@
  */
 import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
 import type { StreamName } from '../names.ts'
+import type { SetChange, SetInfo, SetName, SetRequest } from '../sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../tenants.ts'
 import type { CallContext } from './call-context.ts'
 
@@ -18,6 +19,12 @@ export interface AdminService {
   deleteAlias(request: AliasName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Sorted by name. With `alias`, at most that one. */
   listAliases(request: { readonly scope: string; readonly alias?: string }, call?: CallContext): Promise<{ readonly aliases: readonly (AliasInfo & { readonly scope: string })[] }>
+  createSet(request: SetRequest, call?: CallContext): Promise<SetChange & { readonly created: boolean }>
+  updateSet(request: SetRequest, call?: CallContext): Promise<SetChange>
+  deleteSet(request: SetName, call?: CallContext): Promise<object>
+  describeSet(request: SetName, call?: CallContext): Promise<SetInfo>
+  /** As `scope/set`, sorted. */
+  listSets(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly sets: readonly string[] }>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
   getScopeUsage(request: { readonly scope: string }, call?: CallContext): Promise<ScopeUsage>
 }
@@ -37,6 +44,11 @@ export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
   switchAlias: { names: ['scope', 'alias', 'target'], changes: true },
   deleteAlias: { names: ['scope', 'alias'], changes: true },
   listAliases: { names: ['scope'] },
+  createSet: { names: ['scope', 'set'], changes: true },
+  updateSet: { names: ['scope', 'set'], changes: true },
+  deleteSet: { names: ['scope', 'set'], changes: true },
+  describeSet: { names: ['scope', 'set'] },
+  listSets: { names: ['scope'] },
   updateScope: { names: ['scope'], changes: true },
   getScopeUsage: { names: ['scope'] },
 }

@@ -118,6 +118,7 @@ export class SimServer {
     return {
       stream: (name, options) => store.stream(name, options),
       streams: (options) => store.streams(options),
+      set: (name, options) => store.set(name, options),
       table: (name, options) => store.table(name, options),
       state: (name, options) => store.state(name, options),
       scope: (name) => store.scope(name),

@@ -38,6 +38,7 @@ type Parameter =
   | 'scope'
   | 'stream'
   | 'alias'
+  | 'set'
   | 'group'
   | 'reader'
   | 'table'
@@ -52,6 +53,7 @@ const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   scope: SCOPE,
   stream: NAME,
   alias: NAME,
+  set: NAME,
   group: NAME,
   reader: NAME,
   table: NAME,
@@ -194,7 +196,7 @@ export const LISTING: Properties = {
   ...paging({ type: 'string', pattern: '^[A-Za-z0-9.-]{1,255}/[A-Za-z0-9.-]{1,255}$' }),
 }
 
-type Kind = 'stream' | 'group' | 'table'
+type Kind = 'stream' | 'set' | 'group' | 'table'
 
 /** Yields `scope/name` for each stream, group or table that the caller may see, sorted by scope and then by name. */
 export async function* namesOf(
@@ -225,6 +227,10 @@ async function* namesIn(
 ): AsyncGenerator<string> {
   const list = async (token: string): Promise<readonly string[]> => {
     const request = { scope: { scope }, continuationToken: { token } }
+    if (kind === 'set') {
+      const { sets } = await controller.listSets({ scope })
+      return sets.map((set) => parseScopedName(set).name).filter((name) => name > token)
+    }
     if (kind === 'table') {
       const metadata = { [CLIENT_TABLES]: 'true' }
       return (await controller.listKeyValueTablesInScope(request, { metadata })).kvtables.map(

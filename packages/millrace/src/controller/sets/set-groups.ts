@@ -1,0 +1,129 @@
+/**
+ * Adds the new members of a set to its reader groups. The group's configuration keeps the set's name. Its state gets
+ * the member's head as unassigned segments, which running readers acquire without a reset.
+ *
+ * A state forgets the segments that were read to their end. So the group's record lists the streams that have joined,
+ * and a sealed member is not read twice. That list is written after the state: a crash in between leaves a stream
+ * that is recognized by its segments.
+ */
+import { type KeyedQueue, mapInParallel } from '../../base/queues.ts'
+import { fromMessage, newGroupConfig, startOf } from '../../client/group/state/configuration.ts'
+import { StreamMetadata } from '../../client/metadata/metadata.ts'
+import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
+import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import { groupStreamOf, parseSegmentName, scopedName, segmentNameOfId } from '../../protocol/names.ts'
+import type { GroupState } from '../../protocol/reader-group/group-state.ts'
+import type { GroupInit } from '../../protocol/reader-group/group-updates.ts'
+import { UUID_ZERO } from '../../protocol/uuid.ts'
+import type { Joined } from '../group/record.ts'
+import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
+import type { Names } from '../names/names.ts'
+import type { Scopes } from '../scopes.ts'
+import { currentSegments, firstNumber } from '../stream/history.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { emptyState, SetGroupLog, withStarts } from './group-log.ts'
+import { membersOf, readFromHead, requireReadable, setsOf } from './members.ts'
+
+export interface SetGroupParts {
+  readonly scopes: Scopes
+  readonly names: Names
+  readonly streams: Streams
+  readonly segments: SegmentCalls
+  readonly queue: KeyedQueue
+  /** The controller's own calls, with all rights. */
+  readonly service: () => ControllerService
+}
+
+/** The members that a client puts into the state when it starts or resets the group. Undefined if it reads no set. */
+export async function joinedAtStart(
+  parts: SetGroupParts,
+  open: ScopeTable,
+  { config, isReset }: { config: ReaderGroupConfiguration; isReset: boolean },
+): Promise<Joined | undefined> {
+  for (const { scope, stream } of config.startingStreamCuts.map(({ streamInfo }) => streamInfo)) {
+    const other = scope === open.scope ? undefined : await parts.scopes.open(scope)
+    if (other !== undefined && (await parts.names.find(other, stream))?.kind === 'set')
+      throw new ControllerError(
+        'invalid-argument',
+        `A group of the set ${scope}/${stream} must be in its scope`,
+      )
+  }
+  const joined = await membersOfGroup(parts, open, config)
+  if (joined === undefined) return undefined
+  const name = `The set of the group ${open.scope}/${config.readerGroupName}`
+  requireReadable(name, joined.size)
+  // Java would write a state without segments, which no reader accepts.
+  if (isReset && joined.size === 0)
+    throw new ControllerError(
+      'invalid-argument',
+      `${name} has no members, so there is nothing to reset it to`,
+    )
+  return joined
+}
+
+async function membersOfGroup(
+  { names, streams }: SetGroupParts,
+  open: ScopeTable,
+  { startingStreamCuts }: ReaderGroupConfiguration,
+): Promise<Joined | undefined> {
+  const all = await setsOf(names, open)
+  const sets = startingStreamCuts.flatMap(({ streamInfo: { scope, stream } }) =>
+    scope === open.scope ? (all.get(stream) ?? []) : [],
+  )
+  if (sets.length === 0) return undefined
+  const members = await Promise.all(sets.map((set) => membersOf(streams, open, set)))
+  return new Map(readFromHead(members.flat()).map(({ stream, record }) => [stream, firstNumber(record)]))
+}
+
+/** Resolves with false if it must be repeated, because a client is about to write the state, or kept changing it. */
+export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: string): Promise<boolean> {
+  const { scopes, streams, segments, queue } = parts
+  return queue.run(`${open.table} join ${group}`, async () => {
+    const record = await scopes.groups.record(open, group)
+    const members = record && (await membersOfGroup(parts, open, record.config))
+    if (record === undefined || members === undefined) return true
+    const { joined = new Map<string, number>() } = record
+    const added = [...members].filter(([stream, number]) => joined.get(stream) !== number)
+    if (added.length === 0 && joined.size === members.size && joined.size > 0) return true
+
+    const stateStream = groupStreamOf(group)
+    const [segment] = currentSegments(
+      await streams.describe(open, { scope: open.scope, stream: stateStream }),
+    )
+    const log = new SetGroupLog(segments, segmentNameOfId(open.scope, stateStream, segment!.id))
+    const config = fromMessage(record.config)
+    // Before the fetch, to keep the race with the group's readers short.
+    const starts = await mapInParallel(added, CALL_CONCURRENCY, ([stream]) => headOf(parts, open, stream))
+    for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
+      await log.fetch()
+      const { state } = log
+      if (state === undefined && joined.size === 0 && config.startingStreamCuts.size === 1) {
+        await log.replace(emptyState(config))
+        continue
+      }
+      if (state?.config.generation !== config.generation) return false
+      const has = streamsIn(state, open.scope)
+      const missing = starts.filter((_, nth) => !has(...added[nth]!))
+      if (missing.length > 0 && !(await log.replace(withStarts(state, missing)))) continue
+      // A stream that has left the set stays in the group until it is read to its end.
+      const next = new Map([...[...joined].filter((one) => has(...one)), ...members])
+      if (added.length > 0 || next.size < joined.size) await scopes.groups.setJoined(open, record, next)
+      return true
+    }
+    return false
+  })
+}
+
+function headOf({ service }: SetGroupParts, { scope }: ScopeTable, stream: string): Promise<GroupInit> {
+  const config = newGroupConfig(scopedName(scope, stream), {}, UUID_ZERO)
+  return startOf(config, new StreamMetadata(service(), { scope, stream }), {})
+}
+
+/** Whether the state has a segment of a stream. A deleted stream of the same name had lower segment numbers. */
+function streamsIn(state: GroupState, scope: string): (stream: string, firstNumber: number) => boolean {
+  const highest = new Map<string, number>()
+  for (const name of [...state.readable(), ...state.future.keys()].map(parseSegmentName))
+    if (name.scope === scope) highest.set(name.stream, Math.max(name.number, highest.get(name.stream) ?? 0))
+  return (stream, first) => (highest.get(stream) ?? -1) >= first
+}

@@ -1,0 +1,321 @@
+/**
+ * Creates, changes and deletes sets, and makes their members and groups follow.
+ *
+ * A change stores only the set's record. `#apply` then compares the scope with its sets and does what is missing. It
+ * also runs when a member changes and when the controller starts, so a crash loses nothing.
+ */
+import type { Host } from '../../base/host.ts'
+import { CoalescedRuns, inParallel } from '../../base/queues.ts'
+import { pause } from '../../base/waiting.ts'
+import { includes, streamResource } from '../../protocol/access/resources.ts'
+import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+} from '../../protocol/controller/service.ts'
+import { isInternalName, markStreamOf, scopedName, userNameProblem } from '../../protocol/names.ts'
+import type { SetChange, SetName, SetSettings } from '../../protocol/sets.ts'
+import type { Joined } from '../group/record.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
+import { bytesBeyond, losesOldEvents } from '../retention/retainable-streams.ts'
+import type { SetSize } from '../retention/retainer.ts'
+import { haveSameRetention, type StreamRecord } from '../stream/lifecycle.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import type { Transactions } from '../transaction/transactions.ts'
+import { type Member, membersOf, setsOf } from './members.ts'
+import { joinedAtStart, joinMembers, type SetGroupParts } from './set-groups.ts'
+import { retentionOf, selects, updated } from './settings.ts'
+
+type SetCalls = Pick<ControllerService, 'createSet' | 'updateSet' | 'deleteSet' | 'describeSet' | 'listSets'>
+
+interface Parts extends SetGroupParts {
+  readonly host: Host
+  readonly transactions: Transactions
+  readonly closing: AbortSignal
+  /** Has retention check the set's total size. */
+  watchSize(name: SetName): void
+  onFailure(error: unknown): void
+}
+
+/** A client writes the state of a group right after it has created or reset it. */
+const RETRY_MS_FIRST = 100
+const RETRY_MS_MAX = 30_000
+
+export class Sets {
+  readonly #with: Parts
+  /** For the scopes with work in progress, by table. */
+  readonly #applying = new Map<string, { runs: CoalescedRuns<boolean>; users: number; isRetrying: boolean }>()
+  readonly #running = new Set<Promise<unknown>>()
+
+  constructor(parts: Parts) {
+    this.#with = parts
+  }
+
+  readonly calls: SetCalls = {
+    createSet: async ({ scope, set, settings: given, dryRun }, call) => {
+      const problem = userNameProblem('stream', set)
+      if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
+      const settings = updated({}, given)
+      const open = await this.#with.scopes.open(scope)
+      if (open === undefined && dryRun === true) return { created: true, streams: [], deletesBytes: 0 }
+      let created = false
+      const change = await this.#change({ scope, set, dryRun, call }, (before) => {
+        created = before === undefined
+        return before ?? settings
+      })
+      return { created, ...change }
+    },
+
+    updateSet: ({ scope, set, settings, dryRun }, call) =>
+      this.#change({ scope, set, dryRun, call }, (before) =>
+        updated(before ?? noSet({ scope, set }), settings),
+      ),
+
+    deleteSet: async (name) => {
+      const { names, streams } = this.#with
+      const open = await this.#open(name.scope)
+      await names.withLock(open, async () => {
+        if (!(await setsOf(names, open)).has(name.set)) noSet(name)
+        await streams.end(open, markStreamOf(name.set), { kind: 'delete', force: true })
+        await names.remove(open, name.set)
+      })
+      return {}
+    },
+
+    describeSet: async (name) => {
+      const open = await this.#open(name.scope)
+      const settings = (await setsOf(this.#with.names, open)).get(name.set) ?? noSet(name)
+      const members = await membersOf(this.#with.streams, open, settings)
+      const streams = members.map(({ stream }) => scopedName(name.scope, stream))
+      return { name: scopedName(name.scope, name.set), ...settings, streams }
+    },
+
+    listSets: async ({ scope }) => {
+      const open = await this.#with.scopes.open(scope)
+      const sets = open === undefined ? [] : [...(await setsOf(this.#with.names, open)).keys()]
+      return { sets: sets.toSorted().map((set) => scopedName(scope, set)) }
+    },
+  }
+
+  /**
+   * The record of a new or reconfigured stream with the policy of its set. A request without retention keeps the set's,
+   * because Pravega's clients replace the whole configuration to change a tag.
+   */
+  async withPolicy(
+    open: ScopeTable,
+    stream: string,
+    { record, before }: { record: StreamRecord; before: StreamRecord | undefined },
+  ): Promise<StreamRecord> {
+    const found = governing(await setsOf(this.#with.names, open), { open, stream, record })
+    if (found === undefined) return record
+    const next = withRetention(record, found.set)
+    const isOwn = before !== undefined && record.settings.retentionPolicy !== undefined
+    if (isOwn && !haveSameRetention(record, before) && !haveSameRetention(record, next))
+      throw rejection(
+        'conflict',
+        `The set ${open.scope}/${found.name} sets the retention of ${open.scope}/${stream}. Update the set instead`,
+      )
+    return next
+  }
+
+  /** Call when a stream was created or reconfigured. Without `tags`, the outcome of the write is unknown. */
+  onChange(open: ScopeTable, stream: string, tags: readonly string[] | undefined): void {
+    if (isInternalName(stream) || !this.#with.names.mayHaveAny(open.scope)) return
+    const isMember = (set: SetSettings): boolean => tags === undefined || selects(set, stream, tags)
+    const check = setsOf(this.#with.names, open).then(
+      (sets) => [...sets.values()].some(isMember),
+      () => true,
+    )
+    this.#run(check.then((mayBe) => (mayBe ? this.#follow(open) : undefined)))
+  }
+
+  /** See `joinedAtStart`. */
+  joinedAtStart(
+    open: ScopeTable,
+    config: ReaderGroupConfiguration,
+    how: 'create' | 'reset',
+  ): Promise<Joined | undefined> {
+    return joinedAtStart(this.#with, open, { config, isReset: how === 'reset' })
+  }
+
+  /** Brings a group up to date with its set, if it reads one. */
+  async refreshGroup(open: ScopeTable, group: string): Promise<void> {
+    if ((await setsOf(this.#with.names, open)).size === 0) return
+    let isDone = false
+    try {
+      isDone = await joinMembers(this.#with, open, group)
+    } finally {
+      if (!isDone) this.#run(this.#follow(open))
+    }
+  }
+
+  async sizeOf({ scope, set }: SetName): Promise<SetSize | undefined> {
+    const open = await this.#with.scopes.open(scope)
+    const settings = open && (await setsOf(this.#with.names, open)).get(set)
+    if (settings?.bytesMax === undefined) return undefined
+    return { bytes: settings.bytesMax, selects: (stream, tags) => selects(settings, stream, tags) }
+  }
+
+  /** Does what an earlier controller has left undone. */
+  async resume(): Promise<void> {
+    const { scopes, names } = this.#with
+    for await (const open of scopes.everyScope())
+      if ((await unlessCorrupt(setsOf(names, open)))?.size) await this.#follow(open)
+  }
+
+  /** Call after `closing` has aborted. */
+  async close(): Promise<void> {
+    await Promise.allSettled(this.#running)
+  }
+
+  async #open(scope: string): Promise<ScopeTable> {
+    const open = await this.#with.scopes.open(scope)
+    if (open === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
+    return open
+  }
+
+  async #change(
+    { scope, set, dryRun, call }: SetName & { dryRun: boolean | undefined; call: CallContext | undefined },
+    change: (before: SetSettings | undefined) => SetSettings,
+  ): Promise<SetChange> {
+    const { names, streams } = this.#with
+    const open = await this.#open(scope)
+    const result = await names.withLock(open, async () => {
+      const sets = await setsOf(names, open)
+      const before = sets.get(set)
+      const settings = change(before)
+      const kind = (await streams.read(open, set)) ? 'stream' : ((await names.find(open, set))?.kind ?? 'set')
+      if (kind !== 'set')
+        throw rejection('conflict', `The ${kind} ${scope}/${set} has this name. Choose another one`)
+      const members = await membersOf(streams, open, settings)
+      for (const { stream } of members)
+        if (call?.identity && !includes(call.identity.permissionOn(streamResource(scope, stream)!), 'update'))
+          throw new ControllerError(
+            'permission-denied',
+            `Permission denied: user "${call.identity.name}" needs \`update\` on every member of ${scope}/${set}`,
+          )
+      const { writesTo, bytesMax } = settings
+      if (settings !== before && writesTo !== undefined && !members.some(({ stream }) => stream === writesTo))
+        throw new ControllerError(
+          'invalid-argument',
+          `writesTo must be a member of the set, and ${scope}/${writesTo} is none`,
+        )
+      const all = new Map(sets).set(set, settings)
+      const limited = members.map((member) => {
+        const found = governing(all, member)
+        return found === undefined ? member : { ...member, record: withRetention(member.record, found.set) }
+      })
+      const hasLimit = settings.policy !== undefined || bytesMax !== undefined
+      const deletesBytes = hasLimit ? await bytesBeyond(this.#with, limited, bytesMax) : 0
+      if (dryRun !== true && settings !== before) await names.put(open, set, { kind: 'set', settings })
+      return { streams: members.map(({ stream }) => scopedName(scope, stream)), deletesBytes }
+    })
+    if (dryRun !== true) await this.#follow(open)
+    return result
+  }
+
+  /** Resolves after one attempt, and repeats an incomplete one in the background. Never rejects. */
+  async #follow(open: ScopeTable): Promise<void> {
+    const { host, closing } = this.#with
+    const work = this.#applying.get(open.table) ?? {
+      runs: new CoalescedRuns(() => this.#attempt(() => this.#apply(open))),
+      users: 0,
+      isRetrying: false,
+    }
+    this.#applying.set(open.table, work)
+    const release = (): void => void (--work.users === 0 && this.#applying.delete(open.table))
+    work.users++
+    if ((await work.runs.run()) || work.isRetrying) return release()
+    const retry = async (): Promise<void> => {
+      let delayMs = RETRY_MS_FIRST
+      do {
+        await pause(host.clock, delayMs, closing, { weak: true })
+        delayMs = Math.min(2 * delayMs, RETRY_MS_MAX)
+      } while (!(await work.runs.run()))
+      work.isRetrying = false
+      release()
+    }
+    work.isRetrying = true
+    this.#run(retry())
+  }
+
+  /** Resolves with false if something is left to do. One group or member that fails does not hold up the others. */
+  async #apply(open: ScopeTable): Promise<boolean> {
+    const { scopes, names, streams } = this.#with
+    const sets = await setsOf(names, open)
+    if (sets.size === 0 || (await scopes.open(open.scope))?.table !== open.table) return true
+    const steps: (() => Promise<unknown>)[] = []
+    for (const [set, settings] of sets) {
+      if (settings.bytesMax !== undefined) this.#with.watchSize({ scope: open.scope, set })
+      if ((await streams.peek(open, markStreamOf(set))) === undefined)
+        steps.push(() => this.#addMarks(open, set))
+      if (settings.policy === undefined) continue
+      for (const { stream, record } of await membersOf(streams, open, settings))
+        if (losesOldEvents(record) && !haveSameRetention(record, withRetention(record, settings)))
+          steps.push(() => streams.apply(open, stream, RECONFIGURE))
+    }
+    for await (const group of scopes.groups.list(open)) steps.push(() => joinMembers(this.#with, open, group))
+    let isDone = true
+    await inParallel(steps, CALL_CONCURRENCY, async (step) => {
+      if (!(await this.#attempt(step))) isDone = false
+    })
+    return isDone
+  }
+
+  /** Java's readers open the watermarks of every name in their group's configuration. Those of a set stay empty. */
+  #addMarks(open: ScopeTable, set: string): Promise<void> {
+    const { names, streams } = this.#with
+    return names.withSharedLock(open, async () => {
+      if ((await setsOf(names, open)).has(set))
+        await streams.createInternal(open, markStreamOf(set), { rolloverSizeBytes: 0n })
+    })
+  }
+
+  /** False if the step failed or resolved with false. Once the controller closes, the rest is left to the next one. */
+  async #attempt(step: () => Promise<unknown>): Promise<boolean> {
+    const { closing } = this.#with
+    try {
+      return closing.aborted || (await step()) !== false
+    } catch (error) {
+      if (!closing.aborted) this.#with.onFailure(error)
+      return false
+    }
+  }
+
+  #run(work: Promise<unknown>): void {
+    const running = work.finally(() => this.#running.delete(running))
+    this.#running.add(running)
+  }
+}
+
+/** New settings make `Streams` call `withPolicy`, under the stream's lock. */
+const RECONFIGURE = {
+  kind: 'change',
+  to: (record: StreamRecord) => ({ record: { ...record, settings: { ...record.settings } } }),
+} as const
+
+/** The set whose policy applies to a stream. Throws `conflict` if there are two. */
+function governing(
+  sets: ReadonlyMap<string, SetSettings>,
+  { open: { scope }, stream, record }: Member,
+): { name: string; set: SetSettings } | undefined {
+  if (!losesOldEvents(record)) return undefined
+  const [one, other] = [...sets].filter(([, set]) => set.policy && selects(set, stream, record.settings.tags))
+  if (one !== undefined && other !== undefined)
+    throw rejection(
+      'conflict',
+      `Stream ${scope}/${stream} would be in the sets ${one[0]} and ${other[0]}, which both have a policy. Remove one policy, or narrow one set`,
+    )
+  return one && { name: one[0], set: one[1] }
+}
+
+function withRetention(record: StreamRecord, { policy }: SetSettings): StreamRecord {
+  return { ...record, settings: { ...record.settings, retentionPolicy: retentionOf(policy!) } }
+}
+
+function noSet({ scope, set }: SetName): never {
+  throw rejection('not-found', `There is no set ${scope}/${set}`)
+}

@@ -1,0 +1,63 @@
+/** Validates the definition of a set, and decides which streams it selects. */
+import { isMillraceError } from '../../client/errors.ts'
+import { type Retention, retentionPolicyOf, tagsOf } from '../../client/metadata/policy.ts'
+import { checkOptions } from '../../client/options.ts'
+import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { isInternalName, userNameProblem } from '../../protocol/names.ts'
+import type { SetPolicy, SetSettings, SetUpdate } from '../../protocol/sets.ts'
+import { STATE_TAG } from '../../protocol/state-changes.ts'
+import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
+
+/** Internal streams and shared states are never members, because they hold no events of an application. */
+export function selects(set: SetSettings, stream: string, tags: readonly string[]): boolean {
+  if (isInternalName(stream) || tags.includes(STATE_TAG)) return false
+  return stream.startsWith(set.prefix ?? '') && tagsOf(set.tags ?? {}).every((tag) => tags.includes(tag))
+}
+
+export function retentionOf({ retention }: SetPolicy): RetentionPolicy | undefined {
+  return retentionPolicyOf(retention as Retention | null)
+}
+
+/** Throws `invalid-argument` unless the result is a valid definition. */
+export function updated(before: SetSettings, update: SetUpdate): SetSettings {
+  check(typeof update === 'object' && update !== null, 'The settings of a set must be an object')
+  const given = Object.entries(update).filter(([, value]) => value !== undefined)
+  const all = Object.entries({ ...before, ...Object.fromEntries(given) })
+  const set: SetSettings = Object.fromEntries(all.filter(([, value]) => value !== null))
+  try {
+    validate(set)
+  } catch (error) {
+    throw isMillraceError(error) ? new ControllerError('invalid-argument', error.message) : error
+  }
+  return set
+}
+
+function validate(set: SetSettings): void {
+  checkOptions('a set', set, { prefix: true, tags: true, policy: true, bytesMax: true, writesTo: true })
+  const { prefix = '', policy, bytesMax = 1, writesTo } = set
+  const tags = tagsOf(set.tags ?? {})
+  check(prefix !== '' || tags.length > 0, 'A set needs a prefix or at least one tag to select its streams')
+  check(
+    prefix === '' || isName(prefix),
+    'The prefix of a set is the beginning of a stream name, without a scope',
+  )
+  check(
+    tags.length <= TAGS_MAX && tags.every((tag) => tag.length <= TAG_LENGTH_MAX),
+    `A set selects by at most ${TAGS_MAX} tags of at most ${TAG_LENGTH_MAX} characters`,
+  )
+  check(Number.isSafeInteger(bytesMax) && bytesMax >= 1, 'bytesMax must be a positive integer')
+  check(writesTo === undefined || isName(writesTo), 'writesTo must be the name of a stream, without a scope')
+  if (policy === undefined) return
+  checkOptions("a set's policy", policy, { retention: true })
+  check(policy.retention !== undefined, "A set's policy needs `retention`")
+  retentionOf(policy)
+}
+
+function isName(name: unknown): boolean {
+  return typeof name === 'string' && userNameProblem('stream', name) === undefined
+}
+
+function check(condition: boolean, message: string): void {
+  if (!condition) throw new ControllerError('invalid-argument', message)
+}

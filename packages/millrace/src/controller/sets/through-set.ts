@@ -1,0 +1,65 @@
+/** Answers Pravega's calls on the name of a set. */
+import { mapInParallel } from '../../base/queues.ts'
+import type { SegmentsAtTime } from '../../protocol/controller/messages.ts'
+import { ControllerError, type RpcName } from '../../protocol/controller/service.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
+import type { SetRecord } from '../names/names.ts'
+import type { NamedCall, NameKind } from '../names/resolver.ts'
+import { aliasKind } from '../names/through-alias.ts'
+import type { Streams } from '../stream/streams.ts'
+import { membersOf, readFromHead, requireReadable } from './members.ts'
+
+/** The calls that go to the member that takes the set's writes. */
+const OF_WRITERS: ReadonlySet<RpcName> = new Set<RpcName>([
+  'getCurrentSegments',
+  'getDelegationToken',
+  'getStreamConfiguration',
+  'getEpochSegments',
+  'createTransaction',
+  'commitTransaction',
+  'abortTransaction',
+  'pingTransaction',
+  'checkTransactionState',
+  'listCompletedTransactions',
+  'noteTimestampFromWriter',
+  'removeWriter',
+])
+
+export function setKind(streams: Streams): NameKind<SetRecord> {
+  const alias = aliasKind(streams)
+
+  /** A member without the caller's right fails the call. Only one that was deleted meanwhile is left out. */
+  async function heads(call: NamedCall, { settings }: SetRecord): Promise<SegmentsAtTime> {
+    const members = readFromHead(await call.read(() => membersOf(streams, call.open, settings)))
+    requireReadable(`${call.open.scope}/${call.name}`, members.length)
+    const all = await mapInParallel(members, CALL_CONCURRENCY, async ({ stream }) => {
+      try {
+        return ((await call.on(stream)) as SegmentsAtTime).segments
+      } catch (error) {
+        if (error instanceof ControllerError && error.code === 'not-found') return []
+        throw error
+      }
+    })
+    return { segments: all.flat(), delegationToken: '' }
+  }
+
+  return {
+    async *streamsOf(open, { settings }) {
+      for (const { stream } of await membersOf(streams, open, settings)) yield stream
+    },
+
+    async answer(call, record, members) {
+      if (call.rpc === 'getSegments') return heads(call, record)
+      if (call.rpc === 'checkStreamExists') return { exists: true }
+      const { writesTo } = record.settings
+      const isOfWriter = OF_WRITERS.has(call.rpc)
+      if (isOfWriter && writesTo !== undefined && members.includes(writesTo))
+        return alias.answer(call, { first: writesTo, former: [] }, [writesTo])
+      const remedy = isOfWriter ? ', or make a member take its writes with `writesTo`' : ''
+      throw new ControllerError(
+        'invalid-argument',
+        `${call.open.scope}/${call.name} is a set, and this operation needs a stream. Name one of its members${remedy}`,
+      )
+    },
+  }
+}

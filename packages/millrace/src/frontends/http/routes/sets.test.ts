@@ -1,0 +1,29 @@
+import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
+
+const PATH = '/api/sets/shop/eu'
+
+test('sets over HTTP: create, preview, update, list, seal and delete', async (t) => {
+  const { call, store } = await serveHttp(t)
+  const member = store.stream<string>('shop/eu-a', { key: null })
+  await member.write('0123456789')
+  const change = { set: 'shop/eu', streams: ['shop/eu-a'], deletesBytes: 0 }
+  const create = { method: 'PUT', json: { prefix: 'eu-', policy: { retention: null } } }
+  await refusal(call(PATH, { method: 'PUT' }), 400)
+  await refusal(call('/api/sets/shop/eu-a', create), 409)
+  deepStrictEqual(await answer(call(PATH, create), 201), { ...change, created: true })
+  deepStrictEqual(await answer(call(`${PATH}?dryRun=true`, { method: 'PATCH', json: { bytesMax: 5 } })), {
+    ...change,
+    deletesBytes: 15,
+    updated: false,
+  })
+  await answer(call(PATH, { method: 'PATCH', json: { policy: null, writesTo: 'eu-a' } }))
+  const info = { name: 'shop/eu', prefix: 'eu-', writesTo: 'eu-a', streams: ['shop/eu-a'] }
+  deepStrictEqual(await answer(call(PATH)), info)
+  deepStrictEqual(await answer(call('/api/sets')), { items: [{ set: 'shop/eu' }] })
+  await answer(call(`${PATH}/seal`, { method: 'POST' }))
+  strictEqual((await member.info()).sealed, true)
+  await answer(call(PATH, { method: 'DELETE' }))
+  for (const method of ['GET', 'DELETE']) await refusal(call(PATH, { method }), 404)
+})

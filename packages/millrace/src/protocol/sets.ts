@@ -1,0 +1,59 @@
+/** Sets of streams, as the controller's calls, our client and HTTP describe them. */
+
+/** The most members that can be read as one. */
+export const SET_MEMBERS_MAX = 1000
+
+/** What a set writes into each of its members. */
+export interface SetPolicy {
+  /** The retention of each member, as in a stream's policy. `null` keeps all events. */
+  readonly retention: {
+    readonly ageMs?: number | undefined
+    readonly ageMsMax?: number | undefined
+    readonly bytes?: number | undefined
+    readonly bytesMax?: number | undefined
+  } | null
+}
+
+/** The definition of a set. It needs `prefix`, `tags` or both. */
+export interface SetSettings {
+  /** Selects the streams of the set's scope whose names begin with this. */
+  readonly prefix?: string | undefined
+  /** Selects the streams that have all these tags. */
+  readonly tags?: Readonly<Record<string, string>> | undefined
+  /** Replaces the retention of every member, also of later ones. A stream can be in only one set with a policy. */
+  readonly policy?: SetPolicy | undefined
+  /** The total size of the open members, in bytes. Beyond it their oldest events are deleted, read or not. */
+  readonly bytesMax?: number | undefined
+  /** The member that gets the events written to the set's name, without its scope. By default such writes fail. */
+  readonly writesTo?: string | undefined
+}
+
+/** An omitted field stays as it is, and `null` removes it. */
+export type SetUpdate = { readonly [Field in keyof SetSettings]?: SetSettings[Field] | null | undefined }
+
+/** A set with its present members. */
+export interface SetInfo extends SetSettings {
+  /** `scope/set` */
+  readonly name: string
+  /** The members as `scope/stream`, sorted. */
+  readonly streams: readonly string[]
+}
+
+/** The effect of creating or updating a set. */
+export interface SetChange {
+  /** The members after the change, as `scope/stream`. */
+  readonly streams: readonly string[]
+  /** About how many stored bytes are beyond the set's limits. Retention deletes them, except what a group `keeps`. */
+  readonly deletesBytes: number
+}
+
+/** Names a set in the controller's calls. */
+export interface SetName {
+  readonly scope: string
+  readonly set: string
+}
+
+export interface SetRequest extends SetName {
+  readonly settings: SetUpdate
+  readonly dryRun?: boolean | undefined
+}
