@@ -13,6 +13,7 @@ const CODES: Readonly<Record<SegmentErrorCode, ControllerErrorCode>> = {
   'unknown-outcome': 'unavailable',
   'disk-full': 'resource-exhausted',
   'memory-full': 'resource-exhausted',
+  'quota-exceeded': 'resource-exhausted',
   'data-loss': 'data-loss',
   unauthorized: 'permission-denied',
   internal: 'internal',

@@ -72,5 +72,7 @@ test('quota: writes get 507 or the typed error, and reading and other scopes go 
   await orders.group('billing').create()
   server.admission.tenants.setRules(new Map())
   await orders.write(3)
-  deepStrictEqual(await Array.fromAsync(orders.read({ until: 'tail' }), ({ value }) => value), [1, 3])
+  const stored: number[] = []
+  for await (const { value } of orders.read({ until: 'tail' })) stored.push(value)
+  deepStrictEqual(stored, [1, 3])
 })

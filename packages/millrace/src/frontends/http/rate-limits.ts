@@ -33,28 +33,23 @@ interface Names {
 /** Call it after the hooks that authenticate. It acts before the body is read, so a waiting body takes no memory. */
 export function addRateLimits(app: FastifyInstance, { backend, closing }: RouteContext): void {
   const { tenants } = backend.admission
-  app.addHook('onRequest', (request, reply, done) => {
+  app.addHook('onRequest', async (request, reply) => {
     const direction = tenants.isActive ? directionOf(request) : undefined
-    if (direction === undefined) return done()
+    if (direction === undefined) return
     const { scope, stream, topic } = request.params as Names
     const delayMs = tenants.delayMs(scope, direction)
     // The debt may be that of other streams.
     const isGuaranteed = direction === 'write' && tenants.hasGuarantee(scope, stream ?? topic ?? '')
-    if (delayMs === 0 || isGuaranteed || !mayKnow(request)) return done()
+    if (delayMs === 0 || isGuaranteed || !mayKnow(request)) return
     if (delayMs > DEBT_MS_MAX) {
       const seconds = Math.ceil(delayMs / 1000)
       reply.header('retry-after', seconds)
-      return done(
-        new HttpError(
-          429,
-          `The scope ${scope} is over its ${direction} rate limit. Retry in ${seconds} s`,
-          'unavailable',
-        ),
-      )
+      const message = `The scope ${scope} is over its ${direction} rate limit. Retry in ${seconds} s`
+      throw new HttpError(429, message, 'unavailable')
     }
-    if (direction === 'read') return done()
+    if (direction === 'read') return
     tenants.countDelay(scope, direction, delayMs)
-    sleep(backend.host.clock, delayMs, closing).then(() => done(), done)
+    await sleep(backend.host.clock, delayMs, closing)
   })
 }
 

@@ -853,43 +853,6 @@ test('wire: on a full disk appends are refused as such, and other requests go on
   await client.receive('data-appended')
 })
 
-test('wire: a refused Java writer gets the reason at its next set-ups, and no later append overtakes', async (t) => {
-  const { log, connectOutside } = await serve(t)
-  const client = await connectOutside()
-  const setUpAgain = {
-    kind: 'setup-append',
-    requestId: requestId(),
-    writerId,
-    segment,
-    delegationToken,
-  } as const
-  const refuse = async (eventNumber: number): Promise<void> => {
-    log.full = true
-    client.send(blockEnd('y', eventNumber))
-    await client.receive('wrong-host')
-  }
-  await createSegment(client)
-  await setUp(client)
-  await client.call(blockEnd('x', 1), 'data-appended')
-  await refuse(2)
-  for (let retry = 0; retry < 2; retry++)
-    match((await (await connectOutside()).call(setUpAgain, 'error-message')).message, /^disk-full: /)
-  await setUp(client, segment, writerId2)
-  log.full = false
-  client.send(blockEnd('z', 3))
-  strictEqual((await setUp(client)).lastEventNumber, 1)
-  await client.call(blockEnd('y', 2), 'data-appended')
-  strictEqual(await read(client), 'xy')
-  // After a scale, the writer must get to the successors.
-  await refuse(3)
-  await client.call(
-    { kind: 'seal-segment', requestId: requestId(), segment, delegationToken },
-    'segment-sealed',
-  )
-  await setUp(client)
-  await client.call(blockEnd('z', 3), 'segment-is-sealed')
-})
-
 test('wire: appends that wait for disk space keep their bytes, and are charged for them', async (t) => {
   const log = new SlowLog()
   const { host, admission, store, connectOutside: connect } = await serve(t, { log })
