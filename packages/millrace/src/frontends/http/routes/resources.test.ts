@@ -56,6 +56,14 @@ test('quotas over HTTP: only an administrator sets one, and only members of the 
   strictEqual((await refusal(create({ guarantee: { bytesPerSecond: 1 } }), 409)).code, 'no-capacity')
 })
 
+test("usage: counts the headers of Kafka's records, which are not in the stream", async (t) => {
+  const { call, store } = await serveHttp(t)
+  const records = [{ value: 1, headers: [{ key: 'trace', value: 'x'.repeat(5000) }] }]
+  await answer(call('/api/topics/default/orders/records', { json: { records } }))
+  const { bytes } = await store.scope('default').usage()
+  strictEqual(bytes - (await store.stream('orders', { key: null }).info()).bytes > 5000, true)
+})
+
 test('lists over HTTP: pages continue across scopes, and show only what the caller may see', async (t) => {
   const users = { admin: 'prn::*,READ_UPDATE', shop: 'prn::/scope:a.b,READ;prn::/scope:a.b/*,READ' }
   const http = await serveHttp(t, { users })
