@@ -62,12 +62,12 @@ class ReadTest {
     TestStream next = server.createStream(2);
     String alias = old.name() + "-alias";
     server.request("PUT", "/api/aliases/" + alias, "{\"target\":\"" + old.name() + "\"}");
-    assertFails("is an alias", () -> open(server.stream(alias)));
+    assertFails(() -> open(server.stream(alias)), "is an alias");
     try (StreamClient client = open(old)) {
       long segment = client.openSegments().get(0);
       server.request("POST", "/api/aliases/" + alias + "/switch", "{\"target\":\"" + next.name() + "\"}");
-      assertFails("leads to stream " + next.name(), () -> client.successors(segment));
-      assertFails("leads to stream " + next.name(), client::tail);
+      assertFails(() -> client.successors(segment), "leads to stream " + next.name());
+      assertFails(client::tail, "leads to stream " + next.name());
     }
   }
 
