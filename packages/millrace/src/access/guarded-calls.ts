@@ -116,7 +116,8 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
           related:
             rpc === 'getDelegationToken' ? relatedRights(asked, context.alsoInToken, identity) : undefined,
           // Java's table client keeps a token that the store reports as ended, for example after a restart.
-          seemsBrief: onTable !== undefined,
+          // So does Rust's writer, which states no operation, and needs a new token after a switch.
+          seemsBrief: onTable !== undefined || (context.alsoInToken !== undefined && !asked.accessOperation),
         }),
       }
     } catch (error) {

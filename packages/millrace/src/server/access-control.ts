@@ -236,21 +236,9 @@ export class AccessControl {
     })
   }
 
-  /**
-   * Wraps the service so that deleting a resource revokes its delegation tokens. So does making a stream the target of
-   * an alias, because its writers need tokens that can follow a switch (`Claim.related`).
-   */
+  /** Wraps the service so that deleting a resource revokes its delegation tokens. */
   watchDeletions(service: ControllerService): ControllerService {
-    const revoke = (resource: string): void => this.#loaded?.tokens.revokeForResource(resource)
-    const renewing =
-      (rpc: 'pointAlias' | 'switchAlias'): ControllerService[typeof rpc] =>
-      async (change, call) => {
-        const alias = await service[rpc](change, call)
-        revoke(streamResource(change.scope, change.target)!)
-        return alias
-      }
-    const watched = watchDeletions(service, revoke)
-    return { ...watched, pointAlias: renewing('pointAlias'), switchAlias: renewing('switchAlias') }
+    return watchDeletions(service, (resource) => this.#loaded?.tokens.revokeForResource(resource))
   }
 
   /** Serves a connection to the port of the segment store. */

@@ -22,6 +22,8 @@ export async function openBackend(parts: {
   readonly access: AccessControl | undefined
   /** Authorizes its callers. */
   readonly controller: ControllerService
+  /** Allows everything. */
+  readonly trusted: ControllerService
   readonly topics: TopicCall
   readonly store: SegmentStore
   readonly segmentServer: SegmentServer
@@ -73,6 +75,11 @@ export async function openBackend(parts: {
     },
     isTopic: async ({ scope, stream }) =>
       (await parts.topics('describe', { scope, streams: [stream] })).topics[0]?.isUsed === true,
+    async streamsOf(streamInfo) {
+      if ((await parts.trusted.describeName(streamInfo)).kind === 'stream') return [streamInfo.stream]
+      const { segments } = await parts.trusted.getSegments({ streamInfo, timestamp: 0n })
+      return [...new Set(segments.map(({ segmentId }) => segmentId.streamInfo.stream))]
+    },
     onFailure,
     authorize: (caller, call, right) => access?.authorize(caller, call, right),
   }

@@ -421,6 +421,7 @@ async function start(options: ServerOptions): Promise<Server> {
       host,
       admission,
       access,
+      trusted: forLocal,
       controller: forNetwork,
       topics: control.topics,
       store,

@@ -21,6 +21,8 @@ export interface StreamInfo {
   readonly name: string
   /** Whether the stream is sealed, and so accepts no more events. */
   readonly sealed: boolean
+  /** The stream that a switch of an alias has continued it in, as `scope/stream`. Absent for any other stream. */
+  readonly continuedIn?: string
   /** The position before the oldest retained event. */
   readonly head: StreamCut
   /** The position after the newest event. */
@@ -93,9 +95,14 @@ async function describeOnce(
     found.reduce((sum, content) => sum + content[name], 0)
   const [bytes, archived, policy] = [sumOf('bytes'), sumOf('archived'), policyOf(config)]
   const waiting = policy.tiering?.archiveAfterMs === 'never' ? 0 : bytes - archived
+  // The highest id is that of one of the last segments.
+  const last =
+    current.length === 0 ? [...between].toSorted((one, other) => Number(one - other)).at(-1) : undefined
+  const [next] = last === undefined ? [] : await metadata.continuation(last, wait)
   return {
     name: metadata.stream,
     sealed: current.length === 0,
+    ...(next && { continuedIn: metadata.ofSegment(next.name).stream }),
     head: showCut(metadata.info, head),
     tail: showCut(metadata.info, tail),
     bytes,

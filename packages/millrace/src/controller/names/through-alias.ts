@@ -75,7 +75,6 @@ export function aliasKind(streams: Streams): NameKind<Pick<AliasRecord, 'first' 
         case 'getStreamConfiguration':
         case 'getEpochSegments':
         case 'isStreamCutValid':
-        case 'listCompletedTransactions':
         case 'listSubscribers':
         case 'noteTimestampFromWriter':
         case 'removeWriter':

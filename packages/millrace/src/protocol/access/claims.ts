@@ -5,10 +5,7 @@ import type { Permission, Right } from './resources.ts'
 export interface Claim extends Right {
   /** A second right, for a stream and a key-value table of one name. */
   readonly also?: Right
-  /**
-   * Only for a stream of an alias: the permission on each of the alias's streams, by resource. A switch may have added
-   * one since, so the client is told to fetch a new token if it needs a stream of the scope that is not listed.
-   */
+  /** Only for a stream of an alias: the permission on each of the alias's streams, by resource, or null for none. */
   readonly related?: Readonly<Record<string, Permission | null>>
   /** The principal that the token was issued to. */
   readonly name: string

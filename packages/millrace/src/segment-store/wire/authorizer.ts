@@ -102,8 +102,9 @@ export class Authorizer {
     const missing = firstMissing(rightsOfRequest(message), claim)
     if (missing === undefined) return undefined
     const { resource } = missing
-    if (claim !== 'refused' && mayPredateSwitch(claim, resource))
-      return refusal(ENDED, 'The token is for other streams')
+    const isStale = claim !== 'refused' && mayPredateSwitch(claim, resource)
+    // The writers of an alias get here at every switch.
+    if (isStale && claim.related !== undefined) return refusal(ENDED, 'The token is for other streams')
     onAudit?.({
       ...callerOf(claim === 'refused' ? undefined : claim),
       call: message.kind,
@@ -111,7 +112,9 @@ export class Authorizer {
       outcome: 'refused',
     })
     const who = typeof claim === 'object' ? `user "${claim.name}"` : 'the client'
-    return refusal(REFUSED, `${who} needs ${showRight(missing)}`)
+    // The token may also be older than the alias.
+    const isWriter = message.kind === 'setup-append' || message.kind === 'create-transient-segment'
+    return refusal(isStale && isWriter ? ENDED : REFUSED, `${who} needs ${showRight(missing)}`)
   }
 
   /** Audits a change. A client with `update` can truncate or delete a segment directly, bypassing the controller. */
@@ -166,8 +169,16 @@ function allows(claim: Claim, { resource, permission }: Right): boolean {
   return includes(claim.related?.[resource] ?? undefined, permission)
 }
 
-/** See `Claim.related`. */
+/**
+ * Pravega's writers present one token to all their segments. If it is for another stream of the scope, a switch may
+ * have led the writer here, and its next token lists this stream (`Claim.related`).
+ */
 function mayPredateSwitch({ resource: own, related }: Claim, resource: string): boolean {
-  if (related === undefined || resource === own || resource in related) return false
-  return resource.startsWith(own.slice(0, own.lastIndexOf(':') + 1))
+  const streams = /^.*\/stream:/.exec(own)?.[0]
+  return (
+    streams !== undefined &&
+    resource.startsWith(streams) &&
+    resource !== own &&
+    related?.[resource] === undefined
+  )
 }

@@ -122,6 +122,8 @@ export class SimServer {
       table: (name, options) => store.table(name, options),
       state: (name, options) => store.state(name, options),
       scope: (name) => store.scope(name),
+      alias: (name) => store.alias(name),
+      aliases: (options) => store.aliases(options),
       token: (options) => store.token(options),
       stats: () => store.stats(),
       close: () => store.close(),

@@ -1,4 +1,4 @@
-import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
@@ -14,6 +14,7 @@ test('aliases over HTTP: point, switch, list and delete', async (t) => {
   await answer(call('/api/aliases/shop/all', point))
   const info = { name: 'shop/orders', target: 'shop/v2', streams: ['shop/v1', 'shop/v2'] }
   deepStrictEqual(await answer(call(`${PATH}/switch`, { json: { target: 'shop/v2' } })), info)
+  strictEqual((await answer<{ continuedIn: string }>(call('/api/streams/shop/v1'))).continuedIn, 'shop/v2')
   strictEqual((await refusal(call(PATH, point), 409)).code, 'conflict')
   await refusal(call(PATH, { method: 'PUT', json: { target: 'other/v1' } }), 400)
   await refusal(call('/api/streams/shop/v2', { method: 'DELETE' }), 409)
@@ -30,18 +31,21 @@ test('aliases over HTTP: only the rights on the streams count', async (t) => {
   const on = (stream: string, permission: string): string => `prn::/scope:shop/stream:${stream},${permission}`
   const users = {
     named: on('orders', 'READ_UPDATE'),
-    first: `${on('v1', 'WRITE')};${on('v1', 'READ')}`,
+    first: on('v1', 'READ_UPDATE'),
     second: `prn::/scope:shop,READ_UPDATE;${on('v2', 'READ_UPDATE')}`,
-    stranger: on('other', 'READ_UPDATE'),
+    outsider: on('other', 'READ_UPDATE'),
   }
   const { call, store } = await serveHttp(t, { users })
   for (const name of ['shop/v1', 'shop/v2']) await store.stream(name, { key: null }).create()
   await store.alias('shop/orders').point('v1')
-  const write = (as: string): Promise<Response> =>
-    call('/api/streams/shop/orders/events?key=k', { as, json: 1 })
-  ok((await write('first')).ok)
+  const write = (as: string): Promise<Response> => call('/api/streams/shop/orders/events', { as, json: 1 })
+  await answer(write('first'))
+  const read = (as: string): Promise<Response> => call('/api/streams/shop/orders/events', { as })
+  match(await (await read('first')).text(), /"value":1/)
+  await refusal(read('named'), 403)
+  doesNotMatch((await refusal(read('outsider'), 403)).detail, /v1/)
   match((await refusal(write('named'), 403)).detail, /shop\/v1/)
-  doesNotMatch((await refusal(write('stranger'), 403)).detail, /v1/)
+  doesNotMatch((await refusal(write('outsider'), 403)).detail, /v1/)
   deepStrictEqual(await answer(call('/api/aliases?scope=shop', { as: 'second' })), { items: [] })
   await refusal(call(PATH, { as: 'named', method: 'DELETE' }), 403)
   // A switch would seal v1.
@@ -50,7 +54,7 @@ test('aliases over HTTP: only the rights on the streams count', async (t) => {
 
   await store.alias('shop/orders').switch('v2')
   await refusal(write('first'), 403)
-  ok((await write('second')).ok)
+  await answer(write('second'))
 })
 
 slowTest('aliases over HTTP: retention goes on in a stream that was switched', async (t) => {

@@ -2,7 +2,6 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
-import { streamResource } from '../../../protocol/access/resources.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
 import {
@@ -21,7 +20,7 @@ import { lastEvents } from '../last-events.ts'
 import { object, STREAM_PARAMS, type StreamParams } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
-import { BOOLEAN, COUNT, optional, routesOf, streamOf, TEXT, TIME } from './resources.ts'
+import { BOOLEAN, COUNT, optional, requireRead, routesOf, streamOf, TEXT, TIME } from './resources.ts'
 
 const URL = '/api/streams/:scope/:stream/events'
 const POINTER = /^(.+)\/([^/]+):(\d{1,15})-(\d{1,10})$/
@@ -131,11 +130,10 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   })
 
   app.get<Read>(URL, { schema: READ }, async (request, reply) => {
-    const { params, query, headers, caller } = request
+    const { params, query, headers } = request
     const stream = nameOf(params)
     // A follower of an idle stream would otherwise be refused only after its status was sent.
-    const right = { resource: streamResource(params.scope, params.stream)!, permission: 'read' } as const
-    context.backend.authorize(caller, `GET ${URL}`, right)
+    await requireRead(context.backend, request, params, `GET ${URL}`)
     const format = headers.accept?.includes(SSE) === true ? 'sse' : 'ndjson'
     if (query.last !== undefined && (query.from ?? query.until) !== undefined)
       throw new HttpError(400, 'last cannot be combined with from or until')

@@ -4,7 +4,6 @@ import { groupNotFound, readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import type { Kept } from '../../../client/group/state/configuration.ts'
 import type { Wait } from '../../../client/wire/segment-calls.ts'
-import { streamResource } from '../../../protocol/access/resources.ts'
 import {
   DeleteReaderGroupStatus,
   type ReaderGroupConfiguration,
@@ -33,6 +32,7 @@ import {
   type Params,
   RANGE,
   RESET_PREVIEW,
+  requireRead,
   routesOf,
   streamOf,
   TEXT,
@@ -215,8 +215,7 @@ export function groupRoutes(app: FastifyInstance, context: RouteContext): void {
         await group.reset(to)
         return { group: nameOf(request), reset: true }
       }
-      const right = { resource: streamResource(scope, stream)!, permission: 'read' } as const
-      context.backend.authorize(request.caller, request.routeOptions.url!, right)
+      await requireRead(context.backend, request, { scope, stream }, request.routeOptions.url!)
       return {
         group: nameOf(request),
         reset: false,
@@ -249,14 +248,16 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
     for (const reader of readers.values()) void reader.close(closing.reason)
   })
 
-  /** The caller's own reader of this name. Every call checks the rights and the group, because a reader holds events. */
+  /** Every call checks the rights and the group, because a reader holds events. */
+  const readable = async (request: GroupRequest): Promise<ReaderGroupConfiguration> => {
+    const config = await existing(request)
+    await requireRead(backend, request, streamNameOf(config), request.routeOptions.url!)
+    return config
+  }
+
+  /** The caller's own reader of this name. */
   const find = (request: GroupRequest, config: ReaderGroupConfiguration): PolledReader | undefined => {
-    const { caller, routeOptions } = request
-    const { scope, stream } = streamNameOf(config)
-    backend.authorize(caller, routeOptions.url!, {
-      resource: streamResource(scope, stream)!,
-      permission: 'read',
-    })
+    const { caller } = request
     const reader = readers.get(keyOf(request))
     if (reader?.parts.version === versionOf(config)) return reader.serves(caller) ? reader : undefined
     void reader?.close()
@@ -310,12 +311,12 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
     async (request, reply) => {
       const { body } = request
       const signal = signalOf(reply)
-      const config = await existing(request)
+      const config = await readable(request)
       if (body.receipt) await acknowledge(find(request, config), body.receipt, signal)
       const reader = find(request, config) ?? join(request, config)
       const { events, ...rest } = await reader.poll(body, signal)
       // The group may have been reset during the wait, or the caller may have lost a right.
-      if (events.length > 0 && find(request, await existing(request)) !== reader)
+      if (events.length > 0 && find(request, await readable(request)) !== reader)
         return { events: [], ended: false }
       const [asked] = streamsOf(config)
       const shown = events.map(
@@ -335,7 +336,7 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       response: ok('The group has saved the position after the batch', { acknowledged: BOOLEAN }),
     },
     async (request, reply) => {
-      await acknowledge(find(request, await existing(request)), request.body.receipt, signalOf(reply))
+      await acknowledge(find(request, await readable(request)), request.body.receipt, signalOf(reply))
       return { acknowledged: true }
     },
   )
@@ -348,7 +349,7 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       response: ok('`closed` is false if the reader had already left', { closed: BOOLEAN }),
     },
     async (request) => {
-      const reader = find(request, await existing(request))
+      const reader = find(request, await readable(request))
       await reader?.close()
       return { closed: reader !== undefined }
     },

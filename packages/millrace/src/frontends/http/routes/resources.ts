@@ -2,6 +2,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { codecs } from '../../../client/codecs.ts'
 import type { StreamHandle } from '../../../client/stream.ts'
+import { includes, type Permission, streamResource } from '../../../protocol/access/resources.ts'
 import { CLIENT_TABLES, type ControllerService } from '../../../protocol/controller/service.ts'
 import {
   groupOfStream,
@@ -9,7 +10,9 @@ import {
   isInternalName,
   parseScopedName,
   scopedName,
+  type StreamName,
 } from '../../../protocol/names.ts'
+import type { Backend } from '../../backend.ts'
 import { EXPECTED, NAME, object, response, SCOPE, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 
@@ -134,6 +137,25 @@ export function streamOf(
 ): StreamHandle<Uint8Array> {
   const options = { key: null, codec: codecs.bytes, create: false } as const
   return session.store.stream(scopedName(scope, stream), options) as StreamHandle<Uint8Array>
+}
+
+/**
+ * Refuses a reader before it gets any event. The rights that count for an alias or a set are those on its streams,
+ * which the segment store checks again at each read.
+ */
+export async function requireRead(
+  backend: Backend,
+  { caller }: FastifyRequest,
+  { scope, stream }: StreamName,
+  call: string,
+): Promise<void> {
+  const resourceOf = (name: string): string => streamResource(scope, name)!
+  const held = (name: string): Permission | undefined => caller.identity?.permissionOn(resourceOf(name))
+  const isPlain = caller.identity === undefined || includes(held(stream), 'read')
+  const streams = isPlain ? [] : await backend.streamsOf({ scope, stream })
+  // A caller with no right on any of them must not learn their names.
+  for (const name of streams.some((one) => held(one) !== undefined) ? streams : [stream])
+    backend.authorize(caller, call, { resource: resourceOf(name), permission: 'read' })
 }
 
 export interface Paging {

@@ -77,6 +77,7 @@ const INFO = object(
   {
     name: TEXT,
     sealed: BOOLEAN,
+    continuedIn: { ...TEXT, description: 'The stream that a switch of an alias has continued it in' },
     head: { ...TEXT, description: 'The position before the oldest retained event' },
     tail: { ...TEXT, description: 'The position after the newest event' },
     bytes: COUNT,
@@ -91,7 +92,7 @@ const INFO = object(
     policy: STORED_POLICY,
     topology: object(TOPOLOGY),
   },
-  ['tiers', 'oldest'],
+  ['continuedIn', 'tiers', 'oldest'],
 )
 const EPOCH = object(
   {

@@ -7,6 +7,7 @@ import io.pravega.client.admin.ReaderGroupManager;
 import io.pravega.client.admin.StreamManager;
 import io.pravega.client.batch.SegmentIterator;
 import io.pravega.client.batch.SegmentRange;
+import io.pravega.client.segment.impl.ServerTimeoutException;
 import io.pravega.client.stream.EventRead;
 import io.pravega.client.stream.EventStreamReader;
 import io.pravega.client.stream.EventStreamWriter;
@@ -30,6 +31,7 @@ import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Supplier;
 
 /**
  * {@code Peer URI [CA]}: the Java client, driven by the {@link Commands} of another program. CA is a file with the authority for TLS.
@@ -249,7 +251,7 @@ public final class Peer {
                 readers.add(CompletableFuture.runAsync(() -> {
                     try (reader) {
                         while (left.get() > 0) {
-                            byte[] event = reader.readNextEvent(Readers.TURN_MS).getEvent();
+                            byte[] event = unlessTimedOut(() -> reader.readNextEvent(Readers.TURN_MS).getEvent());
                             if (event != null) {
                                 tell(event);
                                 left.decrementAndGet();
@@ -259,11 +261,20 @@ public final class Peer {
                 }, task -> new Thread(task).start()));
             }
             while (readers.stream().noneMatch(CompletableFuture::isDone)) {
-                group.getMetrics().unreadBytes();
+                unlessTimedOut(() -> group.getMetrics().unreadBytes());
                 TimeUnit.MILLISECONDS.sleep(100);
             }
             left.set(0);
             Fixture.joinAll(readers);
+        }
+    }
+
+    /** Null after a timeout. While the server restarts, the client's backoff can outlast its own limit for reading a group's state. */
+    private static <T> T unlessTimedOut(Supplier<T> call) {
+        try {
+            return call.get();
+        } catch (ServerTimeoutException e) {
+            return null;
         }
     }
 
