@@ -42,6 +42,8 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   groups,
   kafka: async (world) => (await playKafka(world, 'server')).records,
   'kafka-cluster': async (world) => (await playKafka(world, 'cluster')).records,
+  'kafka-cluster-switch': async (world) => (await playKafka(world, 'cluster', { switches: true })).switches,
+  'kafka-switch': async (world) => (await playKafka(world, 'server', { switches: true })).switches,
   late: lateAnswers,
   positions,
   retention,

@@ -9,9 +9,11 @@ import { parseArgs } from 'node:util'
 import { endOnSignals } from '../child.ts'
 import { startStorage } from '../cluster/nodes.ts'
 import { deployClustersOn } from '../deployment.ts'
+import { aliasCases } from './aliases.ts'
 import { clientCases } from './client-cases.ts'
 import { faultCases } from './faults.ts'
 import { mixedCases } from './mixed.ts'
+import { quotaCases } from './quotas.ts'
 import { securityCases } from './security.ts'
 import { tenantCases } from './tenants.ts'
 import { toolCases } from './tools.ts'
@@ -27,6 +29,8 @@ const cases = [
   ...tenantCases,
   ...securityCases,
   ...faultCases,
+  ...aliasCases,
+  ...quotaCases,
 ].filter(({ needsCluster }) => values.cluster || needsCluster !== true)
 const unknown = positionals.find((pattern) => !cases.some(({ name }) => name.includes(pattern)))
 if (unknown !== undefined) {

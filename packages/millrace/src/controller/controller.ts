@@ -232,6 +232,7 @@ export function createController(options: ControllerOptions): Controller {
     ...tenantCalls(tenants),
   }
   const topics = topicCalls({
+    aliases,
     scopes,
     streams,
     segments: options.segments,

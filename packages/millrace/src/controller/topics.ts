@@ -2,6 +2,7 @@
 import type { Clock } from '../base/host.ts'
 import { mapInParallel } from '../base/queues.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
+import type { AliasInfo } from '../protocol/aliases.ts'
 import { type RetentionPolicy, RetentionType, ScaleType } from '../protocol/controller/messages.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
@@ -20,6 +21,7 @@ import { murmur3OfText } from '../protocol/murmur3.ts'
 import { isInternalName, scopedName, type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
 import { settingsOf } from './calls/requests.ts'
 import { CALL_CONCURRENCY } from './limits.ts'
+import type { AliasRecord } from './names/names.ts'
 import { NO_MAXIMUM } from './retention/decide.ts'
 import type { Scopes } from './scopes.ts'
 import { cutOf, END, type Frontier, segmentsBetween, tailFrontier } from './stream/cut.ts'
@@ -32,7 +34,13 @@ import {
   segmentsBetweenEpochs,
   successorsOf,
 } from './stream/history.ts'
-import { changeStream, headOf, type StreamChange, type StreamRecord } from './stream/lifecycle.ts'
+import {
+  canBeTruncated,
+  changeStream,
+  headOf,
+  type StreamChange,
+  type StreamRecord,
+} from './stream/lifecycle.ts'
 import { areInSameContainer, bordersOf, cutAt, type Layout } from './stream/partitions.ts'
 import { refuse } from './stream/refusal.ts'
 import { attributesOf } from './stream/segment-worker.ts'
@@ -42,6 +50,7 @@ import type { ScopeTable, Streams } from './stream/streams.ts'
 export interface TopicParts {
   readonly scopes: Pick<Scopes, 'open'>
   readonly streams: Streams
+  readonly aliases: { list(open: ScopeTable, only?: string): Promise<(AliasInfo & AliasRecord)[]> }
   readonly segments: SegmentCalls
   readonly clock: Clock
   readonly containers: number
@@ -110,12 +119,27 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     const names = [...(named ?? [])]
     if (named === undefined) for await (const name of streams.everyName(open)) names.push(name)
     const usable = names.filter((name) => !isInternalName(name) && topicNameProblem(name) === undefined)
-    const found = await mapInParallel(usable, CALL_CONCURRENCY, async (stream) => {
+    const ofStream = async (stream: string): Promise<Topic[]> => {
       const record = await streams.read(open, stream)
       const question = (known: StreamRecord): Topic => topicOf({ scope, stream }, known)
       return record === undefined ? [] : [await streams.ask(open, stream, { record, question })]
+    }
+    const ofAliases = async (only?: string): Promise<Topic[]> => {
+      const found = await mapInParallel(
+        await parts.aliases.list(open, only),
+        CALL_CONCURRENCY,
+        async (alias) =>
+          (await ofStream(alias.target)).map((target) =>
+            aliasOf(target, alias.name, alias.deleted + alias.streams.length - 1),
+          ),
+      )
+      return found.flat().filter(({ name }) => topicNameProblem(name) === undefined)
+    }
+    const found = await mapInParallel(usable, CALL_CONCURRENCY, async (name) => {
+      const own = await ofStream(name)
+      return own.length > 0 ? own : ofAliases(name)
     })
-    return { topics: found.flat() }
+    return { topics: [...found.flat(), ...(named === undefined ? await ofAliases() : [])] }
   }
 
   return {
@@ -234,6 +258,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
           topic,
           epoch: currentEpoch(record),
           isSealed: record.state.kind === 'sealed',
+          continuedIn: record.continuedIn?.stream,
           segments: listed.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
         }
       }),
@@ -241,7 +266,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     async truncate({ offsets, ...key }) {
       let isDone = true
       await change(key, (record) => {
-        if (record.state.kind === 'sealed') return { record }
+        if (!canBeTruncated(record)) return { record }
         const [head, cut] = [cutOf(headOf(record)), advanced(record, offsets)]
         isDone = [...offsets.keys()].every((id) => cut.has(id) || isBeforeHead(record, id))
         if ([...cut].every(([id, offset]) => head.get(id) === offset)) return { record }
@@ -250,6 +275,50 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       return { isDone }
     },
   }
+}
+
+/**
+ * Prepares the record of the stream to which an alias is switched at `epoch`. If Kafka's clients have used the old stream, the
+ * new one gets the same partitions, because a key must stay in its partition.
+ */
+export function continuingTopic(
+  old: StreamName & { readonly record: StreamRecord },
+  next: StreamName & { readonly record: StreamRecord },
+  epoch: number,
+): StreamChange {
+  const { record } = next
+  const { name, stream, id, continues } = topicOf(old, old.record)
+  const [from, to] = [scopedName(old.scope, stream), scopedName(next.scope, next.stream)]
+  const other = record.topic?.continues?.earlier[0]
+  if (other !== undefined && other.id !== id)
+    return refuse('is-topic', `It already continues the Kafka topic ${other.name}. Use a new stream`)
+  const before = old.record.topic?.layout
+  if (before === undefined) return { record }
+  const own = record.topic?.layout?.partitions ?? partitionsOf(record)
+  // Partitions that no client has seen yet can take the old order.
+  const byLow = new Map(own.map((partition) => [partition.low, partition]))
+  const partitions =
+    record.topic?.layout?.partitions ?? before.partitions.flatMap(({ low }) => byLow.get(low) ?? [])
+  const count = before.partitions.length
+  if (own.length !== count || before.partitions.some(({ low }, nth) => partitions[nth]?.low !== low))
+    return refuse(
+      'is-topic',
+      `${from} is a Kafka topic with ${count} partition${count === 1 ? '' : 's'}, and ${to} has ${own.length}${own.length === count ? ' with other keys' : ''}. Create the new topic with as many partitions as the old one had at first, and then add the same ones`,
+    )
+  const topic = {
+    configs: {},
+    ...record.topic,
+    layout: { ...before, stream: to, partitions },
+    continues: { epoch, earlier: [{ name, stream, id }, ...(continues?.earlier ?? [])] },
+  }
+  return { record: { ...record, topic } }
+}
+
+/** Its id is derived from the first topic since it was pointed, so only `point` changes it. */
+function aliasOf(target: Topic, name: string, switchesSincePoint: number): Topic {
+  const earlier = target.continues?.earlier.slice(0, switchesSincePoint) ?? []
+  const id = hashedId(`${name}/${(earlier.at(-1) ?? target).id}`)
+  return { ...target, name, id, alias: { topic: target.name, switches: earlier.length } }
 }
 
 function checked(key: TopicKey, record: StreamRecord | undefined): StreamRecord {
@@ -272,12 +341,17 @@ function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
     isUsed: record.topic !== undefined,
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
+    ...(record.topic?.continues && { continues: record.topic.continues }),
   }
 }
 
 /** Derived, so that a stream has it before it is ever used as a topic. */
 function idOf({ scope, stream }: StreamName, record: StreamRecord): string {
-  const hash = murmur3OfText(`${scope}/${stream}/${record.createdAtMs}/${firstNumber(record)}`, 0)
+  return hashedId(`${scope}/${stream}/${record.createdAtMs}/${firstNumber(record)}`)
+}
+
+function hashedId(text: string): string {
+  const hash = murmur3OfText(text, 0)
   const id = Buffer.alloc(16)
   for (const [nth, word] of Object.values(hash).entries()) id.writeInt32BE(word | 0, 4 * nth)
   // Kafka's tools would take an id that begins with '-' for an option.

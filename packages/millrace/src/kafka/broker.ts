@@ -8,6 +8,7 @@ import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import { isBrokerSegment } from '../protocol/kafka/topics.ts'
 import type { OpenTransaction } from '../protocol/resource-views.ts'
 import type { Container } from '../segment-store/container/container.ts'
+import { Aliases, type SwitchCalls } from './aliases.ts'
 import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'
 import type { MemberDescription } from './groups/membership.ts'
 import type { Commit } from './groups/offsets.ts'
@@ -15,6 +16,7 @@ import { Subscriptions } from './groups/subscriptions.ts'
 import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
+import type { ViewName } from './partition/view.ts'
 import { Shards } from './shards.ts'
 import { isServed, type Site, withTimeout } from './site.ts'
 import type { Topics } from './topics.ts'
@@ -54,7 +56,7 @@ interface GroupName {
 }
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
-export interface BrokerCalls extends RecordCalls {
+export interface BrokerCalls extends RecordCalls, SwitchCalls {
   /** See `TransactionCoordinator.join`. */
   joinTransaction(
     request: Transactional &
@@ -83,6 +85,7 @@ export class Broker {
   readonly site: Site
   readonly topics: Topics
   readonly partitions: Partitions
+  readonly aliases: Aliases = new Aliases(this)
   readonly groups: Shards<GroupCoordinator>
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
@@ -183,7 +186,7 @@ export class Broker {
       ordered,
       END_OFFSETS.concurrency,
       async ({ topic, partition, offset, metadata }) => {
-        const end = await this.#callLeader('endOffset', { scope, topic, partition }).catch(() => undefined)
+        const end = await this.callLeader('endOffset', { scope, topic, partition }).catch(() => undefined)
         return {
           topic,
           partition,
@@ -202,6 +205,17 @@ export class Broker {
     await this.call(this.groups.containerOf(scope, id), 'deleteGroup', { scope, id })
   }
 
+  /** Aborts the open transactions that include the topic. A partition knows only the ids of producers, so all coordinators are asked. */
+  async abortTransactionsIn(scope: string, topic: string): Promise<void> {
+    for (const container of this.transactions.containersOf(scope)) {
+      const { transactions } = await this.call(container, 'listTransactions', { scope, container })
+      for (const { id, status, topics = [] } of transactions)
+        if (status === 'open' && topics.includes(topic))
+          // It fails if the transaction has just ended.
+          await this.call(container, 'abortTransaction', { scope, id, topics }).catch(() => undefined)
+    }
+  }
+
   close(): void {
     this.#closing.abort(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The server is stopping'))
     this.groups.close()
@@ -209,7 +223,8 @@ export class Broker {
   }
 
   readonly #calls: BrokerCalls = {
-    ...recordCalls(() => this),
+    ...recordCalls(this),
+    ...this.aliases.calls,
 
     joinTransaction: async (request) => ({
       number: await this.transactions.of(request.scope, request.id).join(request, request),
@@ -234,10 +249,10 @@ export class Broker {
         this.site.host.clock,
         { ms: END_OFFSETS.waitMs, code: Code.OFFSET_NOT_AVAILABLE },
         async (signal) => {
-          const { log, follower } = await this.partitions.open(name, signal)
-          await follower.catchUp('all', signal)
-          await log.durable()
-          return { offset: log.visible.end }
+          const view = await this.aliases.open(name, signal)
+          await view.partition.follower.catchUp('all', signal)
+          await view.partition.log.durable()
+          return { offset: view.end }
         },
       ),
 
@@ -281,14 +296,15 @@ export class Broker {
   }
 
   /** Like `call`, to the partition's leader. Resolves with undefined if there is no such partition. */
-  async #callLeader<N extends keyof BrokerCalls>(
+  async callLeader<N extends keyof BrokerCalls>(
     name: N,
-    request: RequestOf<N> & PartitionName,
+    request: RequestOf<N> & ViewName,
     signal?: AbortSignal,
   ): Promise<Awaited<ReturnType<BrokerCalls[N]>> | undefined> {
     const { scope, partition } = request
     const topic = await this.topics.find(scope, request.topic, partition)
-    if (topic?.partitions[partition] === undefined) return undefined
+    if (topic?.partitions[partition] === undefined || (request.left?.id ?? topic.id) !== topic.id)
+      return undefined
     return this.call(this.partitions.containerOf(topic, partition).id, name, request, signal)
   }
 
@@ -301,7 +317,7 @@ export class Broker {
     if ('group' in participant) {
       const id = participant.group
       await this.call(this.groups.containerOf(scope, id), 'endInGroup', { scope, id, marker }, signal)
-    } else await this.#callLeader('endInPartition', { scope, ...participant, marker }, signal)
+    } else await this.callLeader('endInPartition', { scope, ...participant, marker }, signal)
   }
 
   #tick(): void {
@@ -316,6 +332,7 @@ export class Broker {
         this.transactions.adopt(name)
       }
     }
+    this.aliases.announceSwitches()
     this.groups.dropEnded()
     for (const coordinator of this.groups.all()) coordinator.expireMembers()
     this.transactions.dropEnded()

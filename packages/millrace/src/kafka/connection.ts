@@ -5,6 +5,7 @@
 import { EVERYONE } from '../admission/flow.ts'
 import type { Address, Connection } from '../base/host.ts'
 import { Fifo } from '../base/queues.ts'
+import { pause } from '../base/waiting.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
   type ApiName,
@@ -55,13 +56,15 @@ export class KafkaConnection {
   #isCongested = false
   #isPaused = false
   #isCheckingCertificate = false
+  /** Set while the scope is over a rate limit. */
+  #muted: Promise<void> | undefined
 
   constructor(socket: Connection, parts: ConnectionParts) {
     const { broker, backend, settings } = parts
     const flow = backend.admission.open({
       resume: () => this.#regulate(),
       evict: (reason) => this.close(reason),
-      isWaitingForServer: () => this.#requests.length >= QUEUED_MAX,
+      isWaitingForServer: () => this.#requests.length >= QUEUED_MAX || this.#muted !== undefined,
     })
     this.#socket = socket
     this.session = {
@@ -72,6 +75,7 @@ export class KafkaConnection {
       signal: this.#closed.signal,
       address: parts.advertised(socket.local),
       sasl: () => this.login,
+      mute: (ms) => this.#mute(ms),
       scope: settings.scope,
       caller: {
         identity: undefined,
@@ -108,6 +112,15 @@ export class KafkaConnection {
     this.#regulate()
     await this.login.useCertificate().catch((error: unknown) => this.#fail(error))
     this.#isCheckingCertificate = false
+    this.#regulate()
+  }
+
+  #mute(ms: number): void {
+    const { broker, signal } = this.session
+    this.#muted = pause(broker.site.host.clock, ms, signal).then(() => {
+      this.#muted = undefined
+      this.#regulate()
+    })
     this.#regulate()
   }
 
@@ -160,7 +173,11 @@ export class KafkaConnection {
 
   #regulate(): void {
     const { flow, signal } = this.session
-    const mustWait = flow.isBlocked || this.#requests.length >= QUEUED_MAX || this.#isCheckingCertificate
+    const mustWait =
+      flow.isBlocked ||
+      this.#requests.length >= QUEUED_MAX ||
+      this.#isCheckingCertificate ||
+      this.#muted !== undefined
     if (mustWait === this.#isPaused || signal.aborted) return
     this.#isPaused = mustWait
     if (mustWait) this.#socket.pause()
@@ -185,6 +202,7 @@ export class KafkaConnection {
         this.#regulate()
       })
       if (!isPipelined) await this.#responded
+      if (this.#muted !== undefined) await this.#muted
     }
     this.#isBusy = false
   }

@@ -332,3 +332,30 @@ test(
     { scopeSizes: new Map([['default', 100_000]]) },
   ),
 )
+
+test(
+  'kafka rights: an alias grants nothing, and needs the rights on its streams',
+  withUsers(async (broker, logIn) => {
+    const controller = broker.server.connectController()
+    await controller.pointAlias({ scope: 'default', alias: 'current', target: name })
+    const on = (...streams: string[]): Promise<KafkaClient> =>
+      logIn(streams.join(), (resource) =>
+        streams.includes(resource.split('stream:')[1]!) ? 'read-write' : undefined,
+      )
+    const [alias, old, next, both] = [
+      await on('current'),
+      await on(name),
+      await on('carts'),
+      await on(name, 'carts'),
+    ]
+    ok(isRefusal(await alias.produce('current', ['new'])) && isRefusal(await alias.fetch('current', 0)))
+    succeeded(await old.produce('current', ['before']))
+    await controller.switchAlias({ scope: 'default', alias: 'current', target: 'carts' })
+    await controller.close()
+    ok(isRefusal(await old.produce('current', ['new'])))
+    succeeded(await next.produce('current', ['after']))
+    ok(isRefusal(await next.fetch('current', 0)))
+    equal(succeeded(await next.fetch('current', 2)).records.length, 1)
+    deepStrictEqual(await both.values('current'), ['old', 'before', 'after'])
+  }),
+)

@@ -77,12 +77,12 @@ class Service implements TopicService {
   async topicOfStream({ scope, stream }: { scope: string; stream: string }): Promise<TopicInfo | undefined> {
     this.#require('describeTopic', 'describe', streamResource(scope, stream))
     const [topic] = (await this.#broker.site.topics('describe', { scope, streams: [stream] })).topics
-    return topic?.isUsed === true ? this.#infoOf(topic) : undefined
+    return topic?.isUsed === true && topic.alias === undefined ? this.#infoOf(topic) : undefined
   }
 
   async describeTopic(name: TopicName): Promise<TopicInfo> {
-    this.#require('describeTopic', 'describe', topicResource(name))
-    const topic = (await this.#broker.topics.describe(name.scope, [name.topic])).get(name.topic)
+    const topic = await this.#broker.topics.current(name.scope, name.topic)
+    this.#requireOn('describeTopic', 'describe', name, topic)
     if (topic === undefined) throw unknownTopic(name.topic)
     return this.#infoOf(topic)
   }
@@ -93,9 +93,12 @@ class Service implements TopicService {
   ): Promise<{ partition: number; offset: number }[]> {
     const broker = this.#broker
     const { clock, random } = broker.site.host
-    this.#require('writeRecords', 'write', topicResource(name))
     const highest = records.reduce((max, { partition = 0 }) => Math.max(max, partition), 0)
-    const topic = (await broker.topics.find(name.scope, name.topic, highest)) ?? (await this.#create(name))
+    const found = await broker.topics.find(name.scope, name.topic, highest)
+    this.#requireOn('writeRecords', 'write', name, found)
+    const refusal = broker.site.tenants.refusalOf(name.scope)
+    if (refusal !== undefined) throw new MillraceError('quota-exceeded', refusal)
+    const topic = found ?? (await this.#create(name))
     const count = topic.partitions.length
     if (highest >= count) throw unknownTopic(`${name.topic}-${highest}`)
 
@@ -144,12 +147,18 @@ class Service implements TopicService {
 
   async read(request: Parameters<TopicService['read']>[0]): Promise<Records> {
     const broker = this.#broker
-    this.#require('readRecords', 'read', topicResource(request))
     const topic = await broker.topics.find(request.scope, request.topic, request.partition)
+    this.#requireOn('readRecords', 'read', request, topic)
+    for (const { stream } of topic?.continues?.earlier.slice(0, topic.alias?.switches ?? 0) ?? [])
+      this.#require('readRecords', 'read', streamResource(request.scope, stream))
     if (topic?.partitions[request.partition] === undefined)
       throw unknownTopic(`${request.topic}-${request.partition}`)
     const { id } = broker.partitions.containerOf(topic, request.partition)
     const { batches, from, next, stable } = await broker.call(id, 'readCommitted', request)
+    broker.site.tenants.chargeRead(
+      request.scope,
+      batches.reduce((sum, one) => sum + Buffer.byteLength(one, 'base64'), 0),
+    )
     function* records(): Generator<KafkaRecord> {
       for (const batch of batches)
         yield* decodeRecords(Buffer.from(batch, 'base64')).filter(({ offset }) => offset >= from)
@@ -168,7 +177,7 @@ class Service implements TopicService {
     const found = await this.#broker.describeGroup(scope, group).catch(unlessNoGroup)
     if (found === undefined) return undefined
     const isVisible = ({ topic }: { topic: string }): boolean =>
-      this.#may('describe', topicResource({ scope, topic }))
+      this.#may('describe', streamResource(scope, this.#broker.topics.streamOf(scope, topic)))
     return {
       group: `${scope}/${group}`,
       type: found.type,
@@ -210,8 +219,8 @@ class Service implements TopicService {
     const names = request.topic === undefined ? group.commits.map(({ topic }) => topic) : [request.topic]
     const moves = []
     for (const name of new Set(names.toSorted())) {
-      this.#require(call, 'read', topicResource({ scope, topic: name }))
-      const topic = (await broker.topics.describe(scope, [name])).get(name)
+      const topic = await broker.topics.current(scope, name)
+      this.#requireOn(call, 'read', { scope, topic: name }, topic)
       // Finding offsets would fix the partitions of a plain stream, even in a dry run.
       if (topic?.isUsed !== true) throw unknownTopic(name)
       const found = await mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
@@ -303,6 +312,15 @@ class Service implements TopicService {
     const { backend, caller } = this.#client
     if (!backend.requiresLogin()) return true
     return resource !== undefined && includes(caller.identity?.permissionOn(resource), permission)
+  }
+
+  /** The rights on an alias are those on its stream. */
+  #requireOn(call: string, permission: Permission, name: TopicName, found: Topic | undefined): void {
+    this.#require(
+      call,
+      permission,
+      found === undefined ? topicResource(name) : streamResource(found.scope, found.stream),
+    )
   }
 
   /** `resource` is undefined for a name that nothing can have. */

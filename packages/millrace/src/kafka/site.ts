@@ -1,4 +1,5 @@
 /** What a broker needs from its server, and the helpers that all its parts share. */
+import type { Tenants } from '../admission/tenants.ts'
 import type { Address, Clock, Host } from '../base/host.ts'
 import { untilAborted } from '../base/waiting.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
@@ -16,6 +17,7 @@ export interface Site {
   /** Reaches the segments of all nodes. */
   readonly segments: SegmentCalls
   readonly topics: TopicCall
+  readonly tenants: Tenants
   /** Undefined on a single server. */
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */

@@ -12,6 +12,8 @@ export class Topics {
   readonly #site: Site
   readonly #onLearned: (topic: Topic) => void
   readonly #byName = new LruCache<string, { readonly topic: Topic; readonly atMs: number }>(CACHED_MAX)
+  /** By scope: the call to the controller that is about to begin. */
+  readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
 
   constructor(site: Site, onLearned: (topic: Topic) => void) {
     this.#site = site
@@ -34,9 +36,33 @@ export class Topics {
   async find(scope: string, name: string, partition = 0): Promise<Topic | undefined> {
     const { topic, atMs = -Infinity } = this.#byName.get(`${scope}/${name}`) ?? {}
     const isFresh = this.#site.host.clock.monotonicMs() - atMs < FRESH_MS
-    return isFresh && partition < topic!.partitions.length
-      ? topic
-      : (await this.describe(scope, [name])).get(name)
+    return isFresh && partition < topic!.partitions.length ? topic : this.current(scope, name)
+  }
+
+  /** Asks the controller. One request may open thousands of partitions, and they share one call. */
+  async current(scope: string, name: string): Promise<Topic | undefined> {
+    if (!this.#describing.has(scope)) {
+      const names = new Set<string>()
+      const found = Promise.resolve().then(() => {
+        this.#describing.delete(scope)
+        return this.describe(scope, [...names])
+      })
+      this.#describing.set(scope, { names, found })
+    }
+    const { names, found } = this.#describing.get(scope)!
+    names.add(name)
+    return (await found).get(name)
+  }
+
+  /** The stream whose rights apply to a name. For an alias, that is right only after `resolve`, `find` or `describe`. */
+  streamOf(scope: string, name: string): string {
+    return this.#byName.get(`${scope}/${name}`)?.topic.stream ?? streamOfTopic(name)
+  }
+
+  /** Prepares `streamOf`. A name that is known as a topic's own needs no controller. */
+  async resolve(scope: string, name: string): Promise<void> {
+    const known = this.#byName.get(`${scope}/${name}`)?.topic
+    if (known === undefined || known.alias !== undefined) await this.find(scope, name)
   }
 
   /** Call with what the controller has returned for a change. */

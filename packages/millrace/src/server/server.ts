@@ -337,7 +337,8 @@ async function start(options: ServerOptions): Promise<Server> {
         const { openBroker } = kafkaModule ?? (await import('./kafka.ts'))
         if (closed !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
         const transactionMsMax = transactionLimits(options.transactions).leaseMsMax
-        const site = { host, store, segments, topics: control.topics, transactionMsMax, onFailure }
+        const { tenants } = admission
+        const site = { host, store, segments, topics: control.topics, tenants, transactionMsMax, onFailure }
         return openBroker(site, node, kafkaAddress)
       })())
     /** Without `guard`, the caller has all rights. */

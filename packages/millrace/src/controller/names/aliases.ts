@@ -25,6 +25,7 @@ import {
   type StreamRecord,
 } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { continuingTopic } from '../topics.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import type { AliasRecord, Names } from './names.ts'
 import { chainOf } from './through-alias.ts'
@@ -110,8 +111,8 @@ export class Aliases {
       if (kind === 'delete' && using.length > 0)
         await names.change(open, (all) => {
           const byName = new Map(all.byName)
-          for (const { name, pointedAt, former, streams: chain } of using)
-            byName.set(name, { kind: 'alias', first: chain[1]!, pointedAt, former })
+          for (const { name, deleted, former, streams: chain } of using)
+            byName.set(name, { kind: 'alias', first: chain[1]!, deleted: deleted + 1, former })
           return { ...all, byName }
         })
       return end()
@@ -149,7 +150,7 @@ export class Aliases {
     await this.#requireUsable(open, target)
     const earlier = new Set([...(before?.streams.toReversed() ?? []), ...(before?.former ?? [])])
     const former = [...earlier].filter((stream) => stream !== target).slice(0, FORMER_MAX)
-    const record = { kind: 'alias', first: target, pointedAt: target, former } as const
+    const record = { kind: 'alias', first: target, deleted: 0, former } as const
     await this.#with.names.put(open, alias, record, await this.#targetsWith(open, target))
   }
 
@@ -203,8 +204,11 @@ export class Aliases {
       const [epoch, segments] = [currentEpoch(record) + 1, currentSegments(record)]
       const number = Math.max(nextSegmentNumber(old), nextSegmentNumber(record))
       continuation = { stream, epoch, number }
+      const { scope } = open
+      const asTopic = continuingTopic({ scope, stream: from, record: old }, { scope, stream, record }, epoch)
+      if ('refused' in asTopic) return asTopic
       return changeStream(
-        { ...record, continues: { stream: from, epoch } },
+        { ...asTopic.record, continues: { stream: from, epoch } },
         {
           kind: 'scale',
           seal: segments.map(({ id }) => id),

@@ -15,8 +15,8 @@ export interface AliasRecord {
   readonly kind: 'alias'
   /** The oldest stream of the alias. A switch does not change it: the stream's own record names the next one. */
   readonly first: string
-  /** The stream that the last `point` named, which may have been deleted since. */
-  readonly pointedAt: string
+  /** How many streams before `first` the alias has had since the last `point`. They are deleted. */
+  readonly deleted: number
   /** Streams from before the last `point`, newest first. Writers that were open then still use them. */
   readonly former: readonly string[]
 }

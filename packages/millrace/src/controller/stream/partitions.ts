@@ -5,7 +5,7 @@
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 import { containerOf } from '../../protocol/hash.ts'
-import type { PartitionRange } from '../../protocol/kafka/topics.ts'
+import type { Continuation, PartitionRange } from '../../protocol/kafka/topics.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 
 /** The part of a stream's record that makes it a topic. */
@@ -15,6 +15,7 @@ export interface TopicRecord {
   readonly configs: Readonly<Record<string, string>>
   /** Absent until a partition is first opened. */
   readonly layout?: Layout
+  readonly continues?: Continuation
 }
 
 export interface Layout {

@@ -1,17 +1,21 @@
 /** What the handler of an API gets besides its request, and how it turns failures into Kafka's codes. */
 import type { Flow } from '../../admission/flow.ts'
+import type { Direction } from '../../admission/tenants.ts'
 import type { Address } from '../../base/host.ts'
+import { orAborted } from '../../base/waiting.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import type { Backend, Caller } from '../../frontends/backend.ts'
 import { accountOf } from '../../protocol/access/identity.ts'
 import { includes, type Permission, streamResource } from '../../protocol/access/resources.ts'
+import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { ApiName, Draft, RequestHeader, RequestOf, ResponseOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import { streamOfTopic, topicNameProblem } from '../../protocol/kafka/topics.ts'
+import { topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { Broker } from '../broker.ts'
 import { TruncatedError } from '../partition/entries.ts'
+import type { View } from '../partition/view.ts'
 import { type BrokerAddress, unknownTopic } from '../site.ts'
 
 /** The id of a server that is not a node of a cluster. */
@@ -46,6 +50,8 @@ export interface Session {
   readonly address: Address
   /** Sets `scope` and `caller`. */
   readonly sasl: () => Sasl
+  /** Reads and handles no further request for this long. */
+  mute(ms: number): void
   scope: string
   caller: Caller
   /** By `topic/partition`: a batch that has failed here and will be sent again. See produce.ts. */
@@ -127,15 +133,50 @@ export class Call {
     }
   }
 
+  /** For an alias that has been resolved, it is that of the current stream. */
   topicResource(name: string): string | undefined {
-    return topicNameProblem(name) === undefined ? streamResource(this.scope, streamOfTopic(name)) : undefined
+    const { scope, broker } = this
+    return topicNameProblem(name) === undefined
+      ? streamResource(scope, broker.topics.streamOf(scope, name))
+      : undefined
   }
 
-  /** Throws UNKNOWN_TOPIC_OR_PARTITION for a name that no topic can have. */
-  requireOnTopic(permission: Permission, name: string): void {
-    if (topicNameProblem(name) !== undefined) throw unknownTopic(name)
+  /** Prepares `topicResource` for names that may be aliases. */
+  async resolve(names: readonly string[]): Promise<void> {
     if (this.session.backend.requiresLogin())
-      this.require(permission, this.topicResource(name), Code.TOPIC_AUTHORIZATION_FAILED)
+      await Promise.all(names.map((name) => this.broker.topics.resolve(this.scope, name)))
+  }
+
+  /** Rejects with UNKNOWN_TOPIC_OR_PARTITION for a name that no topic can have. */
+  async requireOnTopic(permission: Permission, name: string): Promise<void> {
+    if (topicNameProblem(name) !== undefined) throw unknownTopic(name)
+    if (!this.session.backend.requiresLogin()) return
+    await this.broker.topics.resolve(this.scope, name)
+    this.require(permission, this.topicResource(name), Code.TOPIC_AUTHORIZATION_FAILED)
+  }
+
+  /** Call it with the stream that a request really uses, because an alias may have changed since `requireOnTopic`. */
+  requireOnStream(permission: Permission, stream: string): void {
+    if (this.session.backend.requiresLogin())
+      this.require(permission, streamResource(this.scope, stream), Code.TOPIC_AUTHORIZATION_FAILED)
+  }
+
+  /** Opens a partition of a topic or an alias, if the caller has the permission. */
+  async open(permission: Permission, topic: string, partition: number, signal: AbortSignal): Promise<View> {
+    await orAborted(this.requireOnTopic(permission, topic), signal)
+    const view = await this.broker.aliases.open({ scope: this.scope, topic, partition }, signal)
+    this.requireOnStream(permission, view.partition.log.topic.stream)
+    return view
+  }
+
+  /** Returns `throttle_time_ms`. The response goes out at once, and the connection waits afterwards (KIP-219). */
+  throttle(direction: Direction): number {
+    const { tenants } = this.broker.site
+    const ms = tenants.isActive ? tenants.delayMs(this.scope, direction) : 0
+    if (ms === 0) return 0
+    tenants.countDelay(this.scope, direction, ms)
+    this.session.mute(ms)
+    return ms
   }
 
   brokers(): BrokerAddress[] {
@@ -152,6 +193,9 @@ export class Call {
   failure(error: unknown, retriable: Code): { errorCode: Code; errorMessage: string } {
     const errorMessage = error instanceof Error ? error.message : String(error)
     if (error instanceof KafkaError) return { errorCode: error.code, errorMessage }
+    const rejected = parseRejection(error)
+    if (rejected !== undefined && rejected.code !== 'not-found')
+      return { errorCode: Code.POLICY_VIOLATION, errorMessage: rejected.text }
     const isExpected =
       error instanceof TruncatedError ||
       this.session.signal.aborted ||

@@ -2,11 +2,12 @@
 import { untilAborted } from '../../base/waiting.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { isSwitchedAway } from '../aliases.ts'
 import { TruncatedError } from '../partition/entries.ts'
-import type { Partition } from '../partition/partition.ts'
 import { readBatches } from '../partition/reader.ts'
-import { offsetAt } from '../partition/records.ts'
+import { offsetAt, readStable } from '../partition/records.ts'
 import type { Base } from '../partition/state.ts'
+import type { View } from '../partition/view.ts'
 import { withTimeout } from '../site.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
@@ -28,7 +29,7 @@ interface Fetch {
   readonly batches: Buffer[]
   /** By first offset. */
   readonly aborted: Map<number, { producerId: number; firstOffset: number }>
-  partition?: Partition
+  view?: View
   /** What the partition had when the batches were read. */
   base?: Base | undefined
   error?: unknown
@@ -37,29 +38,31 @@ interface Fetch {
 export const FETCH_APIS: Handlers = {
   async Fetch(request, call) {
     const { broker, scope, session } = call
-    const { clock } = broker.site.host
+    const { host, tenants } = broker.site
+    const { clock } = host
     const untilMs = clock.monotonicMs() + Math.min(request.maxWaitMs, WAIT_MS_MAX)
     const isCommitted = request.isolationLevel === READ_COMMITTED
     const byTopic = request.topics.map(({ topic, partitions }) =>
       partitions.map(({ partition: index, fetchOffset: next, partitionMaxBytes: bytesLeft }): Fetch => {
         const fetch: Fetch = { topic, index, next, bytesLeft, batches: [], aborted: new Map() }
         try {
-          call.requireOnTopic('read', topic)
-          const partition = broker.partitions.find({ scope, topic, partition: index })
-          return partition === undefined ? fetch : { ...fetch, partition }
+          const view = broker.aliases.find({ scope, topic, partition: index })
+          if (view === undefined) return fetch
+          call.requireOnStream('read', view.partition.log.topic.stream)
+          return { ...fetch, view }
         } catch (error) {
           return { ...fetch, error }
         }
       }),
     )
     const fetches = byTopic.flat()
-    const unopened = fetches.filter((fetch) => fetch.partition === undefined && !('error' in fetch))
+    const unopened = fetches.filter((fetch) => fetch.view === undefined && !('error' in fetch))
     await Promise.all(
       unopened.map((fetch) =>
         withTimeout(clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, (signal) =>
-          broker.partitions.open({ scope, topic: fetch.topic, partition: fetch.index }, signal),
+          call.open('read', fetch.topic, fetch.index, signal),
         ).then(
-          (partition) => (fetch.partition = partition),
+          (view) => (fetch.view = view),
           (error: unknown) => (fetch.error = error),
         ),
       ),
@@ -67,6 +70,7 @@ export const FETCH_APIS: Handlers = {
 
     const bytesMax = Math.min(
       request.maxBytes,
+      tenants.throttleRead(scope)?.bytesMax ?? Infinity,
       session.flow.hasCapacity('reply') ? RESPONSE_BYTES.max : RESPONSE_BYTES.short,
     )
     let bytes = 0
@@ -83,7 +87,7 @@ export const FETCH_APIS: Handlers = {
             const own = Math.max(0, Math.min(left, fetch.bytesLeft))
             left -= own
             reads.push(
-              readInto(fetch, { isCommitted, bytesMax: own, atLeastOne }).then((read) => {
+              readInto(call, fetch, { isCommitted, bytesMax: own, atLeastOne }).then((read) => {
                 // What is left did not fit, so waiting would add nothing.
                 isDone ||= hasNews(fetch, isCommitted)
                 return read
@@ -95,14 +99,19 @@ export const FETCH_APIS: Handlers = {
           bytes += read
         }
         const waitMs = untilMs - clock.monotonicMs()
-        isDone ||= bytes >= request.minBytes || waitMs <= 0 || fetches.some((fetch) => 'error' in fetch)
+        isDone ||=
+          bytes >= request.minBytes ||
+          waitMs <= 0 ||
+          fetches.some((fetch) => 'error' in fetch || isSwitchedAway(fetch.view!, fetch.topic))
         if (!isDone && !fetches.some((fetch) => hasNews(fetch, isCommitted)))
           await untilChanged(call, fetches, waitMs)
       }
     } finally {
       session.flow.charge('reply', -bytes)
     }
+    tenants.chargeRead(scope, bytes)
     return {
+      throttleTimeMs: bytes === 0 ? 0 : call.throttle('read'),
       responses: request.topics.map(({ topic }, nth) => ({
         topic,
         partitions: byTopic[nth]!.map((fetch) => replyOf(call, fetch, isCommitted)),
@@ -111,7 +120,7 @@ export const FETCH_APIS: Handlers = {
   },
 
   async ListOffsets({ topics, isolationLevel }, call) {
-    const { broker, scope } = call
+    const { broker } = call
     const notYet = call.version >= 5 ? Code.OFFSET_NOT_AVAILABLE : Code.LEADER_NOT_AVAILABLE
     const list = async (
       topic: string,
@@ -119,16 +128,15 @@ export const FETCH_APIS: Handlers = {
     ) => {
       const { partitionIndex, timestamp } = asked
       try {
-        call.requireOnTopic('describe', topic)
         const found = await withTimeout(
           broker.site.host.clock,
           { ms: OPEN_MS, code: notYet },
           async (signal) => {
-            const partition = await broker.partitions.open(
-              { scope, topic, partition: partitionIndex },
+            const view = await call.open('describe', topic, partitionIndex, signal)
+            return offsetAt(broker, view, timestamp, {
+              isCommitted: isolationLevel === READ_COMMITTED,
               signal,
-            )
-            return offsetAt(partition, timestamp, { isCommitted: isolationLevel === READ_COMMITTED, signal })
+            })
           },
         )
         return { partitionIndex, ...found }
@@ -144,46 +152,59 @@ export const FETCH_APIS: Handlers = {
 }
 
 /** Whether `readInto` would find records or an error. */
-function hasNews({ partition, next, error }: Fetch, isCommitted: boolean): boolean {
-  if (partition === undefined || error !== undefined) return false
-  const { log, follower } = partition
-  const { end, stable } = log.visible
-  const isInRange = next >= log.state.start && next <= log.state.end
+function hasNews({ view, next, error }: Fetch, isCommitted: boolean): boolean {
+  if (view === undefined || error !== undefined) return false
+  const { log, follower } = view.partition
+  const { end, stable } = view
+  const isInRange = next >= view.start && next <= log.state.end + view.shift
   return next < (isCommitted ? stable : end) || !isInRange || log.isOver || follower.problem !== undefined
 }
 
 /** Resolves with the bytes that it has added. */
 async function readInto(
+  call: Call,
   fetch: Fetch,
   limits: { isCommitted: boolean; bytesMax: number; atLeastOne: boolean },
 ): Promise<number> {
-  const { log, follower, cleaner } = fetch.partition!
+  const view = fetch.view!
+  const { partition, shift } = view
+  const { log, follower, cleaner } = partition
+  const bytesMax = Math.min(limits.bytesMax, fetch.bytesLeft)
   const requireInRange = (): void => {
     if (log.isOver) throw log.signal.reason
-    if (fetch.next < log.state.start || fetch.next > log.state.end)
+    if (fetch.next < view.start || fetch.next > log.state.end + shift)
       throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} has no offset ${fetch.next}`)
   }
   try {
-    if (fetch.next > log.state.end) await log.confirm()
+    if (fetch.next < view.first) {
+      const bytes =
+        bytesMax > 0 || limits.atLeastOne ? await readEarlier(call, fetch, { ...limits, bytesMax }) : 0
+      if (fetch.next < view.first) return bytes
+      // The last batch may have nothing for the consumer, and kafkajs moves on only when it gets a later record.
+      return (
+        bytes + (await readInto(call, fetch, { ...limits, bytesMax: bytesMax - bytes, atLeastOne: false }))
+      )
+    }
+    const from = fetch.next - shift
+    if (from > log.state.end) await log.confirm()
     requireInRange()
     const until = limits.isCommitted ? log.visible.stable : log.visible.end
-    if (fetch.next >= until && follower.problem !== undefined) throw follower.problem
-    const bytesMax = Math.min(limits.bytesMax, fetch.bytesLeft)
+    if (from >= until && follower.problem !== undefined) throw follower.problem
     if (bytesMax <= 0 && !limits.atLeastOne) return 0
     const { base, start } = log.state
-    const read = await readBatches(log, { from: fetch.next, until, bytesMax, atLeastOne: limits.atLeastOne })
+    const read = await readBatches(log, { from, until, bytesMax, atLeastOne: limits.atLeastOne })
     // The cleaner may have forgotten aborted transactions that these batches belong to.
-    if (log.state.base !== base || log.state.start !== start) return await readInto(fetch, limits)
+    if (log.state.base !== base || log.state.start !== start) return await readInto(call, fetch, limits)
     // The markers for the batches that the response has may be gone. The error only ends the wait.
     if (fetch.batches.length > 0 && fetch.base !== base) throw new TruncatedError(`${log.name} was compacted`)
     fetch.base = base
     if (limits.isCommitted)
-      for (const one of log.state.abortedIn(fetch.next, read.end)) fetch.aborted.set(one.firstOffset, one)
+      for (const one of view.abortedIn(fetch.next, read.end + shift)) fetch.aborted.set(one.firstOffset, one)
     // The stream's head has moved, and the log start may have to follow it.
     if (read.isTruncated) await cleaner.trim().then(requireInRange)
-    for (const batch of read.batches) fetch.batches.push(batch)
-    fetch.partition!.countRead(read.batches)
-    fetch.next = read.end
+    for (const batch of view.shifted(read.batches)) fetch.batches.push(batch)
+    partition.countRead(read.batches)
+    fetch.next = read.end + shift
     fetch.bytesLeft -= read.bytes
     return read.bytes
   } catch (error) {
@@ -192,20 +213,44 @@ async function readInto(
   }
 }
 
+/** Reads from a stream that the alias has left. Resolves with the bytes that it has added. */
+async function readEarlier(
+  call: Call,
+  fetch: Fetch,
+  limits: { bytesMax: number; atLeastOne: boolean },
+): Promise<number> {
+  const view = fetch.view!
+  for (const stream of view.earlierStreams) call.requireOnStream('read', stream)
+  const read = await readStable(call.broker, view, {
+    from: fetch.next,
+    bytesMax: limits.bytesMax,
+    isComplete: true,
+  })
+  const batches = read.batches.map((batch) => Buffer.from(batch, 'base64'))
+  const bytes = batches.reduce((sum, { length }) => sum + length, 0)
+  if (bytes > limits.bytesMax && !limits.atLeastOne) return 0
+  for (const batch of batches) fetch.batches.push(batch)
+  for (const one of read.aborted) fetch.aborted.set(one.firstOffset, one)
+  fetch.base = view.partition.log.state.base
+  fetch.next = read.next
+  fetch.bytesLeft -= bytes
+  return bytes
+}
+
 async function untilChanged({ broker, session }: Call, fetches: readonly Fetch[], ms: number): Promise<void> {
   const ends: (() => void)[] = []
   await untilAborted<void>(
     (resolve) => {
       const timer = broker.site.host.clock.setTimer(ms, () => resolve())
       ends.push(() => timer.cancel())
-      for (const { partition } of fetches) ends.push(partition!.log.changes.once(resolve))
+      for (const { view } of fetches) ends.push(view!.partition.log.changes.once(resolve))
     },
     [session.signal],
   ).finally(() => ends.forEach((end) => end()))
 }
 
 function replyOf(call: Call, fetch: Fetch, isCommitted: boolean): PartitionReply {
-  const { index: partitionIndex, partition, batches } = fetch
+  const { index: partitionIndex, view, batches } = fetch
   // The client gets the error with its next request.
   if ('error' in fetch && batches.length === 0)
     return {
@@ -213,12 +258,12 @@ function replyOf(call: Call, fetch: Fetch, isCommitted: boolean): PartitionReply
       highWatermark: -1,
       errorCode: call.failure(fetch.error, Code.NOT_LEADER_OR_FOLLOWER).errorCode,
     }
-  const { visible, state } = partition!.log
+  const { start, end, stable, logStart } = view!
   return {
     partitionIndex,
-    highWatermark: visible.end,
-    lastStableOffset: Math.max(visible.stable, Math.min(state.start, visible.end)),
-    logStartOffset: state.start,
+    highWatermark: end,
+    lastStableOffset: Math.max(stable, Math.min(start, end)),
+    logStartOffset: logStart,
     abortedTransactions: isCommitted ? [...fetch.aborted.values()] : null,
     records: batches,
   }

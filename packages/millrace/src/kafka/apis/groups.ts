@@ -70,7 +70,7 @@ export const GROUP_APIS: Handlers = {
       if (epoch === EPOCH.join && named === undefined && request.subscribedTopicRegex === null)
         throw new KafkaError(Code.INVALID_REQUEST, 'A joining member must send its subscription')
       const isLeaving = epoch < EPOCH.join
-      if (!isLeaving) for (const name of named ?? []) call.requireOnTopic('read', name)
+      if (!isLeaving) await Promise.all((named ?? []).map((name) => call.requireOnTopic('read', name)))
       const known = epoch === EPOCH.join ? undefined : coordinator.subscriptionOf(groupId, memberId)
       const subscription = {
         names: named ?? known?.names ?? [],

@@ -21,16 +21,13 @@ export const METADATA_APIS: Handlers = {
     const names =
       isAll || asked.some(({ name }) => name === null) ? undefined : asked.map(({ name }) => name!)
     // A listing cannot report a failure, so that closes the connection.
-    const found = await broker.topics.describe(
-      scope,
-      names?.filter((name) => call.may('describe', call.topicResource(name))),
-    )
+    const found = await broker.topics.describe(scope, names)
     const visible = [...found.values()].filter(({ name }) => call.may('describe', call.topicResource(name)))
     const mayCreate = allowAutoTopicCreation && session.settings.createsTopics
     const describe = async (name: string): Promise<Topic> => {
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
-      call.requireOnTopic('describe', name)
+      await call.requireOnTopic('describe', name)
       const topic = found.get(name)
       if (topic !== undefined) return topic
       if (!mayCreate || !call.may('update', scopeResource(scope))) throw unknownTopic(name)

@@ -145,7 +145,7 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
     const found = refusal
       ? { errorCode: refusal }
       : await orFailure(call, {}, async () => {
-          call.requireOnTopic('read', name)
+          await call.requireOnTopic('read', name)
           const last = partitions.reduce((max, one) => Math.max(max, one.partitionIndex), 0)
           return (await call.broker.topics.find(call.scope, name, last)) ?? Promise.reject(unknownTopic(name))
         })
@@ -181,6 +181,7 @@ async function fetchOffsets(
   const claim = { generation, memberId: memberId ?? '', instanceId: null }
   const records = await coordinatorOf(call, 'describe', groupId).offsets(groupId, claim)
   const byPartition = Map.groupBy(records, ({ topic, partition }) => `${topic}/${partition}`)
+  if (named === null) await call.resolve(records.map(({ topic }) => topic))
   const asked =
     named ??
     records

@@ -1,9 +1,11 @@
 /** Produce. A request's batches get their offsets before the next request begins, but it does not wait for their fsync. */
+import { orAborted } from '../../base/waiting.ts'
 import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { NO_BYTES } from '../partition/entries.ts'
 import type { Appended, Partition } from '../partition/partition.ts'
+import type { View } from '../partition/view.ts'
 import { type Call, type Handlers, Pipelined, type Reply } from './call.ts'
 
 const WAIT_MS = { min: 1000, max: 30_000 }
@@ -24,7 +26,7 @@ const RETRIED: ReadonlySet<Code> = new Set([
 type TopicReply = NonNullable<Reply<'Produce'>['responses']>[number]
 type PartitionReply = NonNullable<TopicReply['partitionResponses']>[number]
 type Outcome = { readonly topic: string; readonly index: number; readonly batch: Buffer } & (
-  | { partition: Partition; appended: Appended }
+  | { view: View; appended: Appended }
   | { partition: Partition | undefined; error: unknown }
 )
 
@@ -46,6 +48,7 @@ export const PRODUCE_APIS: Handlers = {
       ),
     )
     timer.cancel()
+    const throttleTimeMs = call.throttle('write')
 
     const respond = async (): Promise<Reply<'Produce'> | undefined> => {
       const replies = await Promise.all(outcomes.map((outcome) => replyOf(call, outcome)))
@@ -56,6 +59,7 @@ export const PRODUCE_APIS: Handlers = {
         throw new KafkaError(failed.errorCode as Code, failed.errorMessage!)
       if (acks === 0) return undefined
       return {
+        throttleTimeMs,
         responses: topicData.map(({ name, partitionData }) => ({
           name,
           partitionResponses: replies.splice(0, partitionData.length),
@@ -76,22 +80,25 @@ async function append(
   let partition: Partition | undefined
   try {
     if (acks < -1 || acks > 1) throw new KafkaError(Code.INVALID_REQUIRED_ACKS, 'acks must be 0, 1 or all')
-    call.requireOnTopic('write', topic)
     const name = { scope, topic, partition: index }
-    partition = broker.partitions.find(name) ?? (await broker.partitions.open(name, signal))
-    if (session.failedBatches.size > 0) requireNoGap(call, partition, `${topic}/${index}`, batch)
-    const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {
-      const producer = { scope, id: transactionalId!, account: call.account, producerId, producerEpoch }
-      const participants = [{ topic, partition: index }]
-      return broker.joinTransaction({ ...producer, participants, mayAdd: call.version >= JOINS_FROM }, signal)
-    }
-    return {
-      topic,
-      index,
-      batch,
-      partition,
-      appended: await partition.append(batch, { signal, join: transactionalId === null ? undefined : join }),
-    }
+    if (broker.partitions.find(name) === undefined)
+      await orAborted(call.requireOnTopic('write', topic), signal)
+    return await broker.aliases.following(name, signal, async (view) => {
+      const { log } = view.partition
+      call.requireOnStream('write', log.topic.stream)
+      partition = view.partition
+      if (session.failedBatches.size > 0) requireNoGap(call, partition, `${topic}/${index}`, batch)
+      const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {
+        const producer = { scope, id: transactionalId!, account: call.account, producerId, producerEpoch }
+        const participants = [{ topic: log.topic.name, partition: index }]
+        return broker.joinTransaction(
+          { ...producer, participants, mayAdd: call.version >= JOINS_FROM },
+          signal,
+        )
+      }
+      const options = { signal, name: topic, join: transactionalId === null ? undefined : join }
+      return { topic, index, batch, view, appended: await partition.append(batch, options) }
+    })
   } catch (error) {
     noteFailure(call, { topic, index, batch }, error)
     return { topic, index, batch, partition, error }
@@ -140,13 +147,13 @@ async function replyOf(call: Call, outcome: Outcome): Promise<PartitionReply> {
       await outcome.partition?.log.confirm()
       throw outcome.error
     }
-    const { partition, appended } = outcome
-    await partition.log.durable()
+    const { view, appended } = outcome
+    await view.partition.log.durable()
     return {
       index,
-      baseOffset: appended.offset,
+      baseOffset: appended.offset + view.shift,
       logAppendTimeMs: appended.appendTime,
-      logStartOffset: partition.log.state.start,
+      logStartOffset: view.logStart,
     }
   } catch (error) {
     if ('appended' in outcome) noteFailure(call, outcome, error)

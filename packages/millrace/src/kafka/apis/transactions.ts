@@ -41,11 +41,16 @@ export const TRANSACTION_APIS: Handlers = {
       partitions.map((partition) => ({ topic, partition })),
     )
     const codes: Code[] = []
-    for (const { topic, partition } of participants)
+    for (const participant of participants)
       try {
-        call.requireOnTopic('write', topic)
-        const found = await call.broker.topics.find(call.scope, topic, partition)
+        const { topic, partition } = participant
+        await call.requireOnTopic('write', topic)
+        let found = await call.broker.topics.find(call.scope, topic, partition)
+        // The markers must go to the stream that gets the records.
+        if (found?.alias !== undefined) found = await call.broker.topics.current(call.scope, topic)
         if (found?.partitions[partition] === undefined) throw unknownTopic(topic)
+        call.requireOnStream('write', found.stream)
+        participant.topic = found.alias?.topic ?? topic
         codes.push(Code.NONE)
       } catch (error) {
         codes.push(codeOf(call, error, 2))

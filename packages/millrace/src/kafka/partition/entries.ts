@@ -22,6 +22,12 @@ export const Kind = {
   truncated: 7,
   /** The body is part `mark` of a snapshot. */
   snapshot: 8,
+  /** A switch has begun the epoch `mark`. All events of earlier epochs have offsets, and none of the later ones. */
+  switched: 9,
+  /** The events are the values of a held batch of an earlier stream, which ends at the alias's offset `mark`. They get no offsets here. */
+  carried: 10,
+  /** The body is an `Inheritance`. */
+  inherited: 11,
 } as const
 
 export interface Entry {

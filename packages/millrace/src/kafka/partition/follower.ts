@@ -6,7 +6,7 @@ import { CoalescedRuns } from '../../base/queues.ts'
 import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import type { PartitionSegment } from '../../protocol/kafka/topics.ts'
+import type { Continuation, PartitionSegment } from '../../protocol/kafka/topics.ts'
 import { overlap } from '../../protocol/key-range.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
@@ -21,6 +21,10 @@ const RETRY = { delayMsMin: 50, delayMsMax: 10_000, growth: 2 }
 export class Follower {
   /** Set if a segment does not consist of events. Nothing after those bytes gets an offset. */
   problem: KafkaError | undefined
+  /** Set if a switch leads into this partition. */
+  continues: Continuation | undefined
+  /** The stream to which a switch has led from this one. */
+  continuedIn: string | undefined
   /** Asks the controller for the partition's segments. */
   readonly refresh: CoalescedRuns<void> = new CoalescedRuns(() => this.#refresh())
   readonly #log: OrderLog
@@ -87,6 +91,10 @@ export class Follower {
     if (listing.epoch < state.epoch || epochs.some((epoch) => epoch > listing.epoch)) throw outOfDate()
     log.setTopic(listing.topic)
     this.#isStreamSealed = listing.isSealed
+    const { continues } = listing.topic
+    this.continues = continues !== undefined && log.range.sinceEpoch < continues.epoch ? continues : undefined
+    this.continuedIn = listing.continuedIn
+    if (this.continuedIn !== undefined) log.changes.notify()
     const listed = new Map(listing.segments.map((segment) => [segment.id, segment]))
     for (const known of state.finished.keys()) if (!listed.has(known)) state.finished.delete(known)
     this.#segments = listing.segments.filter((segment) => !state.finished.has(segment.id))
@@ -111,9 +119,10 @@ export class Follower {
   #followNext(): void {
     const { container, source, range } = this.#log
     const earlier: PartitionSegment[] = []
+    const epochsBefore = this.#passSwitch()
     for (const segment of this.#segments) {
       const { id, low, sealedIn } = segment
-      const isNext = !earlier.some((one) => overlap(one, segment))
+      const isNext = splitSegmentId(id).epoch < epochsBefore && !earlier.some((one) => overlap(one, segment))
       if (sealedIn !== undefined) earlier.push(segment)
       if (!isNext || this.#followed.has(id)) continue
       this.#followed.add(id)
@@ -122,6 +131,16 @@ export class Follower {
       void this.#follow(id)
     }
     this.#progress.notify()
+  }
+
+  /** One offset divides the events before a switch from those after it. Returns the first epoch that must wait for that. */
+  #passSwitch(): number {
+    const log = this.#log
+    const epoch = this.continues?.epoch
+    if (epoch === undefined || log.state.switched?.epoch === epoch) return Infinity
+    if (this.#segments.some(({ id }) => splitSegmentId(id).epoch < epoch)) return epoch
+    log.append({ kind: Kind.switched, mark: epoch })
+    return Infinity
   }
 
   async #follow(id: bigint): Promise<void> {

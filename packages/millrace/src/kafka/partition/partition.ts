@@ -2,6 +2,7 @@
  * A partition on its leader. A batch's values go to the home as events, and the rest to the order log, in one frame. Batches
  * behind an open transaction are held in the order log, and their values are copied once they are committed.
  */
+import type { Turn } from '../../admission/tenants.ts'
 import { CoalescedRuns } from '../../base/queues.ts'
 import { orAborted, sleep } from '../../base/waiting.ts'
 import {
@@ -23,6 +24,7 @@ import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
 import { Follower } from './follower.ts'
 import type { NewEntry, OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
+import type { Producer } from './state.ts'
 
 const COPY_BYTES = 4 * 1024 * 1024
 /** Waits for the log's next file, or for a scale to finish. */
@@ -61,6 +63,8 @@ export interface Appended {
 export interface AppendOptions {
   /** Ends the waiting. The batch is not stored then. */
   readonly signal: AbortSignal
+  /** The topic or alias that the producer has named. */
+  readonly name?: string | undefined
   /** Makes the partition part of the producer's transaction, and resolves with the transaction's number. */
   readonly join?: ((header: BatchHeader) => Promise<number>) | undefined
 }
@@ -82,7 +86,7 @@ export class Partition {
   readonly #copying = new CoalescedRuns(() => this.#copy())
   /** Transactional batches that are waiting. A marker may overtake them. */
   readonly #waiting = new Set<{ readonly producerId: number; readonly ended: number[] }>()
-
+  readonly #namesUsed = new WeakMap<Producer, string>()
   readonly #decompressed: Decompressed
 
   constructor(log: OrderLog, decompressed: Decompressed) {
@@ -93,8 +97,9 @@ export class Partition {
   }
 
   /** Resolves when the batch has its offsets. Wait for `log.durable` then. It changes the batch. Rejects with `KafkaError`. */
-  async append(batch: Buffer, { signal, join }: AppendOptions): Promise<Appended> {
+  async append(batch: Buffer, options: AppendOptions): Promise<Appended> {
     const { log } = this
+    const { signal, join, name = log.topic.name } = options
     if (batch.length > log.limits.batchBytesMax)
       throw new KafkaError(
         Code.MESSAGE_TOO_LARGE,
@@ -104,6 +109,13 @@ export class Partition {
     const { producerId, producerEpoch, isTransactional } = header
     const waiting = { producerId, ended: [] as number[] }
     let number = 0
+    let turn: Turn | undefined
+    this.#requireOneName(header, name)
+    const { tenants } = log.site
+    const refusal = tenants.isActive ? tenants.refusalOf(log.entries.segment.name) : undefined
+    // The producer must learn that a batch which it sends again is stored.
+    if (refusal !== undefined && log.state.checkSequence(header) === undefined)
+      throw new KafkaError(Code.POLICY_VIOLATION, refusal)
     if (isTransactional) this.#waiting.add(waiting)
     try {
       if (isTransactional && log.state.checkSequence(header) === undefined) {
@@ -118,6 +130,7 @@ export class Partition {
           (await orAborted(join(header), signal))
       }
       if (log.limits.hasEvents && !this.follower.isLevel) await this.follower.catchUp('home', signal)
+      if (tenants.isActive) turn = await tenants.turn(log.entries.segment.name, batch.length, signal)
       for (let obstacle; (obstacle = this.#obstacle(batch.length, header, signal)) !== undefined; )
         await obstacle
       signal.throwIfAborted()
@@ -125,13 +138,14 @@ export class Partition {
       if (duplicate !== undefined)
         return { offset: duplicate.offset, appendTime: log.limits.usesAppendTime ? duplicate.timestamp : -1 }
       // The transaction's coordinator knows why it has ended.
-      if (waiting.ended.includes(number)) return await this.append(batch, { signal, join })
+      if (waiting.ended.includes(number)) return this.append(batch, options)
       if ((log.state.open.get(producerId)?.number ?? number) !== number)
         throw new KafkaError(
           Code.INVALID_TXN_STATE,
           "The batch is not part of the producer's open transaction",
         )
       const appended = this.#append(batch, header, number)
+      if (producerId >= 0) this.#namesUsed.set(log.state.producers.get(producerId)!, name)
       this.traffic.written(header.count, batch.length)
       // Events are counted when they reach the stream.
       if (!log.limits.hasEvents)
@@ -139,6 +153,7 @@ export class Partition {
       return appended
     } finally {
       this.#waiting.delete(waiting)
+      if (turn !== undefined) log.durable().then(turn.end, turn.end)
     }
   }
 
@@ -168,6 +183,24 @@ export class Partition {
   /** Appends the values of all held batches that are stable to the stream. */
   copy(): Promise<void> {
     return this.#copying.run()
+  }
+
+  /** Appends the values of a held batch of the predecessor to the stream. `end` is the alias's offset after it. */
+  async carry(batch: Buffer, end: number): Promise<void> {
+    for (let obstacle; (obstacle = this.#obstacleToCopy(batch)) !== undefined; ) await obstacle
+    // The next stream carries it over instead.
+    if (!this.follower.isSealed) this.#appendWithEvents({ kind: Kind.carried, mark: end }, splitBatch(batch))
+  }
+
+  /** A producer counts its batches for each name. Those for a second name would be taken for duplicates, and be lost. */
+  #requireOneName({ producerId, producerEpoch }: BatchHeader, name: string): void {
+    const producer = this.log.state.producers.get(producerId)
+    const used = producer?.epoch === producerEpoch ? this.#namesUsed.get(producer) : undefined
+    if (used !== undefined && used !== name)
+      throw new KafkaError(
+        Code.POLICY_VIOLATION,
+        `${name} and ${used} are the same stream, and an idempotent producer can use only one of its names. Use a second producer`,
+      )
   }
 
   /** What an append must wait for. Throws if waiting would not help. */
@@ -243,14 +276,18 @@ export class Partition {
     return offset
   }
 
+  #obstacleToCopy(batch: Buffer): Promise<void> | undefined {
+    const { site, signal } = this.log
+    // A sealed stream gets no more events.
+    if (this.follower.isSealed) return undefined
+    if (this.follower.home === undefined) return this.#nextHome(signal)
+    if (site.store.diskSpace(batch.length) !== 'open') return sleep(site.host.clock, 20 * POLL_MS, signal)
+    return headerOf(batch).isCompressed ? this.#decompressed.obstacle(signal) : undefined
+  }
+
   async #copy(): Promise<void> {
     const { log, follower } = this
-    const { state, site, signal } = log
-    const obstacleOf = (batch: Buffer): Promise<void> | undefined => {
-      if (follower.home === undefined) return this.#nextHome(signal)
-      if (site.store.diskSpace(batch.length) !== 'open') return sleep(site.host.clock, 20 * POLL_MS, signal)
-      return headerOf(batch).isCompressed ? this.#decompressed.obstacle(signal) : undefined
-    }
+    const { state } = log
     await log.durable()
     for (const until = Math.min(log.visible.stable, state.heldTo); state.copiedTo < until; ) {
       const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }
@@ -258,9 +295,9 @@ export class Partition {
       for (const [nth, batch] of batches.entries()) {
         const { kind, offset, count } = entries[nth]!
         if (kind !== Kind.held || !state.isCommitted(headerOf(batch))) continue
-        // A sealed stream gets no more events.
-        for (let obstacle; !follower.isSealed && (obstacle = obstacleOf(batch)) !== undefined; )
-          await obstacle
+        for (let obstacle; (obstacle = this.#obstacleToCopy(batch)) !== undefined; ) await obstacle
+        // The successor carries the rest over.
+        if (follower.isSealed && follower.continuedIn !== undefined) return
         this.#appendWithEvents({ kind: Kind.copied, mark: offset + count }, splitBatch(batch))
       }
       if (state.copiedTo < end) log.append({ kind: Kind.copied, mark: end })

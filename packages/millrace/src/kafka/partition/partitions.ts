@@ -31,8 +31,6 @@ export class Partitions {
   /** By `scope/topic`. */
   readonly #open = new Map<string, OpenTopic>()
   readonly #opening = new Map<string, Promise<Partition>>()
-  /** By scope: the call to the controller that is about to begin. */
-  readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
   /** Order logs on this node that no request has opened. */
   readonly #unopened = new Set<string>()
   readonly #decompressed = new Decompressed()
@@ -124,8 +122,9 @@ export class Partitions {
   async #load(name: PartitionName): Promise<Partition> {
     const { scope, topic: topicName, partition: index } = name
     const site = this.#site
-    const described = await this.#describe(scope, topicName)
-    if (described?.partitions[index] === undefined) throw unknownTopic(`${topicName}-${index}`)
+    const described = await this.topics.current(scope, topicName)
+    if (described?.partitions[index] === undefined || described.alias !== undefined)
+      throw unknownTopic(`${topicName}-${index}`)
     await this.#untilServed(described, index)
     const known = this.#open.get(`${scope}/${topicName}`)?.partitions.get(index)
     if (known?.log.isOver === false) return known
@@ -155,21 +154,6 @@ export class Partitions {
     partition.traffic = open.traffic
     partition.copy().catch((error: unknown) => log.report('copying', error))
     return partition
-  }
-
-  /** One request may open thousands of partitions. They share one call to the controller. */
-  async #describe(scope: string, name: string): Promise<Topic | undefined> {
-    if (!this.#describing.has(scope)) {
-      const names = new Set<string>()
-      const found = Promise.resolve().then(() => {
-        this.#describing.delete(scope)
-        return this.topics.describe(scope, [...names])
-      })
-      this.#describing.set(scope, { names, found })
-    }
-    const { names, found } = this.#describing.get(scope)!
-    names.add(name)
-    return (await found).get(name)
   }
 
   async #untilServed(topic: Topic, index: number): Promise<void> {

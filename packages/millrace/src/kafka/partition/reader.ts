@@ -161,15 +161,15 @@ export async function retainedRecords(log: OrderLog, entry: Entry): Promise<Kafk
   return decodeRecords(batchOfEvents(events, entry.offset + entry.count - count, count, entry.atMs))
 }
 
-/** The first record before `until` with this timestamp or a later one. */
+/** The first record in the range with this timestamp or a later one. */
 export async function findByTime(
   log: OrderLog,
   timestamp: number,
-  until: number,
+  { from: first, until }: { readonly from: number; readonly until: number },
 ): Promise<KafkaRecord | undefined> {
   const { state } = log
   if (timestamp > state.timestampMax) return undefined
-  let from = state.start
+  let from = Math.max(first, state.start)
   for (const entries of [log.base, log.entries])
     if (entries !== undefined && entries.segment.durableLength > entries.segment.startOffset) {
       const position = await entries.positionOfTime(timestamp)

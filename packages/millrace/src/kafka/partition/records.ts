@@ -3,14 +3,34 @@ import { orAborted } from '../../base/waiting.ts'
 import { headerOf } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { From, PartitionOffsets } from '../../protocol/kafka/service.ts'
+import type { Aliases } from '../aliases.ts'
 import { type Site, withTimeout } from '../site.ts'
-import type { Partition } from './partition.ts'
-import type { PartitionName, Partitions } from './partitions.ts'
+import type { PartitionName } from './partitions.ts'
 import { findByTime, readBatches } from './reader.ts'
+import type { LeaderCall, View, ViewName } from './view.ts'
 
 const TIMESTAMP = { latest: -1, earliest: -2, max: -3 }
 /** How long a call waits for a partition that is moving or catching up. */
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
+
+interface Found {
+  readonly offset: number
+  readonly timestamp: number
+}
+
+interface Range {
+  readonly from: number
+  readonly bytesMax: number
+  /** Also returns markers and aborted batches, as Fetch does. */
+  readonly isComplete?: boolean
+}
+
+interface StableBatches {
+  /** The first may begin before the offset that was asked for. */
+  readonly batches: string[]
+  readonly aborted: ReturnType<View['abortedIn']>
+  readonly next: number
+}
 
 export interface RecordCalls {
   offsetsOf(request: PartitionName): Promise<PartitionOffsets>
@@ -22,80 +42,100 @@ export interface RecordCalls {
   readCommitted(
     request: PartitionName & { from: From; bytesMax: number; waitMs: number },
   ): Promise<{ batches: string[]; from: number; next: number; stable: number }>
+  /** These two serve the leader of a later stream of an alias. */
+  offsetAt(request: ViewName & { timestamp: number }): Promise<Found>
+  readStable(request: ViewName & Range): Promise<StableBatches>
 }
 
-export function recordCalls(
-  broker: () => { readonly site: Site; readonly partitions: Partitions },
-): RecordCalls {
-  const using = <T>(
-    name: PartitionName,
-    work: (partition: Partition, signal: AbortSignal) => Promise<T>,
-  ): Promise<T> =>
-    withTimeout(broker().site.host.clock, READY, async (signal) =>
-      work(await broker().partitions.open(name, signal), signal),
+interface Broker {
+  readonly site: Site
+  readonly aliases: Aliases
+  readonly callLeader: LeaderCall<RecordCalls>
+}
+
+export function recordCalls(broker: Broker): RecordCalls {
+  const using = <T>(name: ViewName, work: (view: View, signal: AbortSignal) => Promise<T>): Promise<T> =>
+    withTimeout(broker.site.host.clock, READY, async (signal) =>
+      work(await broker.aliases.open(name, signal), signal),
     )
   return {
     offsetsOf: (name) =>
-      using(name, async (partition, signal) => {
-        const at = async (timestamp: number): Promise<number> =>
-          (await offsetAt(partition, timestamp, { isCommitted: true, signal })).offset
-        const [start, stable] = [await at(TIMESTAMP.earliest), await at(TIMESTAMP.latest)]
-        return { partition: name.partition, start, stable, end: Math.max(stable, partition.log.visible.end) }
+      using(name, async (view, signal) => {
+        const start = await offsetOf(broker, view, 'head', signal)
+        const stable = await offsetOf(broker, view, 'tail', signal)
+        return { partition: name.partition, start, stable, end: Math.max(stable, view.end) }
       }),
 
     findOffset: (request) =>
-      using(request, async (partition, signal) => {
-        const offset = await offsetOf(partition, request.from, signal)
-        return { offset, stable: Math.max(offset, partition.log.visible.stable) }
+      using(request, async (view, signal) => {
+        const offset = await offsetOf(broker, view, request.from, signal)
+        return { offset, stable: Math.max(offset, view.stable) }
       }),
 
     appendBatch: (request) =>
-      using(request, async (partition, signal) => {
-        const { offset } = await partition.append(Buffer.from(request.batch, 'base64'), { signal })
-        await partition.log.durable()
-        return { offset }
-      }),
+      withTimeout(broker.site.host.clock, READY, (signal) =>
+        broker.aliases.following(request, signal, async ({ partition, shift }) => {
+          const { offset } = await partition.append(Buffer.from(request.batch, 'base64'), { signal })
+          await partition.log.durable()
+          return { offset: offset + shift }
+        }),
+      ),
 
     readCommitted: (request) =>
-      using(request, async (partition, signal) => {
-        const { log } = partition
-        const from = await offsetOf(partition, request.from, signal)
-        if (from >= log.visible.stable && from <= log.state.end && request.waitMs > 0)
+      using(request, async (view, signal) => {
+        const { log } = view.partition
+        const from = await offsetOf(broker, view, request.from, signal)
+        if (from >= view.stable && from <= log.state.end + view.shift && request.waitMs > 0)
           await withTimeout(log.site.host.clock, { ...READY, ms: request.waitMs }, (over) =>
             log.changes.next(over),
           ).catch((error: unknown) => isKafkaError(error, READY.code) || Promise.reject(error as Error))
-        return { ...(await readCommitted(partition, from, request.bytesMax)), from }
+        const { batches, next } = await readStable(broker, view, { from, bytesMax: request.bytesMax })
+        return { batches, from, next, stable: view.stable }
       }),
+
+    offsetAt: (request) =>
+      using(request, (view, signal) =>
+        offsetAt(broker, view, request.timestamp, { isCommitted: true, signal }),
+      ),
+
+    readStable: (request) => using(request, (view) => readStable(broker, view, request)),
   }
 }
 
 /** `timestamp` is as in ListOffsets. The offset is -1 if no record is that late. */
 export async function offsetAt(
-  { log, follower, cleaner }: Partition,
+  broker: Broker,
+  view: View,
   timestamp: number,
   { isCommitted, signal }: { readonly isCommitted: boolean; readonly signal: AbortSignal },
-): Promise<{ offset: number; timestamp: number }> {
+): Promise<Found> {
+  const { log, follower, cleaner } = view.partition
   if (timestamp !== TIMESTAMP.latest) await orAborted(cleaner.trim(), signal)
   if (timestamp !== TIMESTAMP.earliest) await follower.catchUp('all', signal)
-  const { start } = log.state
+  const { start, shift, earlier } = view
   await log.durable()
-  const until = Math.max(start, isCommitted ? log.visible.stable : log.visible.end)
-  if (timestamp === TIMESTAMP.earliest) return { offset: start, timestamp: -1 }
+  const until = Math.max(start, isCommitted ? view.stable : view.end)
   if (timestamp === TIMESTAMP.latest) return { offset: until, timestamp: -1 }
   if (timestamp < TIMESTAMP.max)
     throw new KafkaError(Code.UNSUPPORTED_VERSION, `There is no timestamp ${timestamp}`)
+  const before = earlier && (await broker.callLeader('offsetAt', { ...earlier, timestamp }, signal))
+  if (before !== undefined && before.offset >= 0 && timestamp !== TIMESTAMP.max) return before
+  if (timestamp === TIMESTAMP.earliest) return { offset: start, timestamp: -1 }
+  const range = { from: start - shift, until: until - shift }
   const record = await findByTime(
     log,
     timestamp === TIMESTAMP.max ? log.state.timestampMax : timestamp,
-    until,
+    range,
   )
-  return { offset: record?.offset ?? -1, timestamp: record?.timestamp ?? -1 }
+  if (record === undefined || record.timestamp <= (before?.timestamp ?? -Infinity))
+    return before ?? { offset: -1, timestamp: -1 }
+  return { offset: record.offset + shift, timestamp: record.timestamp }
 }
 
-async function offsetOf(partition: Partition, from: From, signal: AbortSignal): Promise<number> {
+async function offsetOf(broker: Broker, view: View, from: From, signal: AbortSignal): Promise<number> {
   const at = async (timestamp: number): Promise<number> =>
-    (await offsetAt(partition, timestamp, { isCommitted: true, signal })).offset
-  if (typeof from === 'number' && from < partition.log.visible.stable) return from
+    (await offsetAt(broker, view, timestamp, { isCommitted: true, signal })).offset
+  if (typeof from === 'number' && from < view.stable) return from
   // This also gives offsets to the events that other protocols have written so far.
   const tail = await at(TIMESTAMP.latest)
   if (typeof from === 'number') return from
@@ -104,24 +144,39 @@ async function offsetOf(partition: Partition, from: From, signal: AbortSignal): 
   return offset < 0 ? tail : offset
 }
 
-async function readCommitted(
-  partition: Partition,
-  from: number,
-  bytesMax: number,
-): Promise<{ batches: string[]; next: number; stable: number }> {
+/** Reads from one stream, which may be an earlier one of an alias. */
+export async function readStable(broker: Broker, view: View, range: Range): Promise<StableBatches> {
+  const { from, bytesMax, isComplete = false } = range
+  const { partition, shift, earlier } = view
   const { log, cleaner } = partition
   const { state } = log
   const { base, start } = state
-  const { stable } = log.visible
   if (log.isOver) throw log.signal.reason
-  if (from < start) throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} begins at offset ${start}`)
-  if (from > state.end) throw new KafkaError(Code.INVALID_REQUEST, `${log.name} ends at offset ${state.end}`)
-  const read = await readBatches(log, { from, until: stable, bytesMax, atLeastOne: true })
+  if (from < view.start) {
+    const read =
+      earlier &&
+      (await broker.callLeader('readStable', { ...earlier, from, bytesMax, isComplete }, log.signal))
+    if (read !== undefined) return read
+    throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} begins at offset ${view.start}`)
+  }
+  if (from > state.end + shift)
+    throw new KafkaError(Code.INVALID_REQUEST, `${log.name} ends at offset ${state.end + shift}`)
+  const read = await readBatches(log, {
+    from: from - shift,
+    until: log.visible.stable,
+    bytesMax,
+    atLeastOne: true,
+  })
   // The stream's head has moved, and the log start may have to follow it.
   if (read.isTruncated) await cleaner.trim()
   // The cleaner may have forgotten aborted transactions that these batches belong to.
-  if (state.base !== base || state.start !== start) return readCommitted(partition, from, bytesMax)
-  const committed = read.batches.filter((batch) => state.isCommitted(headerOf(batch)))
-  partition.countRead(committed)
-  return { batches: committed.map((batch) => batch.toString('base64')), next: read.end, stable }
+  if (state.base !== base || state.start !== start) return readStable(broker, view, range)
+  const batches = read.batches.filter((batch) => isComplete || state.isCommitted(headerOf(batch)))
+  const next = read.end + shift
+  partition.countRead(batches)
+  return {
+    batches: view.shifted(batches).map((batch) => batch.toString('base64')),
+    aborted: view.abortedIn(from, next),
+    next,
+  }
 }

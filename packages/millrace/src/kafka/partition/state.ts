@@ -15,7 +15,7 @@ const SEQUENCES = 2 ** 31
 const PRODUCER_MS = 24 * 3_600_000
 const ITEMS_PER_PART = 5000
 
-interface Producer {
+export interface Producer {
   epoch: number
   atMs: number
   /** The last ones, oldest first. */
@@ -50,6 +50,23 @@ export interface Base {
   readonly tombstoneMs: number | undefined
 }
 
+/** What a partition gets from its predecessor after a switch. */
+export interface Inheritance {
+  /** What an alias adds to the partition's offsets, if 1, 2, ... switches have led it here. */
+  readonly shifts: readonly number[]
+  readonly producers: readonly (readonly [id: number, producer: Producer])[]
+}
+
+/** Where a switch has led into the partition. */
+export interface Switched {
+  readonly epoch: number
+  readonly offset: number
+  /** The alias's offset up to which the held batches of earlier streams were carried over. */
+  carriedTo: number
+  /** Absent until the partition has taken over. */
+  shifts?: Inheritance['shifts']
+}
+
 export class PartitionState {
   /** The log start offset and the log end offset. */
   start = 0
@@ -70,6 +87,7 @@ export class PartitionState {
   /** Every segment that was sealed by `epoch` is finished too. */
   finished: Map<bigint, true> = new Map()
   epoch = 0
+  switched: Switched | undefined
 
   // The cleaner changes `start` and the following without an entry, and then writes a snapshot.
   base: Base | undefined
@@ -93,6 +111,9 @@ export class PartitionState {
     if (kind === Kind.copied) this.copiedTo = entry.mark
     if (this.copiedTo >= this.heldTo) this.copiedTo = this.end
     if (kind === Kind.split || kind === Kind.whole || kind === Kind.held) this.#applyBatch(entry)
+    if (kind === Kind.switched) this.switched = { epoch: entry.mark, offset, carriedTo: 0 }
+    if (kind === Kind.carried) this.switched!.carriedTo = entry.mark
+    if (kind === Kind.inherited) this.#inherit(JSON.parse(entry.body.toString()) as Inheritance)
     if (kind === Kind.finished) {
       this.cursors.delete(segment)
       this.finished.set(segment, true)
@@ -193,6 +214,12 @@ export class PartitionState {
     Object.assign(this, rest)
     for (const [id, producer] of producers) this.producers.set(id, producer)
     this.aborted.push(...aborted)
+  }
+
+  #inherit({ shifts, producers }: Inheritance): void {
+    this.switched!.shifts = shifts
+    for (const [id, producer] of producers)
+      if (producer.epoch >= (this.producers.get(id)?.epoch ?? 0)) this.producers.set(id, producer)
   }
 
   #applyBatch({ body, offset, count, atMs, mark }: Entry): void {

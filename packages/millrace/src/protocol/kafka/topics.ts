@@ -58,6 +58,22 @@ export interface Topic extends StreamName {
   readonly partitions: readonly PartitionRange[]
   /** The configs that differ from the defaults. `retention.ms` is the stream's retention policy. */
   readonly configs: Readonly<Record<string, string>>
+  readonly continues?: Continuation
+  /** Set if `name` and `id` are those of an alias. The other fields then are those of its current stream. */
+  readonly alias?: {
+    /** The name of that stream's own topic. */
+    readonly topic: string
+    /** How many of `continues.earlier` the alias has named since it was last pointed. */
+    readonly switches: number
+  }
+}
+
+/** Says that a switch leads from another topic into this one. It is written before the switch, which may then still fail. */
+export interface Continuation {
+  /** The first epoch after the switch. */
+  readonly epoch: number
+  /** The topic before this one, the topic before that, and so on. */
+  readonly earlier: readonly Pick<Topic, 'name' | 'stream' | 'id'>[]
 }
 
 /** Names one incarnation of a topic. */
@@ -76,7 +92,7 @@ export interface PartitionSegment extends KeyRange {
  * `failed-precondition` if the stream refuses a change.
  */
 export interface TopicCalls {
-  /** Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal. */
+  /** Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal, and all aliases. */
   describe(request: { scope: string; streams?: readonly string[] | undefined }): Promise<{ topics: Topic[] }>
   /** Creates a stream with one fixed segment for each partition. `topic` is undefined if the stream exists. */
   create(request: {
@@ -94,9 +110,14 @@ export interface TopicCalls {
   /** Fixes the topic's partitions, and creates this one's order log. */
   open(request: TopicKey & { partition: number }): Promise<{ topic: Topic }>
   /** The partition's segments that are not truncated away and were not sealed by `afterEpoch`, oldest first. */
-  segments(
-    request: TopicKey & { partition: number; afterEpoch: number },
-  ): Promise<{ topic: Topic; epoch: number; isSealed: boolean; segments: PartitionSegment[] }>
+  segments(request: TopicKey & { partition: number; afterEpoch: number }): Promise<{
+    topic: Topic
+    epoch: number
+    isSealed: boolean
+    /** The stream to which a switch has led from this one. */
+    continuedIn?: string | undefined
+    segments: PartitionSegment[]
+  }>
   /**
    * Moves the stream's head in these segments. -1 is a segment's end. `isDone` is false if one of them has a predecessor that
    * still has events, such as those of the partition from which this one was split.

@@ -1,9 +1,10 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
+import type { World } from '../sim/world.ts'
 import { sized, slowTest } from '../size.ts'
 import { KAFKA_BUGS } from './planted-bugs.ts'
-import { playKafka } from './scenario.ts'
+import { playKafka, type Seen } from './scenario.ts'
 
 /** Seeds to try before a planted bug counts as undetected. */
 const SEEDS_MAX = 30
@@ -21,8 +22,19 @@ for (const [on, scenario] of [
       for (const [what, times] of Object.entries(value)) totals.set(what, (totals.get(what) ?? 0) + times)
     }
     // The result means nothing unless each of these happened.
-    for (const what of sized(['records', 'commits'], [...totals.keys()]))
+    for (const what of sized(
+      ['records', 'commits'],
+      [...totals.keys()].filter((one) => one !== 'switches'),
+    ))
       ok(totals.get(what)! >= sized(1, 20), `${what}: ${totals.get(what)}`)
+  })
+
+  test(`simulation: Kafka's clients go through the switches of an alias, on a failing ${on}`, async () => {
+    const play = (world: World): Promise<Seen> => playKafka(world, on, { switches: true })
+    let switches = 0
+    for (let seed = 0; seed < sized(1, 20); seed++)
+      switches += (await simulate(seed, play, { command: `${options.command}-switch` })).value.switches
+    ok(switches >= sized(1, 20), `${switches} switches`)
   })
 
   slowTest(`simulation: the ${scenario} scenario is deterministic`, async () => {

@@ -1,6 +1,7 @@
 /**
  * Simulation: Kafka's clients and ours share three topics, on one server or on a cluster, under crashes and network faults.
  * `orders` scales, gets more partitions and loses old records, `states` is compacted, and a transactional copier fills `copies`.
+ * With `switches`, `orders` is an alias that is switched to new streams instead of growing and losing records.
  * `KafkaHistory` has the rules. Once the faults stop, every client must finish and every transaction must end.
  */
 import { ok } from 'node:assert/strict'
@@ -29,6 +30,7 @@ const CLIENT_MACHINES = ['client-0', 'client-1', 'client-2']
 /** After the faults, all clients finish within this time. */
 const RECOVERY_MS = 300_000
 const FENCED: ReadonlySet<Code> = new Set([Code.PRODUCER_FENCED, Code.INVALID_PRODUCER_EPOCH])
+const ABORTED: ReadonlySet<Code> = new Set([...FENCED, Code.INVALID_TXN_STATE, Code.TRANSACTION_ABORTABLE])
 
 /** How often things happened in a run. */
 export type Seen = Record<
@@ -41,6 +43,7 @@ export type Seen = Record<
   | 'deletions'
   | 'scales'
   | 'partitions'
+  | 'switches'
   | 'faults',
   number
 >
@@ -58,9 +61,13 @@ interface Deployment {
   stopAndCheckLeaks(): Promise<void>
 }
 
-export function playKafka(world: World, on: 'server' | 'cluster'): Promise<Seen> {
+export function playKafka(
+  world: World,
+  on: 'server' | 'cluster',
+  { switches = false }: { readonly switches?: boolean } = {},
+): Promise<Seen> {
   const deployment = on === 'server' ? oneServer(world) : cluster(world)
-  return deployment.checking(new Scenario(world, deployment).play())
+  return deployment.checking(new Scenario(world, deployment, switches).play())
 }
 
 function oneServer(world: World): Deployment {
@@ -145,16 +152,29 @@ class Scenario {
   readonly #world: World
   readonly #deployment: Deployment
   readonly #history = new KafkaHistory()
-  readonly #seen = { commits: 0, aborts: 0, fenced: 0, deletions: 0, scales: 0, partitions: 0, faults: 0 }
+  readonly #seen = {
+    commits: 0,
+    aborts: 0,
+    fenced: 0,
+    deletions: 0,
+    scales: 0,
+    partitions: 0,
+    switches: 0,
+    faults: 0,
+  }
   /** The clients that are running, by name. */
   readonly #routers = new Map<Router, string>()
   /** How many producers have begun with each transactional id. */
   readonly #instances = new Map<string, number>()
   readonly #partitions = { orders: 1, states: 2, copies: 1 }
   readonly #copiesHaveEvents: boolean
+  readonly #isAlias: boolean
   #untilMs = Infinity
+  /** When the last switch has ended. Infinity during one. */
+  #switchedMs = -1
 
-  constructor(world: World, deployment: Deployment) {
+  constructor(world: World, deployment: Deployment, isAlias: boolean) {
+    this.#isAlias = isAlias
     this.#world = world
     this.#deployment = deployment
     this.#copiesHaveEvents = world.random.chance(0.5)
@@ -166,7 +186,7 @@ class Scenario {
     await this.#deployment.start()
     const store = this.#deployment.connect(world.node('admin').host)
     const orders = streamOf(store, 'orders')
-    await this.#within(this.#createTopics(orders))
+    await this.#within(this.#createTopics(store))
     const partitionsBefore = this.#partitions.orders
     const runMs = random.between(5000, 12_000) * this.#deployment.slowness
     this.#untilMs = world.nowMs + runMs
@@ -188,8 +208,10 @@ class Scenario {
       ...range(0, random.between(0, 2)).map((nth) => this.#write(`writer-${nth}`)),
       ...TOPICS.flatMap((topic) => [true, false].map((isCommitted) => this.#consume(topic, isCommitted))),
       this.#follow(orders),
-      this.#every(random.pick([700, 3000]), () => this.#scale(orders)),
-      this.#every(random.pick([2000, 5000, Infinity]), () => this.#addPartition()),
+      this.#every(random.pick([700, 3000]), () => this.#scale(this.#ordersIn(store))),
+      this.#isAlias
+        ? this.#every(2000, () => this.#switch(store))
+        : this.#every(random.pick([2000, 5000, Infinity]), () => this.#addPartition()),
     ])
     await this.#within(Promise.all([calm, clients]), runMs)
 
@@ -208,11 +230,18 @@ class Scenario {
     }
   }
 
-  async #createTopics(orders: Stream<Value>): Promise<void> {
+  /** The stream that `orders` names after so many switches. */
+  #ordersIn(store: Store, switches = this.#seen.switches): Stream<Value> {
+    return streamOf(store, this.#isAlias ? `orders-${switches}` : 'orders')
+  }
+
+  async #createTopics(store: Store): Promise<void> {
+    const orders = this.#ordersIn(store)
     const { random } = this.#world
     const scaling = { eventsPerSecond: random.pick([10, 1_000_000]), segmentsMin: random.between(1, 3) }
     const isArchived = this.#deployment.brokers.length > 1 && random.chance(0.5)
     await orders.create({ scaling, ...(isArchived && { tiering: { archiveAfterMs: 0, keepLocalMs: 0 } }) })
+    if (this.#isAlias) await store.alias('default/orders').point(orders.name)
     const compact = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1' }
     const configs = { states: compact, copies: { 'millrace.events': String(this.#copiesHaveEvents) } }
     await this.#using('admin', async (router) => {
@@ -293,7 +322,9 @@ class Scenario {
       }
     } catch (error) {
       const mayBeFenced = hasRival() || world.nowMs - begunMs > timeoutMs
-      if (!(error instanceof KafkaError && FENCED.has(error.code) && mayBeFenced)) throw error
+      if (!(error instanceof KafkaError)) throw error
+      const isSwitched = ABORTED.has(error.code) && this.#switchedMs >= begunMs
+      if (!isSwitched && !(FENCED.has(error.code) && mayBeFenced)) throw error
       this.#seen.fenced++
     }
   }
@@ -390,7 +421,7 @@ class Scenario {
           for (const record of succeeded(fetched).records) consumer.add(record)
           next = fetched.next
           const mayDelete = topic === 'orders' && where.partition !== COPIED.partition && !isCommitted
-          if (mayDelete && random.chance(0.1))
+          if (mayDelete && !this.#isAlias && random.chance(0.1))
             await this.#deleteRecords(router, where, next - random.integer(10))
         }
       }
@@ -433,12 +464,36 @@ class Scenario {
   async #scale(orders: Stream<Value>): Promise<void> {
     const { random } = this.#world
     const all = (await orders.info()).topology.segments
+    if (all.length === 0) return
     const first = random.integer(all.length)
     const seal = all.slice(first, first + random.between(1, 2))
     const into = cutUp(this.#world, seal, random.between(1, all.length < 8 ? 3 : 1))
-    await unless(['segment-not-open', 'invalid-argument', 'disk-full'], async () => {
+    await unless(['segment-not-open', 'invalid-argument', 'disk-full', 'stream-sealed'], async () => {
       await orders.scale({ seal: seal.map(({ id }) => id), into })
       this.#seen.scales++
+    })
+  }
+
+  /** The new stream has a history from both protocols. No client knows those values, so `KafkaHistory` rejects them. */
+  async #switch(store: Store): Promise<void> {
+    const { random } = this.#world
+    const next = this.#ordersIn(store, this.#seen.switches + 1)
+    const history = range(0, random.pick([1, 200])).map((nth) => ({ id: -1, key: `key-${nth}`, note: '' }))
+    await unless(['disk-full'], async () => {
+      await next.create({ scaling: { eventsPerSecond: 1_000_000, segmentsMin: this.#partitions.orders } })
+      if (random.chance(0.7)) await next.writeAll(history)
+      const where = { topic: next.name.split('/')[1]!, partition: 0 }
+      const records = history.map((value) => JSON.stringify(value))
+      if (random.chance(0.5))
+        succeeded(
+          await this.#using('loader', (router) =>
+            router.call(where, (client) => client.produce(where, records)),
+          ),
+        )
+      this.#switchedMs = Infinity
+      await store.alias('default/orders').switch(next.name)
+      this.#switchedMs = this.#world.nowMs
+      this.#seen.switches++
     })
   }
 
@@ -569,7 +624,7 @@ type Part = Pick<Sent, 'sequence' | 'outcome'>
 /** Adds records to a transaction. Resolves with false if it has added nothing. */
 type Fill = (producer: Producer, part: Part, router: Router) => Promise<boolean>
 
-function streamOf(store: Store, topic: Topic): Stream<Value> {
+function streamOf(store: Store, topic: string): Stream<Value> {
   return store.stream<Value>(`default/${topic}`, { key: ({ key }) => key, create: false })
 }
 

@@ -54,8 +54,18 @@ export async function outcomesOf<Item, Name extends object, Result extends objec
 
 /** Checks the caller's right, and asks the controller for the topic as it is now. */
 export async function currentTopic(call: Call, permission: Permission, name: string): Promise<Topic> {
-  call.requireOnTopic(permission, name)
+  await call.requireOnTopic(permission, name)
   const topic = (await call.broker.topics.describe(call.scope, [name])).get(name)
   if (topic === undefined) throw unknownTopic(name)
+  call.requireOnStream(permission, topic.stream)
+  if (permission === 'update' && topic.alias !== undefined) throw aliasRefusal(name, topic.alias.topic)
   return topic
+}
+
+/** An administrator who names an alias may not know which stream would change, or be deleted. */
+export function aliasRefusal(name: string, target: string): KafkaError {
+  return new KafkaError(
+    Code.POLICY_VIOLATION,
+    `${name} is an alias. Change the topic ${target} instead, or use 'millrace alias'`,
+  )
 }

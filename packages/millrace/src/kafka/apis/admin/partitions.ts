@@ -3,6 +3,7 @@ import { orAborted } from '../../../base/waiting.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { withTimeout } from '../../site.ts'
 import type { Handlers } from '../call.ts'
+import { aliasRefusal } from './outcome.ts'
 
 const HIGH_WATERMARK = -1
 const WAIT_MS = { min: 1000, max: 60_000 }
@@ -11,14 +12,14 @@ const LOG_DIR = '/millrace'
 
 export const PARTITION_APIS: Handlers = {
   async DeleteRecords({ topics, timeoutMs }, call) {
-    const { broker, scope } = call
+    const { broker } = call
     const timeout = {
       ms: Math.min(Math.max(timeoutMs, WAIT_MS.min), WAIT_MS.max),
       code: Code.REQUEST_TIMED_OUT,
     }
     const trim = async (topic: string, partition: number, asked: number, signal: AbortSignal) => {
-      call.requireOnTopic('update', topic)
-      const { log, follower, cleaner } = await broker.partitions.open({ scope, topic, partition }, signal)
+      const { log, follower, cleaner } = (await call.open('update', topic, partition, signal)).partition
+      if (log.topic.name !== topic) throw aliasRefusal(topic, log.topic.name)
       if (!log.limits.isDeleting)
         throw new KafkaError(Code.POLICY_VIOLATION, `The cleanup.policy of ${topic} does not include delete`)
       await follower.catchUp('all', signal)
@@ -73,20 +74,21 @@ export const PARTITION_APIS: Handlers = {
 
   /** KIP-664. */
   async DescribeProducers({ topics }, call) {
-    const { broker, scope } = call
+    const { broker } = call
     const timeout = { ms: WAIT_MS.max, code: Code.REQUEST_TIMED_OUT }
     const describe = async (topic: string, partition: number, signal: AbortSignal) => {
-      call.requireOnTopic('read', topic)
-      const { state } = (await broker.partitions.open({ scope, topic, partition }, signal)).log
+      const view = await call.open('read', topic, partition, signal)
+      const { state } = view.partition.log
       const activeProducers = Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
         const [sequence = 0, count = 0, , timestamp] = batches.at(-1) ?? []
+        const open = state.open.get(producerId)
         return {
           producerId,
           producerEpoch: epoch,
           lastSequence: (sequence + count - 1) % 2 ** 31,
           lastTimestamp: timestamp ?? Math.floor(broker.site.store.time.toWall(atMs)),
           coordinatorEpoch: -1,
-          currentTxnStartOffset: state.open.get(producerId)?.firstOffset ?? -1,
+          currentTxnStartOffset: open === undefined ? -1 : open.firstOffset + view.shift,
         }
       })
       return { activeProducers, errorMessage: null }

@@ -1,0 +1,225 @@
+/**
+ * Opens partitions by the name of a topic or an alias. After a switch, each partition of the new stream takes over from its
+ * predecessor before the alias uses it. That can be repeated after a crash, because the predecessor is sealed.
+ */
+import { orAborted, sleep } from '../base/waiting.ts'
+import { headerOf } from '../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../protocol/kafka/errors.ts'
+import { Kind } from './partition/entries.ts'
+import type { Partition } from './partition/partition.ts'
+import type { PartitionName, Partitions } from './partition/partitions.ts'
+import { readBatches } from './partition/reader.ts'
+import type { Inheritance } from './partition/state.ts'
+import { type LeaderCall, View, type ViewName } from './partition/view.ts'
+import { type Site, unknownTopic, withTimeout } from './site.ts'
+import type { Topics } from './topics.ts'
+
+const READY = { ms: 10_000, code: Code.NOT_LEADER_OR_FOLLOWER }
+const POLL_MS = 100
+const CARRIED_BYTES = 1024 * 1024
+/** The most recent ones. More would not fit into an entry. */
+const PRODUCERS_MAX = 20_000
+/** Above the offsets of any stream. If the old end is unknown, consumers must get OFFSET_OUT_OF_RANGE, not the wrong records. */
+const UNKNOWN_END = 2 ** 40
+
+export interface SwitchCalls {
+  /** To the new leader. Resolves when its partition has taken over, if it has a predecessor. */
+  takeOver(request: PartitionName): Promise<object>
+  /**
+   * To the old leader. `held` has committed batches, from the offset `from` on, whose values a seal has kept out of the old
+   * streams. `ends` has the partition's end under an alias with 0, 1, ... earlier switches. It comes once no batch is left.
+   */
+  handOver(
+    request: ViewName & { from: number },
+  ): Promise<
+    | { held: { batch: string; end: number }[]; next: number }
+    | (Pick<Inheritance, 'producers'> & { ends: number[] })
+  >
+}
+
+interface Broker {
+  readonly site: Site
+  readonly topics: Topics
+  readonly partitions: Partitions
+  readonly callLeader: LeaderCall<SwitchCalls>
+  abortTransactionsIn(scope: string, topic: string): Promise<void>
+}
+
+export class Aliases {
+  readonly #broker: Broker
+  readonly #takingOver = new WeakMap<Partition, Promise<void>>()
+  /** Partitions whose successors have been told to take over. */
+  readonly #announced = new WeakSet<Partition>()
+
+  constructor(broker: Broker) {
+    this.#broker = broker
+  }
+
+  /** The fast path of `open`, for a topic's own name. */
+  find(name: PartitionName): View | undefined {
+    const partition = this.#broker.partitions.find(name)
+    return partition && new View(partition)
+  }
+
+  /** Rejects like `Partitions.open`. */
+  async open(name: ViewName, signal: AbortSignal): Promise<View> {
+    const { partitions, topics } = this.#broker
+    const { scope, left } = name
+    if (left !== undefined) {
+      const partition = await partitions.open(name, signal)
+      if (partition.log.topic.id !== left.id) throw unknownTopic(name.topic)
+      return this.#viewOf(partition, left.switches, signal)
+    }
+    const found = this.find(name)
+    if (found !== undefined) return found
+    for (let topic = await orAborted(topics.find(scope, name.topic, name.partition), signal); ; ) {
+      if (topic === undefined) throw unknownTopic(`${name.topic}-${name.partition}`)
+      const { alias } = topic
+      const partition = await partitions.open({ ...name, topic: alias?.topic ?? name.topic }, signal)
+      if (alias === undefined || partition.follower.continuedIn === undefined)
+        return this.#viewOf(partition, alias?.switches ?? 0, signal)
+      topic = await orAborted(topics.current(scope, name.topic), signal)
+      if (topic?.alias?.topic === alias.topic) throw notYet()
+    }
+  }
+
+  /** Repeats `work` in the new stream if a switch has made it fail. An error would let the producer's next batch overtake. */
+  async following<T>(name: ViewName, signal: AbortSignal, work: (view: View) => Promise<T>): Promise<T> {
+    for (;;) {
+      const view = this.find(name) ?? (await this.open(name, signal))
+      try {
+        return await work(view)
+      } catch (error) {
+        if (signal.aborted || !isSwitchedAway(view, name.topic)) throw error
+      }
+    }
+  }
+
+  /** Call every second. The old stream may be deleted before any client uses the new one, so its leaders do not wait for that. */
+  announceSwitches(): void {
+    for (const partition of this.#broker.partitions.all()) {
+      const { log, follower } = partition
+      if (follower.continuedIn === undefined || this.#announced.has(partition) || log.isOver) continue
+      this.#announced.add(partition)
+      this.#announce(partition, follower.continuedIn).catch(() => this.#announced.delete(partition))
+    }
+  }
+
+  readonly calls: SwitchCalls = {
+    takeOver: (name) =>
+      withTimeout(this.#broker.site.host.clock, READY, async (signal) => {
+        await this.#viewOf(await this.#broker.partitions.open(name, signal), Infinity, signal)
+        return {}
+      }),
+
+    handOver: (request) =>
+      withTimeout(this.#broker.site.host.clock, READY, async (signal) => {
+        const view = await this.open(request, signal)
+        const { log, follower } = view.partition
+        const { state } = log
+        await follower.catchUp('all', signal)
+        if (!follower.isSealed) throw notYet()
+        while (state.open.size > 0) {
+          await this.#broker.abortTransactionsIn(log.topic.scope, log.topic.name)
+          if (state.open.size > 0) await sleep(log.site.host.clock, POLL_MS, signal)
+        }
+        await log.confirm()
+        const { earlier, shift } = view
+        // This stream may have been sealed before it had carried everything over.
+        if (earlier !== undefined && request.from < view.first) {
+          const from = Math.max(request.from, state.switched!.carriedTo)
+          const handed = await this.#broker.callLeader('handOver', { ...earlier, from }, signal)
+          if (handed !== undefined && 'held' in handed) return handed
+        }
+        const from = Math.max(request.from - shift, state.copiedTo)
+        if (from >= state.heldTo) {
+          const ends = [0, ...(state.switched?.shifts ?? [])].map((by) => state.end + by)
+          return { ends, producers: [...state.producers].slice(-PRODUCERS_MAX) }
+        }
+        const range = { from, until: state.heldTo, bytesMax: CARRIED_BYTES, atLeastOne: true }
+        const { entries, batches, end } = await readBatches(log, range)
+        const held = entries.flatMap(({ kind, offset, count }, nth) =>
+          kind === Kind.held && state.isCommitted(headerOf(batches[nth]!))
+            ? { batch: batches[nth]!.toString('base64'), end: offset + count + shift }
+            : [],
+        )
+        return { held, next: end + shift }
+      }),
+  }
+
+  async #viewOf(partition: Partition, switches: number, signal: AbortSignal): Promise<View> {
+    if (switches === 0) return new View(partition)
+    if (!this.#takingOver.has(partition)) {
+      const takingOver = this.#takeOver(partition)
+      this.#takingOver.set(partition, takingOver)
+      takingOver.catch(() => this.#takingOver.delete(partition))
+    }
+    await orAborted(this.#takingOver.get(partition)!, signal)
+    return new View(partition, switches)
+  }
+
+  async #takeOver(partition: Partition): Promise<void> {
+    const { log, follower } = partition
+    const { state, signal } = log
+    await follower.refresh.run()
+    const { continues } = follower
+    if (continues === undefined) return
+    if (state.switched?.epoch !== continues.epoch) await follower.catchUp('all')
+    const { switched } = state
+    if (switched?.epoch !== continues.epoch) throw notYet()
+    const { name: topic, id } = continues.earlier[0]!
+    const old = {
+      scope: log.topic.scope,
+      topic,
+      partition: log.index,
+      left: { id, switches: continues.earlier.length - 1 },
+    }
+    for (let from = switched.carriedTo; switched.shifts === undefined; ) {
+      const handed = (await this.#broker.callLeader('handOver', { ...old, from }, signal)) ?? {
+        ends: [continues.earlier.length * UNKNOWN_END],
+        producers: [],
+      }
+      if ('held' in handed) {
+        for (const { batch, end } of handed.held) await partition.carry(Buffer.from(batch, 'base64'), end)
+        from = handed.next
+      } else {
+        const shifts = handed.ends.map((end) => end - switched.offset)
+        const producers = withOffsetsMoved(handed.producers, -shifts[0]!)
+        const inheritance: Inheritance = { shifts, producers }
+        log.append({ kind: Kind.inherited, body: Buffer.from(JSON.stringify(inheritance)) })
+      }
+    }
+    await log.durable()
+  }
+
+  async #announce({ log }: Partition, stream: string): Promise<void> {
+    const { scope } = log.topic
+    const [next] = (await log.site.topics('describe', { scope, streams: [stream] })).topics
+    if (next?.continues?.earlier[0]!.id === log.topic.id)
+      await this.#broker.callLeader('takeOver', { scope, topic: next.name, partition: log.index }, log.signal)
+  }
+}
+
+/** Whether the view was opened through an alias that now names a later stream. */
+export function isSwitchedAway({ partition: { log, follower } }: View, name: string): boolean {
+  return follower.continuedIn !== undefined && log.topic.name !== name
+}
+
+function withOffsetsMoved(producers: Inheritance['producers'], by: number): Inheritance['producers'] {
+  return producers.map(([id, { batches, ...producer }]) => [
+    id,
+    {
+      ...producer,
+      batches: batches.map(([sequence, count, offset, timestamp]) => [
+        sequence,
+        count,
+        offset + by,
+        timestamp,
+      ]),
+    },
+  ])
+}
+
+function notYet(): KafkaError {
+  return new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The alias is being switched. Retry')
+}

@@ -1,0 +1,83 @@
+import { deepStrictEqual, equal, match, ok } from 'node:assert/strict'
+import { test } from 'node:test'
+import { Code } from '../protocol/kafka/errors.ts'
+import { batchOf } from '../testing/kafka/batches.ts'
+import { succeeded } from '../testing/kafka/client.ts'
+import { withBroker } from '../testing/kafka/sim-broker.ts'
+
+const RATE = 100_000
+const BATCHES = 100
+const VALUE = 'x'.repeat(20_000)
+
+test(
+  'kafka tenants: a client that ignores throttle_time_ms is held to the rates',
+  withBroker(async (broker) => {
+    const { client, world } = broker
+    await broker.createTopic('t')
+    await broker.store
+      .scope('default')
+      .update({ quota: { writeBytesPerSecond: RATE, readBytesPerSecond: RATE } })
+    const expectRate = async (work: () => Promise<{ throttleTimeMs: number }[]>): Promise<void> => {
+      const startMs = world.nowMs
+      const responses = await work()
+      const rate = (1000 * BATCHES * VALUE.length) / (world.nowMs - startMs)
+      ok(rate > 0.9 * RATE && rate < 1.1 * RATE, `${rate} B/s`)
+      ok(responses.at(-1)!.throttleTimeMs > 0)
+    }
+    const produce = {
+      acks: -1,
+      timeoutMs: 1000,
+      topicData: [{ name: 't', partitionData: [{ records: batchOf([VALUE]) }] }],
+    }
+    await expectRate(() =>
+      Promise.all(Array.from({ length: BATCHES }, () => client.request('Produce', 12, produce))),
+    )
+    equal(await client.offsetAt('t', -1), BATCHES)
+    await expectRate(async () => {
+      const responses = []
+      for (let fetchOffset = 0; fetchOffset < BATCHES; fetchOffset++) {
+        const topics = [{ topic: 't', partitions: [{ fetchOffset, partitionMaxBytes: 1 }] }]
+        responses.push(await client.request('Fetch', 12, { topics }))
+      }
+      return responses
+    })
+  }),
+)
+
+test(
+  'kafka tenants: over a quota, only growth is refused',
+  withBroker(async (broker) => {
+    const { client, world } = broker
+    await broker.createTopic('t')
+    const transactionalId = 'till'
+    const { producerId, producerEpoch } = await client.request('InitProducerId', 4, {
+      transactionalId,
+      transactionTimeoutMs: 600_000,
+    })
+    const batch = batchOf([VALUE], { producerId, producerEpoch, baseSequence: 0, isTransactional: true })
+    succeeded(await client.produce('t', batch, { transactionalId }))
+    await broker.store.scope('default').update({ quota: { bytes: 1000, segments: 0, graceMs: 60_000 } })
+    await world.sleep(30_000)
+    succeeded(await client.produce('t', ['in grace']))
+    await world.sleep(90_000)
+
+    const topics = [{ name: 'new', numPartitions: 1, replicationFactor: 1 }]
+    for (const { errorCode, errorMessage } of [
+      await client.produce('t', ['refused']),
+      (await client.request('CreateTopics', 7, { topics })).topics[0]!,
+      (await client.request('CreatePartitions', 3, { topics: [{ name: 't', count: 2, assignments: null }] }))
+        .results[0]!,
+    ]) {
+      equal(errorCode, Code.POLICY_VIOLATION)
+      match(errorMessage!, /quota/)
+    }
+    equal((await client.produce('t', batch, { transactionalId })).baseOffset, 0)
+    succeeded(
+      await client.request('EndTxn', 3, { transactionalId, producerId, producerEpoch, committed: true }),
+    )
+    deepStrictEqual(await client.values('t', { isCommitted: true }), [VALUE, 'in grace'])
+    const commit = { groupId: 'g', topics: [{ name: 't', partitions: [{ committedOffset: 1 }] }] }
+    succeeded((await client.request('OffsetCommit', 9, commit)).topics[0]!.partitions[0]!)
+    succeeded((await client.request('DeleteTopics', 5, { topicNames: ['t'] })).responses[0]!)
+  }),
+)
