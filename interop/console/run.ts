@@ -18,6 +18,7 @@ import { LONG, type Scene, SHORT } from './cases.ts'
 import { DATA } from './data-cases.ts'
 import { takeScreenshots } from './screenshots.ts'
 import { Tab } from './tab.ts'
+import { TENANTS } from './tenant-cases.ts'
 
 const CASE_MS_MAX = 240_000
 
@@ -25,9 +26,10 @@ const { values, positionals } = parseArgs({
   options: { short: { type: 'boolean' }, screenshots: { type: 'boolean' }, pictures: { type: 'string' } },
   allowPositionals: true,
 })
-const cases = Object.entries({ ...SHORT, ...(values.short !== true && { ...LONG, ...DATA }) }).filter(
-  ([name]) => positionals.length === 0 || positionals.some((start) => name.startsWith(start)),
-)
+const cases = Object.entries({
+  ...SHORT,
+  ...(values.short !== true && { ...LONG, ...DATA, ...TENANTS }),
+}).filter(([name]) => positionals.length === 0 || positionals.some((start) => name.startsWith(start)))
 if (cases.length === 0) throw new Error(`No case starts with ${positionals.join(' or ')}`)
 
 async function runCases(browser: Browser, directory: string): Promise<void> {
@@ -39,6 +41,7 @@ async function runCases(browser: Browser, directory: string): Promise<void> {
       userLine('ben', 'secret', 'prn::/scope:shop/stream:orders,READ'),
   )
   const args = ['--http-port', `${httpPort}`, '--users', users, '--archive', join(directory, 'archive')]
+  args.push('--capacity', '100MB/s')
   const start = (): ServerProcess =>
     new ServerProcess({ data: join(directory, 'store'), controllerPort, segmentStorePort, args })
   let server = start()

@@ -2,6 +2,9 @@ import type { ReactNode } from 'react'
 import { ClusterPage } from './pages/cluster.tsx'
 import { OverviewPage } from './pages/overview.tsx'
 import { StreamsPage } from './pages/streams.tsx'
+import { TenantsPage } from './pages/tenants.tsx'
+import { AliasesPage } from './pages/names/aliases.tsx'
+import { setsPage } from './pages/names/sets.tsx'
 import { groupsPage } from './pages/groups/groups.tsx'
 import { StreamPage } from './pages/stream/stream.tsx'
 import { tablesPage } from './pages/tables/tables.tsx'
@@ -26,7 +29,10 @@ export const SECTIONS: readonly Section[] = [
     page: ([scope, stream, tab]) =>
       stream ? <StreamPage name={`${scope}/${stream}`} tab={tab} /> : <StreamsPage />,
   },
+  { path: 'aliases', label: 'Aliases', icon: 'aliases', page: () => <AliasesPage /> },
+  { path: 'sets', label: 'Sets', icon: 'sets', page: setsPage },
   { path: 'groups', label: 'Groups', icon: 'groups', page: groupsPage },
   { path: 'tables', label: 'Tables', icon: 'tables', page: tablesPage },
+  { path: 'tenants', label: 'Tenants', icon: 'tenants', page: () => <TenantsPage /> },
   { path: 'cluster', label: 'Cluster', icon: 'cluster', page: () => <ClusterPage /> },
 ]

@@ -1,8 +1,11 @@
 /** The JSON of the HTTP API. */
 export type * from '../../../millrace/src/protocol/activity.ts'
+export type * from '../../../millrace/src/protocol/aliases.ts'
 export type * from '../../../millrace/src/protocol/cluster-status.ts'
 export type * from '../../../millrace/src/protocol/resource-views.ts'
+export type * from '../../../millrace/src/protocol/sets.ts'
 export type * from '../../../millrace/src/protocol/stream-history.ts'
+export type * from '../../../millrace/src/protocol/tenants.ts'
 
 /** One page of a list. Pass `next` as `after`. */
 export interface Listed<T> {
@@ -29,6 +32,7 @@ export interface StreamPolicy {
     readonly bytesMax?: number
   } | null
   readonly tags?: Readonly<Record<string, string>>
+  readonly guarantee?: { readonly bytesPerSecond: number } | null
   readonly tiering?: { readonly archiveAfterMs?: number | 'never'; readonly keepLocalMs?: number }
 }
 
@@ -36,6 +40,7 @@ export interface StreamInfo {
   /** `scope/stream` */
   readonly name: string
   readonly sealed: boolean
+  readonly continuedIn?: string
   readonly head: string
   readonly tail: string
   readonly bytes: number

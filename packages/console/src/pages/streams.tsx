@@ -1,13 +1,11 @@
-import { useState } from 'react'
-import { useActivity, useGet } from '../api/hooks.ts'
+import { useActivity } from '../api/hooks.ts'
 import { call } from '../api/http.ts'
-import type { ActivityQuery, Listed, Permissions, StreamActivity } from '../api/types.ts'
+import type { ActivityQuery, StreamActivity } from '../api/types.ts'
 import {
   ActionDialog,
   Card,
   type Column,
   Empty,
-  Field,
   format,
   Loaded,
   navigate,
@@ -21,6 +19,7 @@ import {
   useParam,
   useSettled,
 } from '../ui/index.ts'
+import { useNameForm, useUpdatableScopes } from './names/new-name.tsx'
 import { usePolicyForm } from './stream/policy.tsx'
 
 const LIMIT = 25
@@ -111,33 +110,19 @@ export function StreamsPage() {
   )
 }
 
-/** Offered to a user who may create streams everywhere, or in one of the first scopes that the user sees. */
 export function CreateStream() {
-  const scopes = useGet<Listed<{ scope: string }>>('scopes', { limit: 19 }).data?.items.map(
-    ({ scope }) => scope,
-  )
-  const resource = ['*', ...(scopes ?? [])]
-  const granted = useGet<Permissions>('permissions', { resource }, { enabled: scopes !== undefined }).data
-  const allowed = resource.filter((one) => granted?.[one]?.includes('update'))
-  if (allowed.length === 0) return null
+  const scopes = useUpdatableScopes()
+  if (scopes === undefined) return null
   return (
     <Opener label="Create stream" kind="primary">
-      {(close) => <CreateDialog scopes={allowed.filter((one) => one !== '*')} onClose={close} />}
+      {(close) => <CreateDialog scopes={scopes} onClose={close} />}
     </Opener>
   )
 }
 
 function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(): void }) {
-  const [scope, setScope] = useState(scopes.length === 1 ? scopes[0]! : '')
-  const [stream, setStream] = useState('')
+  const { name, fields } = useNameForm(scopes)
   const form = usePolicyForm({}, false)
-  const name = `${scope}/${stream}`
-  const rules = {
-    required: true,
-    pattern: '[A-Za-z0-9.\\-]+',
-    title: 'Letters, digits, dots and hyphens',
-    spellCheck: false,
-  }
   const run = async () => {
     const { created } = await call<{ created: boolean }>('PUT', `streams/${name}`, { json: form.changes })
     if (!created) throw new Error(`${name} already exists. Choose another name.`)
@@ -146,19 +131,7 @@ function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(
   }
   return (
     <ActionDialog title="Create a stream" action="Create" run={run} onClose={onClose}>
-      <div className="fields">
-        <Field label="Scope">
-          <input {...rules} list="scopes" value={scope} onChange={(event) => setScope(event.target.value)} />
-        </Field>
-        <Field label="Name">
-          <input {...rules} value={stream} onChange={(event) => setStream(event.target.value)} />
-        </Field>
-      </div>
-      <datalist id="scopes">
-        {scopes.map((one) => (
-          <option key={one} value={one} />
-        ))}
-      </datalist>
+      {fields}
       {form.fields}
     </ActionDialog>
   )

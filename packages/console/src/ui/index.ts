@@ -1,4 +1,5 @@
 /** The design system. Pages import it from here. */
+export * from './amount.tsx'
 export * from './controls.tsx'
 export * from './dialog.tsx'
 export * as format from './format.ts'

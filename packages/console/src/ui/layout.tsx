@@ -3,6 +3,7 @@ import type { UseQueryResult } from '@tanstack/react-query'
 import { type ReactNode, useEffect } from 'react'
 import { ApiError } from '../api/http.ts'
 import { Icon } from './icon.tsx'
+import { streamHref } from './route.ts'
 
 export type Tone = 'neutral' | 'good' | 'warning' | 'bad'
 
@@ -94,6 +95,10 @@ export function Facts({ of }: { of: Readonly<Record<string, ReactNode>> }) {
 
 export function Badge({ tone = 'neutral', children }: { tone?: Tone; children: ReactNode }) {
   return <span className={`badge ${tone}`}>{children}</span>
+}
+
+export function StreamLink({ name }: { name: string }) {
+  return <a href={streamHref(name)}>{name}</a>
 }
 
 export function Tabs({

@@ -105,3 +105,26 @@ export function PagedTable<Row>({ rows, limit = 50, ...rest }: TableProps<Row> &
     </>
   )
 }
+
+/** The pager of a list that can only be continued, and has no total. */
+export function Cursor({
+  after,
+  next,
+  onChange,
+}: {
+  after: string
+  next?: string
+  onChange(after: string): void
+}) {
+  if (after === '' && next === undefined) return null
+  return (
+    <footer>
+      <Button disabled={after === ''} onClick={() => onChange('')}>
+        First page
+      </Button>
+      <Button disabled={next === undefined} onClick={() => onChange(next!)}>
+        Next
+      </Button>
+    </footer>
+  )
+}

@@ -297,7 +297,7 @@ function Records({ name, children }: { name: string; children: string }) {
 }
 
 /** Warns of the writers and groups that use the stream. */
-function Users({ name, ofGroups }: { name: string; ofGroups?: boolean }) {
+export function Users({ name, ofGroups }: { name: string; ofGroups?: boolean }) {
   const { streams, groups } = useActivity({ stream: name, limit: 5 }).data ?? {}
   const written = streams?.items[0]?.writtenEvents ?? 0
   const names = groups?.items.map((group) => group.name) ?? []

@@ -1,11 +1,8 @@
 /** A stream's policy, as text and as a form. */
 import { useState } from 'react'
 import type { StreamPolicy } from '../../api/types.ts'
-import { Field, format } from '../../ui/index.ts'
+import { Amount, Field, format, RATES, SIZES, TIMES } from '../../ui/index.ts'
 
-const TIMES = { seconds: 1000, minutes: 60_000, hours: 3_600_000, days: 86_400_000 }
-const SIZES = { KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, TiB: 2 ** 40 }
-const RATES = { 'KiB/s': 2 ** 10, 'MiB/s': 2 ** 20 }
 const SCALINGS = {
   bytesPerSecond: { label: 'Automatic, by bytes', amount: 'Target per segment', usual: 32 * 2 ** 20 },
   eventsPerSecond: { label: 'Automatic, by events', amount: 'Events/s per segment', usual: 1000 },
@@ -16,11 +13,19 @@ type Mode = keyof typeof SCALINGS
 const either = (ageMs?: number, bytes?: number) =>
   [ageMs && format.duration(ageMs), bytes && format.bytes(bytes)].filter(Boolean).join(' or ')
 
-const tagLines = (tags: StreamPolicy['tags'] = {}) =>
+export const tagLines = (tags: StreamPolicy['tags'] = {}) =>
   Object.entries(tags).map(([name, value]) => (value ? `${name}=${value}` : name))
 
+export function parseTags(text: string): Record<string, string> {
+  const pairs = text
+    .split('\n')
+    .filter((line) => line.trim())
+    .map((line) => line.trim().split('='))
+  return Object.fromEntries(pairs.map(([name, ...value]) => [name, value.join('=')]))
+}
+
 /** A phrase for each part of the policy. */
-export function describePolicy({ scaling = {}, retention, tiering = {}, tags }: StreamPolicy) {
+export function describePolicy({ scaling = {}, retention, tiering = {}, tags, guarantee }: StreamPolicy) {
   const { segments, eventsPerSecond, bytesPerSecond, segmentsMin = 1 } = scaling
   const target = eventsPerSecond
     ? `${format.count(eventsPerSecond)} events/s`
@@ -39,6 +44,7 @@ export function describePolicy({ scaling = {}, retention, tiering = {}, tags }: 
       archiveAfterMs === 'never'
         ? 'Never archived'
         : `Archived within ${format.duration(archiveAfterMs)}, local ${local}`,
+    guarantee: guarantee ? `${format.byteRate(guarantee.bytesPerSecond)} per segment` : 'None',
     tags: tagLines(tags).join(', ') || 'None',
   }
 }
@@ -61,13 +67,6 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean) {
           ? { ...next, ageMsMax: ageMs && next.ageMsMax, bytesMax: bytes && next.bytesMax }
           : null,
     })
-  }
-  const setTags = (text: string) => {
-    const pairs = text
-      .split('\n')
-      .filter((line) => line.trim())
-      .map((line) => line.trim().split('='))
-    edit({ tags: Object.fromEntries(pairs.map(([name, ...value]) => [name, value.join('=')])) })
   }
   // A new stream gets the server's `--retention`.
   const unlimited = initial.scaling ? 'No limit' : 'Default'
@@ -131,11 +130,18 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean) {
           />
         </div>
       )}
+      <Amount
+        label="Guaranteed write rate per segment"
+        blank="None"
+        units={RATES}
+        value={policy.guarantee?.bytesPerSecond}
+        onChange={(bytesPerSecond) => edit({ guarantee: bytesPerSecond ? { bytesPerSecond } : null })}
+      />
       <Field label="Tags" hint="One per line, as name=value">
         <textarea
           rows={2}
           defaultValue={tagLines(initial.tags).join('\n')}
-          onChange={({ target }) => setTags(target.value)}
+          onChange={({ target }) => edit({ tags: parseTags(target.value) })}
         />
       </Field>
     </>
@@ -145,57 +151,4 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean) {
   )
   const changes: StreamPolicy = Object.fromEntries(changed.map((part) => [part, edits[part]]))
   return { fields, changed, changes }
-}
-
-interface AmountProps {
-  label: string
-  /** What an empty field means. Without it, a value is required. */
-  blank?: string
-  /** The size of each unit, in ascending order. */
-  units?: Readonly<Record<string, number>>
-  value: number | undefined
-  onChange(value: number | undefined): void
-}
-
-function Amount({ label, blank, units = {}, value, onChange }: AmountProps) {
-  const sizes = Object.values(units)
-  const [unit, setUnit] = useState(() =>
-    value
-      ? (sizes.findLast((size) => value % size === 0) ?? sizes[0] ?? 1)
-      : (sizes.findLast((size) => size <= SIZES.GiB) ?? 1),
-  )
-  const [text, setText] = useState(value === undefined ? '' : String(value / unit))
-  const change = (newText: string, newUnit: number) => {
-    setText(newText)
-    setUnit(newUnit)
-    onChange(newText === '' ? undefined : Math.round(Number(newText) * newUnit))
-  }
-  return (
-    <div className="amount">
-      <Field label={label}>
-        <input
-          type="number"
-          min={0}
-          step="any"
-          required={!blank}
-          placeholder={blank}
-          value={text}
-          onChange={({ target }) => change(target.value, unit)}
-        />
-      </Field>
-      {sizes.length > 0 && (
-        <select
-          aria-label={`Unit of “${label}”`}
-          value={unit}
-          onChange={({ target }) => change(text, Number(target.value))}
-        >
-          {Object.entries(units).map(([name, size]) => (
-            <option key={name} value={size}>
-              {name}
-            </option>
-          ))}
-        </select>
-      )}
-    </div>
-  )
 }

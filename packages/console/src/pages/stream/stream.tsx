@@ -13,6 +13,7 @@ import {
   Stat,
   Stats,
   streamHref,
+  StreamLink,
   Tabs,
 } from '../../ui/index.ts'
 import { StreamActions } from './actions.tsx'
@@ -44,6 +45,17 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
               tabs={tabs.map(({ label, path }) => ({ label, href: streamHref(name, path) }))}
               current={streamHref(name, tab)}
             />
+            {stream.continuedIn && (
+              <Notice
+                title={
+                  <>
+                    This stream continues in <StreamLink name={stream.continuedIn} />.
+                  </>
+                }
+              >
+                An alias was switched. Writers have moved there, and readers follow after the last event here.
+              </Notice>
+            )}
             {stream.damaged.length > 0 && (
               <Notice
                 tone="bad"
@@ -103,6 +115,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
             of={{
               Scaling: text.scaling,
               Retention: text.retention,
+              Guarantee: text.guarantee,
               Tiering: tiers && text.tiering,
               Tags: tags.length > 0 ? <div className="row">{tags}</div> : 'None',
             }}

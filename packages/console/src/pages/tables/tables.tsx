@@ -5,6 +5,7 @@ import type { Listed } from '../../api/types.ts'
 import {
   Button,
   Card,
+  Cursor,
   Dialog,
   Empty,
   Facts,
@@ -141,20 +142,5 @@ function EntryDialog({ path, entryKey, onClose }: { path: string; entryKey: stri
         </footer>
       </div>
     </Dialog>
-  )
-}
-
-/** These lists can only be continued, and have no total. */
-function Cursor({ after, next, onChange }: { after: string; next?: string; onChange(after: string): void }) {
-  if (after === '' && next === undefined) return null
-  return (
-    <footer>
-      <Button disabled={after === ''} onClick={() => onChange('')}>
-        First page
-      </Button>
-      <Button disabled={next === undefined} onClick={() => onChange(next!)}>
-        Next
-      </Button>
-    </footer>
   )
 }

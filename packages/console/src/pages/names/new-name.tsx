@@ -1,0 +1,48 @@
+/** The name of a new stream, alias or set. */
+import { useState } from 'react'
+import { useGet } from '../../api/hooks.ts'
+import type { Listed, Permissions } from '../../api/types.ts'
+import { Field } from '../../ui/index.ts'
+
+const RULES = {
+  required: true,
+  pattern: '[A-Za-z0-9.\\-]+',
+  title: 'Letters, digits, dots and hyphens',
+  spellCheck: false,
+}
+
+/** Those of the first scopes in which the user may create something. Undefined if the user may do that nowhere. */
+export function useUpdatableScopes(): readonly string[] | undefined {
+  const scopes = useGet<Listed<{ scope: string }>>('scopes', { limit: 19 }).data?.items.map(
+    ({ scope }) => scope,
+  )
+  const resource = ['*', ...(scopes ?? [])]
+  const granted = useGet<Permissions>('permissions', { resource }, { enabled: scopes !== undefined }).data
+  const allowed = resource.filter((one) => granted?.[one]?.includes('update'))
+  return allowed.length === 0 ? undefined : allowed.filter((one) => one !== '*')
+}
+
+export function useNameForm(scopes: readonly string[]) {
+  const [scope, setScope] = useState(scopes.length === 1 ? scopes[0]! : '')
+  const [own, setOwn] = useState('')
+  const fields = (
+    <>
+      <div className="fields">
+        <Field label="Scope">
+          <input {...RULES} list="scopes" value={scope} onChange={(event) => setScope(event.target.value)} />
+        </Field>
+        <Field label="Name">
+          <input {...RULES} value={own} onChange={(event) => setOwn(event.target.value)} />
+        </Field>
+      </div>
+      <datalist id="scopes">
+        {scopes.map((one) => (
+          <option key={one} value={one} />
+        ))}
+      </datalist>
+    </>
+  )
+  return { name: `${scope}/${own}`, isComplete: scope !== '' && own !== '', fields }
+}
+
+export const scopeOf = (name: string) => name.split('/')[0]!
