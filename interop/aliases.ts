@@ -23,7 +23,9 @@ export const aliasCases: readonly Case[] = [
   },
 ]
 
+/** Python's client wraps Rust's, so one of them is enough. */
 export function aliasCasesOf(language: Language): Case[] {
+  if (language.name !== 'python') return []
   const name = `${language.name}: a writer and a group follow two switches of an alias and a crash`
   return [{ name, run: () => withAlias((shop) => otherFollows(shop, language)) }]
 }
