@@ -162,8 +162,14 @@ export class Sets {
   /** Does what an earlier controller has left undone. */
   async resume(): Promise<void> {
     const { scopes, names } = this.#with
-    for await (const open of scopes.everyScope())
-      if ((await unlessCorrupt(setsOf(names, open)))?.size) await this.#follow(open)
+    for await (const open of scopes.everyScope()) {
+      // A scope that fails is retried in the background, so that it does not hold up the others.
+      const mayHaveSets = await unlessCorrupt(setsOf(names, open)).then(
+        (sets) => sets !== undefined && sets.size > 0,
+        () => true,
+      )
+      if (mayHaveSets) await this.#follow(open)
+    }
   }
 
   /** Call after `closing` has aborted. */
