@@ -70,7 +70,7 @@ async function guarantee({ server, store, pravega }: SlowScene): Promise<void> {
   const lengths = (): number[] => [durable('shop/orders', 1), durable(`${SCOPE}/flood`, 16)]
 
   // Both clients write until they are killed.
-  const flood = `--bootstrap-server ${brokers} --topic flood --num-records 1000000 --record-size 1000 --throughput -1`
+  const flood = `--bootstrap-server ${brokers} --topic flood --num-records 1000000 --record-size 1000 --throughput -1 --command-property batch.size=65536`
   kafka
     .call('tool', { main: 'ProducerPerformance', args: flood.split(' '), input: '' })
     .catch(() => undefined)
@@ -93,6 +93,9 @@ async function guarantee({ server, store, pravega }: SlowScene): Promise<void> {
   )
   assert(kept >= 0.95)
   assert(others >= 0.75 * (DISK - GUARANTEE), 'Kafka gets the rest')
+  assert(
+    server.admission.tenants.stats().some(({ scope, delayedMs }) => scope === SCOPE && delayedMs.write > 0),
+  )
 }
 
 /** The client closes a connection that has been silent for two periods of 20 s. */
