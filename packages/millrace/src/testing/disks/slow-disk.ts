@@ -1,5 +1,4 @@
 import type { File, Host } from '../../base/host.ts'
-import { totalLength } from '../../base/received-bytes.ts'
 import { sleep } from '../../base/waiting.ts'
 import { wrapDisk, wrapFile } from './wrapped-disk.ts'
 
@@ -13,8 +12,9 @@ export function withSlowDisk(host: Host, bytesPerSecond: number): Host {
   const slowed = (file: File): File =>
     wrapFile(file, {
       async writeDurable(pieces, position) {
+        const bytes = pieces.reduce((sum, { length }) => sum + length, 0)
         const nowMs = clock.monotonicMs()
-        busyUntilMs = Math.max(busyUntilMs, nowMs) + (1000 * totalLength(pieces)) / bytesPerSecond
+        busyUntilMs = Math.max(busyUntilMs, nowMs) + (1000 * bytes) / bytesPerSecond
         await Promise.all([sleep(clock, busyUntilMs - nowMs), file.writeDurable(pieces, position)])
       },
     })
