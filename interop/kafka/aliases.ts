@@ -43,7 +43,10 @@ async function throughSwitches(client: Client, { server, store, brokers }: Scene
   const write = async (): Promise<void> => {
     while (!isDone) {
       const records = next(4 * PARTITIONS)
-      await program.write('producer', topic, records)
+      // When kafkajs retries a send, it drops the records whose new leader has already answered for another partition.
+      const sends =
+        client === KAFKAJS ? Map.groupBy(records, ({ partition }) => partition).values() : [records]
+      for (const some of sends) await program.write('producer', topic, some)
       written.push(...records)
     }
   }
