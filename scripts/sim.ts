@@ -22,6 +22,7 @@ import { positions } from '../packages/millrace/src/testing/streams/positions.ts
 import { retention } from '../packages/millrace/src/testing/streams/retention.ts'
 import { slowTruncation } from '../packages/millrace/src/testing/volumes/slow-truncation.ts'
 import { smallVolume } from '../packages/millrace/src/testing/volumes/small-volume.ts'
+import { switches } from '../packages/millrace/src/testing/streams/switches.ts'
 import { playTiering } from '../packages/millrace/src/testing/archive/tiering.ts'
 import { type Simulation, simulate, SimulationError } from '../packages/millrace/src/testing/sim/simulate.ts'
 import type { World } from '../packages/millrace/src/testing/sim/world.ts'
@@ -47,6 +48,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   late: lateAnswers,
   positions,
   retention,
+  switches,
   tiering: async (world) => (await playTiering(world)).events,
   truncation: slowTruncation,
   volume: smallVolume,

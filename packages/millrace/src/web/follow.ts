@@ -6,6 +6,7 @@ import { type Attempt, errorOf, type Transport } from './transport.ts'
 export interface Received {
   readonly value?: unknown
   readonly base64?: string
+  readonly stream?: string
   readonly position?: string
 }
 

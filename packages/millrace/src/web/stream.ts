@@ -50,6 +50,8 @@ export interface ReadOptions extends Wait {
 export interface Event<T = Json> {
   /** The decoded value. */
   readonly value: T
+  /** Only through an alias or a set: the `scope/stream` that stores the event. */
+  readonly stream?: string
   /**
    * Opaque text. Pass it as `from` to continue after this event. On a stream with more than 64 open segments, only the
    * last event of each batch has one.
@@ -137,7 +139,7 @@ export function streamOf<T>(
       // A chunk from the network can hold thousands of events.
       signal?.throwIfAborted()
       transport.closing.throwIfAborted()
-      const { position } = received
+      const { position, stream } = received
       let value: T
       try {
         value = check(decode(received, codec))
@@ -148,7 +150,7 @@ export function streamOf<T>(
         const problem = `Cannot decode an event of ${name}: ${reasonOf(cause)}`
         throw new MillraceError('decode', problem, { stream: name, issues, cause })
       }
-      yield { value, position }
+      yield stream === undefined ? { value, position } : { value, stream, position }
     }
   }
 
