@@ -85,26 +85,27 @@ async function cutsOf(
 ): Promise<Checkpoint['cuts'] | undefined> {
   const { metadata } = identity
   const { config, reading } = reported
-  const streams = await streamsOf(metadata, { config, reading }, wait)
+  const streams = await streamsOf(metadata, { config, reading: reading.keys() }, wait)
   const switching = await inMidSwitch(metadata, reading, wait)
-  const cuts = await mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) => {
-    const [one, own] = [metadata.of(stream), reported.of(stream)]
-    const find = async (): Promise<[string, StreamCut][] | undefined> => {
+  const cuts: Record<string, StreamCut> = {}
+  let isKnown = true
+  await mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) => {
+    const one = metadata.of(stream)
+    const add = async (): Promise<void> => {
       // In the middle of a switch, each stream has only some of the keys.
       const cut = switching.has(stream)
-        ? cutOfOffsets(own.positions)
-        : await cutOf({ ...identity, metadata: one }, own, wait)
-      return cut && [[stream, showCut(one.info, cut)]]
+        ? reading.get(stream)
+        : await cutOf({ ...identity, metadata: one }, reported.of(stream), wait)
+      if (cut === undefined) isKnown = false
+      else cuts[stream] = showCut(one.info, cut)
     }
     // A deleted member of a set has nothing left to read.
-    return streams.length === 1
-      ? find()
-      : ((await unlessNotFound(find().then((found) => ({ found })))) ?? { found: [] }).found
+    await (streams.length === 1 ? add() : unlessNotFound(add()))
   })
-  return cuts.includes(undefined) ? undefined : Object.fromEntries(cuts.flatMap((found) => found!))
+  return isKnown ? cuts : undefined
 }
 
-function cutOfOffsets(offsets: Offsets): Map<bigint, number> {
+function cutOfOffsets(offsets: Iterable<readonly [string, number]>): Map<bigint, number> {
   return new Map([...offsets].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
 }
 
@@ -167,8 +168,8 @@ interface Reported extends Progress {
 
 interface ReportedGroup {
   readonly config: GroupConfig
-  /** The streams that have positions. */
-  readonly reading: readonly string[]
+  /** The positions as they are, which need not cover all keys. */
+  readonly reading: Cuts
   of(stream: string): Reported
 }
 
@@ -183,7 +184,7 @@ function reportedIn(state: GroupState, offsets: Offsets): ReportedGroup {
   const { config, endSegments, lastCompleted } = state
   return {
     config,
-    reading: [...positions.keys()],
+    reading: new Map([...positions].map(([stream, some]) => [stream, cutOfOffsets(some)])),
     of: (stream) => ({
       positions: new Map(positions.get(stream)),
       ranges: isSame
@@ -366,8 +367,11 @@ export async function publishRest(identity: GroupIdentity, { state }: GroupSynch
  * If a forgotten segment's key range is unknown, all keys count as unread. That is safe for retention, which only keeps
  * more, but would be wrong for a checkpoint.
  */
-function publishReported(group: GroupIdentity, reported: ReportedGroup): Promise<readonly number[]> {
-  return mapInParallel(reported.reading, SEGMENTS_AT_ONCE, async (stream) => {
+async function publishReported(group: GroupIdentity, reported: ReportedGroup): Promise<readonly number[]> {
+  // In the middle of a switch, a cut of the next stream would pass keys that the group has yet to reach there.
+  const switching = await inMidSwitch(group.metadata, reported.reading, {})
+  const streams = [...reported.reading.keys()].filter((stream) => !switching.has(stream))
+  return mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) => {
     const identity = { ...group, metadata: group.metadata.of(stream) }
     const complete = (first: FirstKnown | undefined): Promise<Cut> =>
       completeCut(identity, { ...reported.of(stream), first }, {})

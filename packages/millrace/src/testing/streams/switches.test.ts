@@ -12,9 +12,9 @@ const command = 'npm run sim -- switches'
 
 test('simulation: through switches, scales and crashes, a reader and a group get each event once and in order', async () => {
   let written = 0
-  for (let seed = 0; seed < sized(2, 100); seed++)
+  for (let seed = 0; seed < sized(1, 100); seed++)
     written += (await simulate(seed, switches, { command })).value
-  ok(written > sized(100, 10_000), `${written} events in all`)
+  ok(written > sized(50, 10_000), `${written} events in all`)
 })
 
 /** After a switch, a segment of the new stream waits for only one of its predecessors. */

@@ -166,7 +166,7 @@ export async function startOf(config: GroupConfig, metadata: StreamMetadata, wai
       if (!later.some((one) => cuts.has(one))) streams.add(stream)
     }
   }
-  const switching = await inMidSwitch(metadata, [...cuts.keys()], wait)
+  const switching = await inMidSwitch(metadata, cuts, wait)
   const others = [...streams].filter((stream) => !switching.has(stream)).map((stream) => metadata.of(stream))
   const starts = [
     await midSwitchStart(metadata, new Map([...cuts].filter(([stream]) => switching.has(stream))), wait),

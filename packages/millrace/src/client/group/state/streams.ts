@@ -6,7 +6,7 @@ import { mapInParallel } from '../../../base/queues.ts'
 import { parseScopedName } from '../../../protocol/names.ts'
 import type { GroupConfig } from '../../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
-import type { StreamMetadata } from '../../metadata/metadata.ts'
+import type { Cuts, StreamMetadata } from '../../metadata/metadata.ts'
 import { laterStreams, resolve, unlessNotFound } from '../../metadata/resolve.ts'
 import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
@@ -65,18 +65,18 @@ export function streamsInState(
   return streamsOf(metadata, { config: state.config, reading: state.positions().keys() }, wait)
 }
 
-/** Those of the streams that a switch connects with another of them. A group has such streams while it passes a switch. */
+/** The streams whose cuts lack some keys, because the group has passed a switch with those keys and not with others. */
 export async function inMidSwitch(
   metadata: StreamMetadata,
-  streams: readonly string[],
+  cuts: Cuts,
   wait: Wait,
 ): Promise<ReadonlySet<string>> {
   const found = new Set<string>()
-  if (streams.length > 1)
-    await mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) => {
-      for (const later of await laterStreams(metadata.of(stream), wait))
-        if (streams.includes(later)) found.add(stream).add(later)
-    })
+  await mapInParallel([...cuts], SEGMENTS_AT_ONCE, async ([stream, cut]) => {
+    const later = await laterStreams(metadata.of(stream), wait)
+    if (later.length === 0 || (await metadata.of(stream).coversAllKeys(cut, wait))) return
+    for (const one of [stream, ...later]) if (cuts.has(one)) found.add(one)
+  })
   return found
 }
 

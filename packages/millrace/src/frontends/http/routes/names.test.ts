@@ -9,7 +9,8 @@ interface Line {
   readonly position: string
 }
 
-const shown = (lines: readonly Line[]): string[] => lines.map((one) => `${one.stream} ${one.value}`).toSorted()
+const shown = (lines: readonly Line[]): string[] =>
+  lines.map((one) => `${one.stream} ${one.value}`).toSorted()
 
 test('http: events, positions, groups and their metrics work on the name of an alias or a set', async (t) => {
   const { store, server, call } = await serveHttp(t)
