@@ -5,7 +5,7 @@ import { callByName, serviceOf } from '../../protocol/controller/service.ts'
 import { SimCluster } from '../cluster/sim-cluster.ts'
 import type { Planted } from '../product/crashing-server.ts'
 import { simulate } from '../sim/simulate.ts'
-import { sized } from '../size.ts'
+import { sized, slowTest } from '../size.ts'
 import { playSwitches, switches } from './switches.ts'
 
 const command = 'npm run sim -- switches'
@@ -33,13 +33,13 @@ const READS_EARLY: Planted = {
   }),
 }
 
-test('simulation: detects a group that passes a switch too early', async () => {
+slowTest('simulation: detects a group that passes a switch too early', async () => {
   await rejects(async () => {
     for (let seed = 0; seed < 20; seed++) await simulate(seed, (world) => switches(world, READS_EARLY))
   }, /The group got other events/)
 })
 
-test('simulation: switches keep their order in a cluster whose controller node is killed', async () => {
+slowTest('simulation: switches keep their order in a cluster whose controller node is killed', async () => {
   await simulate(1, async (world) => {
     const cluster = new SimCluster(world)
     for (const name of ['a', 'b', 'c']) await cluster.start(name)

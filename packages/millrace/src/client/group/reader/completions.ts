@@ -45,13 +45,13 @@ function withoutEarlyStarts(
     updates,
   }: { stream: string; completed: readonly Assignment[]; updates: GroupUpdate[] },
 ): GroupUpdate[] {
-  const strangers = [...state.future].filter(([name]) => streamOfSegment(name) !== stream)
+  const ofOthers = [...state.future].filter(([name]) => streamOfSegment(name) !== stream)
   // After a switch, segments of the next stream do wait for this one.
   const follows = (name: string, one: Assignment): boolean => {
     const answer = answerOf(one)
     return answer?.kind === 'successors' && answer.successors.some(({ segment }) => segment === name)
   }
-  const affected = strangers.filter(([name, ids]) =>
+  const affected = ofOthers.filter(([name, ids]) =>
     completed.some((one) => ids.has(one.id) && !follows(name, one)),
   )
   if (affected.length === 0) return updates
