@@ -228,7 +228,7 @@ function Edit({ usage, onClose }: { usage: ScopeUsage; onClose(): void }) {
         {field('readBytesPerSecond', 'Read rate', RATES)}
       </div>
       <div className="fields">
-        {field('guaranteedBytesPerSecond', 'Sum of guarantees', RATES)}
+        {field('guaranteedBytesPerSecond', 'All guarantees', RATES)}
         <Amount
           label="Weight"
           blank="1"

@@ -25,7 +25,7 @@ const COLUMNS: readonly Column<AliasInfo>[] = [
   { label: 'Alias', cell: ({ name }) => name },
   { label: 'Target', cell: ({ target }) => <StreamLink name={target} /> },
   {
-    label: 'Switched from',
+    label: 'Earlier streams',
     wide: true,
     cell: ({ streams }) => (
       <div className="row">
