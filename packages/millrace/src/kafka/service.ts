@@ -132,7 +132,12 @@ class Service implements TopicService {
       batches.map(async ({ partition, batch }) => {
         const request = { scope: name.scope, topic: name.topic, partition, batch: batch.toString('base64') }
         const { id } = broker.partitions.containerOf(topic, partition)
-        bases.set(partition, (await broker.call(id, 'appendBatch', request)).offset)
+        let answer = await broker.call(id, 'appendBatch', { ...request, stream: topic.stream })
+        while ('stream' in answer) {
+          this.#require('writeRecords', 'write', streamResource(name.scope, answer.stream))
+          answer = await broker.call(id, 'appendBatch', { ...request, stream: answer.stream })
+        }
+        bases.set(partition, answer.offset)
       }),
     )
     const failed = outcomes.find((outcome) => outcome.status === 'rejected')
@@ -149,12 +154,12 @@ class Service implements TopicService {
     const broker = this.#broker
     const topic = await broker.topics.find(request.scope, request.topic, request.partition)
     this.#requireOn('readRecords', 'read', request, topic)
-    for (const { stream } of topic?.continues?.earlier.slice(0, topic.alias?.switches ?? 0) ?? [])
-      this.#require('readRecords', 'read', streamResource(request.scope, stream))
     if (topic?.partitions[request.partition] === undefined)
       throw unknownTopic(`${request.topic}-${request.partition}`)
     const { id } = broker.partitions.containerOf(topic, request.partition)
-    const { batches, from, next, stable } = await broker.call(id, 'readCommitted', request)
+    const { batches, from, next, stable, streams } = await broker.call(id, 'readCommitted', request)
+    // Only the leader knows where an alias leads at this moment.
+    for (const stream of streams) this.#require('readRecords', 'read', streamResource(request.scope, stream))
     broker.site.tenants.chargeRead(
       request.scope,
       batches.reduce((sum, one) => sum + Buffer.byteLength(one, 'base64'), 0),

@@ -15,7 +15,7 @@ export interface SeekOptions extends CutOptions {
   readonly mayBeBeyond?: boolean
   /** When the application asked, on the monotonic clock. An age counts from then. */
   readonly askedMs?: number
-  /** Follows switches even if the name is not an alias, as groups do. */
+  /** Follows switches even if the name is that of a stream, as groups do. */
   readonly follows?: boolean
 }
 
@@ -58,7 +58,7 @@ async function chainsOf(
 ): Promise<readonly (readonly Link[])[]> {
   const { kind, streams } = await resolve(metadata, { signal })
   return mapInParallel(streams, SEGMENTS_AT_ONCE, async (stream) =>
-    follows || kind === 'alias'
+    follows || kind !== 'stream'
       ? chainOf(metadata.of(stream), { signal })
       : [{ metadata: metadata.of(stream) }],
   )

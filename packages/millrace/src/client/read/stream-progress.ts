@@ -65,6 +65,8 @@ export class StreamProgress {
   readonly #reading = new Map<bigint, SegmentClaim>()
   /** Successors of segments that have been read to their ends. They wait for other predecessors. */
   readonly #waiting = new Map<bigint, Waiting>()
+  /** Segments that have been read to their ends, and have no successors because the stream is sealed. */
+  readonly #last = new Set<bigint>()
   /** Cached from the last lookup, so that of thousands of forgotten segments only the first and last need one. */
   #isForgotten = (_id: bigint): boolean => false
 
@@ -85,6 +87,11 @@ export class StreamProgress {
     for (const { predecessors, unread } of this.#waiting.values())
       for (const id of predecessors) if (!unread.has(id)) cut.set(id, -1)
     return cut
+  }
+
+  /** Whether the stream is sealed, and has been read to its end. */
+  get isFinished(): boolean {
+    return this.#last.size > 0 && this.#last.size === this.#reading.size
   }
 
   start(signal: AbortSignal | undefined): Promise<void> {
@@ -194,7 +201,7 @@ export class StreamProgress {
   async #readAfter(id: bigint, signal: AbortSignal | undefined): Promise<void> {
     if (this.#part?.limits.has(id) === true) return
     const following = await this.#metadata.awaitSuccessors(id, { host: this.#options.host, signal })
-    if (following === 'sealed') return
+    if (following === 'sealed') return void this.#last.add(id)
     if (following === 'replaced') throw streamReplaced(this.#metadata.stream)
     if (following === 'forgotten') return this.#readFromFirstKnown(id, signal)
     if (this.#from?.has(id) === true && this.#passed === undefined) {

@@ -1,6 +1,7 @@
 /**
  * Reads a stream, an alias or a set without a group. Through an alias, it finishes one stream before it goes on at the
- * place of the switch, so its position is always a cut of one stream. The members of a set are read side by side.
+ * place of the switch, so its position is always a cut of one stream. The members of a set are read side by side,
+ * and each is followed through its switches.
  */
 import { mapInParallel } from '../../base/queues.ts'
 import { orAborted, pause } from '../../base/waiting.ts'
@@ -40,6 +41,8 @@ export class StreamSource implements EventSource {
   readonly #options: StreamSourceOptions
   readonly #readers: SegmentReaders<SegmentClaim>
   readonly #streams = new Map<string, StreamProgress>()
+  /** Members of a set that are not read, because the reader began in a stream that continues them. */
+  readonly #passed = new Set<string>()
   #isStarted = false
   /** When to look for new members. */
   #membersMs = 0
@@ -75,7 +78,7 @@ export class StreamSource implements EventSource {
       }
       const { id: claim, segment, chunk } = taken
       if (chunk.kind === 'events') return { segment, offset: chunk.offset, data: chunk.data, claim }
-      await this.#unlessDeleted(claim.progress, claim.progress.handle(taken, signal))
+      await this.#step(claim.progress, claim.progress.handle(taken, signal), signal)
     }
   }
 
@@ -110,8 +113,13 @@ export class StreamSource implements EventSource {
 
   async #startAll(all: readonly StreamProgress[], signal: Signal): Promise<void> {
     const { kind, until } = this.#options
-    const wanted = all.filter(({ metadata }) => kind !== 'set' || until?.has(metadata.stream) !== false)
-    await mapInParallel(wanted, SEGMENTS_AT_ONCE, (one) => this.#unlessDeleted(one, one.start(signal)))
+    await mapInParallel(all, SEGMENTS_AT_ONCE, async (one) => {
+      const isWanted =
+        kind !== 'set' ||
+        until?.has(one.metadata.stream) !== false ||
+        (await laterStreams(one.metadata, { signal })).some((stream) => until.has(stream))
+      if (isWanted) await this.#step(one, one.start(signal), signal)
+    })
   }
 
   /** Resolves with whether there is another stream to read. */
@@ -142,19 +150,35 @@ export class StreamSource implements EventSource {
   }
 
   async #addMembers(signal: Signal): Promise<void> {
-    const heads = [...(await this.#metadata.heads({ signal }))]
-    const added = heads.flatMap(([stream, head]) =>
-      this.#streams.has(stream) ? [] : this.#add(stream, head),
-    )
-    await this.#startAll(added, signal)
+    const heads = await this.#metadata.heads({ signal })
+    const laterOf = (stream: string): Promise<readonly string[]> =>
+      laterStreams(this.#metadata.of(stream), { signal })
+    const fresh = [...heads].filter(([stream]) => !this.#streams.has(stream) && !this.#passed.has(stream))
+    // A stream that has left the set still leads this reader to its successors.
+    const left = fresh.length === 0 ? [] : [...this.#streams.keys()].filter((stream) => !heads.has(stream))
+    const reached = new Set((await mapInParallel(left, SEGMENTS_AT_ONCE, laterOf)).flat())
+    const added = await mapInParallel(fresh, SEGMENTS_AT_ONCE, async ([stream, head]) => {
+      if (reached.has(stream)) return []
+      if (!(await laterOf(stream)).some((later) => this.#streams.has(later))) return this.#add(stream, head)
+      this.#passed.add(stream)
+      return []
+    })
+    await this.#startAll(added.flat(), signal)
     this.#membersMs = this.#parts.host.clock.monotonicMs() + MEMBERS_MS
   }
 
   /** A set goes on without a deleted member. If that is created again, it is a new member. */
-  async #unlessDeleted(progress: StreamProgress, step: Promise<void>): Promise<void> {
-    if (this.#options.kind !== 'set') return step
-    if (await unlessNotFound(step.then(() => true))) return
-    progress.close()
-    this.#streams.delete(progress.metadata.stream)
+  async #step(progress: StreamProgress, step: Promise<void>, signal: Signal): Promise<void> {
+    const { kind, until } = this.#options
+    const { metadata } = progress
+    if (kind !== 'set') return step
+    if (!(await unlessNotFound(step.then(() => true)))) {
+      progress.close()
+      this.#streams.delete(metadata.stream)
+    } else if (progress.isFinished && until?.has(metadata.stream) !== true) {
+      const next = await linkAfter(metadata, { signal })
+      if (next !== undefined && !this.#streams.has(next.metadata.stream))
+        await this.#startAll([this.#add(next.metadata.stream, next.entry)], signal)
+    }
   }
 }

@@ -55,7 +55,10 @@ test('cluster: the metrics of the nodes add up to those of one server', () =>
     for (const how of FAILOVERS) {
       await replaceController(how)
       await expect({ ...steady, stream_events: 60, group_lag_events: 30, cluster_ready: 3, errors_total: 0 })
-      if (how === 'kill') await expect({ cluster_failovers_total: 1, cluster_unreachable_peers: 0 })
+      if (how !== 'kill') continue
+      await expect({ cluster_unreachable_peers: 0 })
+      // Both survivors count the eviction if they propose the same roster at the same time.
+      ok([1, 2].includes((await sums())['cluster_failovers_total']!))
     }
     const all = await sums()
     ok(all['dependency_request_duration_seconds']! > 0 && all['dependency_transferred_bytes_total']! > 0)

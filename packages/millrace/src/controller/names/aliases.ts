@@ -41,7 +41,7 @@ interface Parts {
 }
 
 /** How many earlier targets an alias remembers for their writers. */
-const FORMER_MAX = 8
+export const FORMER_MAX = 8
 /** The same for a scope, as `ScopeNames.targets`. Those that aliases still have are kept beyond it. */
 const TARGETS_MAX = 1000
 
@@ -174,7 +174,7 @@ export class Aliases {
     if (before.streams.includes(target))
       throw rejection('conflict', `${scope}/${target} is already a stream of the alias ${scope}/${alias}`)
     await this.#requireUsable(open, target)
-    await requireNoCommonSet(this.#with, open, [from, target])
+    await requireNoCommonSet(this.#with, open, { earlier: before.streams, target })
     const targets = await this.#targetsWith(open, target)
     await names.change(open, (all) => ({ ...all, targets }))
     for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {

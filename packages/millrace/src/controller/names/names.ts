@@ -24,6 +24,8 @@ export interface AliasRecord {
 export interface SetRecord {
   readonly kind: 'set'
   readonly settings: SetSettings
+  /** Earlier values of `writesTo`, newest first. Writers that were open then still use them. */
+  readonly former?: readonly string[]
 }
 
 export type NameRecord = AliasRecord | SetRecord

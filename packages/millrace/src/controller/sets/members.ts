@@ -6,7 +6,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { SET_MEMBERS_MAX, type SetSettings } from '../../protocol/sets.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Names } from '../names/names.ts'
-import type { StreamRecord } from '../stream/lifecycle.ts'
+import { matchesIncarnation, type StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { selects } from './settings.ts'
 
@@ -41,25 +41,43 @@ export async function membersOf(streams: Streams, open: ScopeTable, set: SetSett
   return found.flat()
 }
 
-/** Omits a member that continues another one after the switch of an alias. Readers reach it as a successor. */
-export function readFromHead(members: readonly Member[]): readonly Member[] {
-  const continuing = new Set(members.map(({ record }) => record.continuedIn?.stream))
+/** The streams that continue these ones after switches of an alias, directly or not. */
+export async function successorsOf(streams: Streams, members: readonly Member[]): Promise<Member[]> {
+  const found = new Map<string, Member>()
+  const queue = [...members]
+  // The array grows during iteration.
+  for (const { open, record: earlier } of queue) {
+    if (earlier.continuedIn === undefined || found.has(earlier.continuedIn.stream)) continue
+    const { stream, number: segmentNumber } = earlier.continuedIn
+    const record = await streams.peek(open, stream)
+    if (record === undefined || !matchesIncarnation(record, { segmentNumber })) continue
+    found.set(stream, { open, stream, record })
+    queue.push({ open, stream, record })
+  }
+  return [...found.values()]
+}
+
+/** Omits the members that continue another one. Readers reach them as successors. */
+export async function readFromHead(streams: Streams, members: readonly Member[]): Promise<readonly Member[]> {
+  const continuing = new Set((await successorsOf(streams, members)).map(({ stream }) => stream))
   return members.filter(({ stream }) => !continuing.has(stream))
 }
 
-/** The groups of a set with both streams of a switch would read the new one twice: as a member, and as a successor. */
+/** The readers of a set with streams on both sides of a switch would read the new one twice: as a member, and as a successor. */
 export async function requireNoCommonSet(
   { names, streams }: { readonly names: Names; readonly streams: Streams },
   open: ScopeTable,
-  both: readonly string[],
+  { earlier, target }: { readonly earlier: readonly string[]; readonly target: string },
 ): Promise<void> {
-  const records = await Promise.all(both.map((stream) => streams.peek(open, stream)))
+  const isIn = async (set: SetSettings, stream: string): Promise<boolean> =>
+    selects(set, stream, (await streams.peek(open, stream))?.settings.tags ?? [])
   for (const [name, set] of await setsOf(names, open))
-    if (both.every((stream, nth) => selects(set, stream, records[nth]?.settings.tags ?? [])))
-      throw rejection(
-        'conflict',
-        `Cannot switch between ${both.join(' and ')}: both are members of the set ${open.scope}/${name}. Take the new stream out of it first`,
-      )
+    for (const stream of (await isIn(set, target)) ? earlier : [])
+      if (await isIn(set, stream))
+        throw rejection(
+          'conflict',
+          `Cannot switch to ${target}: it is a member of the set ${open.scope}/${name}, and so is the alias's stream ${stream}. Take the new stream out of the set first`,
+        )
 }
 
 export function requireReadable(name: string, count: number): void {

@@ -3,10 +3,10 @@
  * the member's head as unassigned segments, which running readers acquire without a reset.
  *
  * A state forgets the segments that were read to their end. So the group's record lists the streams that have joined,
- * and a sealed member is not read twice. That list is written after the state: a crash in between leaves a stream
- * that is recognized by its segments.
+ * with those that continue them, until they are deleted. That list is written after the state. A crash in between
+ * leaves a stream that is recognized by its segments, or, if it is sealed and finished by then, delivered again.
  */
-import { type KeyedQueue, mapInParallel } from '../../base/queues.ts'
+import { type KeyedQueue, mapInParallel, toArray } from '../../base/queues.ts'
 import { fromMessage, newGroupConfig, startOf } from '../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -16,14 +16,15 @@ import { groupStreamOf, parseSegmentName, scopedName, segmentNameOfId } from '..
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { GroupInit } from '../../protocol/reader-group/group-updates.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
-import type { Joined } from '../group/record.ts'
+import type { GroupRecord, Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import type { Names } from '../names/names.ts'
+import { chainOf } from '../names/through-alias.ts'
 import type { Scopes } from '../scopes.ts'
 import { currentSegments, firstNumber } from '../stream/history.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { emptyState, SetGroupLog, withStarts } from './group-log.ts'
-import { membersOf, readFromHead, requireReadable, setsOf } from './members.ts'
+import { type Member, membersOf, readFromHead, requireReadable, setsOf, successorsOf } from './members.ts'
 
 export interface SetGroupParts {
   readonly scopes: Scopes
@@ -49,32 +50,75 @@ export async function joinedAtStart(
         `A group of the set ${scope}/${stream} must be in its scope`,
       )
   }
-  const joined = await membersOfGroup(parts, open, config)
-  if (joined === undefined) return undefined
+  const members = await membersOfGroup(parts, open, config)
+  if (members === undefined) return undefined
   const name = `The set of the group ${open.scope}/${config.readerGroupName}`
-  requireReadable(name, joined.size)
+  requireReadable(name, members.length)
   // Java would write a state without segments, which no reader accepts.
-  if (isReset && joined.size === 0)
+  if (isReset && members.length === 0)
     throw new ControllerError(
       'invalid-argument',
       `${name} has no members, so there is nothing to reset it to`,
     )
-  return joined
+  return joinedOf([...members, ...(await successorsOf(parts.streams, members))])
 }
 
 async function membersOfGroup(
   { names, streams }: SetGroupParts,
   open: ScopeTable,
   { startingStreamCuts }: ReaderGroupConfiguration,
-): Promise<Joined | undefined> {
+): Promise<readonly Member[] | undefined> {
   const all = await setsOf(names, open)
   const sets = startingStreamCuts.flatMap(({ streamInfo: { scope, stream } }) =>
     scope === open.scope ? (all.get(stream) ?? []) : [],
   )
   if (sets.length === 0) return undefined
   const members = await Promise.all(sets.map((set) => membersOf(streams, open, set)))
-  return new Map(readFromHead(members.flat()).map(({ stream, record }) => [stream, firstNumber(record)]))
+  return readFromHead(streams, members.flat())
 }
+
+function joinedOf(members: readonly Member[]): Joined {
+  return new Map(members.map(({ stream, record }) => [stream, firstNumber(record)]))
+}
+
+/** The streams that have joined and still exist, also those that have left the set, and their successors. */
+async function knownTo(streams: Streams, open: ScopeTable, joined: Joined): Promise<Member[]> {
+  const found = await mapInParallel([...joined], CALL_CONCURRENCY, async ([stream, number]) => {
+    const record = await streams.peek(open, stream)
+    const exists = record !== undefined && record.state.kind !== 'deleting' && firstNumber(record) === number
+    return exists ? [{ open, stream, record }] : []
+  })
+  return [...found.flat(), ...(await successorsOf(streams, found.flat()))]
+}
+
+/** Any reader can write a segment into the group's state. Other readers ask here before they read it with their own rights. */
+export async function mayGroupRead(
+  parts: SetGroupParts,
+  open: ScopeTable,
+  { group, stream: name }: { group: string; stream: string },
+): Promise<boolean> {
+  const { scopes, names, streams } = parts
+  const record = await scopes.groups.record(open, group)
+  if (record === undefined) return false
+  const { config, joined = new Map<string, number>() } = record
+  const isIn = (scope: string, all: Iterable<string>): boolean =>
+    [...all].some((stream) => scopedName(scope, stream) === name)
+  if (isIn(open.scope, joined.keys())) return true
+  // The state gets a new member before the record does.
+  const members = (await membersOfGroup(parts, open, config)) ?? []
+  const later = [...(await successorsOf(streams, members)), ...(await knownTo(streams, open, joined))]
+  if (isIn(open.scope, joinedOf([...members, ...later]).keys())) return true
+  for (const { scope, stream } of config.startingStreamCuts.map(({ streamInfo }) => streamInfo)) {
+    const other = await scopes.open(scope)
+    const alias = other && (await names.find(other, stream))
+    for (const first of alias?.kind === 'alias' ? [alias.first, ...alias.former] : [])
+      if (isIn(scope, await toArray(chainOf(streams, other!, first)))) return true
+  }
+  return false
+}
+
+/** What has joined, while the write that replaces a record fails. A retry must not add a finished member again. */
+const unrecorded = new WeakMap<GroupRecord, Joined>()
 
 /** Resolves with false if it must be repeated, because a client is about to write the state, or kept changing it. */
 export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: string): Promise<boolean> {
@@ -84,8 +128,12 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
     const members = record && (await membersOfGroup(parts, open, record.config))
     if (record === undefined || members === undefined) return true
     const { joined = new Map<string, number>() } = record
-    const added = [...members].filter(([stream, number]) => joined.get(stream) !== number)
-    if (added.length === 0 && joined.size === members.size && joined.size > 0) return true
+    const known = joinedOf(await knownTo(streams, open, unrecorded.get(record) ?? joined))
+    const added = [...joinedOf(members)].filter(([stream]) => !known.has(stream))
+    const next = new Map([...known, ...joinedOf([...members, ...(await successorsOf(streams, members))])])
+    const isSame =
+      next.size === joined.size && [...next].every(([stream, number]) => joined.get(stream) === number)
+    if (isSame && joined.size > 0) return true
 
     const stateStream = groupStreamOf(group)
     const [segment] = currentSegments(
@@ -106,9 +154,8 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
       const has = streamsIn(state, open.scope)
       const missing = starts.filter((_, nth) => !has(...added[nth]!))
       if (missing.length > 0 && !(await log.replace(withStarts(state, missing)))) continue
-      // A stream that has left the set stays in the group until it is read to its end.
-      const next = new Map([...[...joined].filter((one) => has(...one)), ...members])
-      if (added.length > 0 || next.size < joined.size) await scopes.groups.setJoined(open, record, next)
+      unrecorded.set(record, next)
+      if (!isSame) await scopes.groups.setJoined(open, record, next)
       return true
     }
     return false

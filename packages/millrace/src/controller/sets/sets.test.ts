@@ -93,7 +93,7 @@ test('sets: bad input is refused and changes nothing', () =>
     await controller.pointAlias({ scope: 'shop', alias: 'orders', target: 'eu-a' })
     await rejects(
       controller.switchAlias({ scope: 'shop', alias: 'orders', target: 'eu-b' }),
-      /both are members/,
+      /is a member of the set/,
     )
     await rejects(store.set('shop/orders').create({ prefix: 'us-' }), /The alias shop\/orders has this name/)
   }))

@@ -19,6 +19,7 @@ import { isInternalName, markStreamOf, scopedName, userNameProblem } from '../..
 import type { SetChange, SetName, SetSettings } from '../../protocol/sets.ts'
 import type { Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
+import { FORMER_MAX } from '../names/aliases.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { bytesBeyond, losesOldEvents } from '../retention/retainable-streams.ts'
 import type { SetSize } from '../retention/retainer.ts'
@@ -26,10 +27,13 @@ import { haveSameRetention, type StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import { type Member, membersOf, setsOf } from './members.ts'
-import { joinedAtStart, joinMembers, type SetGroupParts } from './set-groups.ts'
+import { joinedAtStart, joinMembers, mayGroupRead, type SetGroupParts } from './set-groups.ts'
 import { retentionOf, selects, updated } from './settings.ts'
 
-type SetCalls = Pick<ControllerService, 'createSet' | 'updateSet' | 'deleteSet' | 'describeSet' | 'listSets'>
+type SetCalls = Pick<
+  ControllerService,
+  'createSet' | 'updateSet' | 'deleteSet' | 'describeSet' | 'listSets' | 'mayGroupRead'
+>
 
 interface Parts extends SetGroupParts {
   readonly host: Host
@@ -92,6 +96,10 @@ export class Sets {
       const streams = members.map(({ stream }) => scopedName(name.scope, stream))
       return { name: scopedName(name.scope, name.set), ...settings, streams }
     },
+
+    mayGroupRead: async ({ scope, readerGroup, stream }) => ({
+      mayRead: await mayGroupRead(this.#with, await this.#open(scope), { group: readerGroup, stream }),
+    }),
 
     listSets: async ({ scope }) => {
       const open = await this.#with.scopes.open(scope)
@@ -216,7 +224,11 @@ export class Sets {
       })
       const hasLimit = settings.policy !== undefined || bytesMax !== undefined
       const deletesBytes = hasLimit ? await bytesBeyond(this.#with, limited, bytesMax) : 0
-      if (dryRun !== true && settings !== before) await names.put(open, set, { kind: 'set', settings })
+      if (dryRun !== true && settings !== before) {
+        const earlier = new Set([before?.writesTo, ...((await names.find(open, set))?.former ?? [])])
+        const former = [...earlier].flatMap((one) => (one === undefined || one === writesTo ? [] : one))
+        await names.put(open, set, { kind: 'set', settings, former: former.slice(0, FORMER_MAX) })
+      }
       return { streams: members.map(({ stream }) => scopedName(scope, stream)), deletesBytes }
     })
     if (dryRun !== true) await this.#follow(open)

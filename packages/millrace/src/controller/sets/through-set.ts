@@ -1,11 +1,11 @@
 /** Answers Pravega's calls on the name of a set. */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel, toArray } from '../../base/queues.ts'
 import type { SegmentsAtTime } from '../../protocol/controller/messages.ts'
 import { ControllerError, type RpcName } from '../../protocol/controller/service.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { SetRecord } from '../names/names.ts'
 import type { NamedCall, NameKind } from '../names/resolver.ts'
-import { aliasKind } from '../names/through-alias.ts'
+import { aliasKind, chainOf } from '../names/through-alias.ts'
 import type { Streams } from '../stream/streams.ts'
 import { membersOf, readFromHead, requireReadable } from './members.ts'
 
@@ -30,7 +30,9 @@ export function setKind(streams: Streams): NameKind<SetRecord> {
 
   /** A member without the caller's right fails the call. Only one that was deleted meanwhile is left out. */
   async function heads(call: NamedCall, { settings }: SetRecord): Promise<SegmentsAtTime> {
-    const members = readFromHead(await call.read(() => membersOf(streams, call.open, settings)))
+    const members = await call.read(async () =>
+      readFromHead(streams, await membersOf(streams, call.open, settings)),
+    )
     requireReadable(`${call.open.scope}/${call.name}`, members.length)
     const all = await mapInParallel(members, CALL_CONCURRENCY, async ({ stream }) => {
       try {
@@ -53,8 +55,10 @@ export function setKind(streams: Streams): NameKind<SetRecord> {
       if (call.rpc === 'checkStreamExists') return { exists: true }
       const { writesTo } = record.settings
       const isOfWriter = OF_WRITERS.has(call.rpc)
-      if (isOfWriter && writesTo !== undefined && members.includes(writesTo))
-        return alias.answer(call, { first: writesTo, former: [] }, [writesTo])
+      if (isOfWriter && writesTo !== undefined && members.includes(writesTo)) {
+        const chain = await call.read(() => toArray(chainOf(streams, call.open, writesTo)))
+        return alias.answer(call, { first: writesTo, former: record.former ?? [] }, chain)
+      }
       const remedy = isOfWriter ? ', or make a member take its writes with `writesTo`' : ''
       throw new ControllerError(
         'invalid-argument',

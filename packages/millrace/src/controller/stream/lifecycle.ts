@@ -341,7 +341,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
     case 'sealing':
       return [
         each('seal-segment', currentSegments(record)),
-        record.continuedIn === undefined ? [] : [{ kind: 'continue-subscribers', to: record.continuedIn }],
+        ...(record.continuedIn ? [[{ kind: 'continue-subscribers', to: record.continuedIn } as const]] : []),
       ]
     case 'deleting':
       return [

@@ -322,10 +322,15 @@ test('roll: a transaction that an earlier controller merged is committed without
   fake.append(transaction.parts[0]!, 5)
   await commit(first, transaction)
   await turns(3)
-  // The next controller scales the stream before it continues the commit.
+  // The stream scales before any controller continues the commit.
+  const withoutMerges = fake.connect(({ name, segment }) =>
+    name === 'mergeAll' || name === 'segmentState' ? { carriedOut: false, error: dead(segment) } : undefined,
+  )
+  const between = openController(fake, withoutMerges)
+  await scale(between, [0n], [[0, 1]])
+  await between.close()
   const connected = fake.connect()
   const second = openController(fake, connected)
-  await scale(second, [0n], [[0, 1]])
   strictEqual(await ended(second, transaction), 'COMMITTED')
   strictEqual(
     connected.calls.some(({ name }) => name === 'segmentState'),

@@ -36,12 +36,17 @@ export interface RecordCalls {
   offsetsOf(request: PartitionName): Promise<PartitionOffsets>
   /** Where a consumer of committed records would start, and where it would reach the tail. */
   findOffset(request: PartitionName & { from: From }): Promise<{ offset: number; stable: number }>
-  /** Resolves when the batch is durable. */
-  appendBatch(request: PartitionName & { batch: string }): Promise<{ offset: number }>
-  /** Leaves out markers and aborted batches. The first batch may begin before the offset `from`. */
+  /**
+   * Resolves when the batch is durable. `stream` is the one that the caller may write. If an alias leads to another by
+   * now, nothing is stored, and the answer names that one.
+   */
+  appendBatch(
+    request: PartitionName & { stream: string; batch: string },
+  ): Promise<{ offset: number } | { stream: string }>
+  /** Leaves out markers and aborted batches. The first batch may begin before the offset `from`. The caller needs rights on `streams`. */
   readCommitted(
     request: PartitionName & { from: From; bytesMax: number; waitMs: number },
-  ): Promise<{ batches: string[]; from: number; next: number; stable: number }>
+  ): Promise<{ batches: string[]; from: number; next: number; stable: number; streams: string[] }>
   /** These two serve the leader of a later stream of an alias. */
   offsetAt(request: ViewName & { timestamp: number }): Promise<Found>
   readStable(request: ViewName & Range): Promise<StableBatches>
@@ -75,6 +80,8 @@ export function recordCalls(broker: Broker): RecordCalls {
     appendBatch: (request) =>
       withTimeout(broker.site.host.clock, READY, (signal) =>
         broker.aliases.following(request, signal, async ({ partition, shift }) => {
+          const { stream } = partition.log.topic
+          if (stream !== request.stream) return { stream }
           const { offset } = await partition.append(Buffer.from(request.batch, 'base64'), { signal })
           await partition.log.durable()
           return { offset: offset + shift }
@@ -90,7 +97,13 @@ export function recordCalls(broker: Broker): RecordCalls {
             log.changes.next(over),
           ).catch((error: unknown) => isKafkaError(error, READY.code) || Promise.reject(error as Error))
         const { batches, next } = await readStable(broker, view, { from, bytesMax: request.bytesMax })
-        return { batches, from, next, stable: view.stable }
+        return {
+          batches,
+          from,
+          next,
+          stable: view.stable,
+          streams: [log.topic.stream, ...view.earlierStreams],
+        }
       }),
 
     offsetAt: (request) =>

@@ -188,6 +188,7 @@ export const CALL_RIGHTS: CallRights = {
   // The resolver replaces the set by its members.
   describeSet: ({ scope, set }) => [right('describe', streamResource(scope, set))],
   listSets: ({ scope }) => [right('describe', scopeResource(scope))],
+  mayGroupRead: ({ scope, readerGroup }) => [right('read', groupResource(scope, readerGroup))],
   updateScope: administration,
   getScopeUsage: ({ scope }) => [right('describe', scopeResource(scope))],
 }

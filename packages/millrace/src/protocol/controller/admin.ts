@@ -25,6 +25,8 @@ export interface AdminService {
   describeSet(request: SetName, call?: CallContext): Promise<SetInfo>
   /** As `scope/set`, sorted. */
   listSets(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly sets: readonly string[] }>
+  /** Whether an alias or a set of the group's configuration has led to `stream`, which is `scope/stream`. */
+  mayGroupRead(request: { readonly scope: string; readonly readerGroup: string; readonly stream: string }, call?: CallContext): Promise<{ readonly mayRead: boolean }>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
   getScopeUsage(request: { readonly scope: string }, call?: CallContext): Promise<ScopeUsage>
 }
@@ -49,6 +51,7 @@ export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
   deleteSet: { names: ['scope', 'set'], changes: true },
   describeSet: { names: ['scope', 'set'] },
   listSets: { names: ['scope'] },
+  mayGroupRead: { names: ['scope', 'readerGroup', 'stream'] },
   updateScope: { names: ['scope'], changes: true },
   getScopeUsage: { names: ['scope'] },
 }

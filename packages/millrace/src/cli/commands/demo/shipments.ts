@@ -46,7 +46,12 @@ export async function openShipments(server: Server, parts: Parts): Promise<Jobs>
       Array.from(byPartition, ([partition, some]) => {
         const numbered = some.map((record, offset) => ({ ...record, offset }))
         const batch = encodeBatch(numbered, { baseOffset: 0, count: some.length }).toString('base64')
-        return broker.call(leaderOf(partition), 'appendBatch', { ...name, partition, batch })
+        return broker.call(leaderOf(partition), 'appendBatch', {
+          ...name,
+          stream: topic.stream,
+          partition,
+          batch,
+        })
       }),
     )
   }

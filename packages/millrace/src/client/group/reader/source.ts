@@ -26,8 +26,7 @@ import type { Gap } from '../../read/stream-source.ts'
 import { openPool } from '../../store-context.ts'
 import { isSegmentError, type Wait } from '../../wire/segment-calls.ts'
 import type { StorePool } from '../../wire/store-pool.ts'
-import { configOf, type GroupIdentity } from '../state/access.ts'
-import { mayRead } from '../state/streams.ts'
+import { type GroupIdentity, mayRead } from '../state/access.ts'
 import { Alarm } from './alarm.ts'
 import { decide, isMember, leave, type Progress, type ReaderDecision, recordNow } from './decisions.ts'
 import { followingOf, isOutdated } from './following.ts'
@@ -564,9 +563,7 @@ export class GroupSource implements EventSource {
     this.#verified.set(stream, false)
     const { signal } = this.#closing
     const verify = async (): Promise<void> => {
-      const config = await configOf(identity)
-      if (config === undefined || !(await mayRead(identity.metadata, { config, stream }, { signal })))
-        throw mismatch()
+      if (!(await mayRead(identity, stream, { signal }))) throw mismatch()
       this.#verified.set(stream, true)
       this.#alarm.ring()
     }

@@ -15,7 +15,9 @@ import {
   MillraceError,
 } from '../../errors.ts'
 import type { Cuts, StreamMetadata } from '../../metadata/metadata.ts'
+import { laterStreams, resolve, unlessNotFound } from '../../metadata/resolve.ts'
 import type { StoreContext } from '../../store-context.ts'
+import type { Wait } from '../../wire/segment-calls.ts'
 import { segmentCalls } from '../../wire/segment-client.ts'
 import {
   checkStart,
@@ -162,6 +164,22 @@ export async function configOf({
   if (status === ReaderGroupConfigResponse.RG_NOT_FOUND) return undefined
   if (status === ReaderGroupConfigResponse.SUCCESS && config !== undefined) return fromMessage(config)
   throw failed(name, 'look up')
+}
+
+/** Whether the stream belongs to the group according to the controller. Only Millrace has aliases and sets to ask about. */
+export async function mayRead(identity: GroupIdentity, stream: string, wait: Wait): Promise<boolean> {
+  const names = [...((await configOf(identity))?.startingStreamCuts.keys() ?? [])]
+  if (names.includes(stream)) return true
+  const { scope, name: readerGroup } = parseScopedName(identity.name)
+  for (const metadata of names.map((name) => identity.metadata.of(name))) {
+    const kind = (await unlessNotFound(resolve(metadata, wait)))?.kind ?? 'stream'
+    const isIncluded =
+      kind === 'stream'
+        ? (await laterStreams(metadata, wait)).includes(stream)
+        : (await identity.context.controller.mayGroupRead({ scope, readerGroup, stream }, wait)).mayRead
+    if (isIncluded) return true
+  }
+  return false
 }
 
 /** For calls that fail without saying why if the stream is missing. Rejects `stream-not-found` then. */

@@ -3,7 +3,6 @@
  * streams that it reads now.
  */
 import { mapInParallel } from '../../../base/queues.ts'
-import { parseScopedName } from '../../../protocol/names.ts'
 import type { GroupConfig } from '../../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { Cuts, StreamMetadata } from '../../metadata/metadata.ts'
@@ -78,22 +77,4 @@ export async function inMidSwitch(
     for (const one of [stream, ...later]) if (cuts.has(one)) found.add(one)
   })
   return found
-}
-
-/**
- * Whether the stream can belong to a group with this configuration, which must be the controller's. What an alias or a
- * set has named earlier is not recorded, so each stands for all streams of its scope.
- */
-export async function mayRead(
-  metadata: StreamMetadata,
-  { config, stream }: { readonly config: GroupConfig; readonly stream: string },
-  wait: Wait,
-): Promise<boolean> {
-  if (config.startingStreamCuts.has(stream)) return true
-  for (const name of config.startingStreamCuts.keys()) {
-    if (parseScopedName(name).scope !== parseScopedName(stream).scope) continue
-    const kind = (await unlessNotFound(resolve(metadata.of(name), wait)))?.kind ?? 'stream'
-    if (kind !== 'stream' || (await laterStreams(metadata.of(name), wait)).includes(stream)) return true
-  }
-  return false
 }

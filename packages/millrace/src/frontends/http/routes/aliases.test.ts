@@ -57,6 +57,26 @@ test('aliases over HTTP: only the rights on the streams count', async (t) => {
   await answer(write('second'))
 })
 
+test('aliases over HTTP: records need rights on the new stream from the moment of a switch', async (t) => {
+  const users = { first: 'prn::/scope:shop,READ;prn::/scope:shop/stream:v1,READ_UPDATE' }
+  const { call, store } = await serveHttp(t, { users })
+  const [v1, v2] = [store.stream('shop/v1', { key: null }), store.stream('shop/v2', { key: null })]
+  await Promise.all([v1.create(), v2.create()])
+  await store.alias('shop/orders').point('v1')
+  const topic = '/api/topics/shop/orders'
+  const write = (): Promise<Response> =>
+    call(`${topic}/records`, { as: 'first', json: { records: [{ value: 1 }] } })
+  await answer(write())
+  await store.alias('shop/orders').switch('v2')
+  await v2.write('secret')
+  const [written, read] = await Promise.all([
+    write(),
+    call(`${topic}/partitions/0/records?from=1&waitMs=300`, { as: 'first' }),
+  ])
+  strictEqual(written.status, 403)
+  doesNotMatch(await read.text(), /secret/)
+})
+
 slowTest('aliases over HTTP: retention goes on in a stream that was switched', async (t) => {
   const { call, store } = await serveHttp(t)
   const old = store.stream<number>('shop/v1', { key: null, create: { retention: { ageMs: 1000 } } })
