@@ -575,7 +575,14 @@ function assemble(
         streamsOf: (open, name) => streamsOf(resolver, open, name),
       }),
   )
-  const aliases = new Aliases({ scopes, names, streams, transactions, clock })
+  const aliases = new Aliases({
+    scopes,
+    names,
+    streams,
+    transactions,
+    clock,
+    groupWithin: (open, stream) => sets.groupWithin(open, stream),
+  })
   const sets: Sets = new Sets({
     host,
     closing,

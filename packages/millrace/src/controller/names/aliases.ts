@@ -38,6 +38,8 @@ interface Parts {
   readonly streams: Streams
   readonly transactions: Transactions
   readonly clock: Clock
+  /** A group of the scope that has yet to finish the stream. */
+  readonly groupWithin: (open: ScopeTable, stream: string) => Promise<string | undefined>
 }
 
 /** How many earlier targets an alias remembers for their writers. */
@@ -107,6 +109,12 @@ export class Aliases {
         if (kind === 'delete' && first !== stream)
           throw rejection('conflict', `${start} reads through it. Delete ${open.scope}/${first} first`)
       }
+      const group = kind === 'delete' && using.length > 0 && (await this.#with.groupWithin(open, stream))
+      if (typeof group === 'string')
+        throw rejection(
+          'conflict',
+          `Cannot delete stream ${open.scope}/${stream}: the group ${open.scope}/${group} has not passed the switch, and would not find the next stream. Run, reset or delete the group first`,
+        )
       // Only this stream's record names the next one, so the aliases must move on before it goes.
       if (kind === 'delete' && using.length > 0)
         await names.change(open, (all) => {

@@ -76,7 +76,7 @@ export async function requireNoCommonSet(
       if (await isIn(set, stream))
         throw rejection(
           'conflict',
-          `Cannot switch to ${target}: it is a member of the set ${open.scope}/${name}, and so is the alias's stream ${stream}. Take the new stream out of the set first`,
+          `Cannot switch to ${target}: it is a member of the set ${open.scope}/${name}, and so is the alias's stream ${stream}. Point the alias instead, or change the set's \`writesTo\``,
         )
 }
 

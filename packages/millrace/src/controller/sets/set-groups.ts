@@ -122,7 +122,7 @@ const unrecorded = new WeakMap<GroupRecord, Joined>()
 
 /** Resolves with false if it must be repeated, because a client is about to write the state, or kept changing it. */
 export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: string): Promise<boolean> {
-  const { scopes, streams, segments, queue } = parts
+  const { scopes, streams, queue } = parts
   return queue.run(`${open.table} join ${group}`, async () => {
     const record = await scopes.groups.record(open, group)
     const members = record && (await membersOfGroup(parts, open, record.config))
@@ -135,11 +135,7 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
       next.size === joined.size && [...next].every(([stream, number]) => joined.get(stream) === number)
     if (isSame && joined.size > 0) return true
 
-    const stateStream = groupStreamOf(group)
-    const [segment] = currentSegments(
-      await streams.describe(open, { scope: open.scope, stream: stateStream }),
-    )
-    const log = new SetGroupLog(segments, segmentNameOfId(open.scope, stateStream, segment!.id))
+    const log = await logOf(parts, open, group)
     const config = fromMessage(record.config)
     // Before the fetch, to keep the race with the group's readers short.
     const starts = await mapInParallel(added, CALL_CONCURRENCY, ([stream]) => headOf(parts, open, stream))
@@ -160,6 +156,31 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
     }
     return false
   })
+}
+
+/** A group of the scope that has yet to finish the stream, if there is one. */
+export async function groupWithin(
+  parts: SetGroupParts,
+  open: ScopeTable,
+  stream: string,
+): Promise<string | undefined> {
+  for await (const group of parts.scopes.groups.list(open)) {
+    const log = await logOf(parts, open, group)
+    // A group with a corrupt state must not keep streams from being deleted.
+    await log.fetch().catch(() => undefined)
+    if (log.state?.positions().has(scopedName(open.scope, stream)) === true) return group
+  }
+  return undefined
+}
+
+async function logOf(
+  { streams, segments }: SetGroupParts,
+  open: ScopeTable,
+  group: string,
+): Promise<SetGroupLog> {
+  const stream = groupStreamOf(group)
+  const [segment] = currentSegments(await streams.describe(open, { scope: open.scope, stream }))
+  return new SetGroupLog(segments, segmentNameOfId(open.scope, stream, segment!.id))
 }
 
 function headOf({ service }: SetGroupParts, { scope }: ScopeTable, stream: string): Promise<GroupInit> {

@@ -27,7 +27,7 @@ import { haveSameRetention, type StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import { type Member, membersOf, setsOf } from './members.ts'
-import { joinedAtStart, joinMembers, mayGroupRead, type SetGroupParts } from './set-groups.ts'
+import { groupWithin, joinedAtStart, joinMembers, mayGroupRead, type SetGroupParts } from './set-groups.ts'
 import { retentionOf, selects, updated } from './settings.ts'
 
 type SetCalls = Pick<
@@ -147,6 +147,11 @@ export class Sets {
     how: 'create' | 'reset',
   ): Promise<Joined | undefined> {
     return joinedAtStart(this.#with, open, { config, isReset: how === 'reset' })
+  }
+
+  /** See `groupWithin`. */
+  groupWithin(open: ScopeTable, stream: string): Promise<string | undefined> {
+    return groupWithin(this.#with, open, stream)
   }
 
   /** Brings a group up to date with its set, if it reads one. */

@@ -40,7 +40,7 @@ function validate(set: SetSettings): void {
   check(prefix !== '' || tags.length > 0, 'A set needs a prefix or at least one tag to select its streams')
   check(
     prefix === '' || isName(prefix),
-    'The prefix of a set is the beginning of a stream name, without a scope',
+    'The prefix of a set is the beginning of a stream name, without a scope or a wildcard',
   )
   check(
     tags.length <= TAGS_MAX && tags.every((tag) => tag.length <= TAG_LENGTH_MAX),

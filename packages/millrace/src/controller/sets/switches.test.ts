@@ -147,3 +147,17 @@ test('sets: the controller vouches only for the streams that an alias or a set h
       )
     }
   }))
+
+test('aliases: the old stream of a switch stays until the groups of its scope have left it', () =>
+  withStore(async ({ store }) => {
+    const [v1, v2] = [store.stream('shop/v1', { key: null }), store.stream('shop/v2', { key: null })]
+    await Promise.all([v1.create(), v2.create()])
+    await store.alias('shop/o').point('shop/v1')
+    const group = store.stream('shop/o', { key: null }).group('g')
+    await group.create()
+    await store.alias('shop/o').switch('shop/v2')
+    await v2.write(1)
+    await rejects(v1.delete(), /the group shop\/g has not passed the switch/)
+    deepStrictEqual(await valuesOf(group.reader({ until: 'tail' })), [1])
+    await v1.delete()
+  }))
