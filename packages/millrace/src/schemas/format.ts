@@ -1,0 +1,41 @@
+/** What Avro, JSON Schema and Protobuf each provide. A format does no I/O, and its library loads on first use. */
+import type { ResolvedSchema, SchemaProblem, SchemaType } from '../protocol/schemas.ts'
+
+/** A schema does not parse, or a value does not fit it. */
+export class SchemaError extends Error implements SchemaProblem {
+  override readonly name = 'SchemaError'
+  readonly path: string
+  readonly reason: string
+
+  constructor({ path, reason }: SchemaProblem) {
+    super(path === '' ? reason : `${path}: ${reason}`)
+    this.path = path
+    this.reason = reason
+  }
+}
+
+/** A payload is what follows the schema's id in an event. For Protobuf it begins with the message indexes. */
+export interface ParsedSchema {
+  /** The text to store. Spellings of one schema that differ only in layout give the same text. */
+  readonly canonical: string
+  /** Why this schema cannot read every value of `writer`, which has the same type. Empty if it can. */
+  problemsReading(writer: ParsedSchema, options: { readonly isLenient: boolean }): readonly SchemaProblem[]
+  /** Undefined if the payload is exactly one value of this schema. */
+  check(payload: Buffer): SchemaProblem | undefined
+  /** Throws `SchemaError`. */
+  decode(payload: Buffer): unknown
+  /** Decodes to a value that `JSON.stringify` shows without loss. Throws `SchemaError`. */
+  toJson(payload: Buffer): unknown
+  /** `message` is the name of a Protobuf message, by default the first. Throws `SchemaError`. */
+  encode(value: unknown, options?: { readonly message?: string | undefined }): Uint8Array
+  /** Only for Protobuf: the `FileDescriptorProto` in base64. */
+  serialized?(): string
+}
+
+/** Throws `SchemaError`, also for a reference that is not among the imports. It never fetches one. */
+export type Parse = (schema: ResolvedSchema) => ParsedSchema
+
+export const SCHEMA_BYTES_MAX: number = 1024 * 1024
+export const SCHEMA_DEPTH_MAX = 64
+
+export type Formats = Readonly<Record<SchemaType, () => Promise<{ readonly parse: Parse }>>>
