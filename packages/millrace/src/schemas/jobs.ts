@@ -1,0 +1,113 @@
+/** The work on clients' schemas. It runs in the worker thread, so arguments and results are plain data. */
+import { LruCache } from '../base/lru.ts'
+import type { ResolvedSchema, SchemaProblem } from '../protocol/schemas.ts'
+import { type ParsedSchema, SCHEMA_BYTES_MAX, SchemaError } from './format.ts'
+import { FORMATS } from './formats.ts'
+
+/** Values to check, packed so that they reach the thread in one piece. */
+export interface Payloads {
+  readonly schemas: readonly ResolvedSchema[]
+  readonly bytes: Uint8Array
+  /** Three numbers per payload: its start and end in `bytes`, and the index of its schema or `ANY_JSON`. */
+  readonly ranges: readonly number[]
+}
+
+/** The payload must fit one of the JSON schemas, of which there is at least one. The first gives the reason if none fits. */
+export const ANY_JSON = -1
+
+export interface PayloadProblem extends SchemaProblem {
+  readonly index: number
+}
+
+export type DecodedPayload = { readonly json: string } | { readonly problem: SchemaProblem }
+
+/** Each call rejects with `SchemaError` if a schema does not parse, or if the call exceeds the thread's time or heap. */
+export interface SchemaEngine {
+  /** Parses a schema, and returns the text to store. */
+  canonical(schema: ResolvedSchema): Promise<string>
+  /** Why `reader` cannot read every value of `writer`. Empty if it can. */
+  problemsReading(
+    reader: ResolvedSchema,
+    writer: ResolvedSchema,
+    options: { readonly isLenient: boolean },
+  ): Promise<readonly SchemaProblem[]>
+  /** The `FileDescriptorProto` of a Protobuf schema in base64. The text of any other schema. */
+  serialized(schema: ResolvedSchema): Promise<string>
+  /** The JSON text of each payload, or why it has none. A payload is what follows the schema's id. */
+  toJson(schema: ResolvedSchema, payloads: readonly Uint8Array[]): Promise<readonly DecodedPayload[]>
+  /** The first `problemsMax` payloads that do not fit, in order. */
+  check(payloads: Payloads, problemsMax: number): Promise<readonly PayloadProblem[]>
+}
+
+/** Compiled code makes even a short schema take about this much memory, relative to the text of a long one. */
+const SCHEMA_WEIGHT_MIN = 4096
+
+/** Runs the jobs on the calling thread. */
+export function inlineEngine(): SchemaEngine {
+  const cache = new LruCache<string, ParsedSchema>(4 * SCHEMA_BYTES_MAX)
+  const parsed = async (schema: ResolvedSchema): Promise<ParsedSchema> => {
+    const key = JSON.stringify([schema.schemaType, schema.schema, schema.imports])
+    const known = cache.get(key)
+    if (known !== undefined) return known
+    const made = (await FORMATS[schema.schemaType]()).parse(schema)
+    cache.set(key, made, Math.max(SCHEMA_WEIGHT_MIN, key.length))
+    return made
+  }
+  return {
+    canonical: async (schema) => (await parsed(schema)).canonical,
+    async problemsReading(reader, writer, options) {
+      if (reader.schemaType !== writer.schemaType)
+        return [{ path: '', reason: `a ${reader.schemaType} schema cannot read ${writer.schemaType} values` }]
+      return (await parsed(reader)).problemsReading(await parsed(writer), options).map(plain)
+    },
+    serialized: async (schema) => (await parsed(schema)).serialized?.() ?? schema.schema,
+    async toJson(schema, payloads) {
+      const format = await parsed(schema)
+      return payloads.map((payload) => {
+        try {
+          return { json: JSON.stringify(format.toJson(bufferOf(payload))) ?? 'null' }
+        } catch (error) {
+          return { problem: problemOf(error) }
+        }
+      })
+    },
+    async check({ schemas, bytes, ranges }, problemsMax) {
+      const all: ParsedSchema[] = []
+      for (const schema of schemas) all.push(await parsed(schema))
+      const json = all.filter((_, index) => schemas[index]!.schemaType === 'JSON')
+      const buffer = bufferOf(bytes)
+      const problems: PayloadProblem[] = []
+      for (let at = 0; at < ranges.length && problems.length < problemsMax; at += 3) {
+        const payload = buffer.subarray(ranges[at], ranges[at + 1])
+        const isAny = ranges[at + 2] === ANY_JSON
+        const problem = check((isAny ? json[0] : all[ranges[at + 2]!])!, payload)
+        if (problem === undefined) continue
+        if (isAny && json.some((older, index) => index > 0 && check(older, payload) === undefined)) continue
+        problems.push({ index: at / 3, ...plain(problem) })
+      }
+      return problems
+    },
+  }
+}
+
+/** A value can be nested deeply enough to overflow the stack. */
+function check(schema: ParsedSchema, payload: Buffer): SchemaProblem | undefined {
+  try {
+    return schema.check(payload)
+  } catch (error) {
+    return problemOf(error)
+  }
+}
+
+export function problemOf(error: unknown): SchemaProblem {
+  return error instanceof SchemaError ? plain(error) : { path: '', reason: String(error) }
+}
+
+/** An error would lose its fields on the way between threads. */
+function plain({ path, reason }: SchemaProblem): SchemaProblem {
+  return { path, reason }
+}
+
+function bufferOf(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+}
