@@ -1,4 +1,5 @@
 /** What Avro, JSON Schema and Protobuf each provide. A format does no I/O, and its library loads on first use. */
+import { Buffer } from 'node:buffer'
 import type { ResolvedSchema, SchemaProblem, SchemaType } from '../protocol/schemas.ts'
 
 /** A schema does not parse, or a value does not fit it. */
@@ -39,3 +40,35 @@ export const SCHEMA_BYTES_MAX: number = 1024 * 1024
 export const SCHEMA_DEPTH_MAX = 64
 
 export type Formats = Readonly<Record<SchemaType, () => Promise<{ readonly parse: Parse }>>>
+
+export function checkSize(schema: string): void {
+  if (Buffer.byteLength(schema) > SCHEMA_BYTES_MAX)
+    throw new SchemaError({ path: '', reason: `the schema is larger than ${SCHEMA_BYTES_MAX} bytes` })
+}
+
+/** Turns a library's error, or an overflow of the stack, into a `SchemaError`. `path` is for errors that have none. */
+export function orSchemaError<T>(action: () => T, path = ''): T {
+  try {
+    return action()
+  } catch (error) {
+    if (error instanceof SchemaError)
+      throw new SchemaError({ path: error.path || path, reason: error.reason })
+    const { message } = error as Error
+    throw new SchemaError({ path, reason: message.includes('call stack') ? 'is nested too deeply' : message })
+  }
+}
+
+/** The `SchemaError` that `action` throws, as plain data. */
+export function problemIn(action: () => unknown): SchemaProblem | undefined {
+  try {
+    action()
+    return undefined
+  } catch (error) {
+    return { path: (error as SchemaError).path, reason: (error as SchemaError).reason }
+  }
+}
+
+/** A JSON Pointer (RFC 6901). */
+export function pointerOf(keys: readonly (string | number)[]): string {
+  return keys.map((key) => `/${String(key).replaceAll('~', '~0').replaceAll('/', '~1')}`).join('')
+}

@@ -1,0 +1,112 @@
+import assert from 'node:assert/strict'
+import { Buffer } from 'node:buffer'
+import { test } from 'node:test'
+import { parse } from './avro.ts'
+
+const text = (schema: unknown) => (typeof schema === 'string' ? schema : JSON.stringify(schema))
+const avro = (schema: unknown, ...imports: unknown[]) =>
+  parse({
+    schemaType: 'AVRO',
+    schema: text(schema),
+    imports: imports.map((used) => ({ name: 'used', schema: text(used) })),
+  })
+const record = (name: string, fields: Record<string, unknown>, more: object = {}) => ({
+  type: 'record',
+  name,
+  fields: Object.entries(fields).map(([field, type]) => ({ name: field, type })),
+  ...more,
+})
+const problems = (reader: unknown, writer: unknown) =>
+  avro(reader)
+    .problemsReading(avro(writer), { isLenient: false })
+    .map(({ path, reason }) => `${path}: ${reason}`)
+const hex = (digits: string) => Buffer.from(digits, 'hex')
+
+test('avro: values of every type survive encoding, also through a reference', () => {
+  const schema = avro(
+    record('shop.Order', {
+      ids: { type: 'array', items: { type: 'long', logicalType: 'timestamp-nanos' } },
+      tags: { type: 'map', values: ['null', 'string', 'long'] },
+      either: ['int', 'long'],
+      state: { type: 'enum', name: 'State', symbols: ['NEW', 'PAID'] },
+      price: { type: 'Money' },
+      rest: record('Rest', { a: 'boolean', b: 'float', c: 'double', d: 'bytes' }),
+    }),
+    { type: 'fixed', name: 'Money', size: 2 },
+  )
+  const value = {
+    ids: [0, -1, 2 ** 53 - 1, 2n ** 53n + 1n, 2n ** 63n - 1n, -(2n ** 63n)],
+    tags: { a: null, b: 'é\ufffd', c: 7 },
+    either: { long: 1 },
+    state: 'PAID',
+    price: hex('0102'),
+    rest: { a: false, b: 0.5, c: Number.NaN, d: hex('ff') },
+  }
+  const payload = Buffer.from(schema.encode(value))
+  assert.deepEqual(schema.decode(payload), value)
+  assert.deepEqual(schema.toJson(payload), {
+    ...value,
+    ids: [0, -1, 2 ** 53 - 1, '9007199254740993', '9223372036854775807', '-9223372036854775808'],
+    price: 'AQI=',
+    rest: { a: false, b: 0.5, c: 'NaN', d: '/w==' },
+  })
+  assert.throws(() => schema.encode({ ...value, ids: [1, 2n ** 63n] }), { path: '/ids/1' })
+})
+
+test('avro: a payload must be exactly one value', () => {
+  const nulls = { type: 'array', items: 'null' }
+  for (const [schema, digits, expected] of [
+    ['"int"', '0200', /1 bytes after/],
+    ['"int"', '8080808010', /32 bits/],
+    ['"long"', 'ffffffffffffffffff02', /64 bits/],
+    ['"boolean"', '02', /not a boolean/],
+    ['"string"', '02ff', /UTF-8/],
+    ['"bytes"', '01', /negative/],
+    [['null', 'int'], '04', /branch/],
+    [record('R', { a: 'int', b: 'double' }), '0200', /^\/b ends too early/],
+    [nulls, '80b4891300', /take no bytes/],
+    [{ type: 'array', items: 'int' }, '01040200', /wrong size/],
+    [record('R', { self: 'R' }), '', /too deeply/],
+  ] as const) {
+    const problem = avro(schema).check(hex(digits))
+    assert.match(`${problem?.path} ${problem?.reason}`, expected)
+  }
+  assert.deepEqual(avro(nulls).decode(hex('0400')), [null, null])
+  assert.deepEqual(avro({ type: 'array', items: 'int' }).decode(hex('01020200')), [1])
+})
+
+test('avro: defaults may be large, and may fit any branch', () => {
+  const schema = avro(`{"fields": [{"name": "a", "type": "long", "default": 9223372036854775807},
+    {"default": null, "name": "b", "type": ["string", "null"]}], "name": "R", "type": "record"}`)
+  assert.deepEqual(schema.decode(Buffer.from(schema.encode({}))), { a: 2n ** 63n - 1n, b: null })
+  assert.equal(
+    schema.canonical,
+    '{"type":"record","name":"R","fields":[{"type":"long","name":"a","default":9223372036854775807},' +
+      '{"type":["string","null"],"name":"b","default":null}]}',
+  )
+})
+
+test('avro: bad schemas are refused with a reason', () => {
+  for (const [schema, reason] of [
+    ['{', /JSON/],
+    [record('R', { a: 'Missing' }), /undefined type name: Missing/],
+    [{ ...record('R', {}), fields: [{ name: 'a', type: ['null', 'long'], default: 'x' }] }, /default/],
+    [`${'{"type":"array","items":'.repeat(65)}"int"${'}'.repeat(65)}`, /deeper than 64/],
+    [record('R', {}, { doc: 'x'.repeat(1 << 20) }), /larger/],
+  ] as const)
+    assert.throws(() => avro(schema), { name: 'SchemaError', reason })
+})
+
+test('avro: each incompatibility has a path and a reason', () => {
+  const state = (...symbols: string[]) => ({ type: 'enum', name: 'State', symbols })
+  const old = record('a.Order', { id: 'int', state: state('NEW', 'PAID'), next: ['null', 'Order'] })
+  const wider = { id: 'long', state: state('NEW', 'PAID', 'SENT'), next: ['null', 'Sale'] }
+  assert.deepEqual(problems(record('b.Sale', wider, { aliases: ['a.Order'] }), old), [])
+  assert.deepEqual(problems(record('b.Order', { id: 'string', state: state('NEW'), note: 'string' }), old), [
+    'Order.id: int cannot be read as string',
+    "Order.state: the reader's b.State lacks PAID, and has no default",
+    'Order.note: the writer lacks this field, and the reader has no default for it',
+  ])
+  const line = (type: string) => record('R', { a: ['null', record('Line', { n: type })] })
+  assert.deepEqual(problems(line('int'), line('long')), ['Line.n: long cannot be read as int'])
+})

@@ -1,0 +1,8 @@
+/** Loads a format, and with it its library, on first use. */
+import type { Formats } from './format.ts'
+
+export const FORMATS: Formats = {
+  AVRO: () => import('./avro.ts'),
+  JSON: () => import('./json/index.ts'),
+  PROTOBUF: () => Promise.reject(new Error('Protobuf schemas are not supported.')),
+}
