@@ -7,6 +7,7 @@
  */
 import type { StreamInfo } from '../controller/messages.ts'
 import { AccessOperation } from '../controller/messages.ts'
+import { ownerOfSubject } from '../controller/registry.ts'
 import type { ControllerService, RpcName } from '../controller/service.ts'
 import {
   groupOfSegment,
@@ -103,6 +104,18 @@ function setChange({ scope }: { readonly scope: string }): readonly Right[] {
   return [right('update', resource), right('update', resource && `${resource}/stream:*`)]
 }
 
+/** The subjects `S-value` and `S-key` have the rights of the stream `S`. Others, and the registry itself, have the scope's. */
+export function subjectResource(scope: string, subject: unknown): string | undefined {
+  const owner = typeof subject === 'string' ? ownerOfSubject(subject) : undefined
+  return owner === undefined ? scopeResource(scope) : streamResource(scope, owner.stream)
+}
+
+const schemas =
+  (permission: Permission) =>
+  ({ scope, subject }: { readonly scope: string; readonly subject?: unknown }): readonly Right[] => [
+    right(permission, subjectResource(scope, subject)),
+  ]
+
 /**
  * A token never exceeds the caller's permission, so this only refuses a writer early. Java requests a read token to get
  * a segment's length, and older clients state no operation.
@@ -191,6 +204,16 @@ export const CALL_RIGHTS: CallRights = {
   mayGroupRead: ({ scope, readerGroup }) => [right('read', groupResource(scope, readerGroup))],
   updateScope: administration,
   getScopeUsage: ({ scope }) => [right('describe', scopeResource(scope))],
+  registerSchema: schemas('write'),
+  checkSchema: schemas('describe'),
+  findSchema: schemas('describe'),
+  // An id names no resource. The registry finds only what the caller's subjects have or refer to.
+  getSchema: authenticated,
+  listSchemas: schemas('describe'),
+  getStreamSchemas: stream('describe'),
+  deleteSchemas: schemas('update'),
+  getSchemaSettings: schemas('describe'),
+  updateSchemaSettings: schemas('update'),
 }
 
 /** Calls whose required right is on a parent of the resource that they affect. */

@@ -7,12 +7,13 @@ import type { StreamName } from '../names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest } from '../sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../tenants.ts'
 import type { CallContext } from './call-context.ts'
+import type { RegistryRpcName, RegistryService } from './registry.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
 export type NameKind = 'stream' | 'alias' | 'set'
 
 /* biome-ignore format: one line an RPC */
-export interface AdminService {
+export interface AdminService extends RegistryService {
   describeName(request: StreamName, call?: CallContext): Promise<{ readonly kind: NameKind }>
   pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
@@ -38,6 +39,20 @@ interface AdminCall {
   readonly names: readonly string[]
   /** The call is audited, and a retry gets the response of the first attempt. */
   readonly changes?: true
+  /** The request holds a schema, and may be large. */
+  readonly hasSchema?: true
+}
+
+export const REGISTRY_CALLS: Readonly<Record<RegistryRpcName, AdminCall>> = {
+  registerSchema: { names: ['scope', 'subject'], changes: true, hasSchema: true },
+  checkSchema: { names: ['scope', 'subject'], hasSchema: true },
+  findSchema: { names: ['scope', 'subject'], hasSchema: true },
+  getSchema: { names: ['scope'] },
+  listSchemas: { names: ['scope'] },
+  getStreamSchemas: { names: ['scope', 'stream'] },
+  deleteSchemas: { names: ['scope', 'subject'], changes: true },
+  getSchemaSettings: { names: ['scope'] },
+  updateSchemaSettings: { names: ['scope'], changes: true },
 }
 
 export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
@@ -54,6 +69,7 @@ export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
   mayGroupRead: { names: ['scope', 'readerGroup', 'stream'] },
   updateScope: { names: ['scope'], changes: true },
   getScopeUsage: { names: ['scope'] },
+  ...REGISTRY_CALLS,
 }
 
 export const ADMIN_RPC_NAMES: readonly AdminRpcName[] = Object.keys(ADMIN_CALLS) as AdminRpcName[]

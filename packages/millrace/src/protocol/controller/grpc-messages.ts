@@ -55,10 +55,13 @@ export const GRPC_METHODS: readonly GrpcMethod[] = [...PRAVEGA_METHODS, ...ADMIN
 
 /** Bounds the time and memory of parsing, as `PARTS_MAX` does for protobuf. */
 const ADMIN_REQUEST_BYTES_MAX = 128 * 1024
+/** A schema of 1 MiB, with its quotes escaped. */
+const SCHEMA_REQUEST_BYTES_MAX = 2 * 1024 * 1024
 
 function decodeAdminRequest(rpc: AdminRpcName, bytes: Buffer): object {
   try {
-    if (bytes.length > ADMIN_REQUEST_BYTES_MAX) throw new Error(`it exceeds ${ADMIN_REQUEST_BYTES_MAX} bytes`)
+    const bytesMax = ADMIN_CALLS[rpc].hasSchema ? SCHEMA_REQUEST_BYTES_MAX : ADMIN_REQUEST_BYTES_MAX
+    if (bytes.length > bytesMax) throw new Error(`it exceeds ${bytesMax} bytes`)
     const request = JSON.parse(bytes.toString(), (key, value: unknown) => {
       // The calls between nodes and the stored records give these names a meaning.
       if (key === '$n' || key === '$m') throw new Error(`the name ${key} is reserved`)

@@ -16,3 +16,21 @@ export function parseRejection(error: unknown): { code: RejectionCode; text: str
   const code = CODES.find((one) => error.message.startsWith(`${one}: `))
   return code && { code, text: error.message.slice(code.length + 2) }
 }
+
+/**
+ * An error of the schema registry. `code` is Confluent's: the HTTP status, or the status and two more digits. Our client
+ * sees 404 as `not-found`, 409 and a forbidden change (42205, 42206) as `conflict`, and the others as `invalid-argument`.
+ */
+export function registryError(code: number, text: string): ControllerError {
+  const message = `${text} (error ${code})`
+  if (String(code).startsWith('404')) return rejection('not-found', message)
+  if ([409, 42205, 42206].includes(code)) return rejection('conflict', message)
+  return new ControllerError('invalid-argument', message)
+}
+
+/** Undefined for any other error. */
+export function parseRegistryError(error: unknown): { code: number; text: string } | undefined {
+  if (!(error instanceof ControllerError)) return undefined
+  const [, text, code] = /^(.*) \(error (\d+)\)$/s.exec(parseRejection(error)?.text ?? error.message) ?? []
+  return text === undefined ? undefined : { code: Number(code), text }
+}
