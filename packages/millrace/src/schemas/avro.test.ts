@@ -50,6 +50,9 @@ test('avro: values of every type survive encoding, also through a reference', ()
     price: 'AQI=',
     rest: { a: false, b: 0.5, c: 'NaN', d: '/w==' },
   })
+  assert.deepEqual(schema.encode(schema.toJson(payload)), payload)
+  const optional = avro(['null', 'long', 'boolean'])
+  assert.deepEqual(optional.encode('9007199254740993'), optional.encode(2n ** 53n + 1n))
   assert.throws(() => schema.encode({ ...value, ids: [1, 2n ** 63n] }), { path: '/ids/1' })
 })
 

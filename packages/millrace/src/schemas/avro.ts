@@ -73,7 +73,7 @@ function typeHook(schema: Schema, options: ForSchemaOptions): Type | undefined {
     const isAmbiguous = JAVASCRIPT_TYPES.some(
       (same) => branches.filter((b) => same.test(kindOf(b))).length > 1,
     )
-    return new (isAmbiguous ? WrappedUnion : PlainUnion)(branches as Schema, options)
+    return new (isAmbiguous ? WrappedUnion : PlainUnion)(branches as never, options)
   }
   const name = typeof schema === 'string' ? schema : (schema as { type?: unknown }).type
   if (typeof name !== 'string' || /^(record|error|enum|fixed|array|map)$/.test(name)) return undefined
@@ -179,6 +179,35 @@ function problemsReading(readerRoot: Type, writerRoot: Type): SchemaProblem[] {
   return [...new Set(compare(readerRoot, writerRoot, ''))]
 }
 
+/** Turns the strings that `toJson` makes of bytes and numbers back. What does not fit stays, for the error message. */
+function fromJson(type: Type, value: unknown): unknown {
+  const branches = branchesOf(type)
+  if (type.typeName === 'union:unwrapped') {
+    if (type.isValid(value)) return value
+    return (
+      branches!.map((branch) => fromJson(branch, value)).find((one) => one !== value && type.isValid(one)) ??
+      value
+    )
+  }
+  const kind = kindOf(type)
+  if (/bytes|fixed/.test(kind) && value instanceof Uint8Array) return Buffer.from(value)
+  if (typeof value === 'string') {
+    if (/bytes|fixed/.test(kind) && /^[\w+/]*={0,2}$/.test(value)) return Buffer.from(value, 'base64')
+    if (kind === 'long' && /^-?\d+$/.test(value)) return BigInt(value)
+    if (/float|double/.test(kind) && /^(NaN|-?Infinity)$/.test(value)) return Number(value)
+  }
+  if (typeof value !== 'object' || value === null || !/record|map|array|union/.test(kind)) return value
+  if (Array.isArray(value))
+    return kind === 'array' ? value.map((item) => fromJson((type as types.ArrayType).itemsType, item)) : value
+  const { fields, valuesType } = type as Partial<types.RecordType & types.MapType>
+  const members = Object.entries(value).map(([key, held]) => {
+    const inner =
+      fields?.find(({ name }) => name === key)?.type ?? branches?.find((one) => one.branchName === key)
+    return [key, (inner ?? valuesType) === undefined ? held : fromJson(inner ?? (valuesType as Type), held)]
+  })
+  return Object.fromEntries(members)
+}
+
 class AvroSchema implements ParsedSchema {
   readonly canonical: string
   readonly #type: Type
@@ -213,8 +242,10 @@ class AvroSchema implements ParsedSchema {
       throw new SchemaError({ path: pointerOf(path), reason })
     }
     return orSchemaError(() => {
-      this.#type.isValid(value, { errorHook })
-      return this.#type.toBuffer(value)
+      if (this.#type.isValid(value)) return this.#type.toBuffer(value)
+      const converted = fromJson(this.#type, value)
+      this.#type.isValid(converted, { errorHook })
+      return this.#type.toBuffer(converted)
     })
   }
 }

@@ -27,7 +27,7 @@ export interface ParsedSchema {
   decode(payload: Buffer): unknown
   /** Decodes to a value that `JSON.stringify` shows without loss. Throws `SchemaError`. */
   toJson(payload: Buffer): unknown
-  /** `message` is the name of a Protobuf message, by default the first. Throws `SchemaError`. */
+  /** Accepts what `decode` and `toJson` return. `message` is the name of a Protobuf message, by default the first. Throws `SchemaError`. */
   encode(value: unknown, options?: { readonly message?: string | undefined }): Uint8Array
   /** Only for Protobuf: the `FileDescriptorProto` in base64. */
   serialized?(): string

@@ -4,5 +4,5 @@ import type { Formats } from './format.ts'
 export const FORMATS: Formats = {
   AVRO: () => import('./avro.ts'),
   JSON: () => import('./json/index.ts'),
-  PROTOBUF: () => Promise.reject(new Error('Protobuf schemas are not supported.')),
+  PROTOBUF: () => import('./protobuf/index.ts'),
 }
