@@ -33,3 +33,33 @@ test('importing millrace and opening a store loads no foreign packages, no test 
       [],
     )
   }))
+
+test('a server that uses no schemas loads neither the registry, nor a format, nor its library', () =>
+  inDirectory(async (directory) => {
+    const program = `
+      import { registerHooks } from 'node:module'
+      const loaded = []
+      registerHooks({ load: (url, context, next) => { loaded.push(url); return next(url, context) } })
+      const { nodeHost, startServer } = await import(${JSON.stringify(`${SOURCE}server/index.ts`)})
+      const address = { host: '127.0.0.1', port: 0 }
+      const listen = { controller: address, segmentStore: address, http: { address, origins: [] } }
+      const server = await startServer({ host: nodeHost(), data: ${JSON.stringify(join(directory, 'data'))}, listen })
+      const post = async (path, body) => {
+        const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
+        const response = await fetch('http://127.0.0.1:' + server.httpAddress.port + path, request)
+        if (!response.ok) throw new Error(await response.text())
+      }
+      await post('/api/topics/default/orders/records', '{"records":[{"value":1}]}')
+      await post('/api/streams/default/orders/events', '2')
+      await server.close()
+      console.log(JSON.stringify(loaded))`
+    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program])
+    const loaded = JSON.parse(stdout) as string[]
+    ok(loaded.some((url) => url.endsWith('/kafka/partition/partition.ts')))
+    deepStrictEqual(
+      loaded.filter((url) =>
+        /\/src\/(schemas|controller\/registry)\/|\/node_modules\/(avsc|protobufjs)\//.test(url),
+      ),
+      [],
+    )
+  }))

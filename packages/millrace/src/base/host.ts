@@ -282,8 +282,25 @@ export interface Random {
   bytes(length: number): Buffer
 }
 
-/** Tells whether other processes on this machine are alive. */
+export interface ThreadOptions {
+  readonly heapBytesMax: number
+  onMessage(message: unknown): void
+  /** Called after the last message, unless `end` was called. */
+  onEnd(reason: Error): void
+}
+
+/** A worker thread. Messages are copied. */
+export interface Thread {
+  send(message: unknown): void
+  setKeepsAlive(keepsAlive: boolean): void
+  /** Also interrupts running code. */
+  end(): void
+}
+
+/** Tells whether other processes on this machine are alive, and starts threads. */
 export interface Processes {
+  /** Absent in simulations. */
+  startThread?(module: URL, options: ThreadOptions): Thread
   /** Gives a name to something that this process does until `end` is called. */
   begin(): Run
   /**

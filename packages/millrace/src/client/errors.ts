@@ -215,6 +215,8 @@ const SEGMENT_CODES: Readonly<Record<SegmentError['code'], ErrorCode>> = {
   'memory-full': 'memory-full',
   'quota-exceeded': 'quota-exceeded',
   'data-loss': 'data-loss',
+  'invalid-value': 'invalid-value',
+  'invalid-batch': 'invalid-value',
   'unknown-outcome': 'unknown-outcome',
   closed: 'closed',
 }
@@ -238,7 +240,8 @@ const CONTROLLER_CODES: Readonly<Partial<Record<ControllerError['code'], ErrorCo
 
 function fromControllerError(error: ControllerError, stream: string): MillraceError {
   const coded = parseRejection(error) ?? parseCodedMessage(error.message)
-  if (coded !== undefined) return new MillraceError(coded.code, coded.text, { stream, cause: error })
+  if (coded !== undefined && coded.code !== 'invalid-batch')
+    return new MillraceError(coded.code, coded.text, { stream, cause: error })
   const code = CONTROLLER_CODES[error.code] ?? 'internal'
   if (code === 'stream-not-found') return streamNotFound(stream)
   return new MillraceError(code, error.message, { stream, cause: error })

@@ -65,6 +65,7 @@ export interface ErrorDetails {
   readonly transaction?: string | undefined
   readonly pointer?: string | undefined
   readonly issues?: readonly ValueIssue[] | undefined
+  readonly event?: Uint8Array | undefined
   readonly bytesMax?: number | undefined
   readonly written?: number | undefined
   readonly cause?: unknown
@@ -106,6 +107,8 @@ export class MillraceError extends Error {
   declare readonly pointer?: string
   /** For `invalid-value` and `decode`: every problem that the schema reported. */
   declare readonly issues?: readonly ValueIssue[]
+  /** For `invalid-value` from the server, outside transactions and atomic writes: the encoded event that it refused. */
+  declare readonly event?: Uint8Array
   /** For `event-too-large`: the size limit, in bytes. */
   declare readonly bytesMax?: number
   /** For a `writeAll` that failed partway: the number of values that were stored. */
@@ -121,6 +124,7 @@ export class MillraceError extends Error {
     if (details.transaction !== undefined) this.transaction = details.transaction
     if (details.pointer !== undefined) this.pointer = details.pointer
     if (details.issues !== undefined) this.issues = details.issues
+    if (details.event !== undefined) this.event = details.event
     if (details.bytesMax !== undefined) this.bytesMax = details.bytesMax
     if (details.written !== undefined) this.written = details.written
   }
@@ -139,8 +143,8 @@ export function invalidArgument(problem: string, cause?: unknown): MillraceError
 
 export function partlyWritten(failure: MillraceError, stream: string, written: number): MillraceError {
   const problem = `writeAll() stored ${written} of its values in ${stream}, so retrying it would duplicate them. The rest failed: ${failure.message}`
-  const { code, issues, bytesMax } = failure
-  return new MillraceError(code, problem, { stream, written, issues, bytesMax, cause: failure })
+  const { code, issues, event, bytesMax } = failure
+  return new MillraceError(code, problem, { stream, written, issues, event, bytesMax, cause: failure })
 }
 
 export function invalidValue(stream: string, issues: readonly ValueIssue[], cause?: unknown): MillraceError {

@@ -360,7 +360,8 @@ export class StreamHandle<T> implements Stream<T> {
         const failure = asMillraceError(completion.error ?? error, this.name)
         if (written === 0 || !isMillraceError(failure)) throw failure
         // After other failures, more events may be stored than were acknowledged.
-        const isExact = failure.retryable || completion.error === undefined
+        const isExact =
+          failure.retryable || failure.code === 'invalid-value' || completion.error === undefined
         throw isExact ? partlyWritten(failure, this.name, written) : failure
       } finally {
         release?.()
@@ -669,8 +670,12 @@ export class StreamHandle<T> implements Stream<T> {
   /** Pravega's server silently drops the fields that Millrace has added to its protocol. */
   #checkSupported(
     policy: StreamPolicy,
-    { retentionPolicy, tiering, guaranteedBytesPerSecond }: StreamConfig,
+    { retentionPolicy, tiering, guaranteedBytesPerSecond, validate }: StreamConfig,
   ): void {
+    if ((policy.validate ?? 'off') !== 'off' && validate === undefined) {
+      const problem = `The server cannot validate events, and has set only the rest of the policy of ${this.name}. Upgrade it, or omit \`validate\``
+      throw new MillraceError('unsupported', problem, { stream: this.name })
+    }
     if (policy.guarantee && guaranteedBytesPerSecond === undefined) {
       const problem = `The server has no guarantees, and has set only the rest of the policy of ${this.name}. Upgrade it, or omit \`guarantee\``
       throw new MillraceError('unsupported', problem, { stream: this.name })
@@ -858,7 +863,7 @@ export class StreamHandle<T> implements Stream<T> {
       throw new MillraceError('internal', `The controller failed to create ${this.name}`, {
         stream: this.name,
       })
-    if (hasTwoLimits(policy) || hasTiering(policy) || policy.guarantee)
+    if (hasTwoLimits(policy) || hasTiering(policy) || policy.guarantee || policy.validate)
       this.#checkSupported(policy, await this.#metadata.config())
     return true
   }

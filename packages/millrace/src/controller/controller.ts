@@ -223,6 +223,7 @@ export function createController(options: ControllerOptions): Controller {
       retentionOfNew: options.retention?.ofNew,
       hasArchive: options.hasArchive === true,
       isCluster: options.isCluster === true,
+      isUpgraded: options.isUpgraded ?? ((): boolean => true),
     }),
     ...segmentQueries(scopes, streams, options),
     ...transactionCalls(scopes, transactions),
@@ -239,6 +240,7 @@ export function createController(options: ControllerOptions): Controller {
     clock: host.clock,
     containers: options.containers,
     retentionOfNew: options.retention?.ofNew,
+    isUpgraded: options.isUpgraded ?? ((): boolean => true),
     inUseSince: (stream) => transactions.firstEpoch(stream),
   })
   const autoScaler = autoScalerOf(options, scopes, streams)

@@ -15,11 +15,12 @@ import {
   type TopicCalls,
   type TopicKey,
   topicNameProblem,
+  VALIDATION_CONFIG,
 } from '../protocol/kafka/topics.ts'
 import { type KeyRange, overlap } from '../protocol/key-range.ts'
 import { murmur3OfText } from '../protocol/murmur3.ts'
 import { isInternalName, scopedName, type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
-import { settingsOf } from './calls/requests.ts'
+import { requireUpgradeFor, settingsOf } from './calls/requests.ts'
 import { CALL_CONCURRENCY } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
 import { NO_MAXIMUM } from './retention/decide.ts'
@@ -40,10 +41,11 @@ import {
   headOf,
   type StreamChange,
   type StreamRecord,
+  withAttributesPending,
 } from './stream/lifecycle.ts'
 import { areInSameContainer, bordersOf, cutAt, type Layout } from './stream/partitions.ts'
 import { refuse } from './stream/refusal.ts'
-import { attributesOf } from './stream/segment-worker.ts'
+import { firstAttributesOf } from './stream/segment-worker.ts'
 import type { StreamSegment } from './stream/segment.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 
@@ -55,6 +57,7 @@ export interface TopicParts {
   readonly clock: Clock
   readonly containers: number
   readonly retentionOfNew: RetentionPolicy | undefined
+  readonly isUpgraded: () => boolean
   /** See `Streams.truncate`. */
   inUseSince(stream: StreamName): number
 }
@@ -157,7 +160,9 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         },
         timestampAggregationTimeout: 0n,
         rolloverSizeBytes: 0n,
+        validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
       })
+      requireUpgradeFor(settings, parts.isUpgraded)
       const retentionPolicy =
         'retention.ms' in configs || !isDeleting(configs) ? policyOf(configs) : parts.retentionOfNew
       const topic = { ...(name !== stream && { name }), configs: storedOf(configs) }
@@ -184,11 +189,15 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         const isSame =
           isDeleting(configs) === isDeleting(before) && configs['retention.ms'] === before['retention.ms']
         const present = record.settings.retentionPolicy
-        const settings = {
-          ...record.settings,
+        const { validate, ...others } = record.settings
+        const settings: StreamRecord['settings'] = {
+          ...others,
           retentionPolicy: isSame ? present : policyOf(configs, present),
+          ...(configs[VALIDATION_CONFIG] === 'true' && { validate: validate ?? 'id' }),
         }
-        return { record: { ...record, settings, topic: { ...record.topic, configs: storedOf(configs) } } }
+        requireUpgradeFor(settings, parts.isUpgraded)
+        const base = settings.validate === validate ? record : withAttributesPending(record)
+        return { record: { ...base, settings, topic: { ...record.topic, configs: storedOf(configs) } } }
       }),
 
     addPartitions: ({ count, ...key }) =>
@@ -234,9 +243,9 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       })
       // Under the stream's lock, so that a deletion cannot miss it.
       await streams.hold(await scopeOf(key.scope), key.stream, (record) => {
-        const { tiering } = checked(key, record).settings
+        const tiering = firstAttributesOf(checked(key, record).settings)
         const name = partitionSegmentName(key, topic.partitions[partition]!.home, 'log')
-        return segments.createSegment(name, { tiering: tiering && attributesOf(tiering) })
+        return segments.createSegment(name, { tiering })
       })
       return { topic }
     },
@@ -425,13 +434,18 @@ function advanced(record: StreamRecord, offsets: ReadonlyMap<bigint, number>): M
   return cut
 }
 
-function configsOf({ topic, settings: { retentionPolicy } }: StreamRecord): Topic['configs'] {
+function configsOf({ topic, settings: { retentionPolicy, validate } }: StreamRecord): Topic['configs'] {
   const isByTime = retentionPolicy?.retentionType === RetentionType.TIME
-  return { ...topic?.configs, ...(isByTime && { 'retention.ms': String(retentionPolicy.retentionParam) }) }
+  return {
+    ...topic?.configs,
+    ...(isByTime && { 'retention.ms': String(retentionPolicy.retentionParam) }),
+    ...(validate && { [VALIDATION_CONFIG]: 'true' }),
+  }
 }
 
 /** Without what the stream's policy holds. */
-function storedOf(configs: Topic['configs']): Topic['configs'] {
+function storedOf(all: Topic['configs']): Topic['configs'] {
+  const { [VALIDATION_CONFIG]: _validation, ...configs } = all
   const { 'retention.ms': _, ...others } = configs
   return policyOf(configs) === undefined ? configs : others
 }

@@ -36,7 +36,7 @@ const ERROR_CODES: Readonly<Partial<Record<Code, ErrorCode>>> = {
   [Code.UNKNOWN_MEMBER_ID]: 'conflict',
   [Code.INVALID_TXN_STATE]: 'conflict',
   [Code.CORRUPT_MESSAGE]: 'decode',
-  [Code.INVALID_RECORD]: 'invalid-argument',
+  [Code.INVALID_RECORD]: 'invalid-value',
   [Code.INVALID_REQUEST]: 'invalid-argument',
   [Code.INVALID_TIMESTAMP]: 'invalid-argument',
   [Code.INVALID_TOPIC_EXCEPTION]: 'invalid-argument',
@@ -123,7 +123,7 @@ class Service implements TopicService {
       )
     if (compaction !== undefined && records.some(({ key }) => key === null))
       throw new KafkaError(
-        Code.INVALID_RECORD,
+        Code.INVALID_REQUEST,
         `Nothing was stored. ${name.topic} is compacted, so every record needs a key`,
       )
 

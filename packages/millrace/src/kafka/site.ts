@@ -6,6 +6,7 @@ import type { SegmentCalls } from '../client/wire/segment-calls.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { Validator } from '../protocol/schemas.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 
@@ -18,6 +19,7 @@ export interface Site {
   readonly segments: SegmentCalls
   readonly topics: TopicCall
   readonly tenants: Tenants
+  readonly validator: Validator
   /** Undefined on a single server. */
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */

@@ -45,3 +45,29 @@ export interface SchemaProblem {
 export function subjectOf(stream: string): string {
   return `${stream}-value`
 }
+
+/** The events of one append or batch for a stream that validates. */
+export interface EventsToCheck {
+  /** `scope/stream` */
+  readonly stream: string
+  readonly validate: Exclude<Validation, 'off'>
+  /** The events with their headers, as a segment stores them. */
+  readonly data: readonly Buffer[]
+  /** For each event, the value of its Kafka header with the schema's id, if it has one. */
+  readonly headers?: readonly (Buffer | undefined)[] | undefined
+}
+
+export interface InvalidEvent {
+  /** Its position in the batch. Undefined if the batch is refused as a whole. */
+  readonly index: number | undefined
+  /** Completes "The event ...". */
+  readonly reason: string
+}
+
+/** Checks events against the versions of their stream's subject. */
+export interface Validator {
+  /** True if all events are valid, and that can be told at once. Otherwise call `check`. */
+  accepts(events: EventsToCheck): boolean
+  /** The first `problemsMax` invalid events, in order. The data must not change meanwhile. Rejects if the registry is unavailable. */
+  check(events: EventsToCheck, problemsMax: number): Promise<readonly InvalidEvent[]>
+}

@@ -1,4 +1,5 @@
 /** Ids of the attributes that Pravega's servers give each segment: sixteen bytes, as latin1 characters. */
+import type { Validation } from './schemas.ts'
 
 /** The id of one of Pravega's own attributes: Long.MIN, then a small number. */
 function coreAttribute(number: number): string {
@@ -25,3 +26,7 @@ export const ARCHIVE_AFTER = 'millrace-archive'
 export const NEVER = -1
 /** Millrace's own: the milliseconds for which archived events also stay in the local log. */
 export const KEEP_LOCAL = 'millrace-keeploc'
+
+/** Millrace's own: what is checked of each new event, as an index into `VALIDATIONS`. Absent for `off`. */
+export const VALIDATE = 'millrace-validat'
+export const VALIDATIONS: readonly Validation[] = ['off', 'id', 'full']

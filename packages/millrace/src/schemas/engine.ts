@@ -2,16 +2,100 @@
  * How a server works with its clients' schemas. A schema or a value can be built to take any amount of time and memory, so
  * the work runs in a worker thread with limits. Get the engine with `(await import('../schemas/engine.ts')).engineOf(host)`.
  */
-import type { Host } from '../base/host.ts'
-import { inlineEngine, type SchemaEngine } from './jobs.ts'
+import { type Deferred, deferred } from '../base/deferred.ts'
+import type { Host, Thread, Timer } from '../base/host.ts'
+import { SchemaError } from './format.ts'
+import { inlineEngine, type Job, type JobAnswer, type SchemaEngine } from './jobs.ts'
 
 export type { DecodedPayload, SchemaEngine } from './jobs.ts'
+
+type EngineHost = Pick<Host, 'clock' | 'processes'>
+
+/**
+ * The time includes the start of the thread and the loading of a library, also on a busy machine. The heap is twice
+ * what 8 MiB of JSON can take, because `JSON.parse` cannot be interrupted.
+ */
+const LIMITS: Readonly<Record<'jobMs' | 'heapBytes' | 'idleMs', number>> = {
+  jobMs: 10_000,
+  heapBytes: 512 * 1024 * 1024,
+  idleMs: 30_000,
+}
+
+/** In the package, this code is in `code/`, and the thread has an entry point of its own. */
+const WORKER = import.meta.url.endsWith('.ts') ? './node-worker.ts' : '../schemas/node-worker.js'
 
 const engines = new WeakMap<Host['processes'], SchemaEngine>()
 
 /** The one engine of the host's process. It needs no closing. A simulated host has no threads, and runs the jobs inline. */
-export function engineOf(host: Pick<Host, 'clock' | 'processes'>): SchemaEngine {
-  const engine = engines.get(host.processes) ?? inlineEngine()
-  engines.set(host.processes, engine)
+export function engineOf(host: EngineHost): SchemaEngine {
+  const { processes } = host
+  const engine =
+    engines.get(processes) ?? (processes.startThread === undefined ? inlineEngine() : threadEngine(host))
+  engines.set(processes, engine)
   return engine
+}
+
+/** The thread starts with the first job and ends when it is idle. It is replaced if a job exceeds a limit. */
+export function threadEngine({ clock, processes }: EngineHost, limits: typeof LIMITS = LIMITS): SchemaEngine {
+  /** All have been sent. The first one is running. */
+  const jobs: { readonly job: Job; readonly outcome: Deferred<unknown> }[] = []
+  let thread: Thread | undefined
+  let timer: Timer | undefined
+
+  function watch(): void {
+    const [running] = jobs
+    timer?.cancel()
+    thread?.setKeepsAlive(running !== undefined)
+    // If this thread was blocked, the answer may be waiting already.
+    const expire = (): void =>
+      clock.defer(() => {
+        if (jobs[0] === running) replace(`it takes more than ${limits.jobMs / 1000} s`)
+      })
+    timer =
+      thread && clock.setTimer(running === undefined ? limits.idleMs : limits.jobMs, expire, { weak: true })
+  }
+
+  /** Fails the running job, if there is one. */
+  function replace(reason: string): void {
+    thread?.end()
+    thread = undefined
+    jobs.shift()?.outcome.reject(new SchemaError({ path: '', reason }))
+    for (const { job } of jobs) send(job)
+    watch()
+  }
+
+  function send(job: Job): void {
+    thread ??= processes.startThread!(new URL(WORKER, import.meta.url), {
+      heapBytesMax: limits.heapBytes,
+      onMessage(message) {
+        const [answer, { outcome }] = [message as JobAnswer, jobs.shift()!]
+        if ('problem' in answer) outcome.reject(new SchemaError(answer.problem))
+        else outcome.resolve(answer.result)
+        watch()
+      },
+      onEnd: (error) =>
+        replace(
+          'code' in error && error.code === 'ERR_WORKER_OUT_OF_MEMORY'
+            ? `it needs more than ${limits.heapBytes / 2 ** 20} MiB of memory`
+            : `the server's thread for schemas has failed: ${error.message}`,
+        ),
+    })
+    thread.send(job)
+  }
+
+  const call =
+    (name: Job['name']) =>
+    async <R>(...args: unknown[]): Promise<R> => {
+      const [job, outcome] = [{ name, args }, deferred<unknown>()]
+      send(job)
+      if (jobs.push({ job, outcome }) === 1) watch()
+      return (await outcome.promise) as R
+    }
+  return {
+    canonical: call('canonical'),
+    problemsReading: call('problemsReading'),
+    serialized: call('serialized'),
+    toJson: call('toJson'),
+    check: call('check'),
+  }
 }

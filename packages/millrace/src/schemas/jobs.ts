@@ -7,12 +7,14 @@ import { FORMATS } from './formats.ts'
 /** Values to check, packed so that they reach the thread in one piece. */
 export interface Payloads {
   readonly schemas: readonly ResolvedSchema[]
+  /** The schemas for `ANY_JSON`. The first gives the reason if none fits. */
+  readonly json: readonly ResolvedSchema[]
   readonly bytes: Uint8Array
   /** Three numbers per payload: its start and end in `bytes`, and the index of its schema or `ANY_JSON`. */
   readonly ranges: readonly number[]
 }
 
-/** The payload must fit one of the JSON schemas, of which there is at least one. The first gives the reason if none fits. */
+/** The payload must fit one of the schemas in `json`. */
 export const ANY_JSON = -1
 
 export interface PayloadProblem extends SchemaProblem {
@@ -38,6 +40,17 @@ export interface SchemaEngine {
   /** The first `problemsMax` payloads that do not fit, in order. */
   check(payloads: Payloads, problemsMax: number): Promise<readonly PayloadProblem[]>
 }
+
+/** A call of the engine, on its way to the thread. */
+export interface Job {
+  readonly name: keyof SchemaEngine
+  readonly args: readonly unknown[]
+}
+
+export type JobAnswer = { readonly result: unknown } | { readonly problem: SchemaProblem }
+
+/** The limit of an event. It bounds the memory of decoding. */
+const PAYLOAD_BYTES_MAX = 8 * 1024 * 1024
 
 /** Compiled code makes even a short schema take about this much memory, relative to the text of a long one. */
 const SCHEMA_WEIGHT_MIN = 4096
@@ -71,19 +84,20 @@ export function inlineEngine(): SchemaEngine {
         }
       })
     },
-    async check({ schemas, bytes, ranges }, problemsMax) {
+    async check({ schemas, json, bytes, ranges }, problemsMax) {
       const all: ParsedSchema[] = []
       for (const schema of schemas) all.push(await parsed(schema))
-      const json = all.filter((_, index) => schemas[index]!.schemaType === 'JSON')
+      // Most values fit the newest version, so the others are compiled only when they are needed.
+      const tried = json.length === 0 ? [] : [await parsed(json[0]!)]
       const buffer = bufferOf(bytes)
       const problems: PayloadProblem[] = []
       for (let at = 0; at < ranges.length && problems.length < problemsMax; at += 3) {
         const payload = buffer.subarray(ranges[at], ranges[at + 1])
         const isAny = ranges[at + 2] === ANY_JSON
-        const problem = check((isAny ? json[0] : all[ranges[at + 2]!])!, payload)
-        if (problem === undefined) continue
-        if (isAny && json.some((older, index) => index > 0 && check(older, payload) === undefined)) continue
-        problems.push({ index: at / 3, ...plain(problem) })
+        let problem = check((isAny ? tried[0] : all[ranges[at + 2]!])!, payload)
+        for (let nth = 1; problem !== undefined && nth < (isAny ? json.length : 0); nth++)
+          if (check((tried[nth] ??= await parsed(json[nth]!)), payload) === undefined) problem = undefined
+        if (problem !== undefined) problems.push({ index: at / 3, ...plain(problem) })
       }
       return problems
     },
@@ -92,6 +106,7 @@ export function inlineEngine(): SchemaEngine {
 
 /** A value can be nested deeply enough to overflow the stack. */
 function check(schema: ParsedSchema, payload: Buffer): SchemaProblem | undefined {
+  if (payload.length > PAYLOAD_BYTES_MAX) return { path: '', reason: 'it is larger than 8 MiB' }
   try {
     return schema.check(payload)
   } catch (error) {

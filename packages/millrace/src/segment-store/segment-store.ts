@@ -81,6 +81,8 @@ export class SegmentStore {
   readonly readDurations: Histogram = new Histogram()
   /** Appends that the connections rejected for lack of disk space or memory. */
   rejectedAppends = 0
+  /** Events of any protocol that were refused because they failed their stream's `validate`. */
+  invalidEvents = 0
   /** Called when `diskSpace` may have changed. */
   onDiskSpace: () => void = () => undefined
   /** In a cluster: the containers that are on their way to or from this node. Requests for them wait. */

@@ -51,6 +51,7 @@ import type { Measures, Server } from './running.ts'
 import { CONTROLLER_ADDRESS, STORE_ADDRESS } from './locate.ts'
 import { listenForRequests, socketFiles, startHolding } from './socket-files.ts'
 import { LOCAL_ISSUER, StreamTokens } from './stream-tokens.ts'
+import { validatorOf } from './validator.ts'
 
 export { CONTROLLER_ADDRESS, STORE_ADDRESS } from './locate.ts'
 export type { ServerEvent } from './events.ts'
@@ -295,7 +296,9 @@ async function start(options: ServerOptions): Promise<Server> {
       if (failure !== undefined) onEvent({ kind: 'container-shut', container: id, error: failure })
     const groupReplicas = new GroupReplicas(host, new Locations(STORE_ADDRESS))
     const readers = new ReaderWatch(host, groupReplicas)
+    const validator = validatorOf(host, () => forLocal)
     const segmentServer = await startSegmentServer({
+      validator,
       host,
       store,
       admission,
@@ -338,7 +341,16 @@ async function start(options: ServerOptions): Promise<Server> {
         if (closed !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
         const transactionMsMax = transactionLimits(options.transactions).leaseMsMax
         const { tenants } = admission
-        const site = { host, store, segments, topics: control.topics, tenants, transactionMsMax, onFailure }
+        const site = {
+          host,
+          store,
+          segments,
+          topics: control.topics,
+          tenants,
+          validator,
+          transactionMsMax,
+          onFailure,
+        }
         return openBroker(site, node, kafkaAddress)
       })())
     /** Without `guard`, the caller has all rights. */

@@ -17,7 +17,7 @@ import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { hostname, uptime } from 'node:os'
-import { isMainThread } from 'node:worker_threads'
+import { isMainThread, Worker } from 'node:worker_threads'
 import type { Processes, RunState } from '../host.ts'
 import { nodeRandom } from './random.ts'
 
@@ -34,6 +34,24 @@ const running = new Set<string>()
 const gone = new Set<string>()
 
 export const nodeProcesses: Processes = {
+  startThread(module, options) {
+    // At the limit, Node adds 16 MiB to let the thread end. If one collection promotes more, V8 aborts the whole process.
+    const resourceLimits = {
+      maxOldGenerationSizeMb: options.heapBytesMax / 2 ** 20,
+      maxYoungGenerationSizeMb: 12,
+    }
+    // The application's flags, such as `--input-type` or `--import`, are not meant for this thread.
+    const worker = new Worker(module, { resourceLimits, execArgv: [] })
+    let reason = new Error('The thread has exited')
+    worker.on('error', (error: Error) => (reason = error))
+    worker.on('message', (message) => options.onMessage(message))
+    worker.on('exit', () => options.onEnd(reason))
+    return {
+      send: (message) => worker.postMessage(message, []),
+      setKeepsAlive: (keepsAlive) => (keepsAlive ? worker.ref() : worker.unref()),
+      end: () => void worker.removeAllListeners('message').removeAllListeners('exit').terminate(),
+    }
+  },
   begin() {
     const name = `${processName()}.${++runs}`
     running.add(name)

@@ -24,6 +24,7 @@ export interface PolicyOptions {
   readonly archiveAfter?: number | 'never' | 'default'
   readonly keepLocal?: number | 'default'
   readonly guarantee?: number | 'none'
+  readonly validate?: StreamPolicy['validate']
   readonly tag?: readonly string[]
 }
 
@@ -74,6 +75,12 @@ export function addPolicyOptions(command: Command): Command {
         'write rate that each segment gets on a busy server, such as 2MB/s; none removes it',
         orNone(parseBytesPerSecond),
       ),
+    )
+    .addOption(
+      new Option(
+        '--validate <mode>',
+        "reject events that lack the id of one of the stream's schemas, or also do not fit it",
+      ).choices(['off', 'id', 'full']),
     )
     .addOption(
       new Option(
@@ -144,7 +151,7 @@ export function tieringOf(options: PolicyOptions, present: Tiering = {}): Tierin
 export function policyOf(options: PolicyOptions): StreamPolicy {
   const scaling = scalingOf(options)
   const retention = retentionOf(options)
-  const { guarantee } = options
+  const { guarantee, validate } = options
   return {
     ...(scaling === undefined ? {} : { scaling }),
     ...(retention === undefined ? {} : { retention }),
@@ -153,6 +160,7 @@ export function policyOf(options: PolicyOptions): StreamPolicy {
     ...(guarantee !== undefined && {
       guarantee: guarantee === 'none' ? null : { bytesPerSecond: guarantee },
     }),
+    ...(validate !== undefined && { validate }),
   }
 }
 

@@ -259,6 +259,7 @@ function showInfo(info: StreamInfo): string {
     ...(policy.guarantee
       ? [['guarantee', `${showRate(policy.guarantee.bytesPerSecond)} for each segment`]]
       : []),
+    ...(policy.validate === undefined ? [] : [['validate', policy.validate]]),
     ...(policy.tags === undefined ? [] : [['tags', tagsOf(policy.tags).join(', ')]]),
     ['head', info.head],
     ['tail', info.tail],

@@ -9,7 +9,8 @@ import {
   type StreamConfig,
   type TieringPolicy,
 } from '../../protocol/controller/messages.ts'
-import { NEVER } from '../../protocol/segment-attributes.ts'
+import type { Validation } from '../../protocol/schemas.ts'
+import { NEVER, VALIDATIONS } from '../../protocol/segment-attributes.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 
@@ -46,6 +47,12 @@ export interface StreamPolicy {
    * Pravega server rejects it with `unsupported`.
    */
   readonly guarantee?: Guarantee | null | undefined
+  /**
+   * What the server checks of each new event, from any client. With `id`, it must begin with the id of a version of the
+   * subject `STREAM-value`. With `full`, it must also fit that version, or be plain JSON that fits one. Other events are
+   * rejected with `invalid-value`. The default is `off`. A Pravega server rejects it with `unsupported`.
+   */
+  readonly validate?: Validation | undefined
 }
 
 /** A minimum write rate, averaged over 10 s. What a segment does not use goes to others. */
@@ -113,7 +120,10 @@ export function checkPolicy(policy: StreamPolicy): void {
     tags: true,
     tiering: true,
     guarantee: true,
+    validate: true,
   })
+  if (policy.validate !== undefined && !VALIDATIONS.includes(policy.validate))
+    throw invalidArgument(`\`validate\` must be 'off', 'id' or 'full', not ${String(policy.validate)}`)
 }
 
 const KILOBYTE = 1024
@@ -129,7 +139,7 @@ const BYTES_PER_SECOND = 32 * 1024 * KILOBYTE
 
 const DEFAULT_SCALING: Scaling = { bytesPerSecond: BYTES_PER_SECOND }
 
-/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering` and `guarantee`. */
+/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`, `guarantee` and `validate`. */
 export function configOf(
   policy: StreamPolicy,
   streamInfo: StreamConfig['streamInfo'],
@@ -148,6 +158,7 @@ export function configOf(
     rolloverSizeBytes: present?.rolloverSizeBytes ?? 0n,
     ...(policy.tiering !== undefined && { tiering: tieringPolicyOf(policy.tiering) }),
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond: guaranteedRateOf(policy.guarantee) }),
+    ...(policy.validate !== undefined && { validate: policy.validate }),
   }
 }
 
@@ -168,7 +179,7 @@ function show(config: StreamConfig): string {
 }
 
 export function policyOf(config: StreamConfig): StreamPolicy {
-  const { scalingPolicy, retentionPolicy, tags, tiering, guaranteedBytesPerSecond = 0n } = config
+  const { scalingPolicy, retentionPolicy, tags, tiering, guaranteedBytesPerSecond = 0n, validate } = config
   const retention = retentionOf(retentionPolicy)
   return {
     scaling: scalingOf(scalingPolicy),
@@ -176,6 +187,7 @@ export function policyOf(config: StreamConfig): StreamPolicy {
     ...(tags === undefined || tags.tag.length === 0 ? {} : { tags: tagsFrom(tags.tag) }),
     ...(hasTiering({ tiering }) && { tiering: tieringOf(tiering) }),
     ...(guaranteedBytesPerSecond > 0n && { guarantee: { bytesPerSecond: Number(guaranteedBytesPerSecond) } }),
+    ...((validate === 'id' || validate === 'full') && { validate }),
   }
 }
 

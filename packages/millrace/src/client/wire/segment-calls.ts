@@ -37,6 +37,9 @@ export type SegmentErrorCode =
   | 'memory-full'
   | 'quota-exceeded'
   | 'data-loss'
+  /** See `MessageCode`. */
+  | 'invalid-value'
+  | 'invalid-batch'
   | 'unknown-outcome'
   | 'closed'
 

@@ -27,6 +27,11 @@ export class Completion {
     return this.#pending === 0
   }
 
+  /** Whether both belong to one call, or to one `Writer`. */
+  hasCallerOf(other: Completion): boolean {
+    return other === this || (this.#onFailed !== undefined && this.#onFailed === other.#onFailed)
+  }
+
   /** Adds an event to wait for. */
   add(): void {
     this.#pending++

@@ -164,6 +164,29 @@ export class EventQueue {
   acknowledge(eventNumber: number): number {
     const endNumber = eventNumber + 1
     this.#succeedUntil(endNumber)
+    return this.#removeUntil(endNumber)
+  }
+
+  /**
+   * Fails the first event, which the store has refused, and those of the same caller that follow it. The events of other
+   * callers are sent again. Returns the size of the failed ones.
+   */
+  failFirst(errorOf: (event: Uint8Array) => Error): number {
+    const { slab, start, firstNumber } = this.#batches[0]!
+    const at = start + EVENT_HEADER_BYTES
+    const error = errorOf(Buffer.from(slab.bytes.subarray(at, at + slab.bytes.readInt32BE(start + 4))))
+    const mask = this.#completions.length - 1
+    const first = this.#completions[firstNumber & mask]!
+    let number = firstNumber
+    for (; number < this.#nextNumber && first.hasCallerOf(this.#completions[number & mask]!); number++) {
+      this.#completions[number & mask]!.fail(error, 1)
+      this.#completions[number & mask] = undefined
+    }
+    this.rewind()
+    return this.#removeUntil(number)
+  }
+
+  #removeUntil(endNumber: number): number {
     let bytes = 0
     let done = 0
     while (done < this.#batches.length && this.#firstNumberOf(done + 1) <= endNumber) {

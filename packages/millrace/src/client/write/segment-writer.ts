@@ -7,7 +7,7 @@
  * - the connection breaks. A new session starts.
  * - the store has advised another connection, and nothing is in flight. A new session starts.
  * - the segment is sealed or deleted. The owner moves pending events to its successors.
- * - the store rejects an append for another reason. Queued events fail. The store acknowledges everything that it
+ * - the store rejects an append for another reason. The owner fails queued events. The store acknowledges everything that it
  *   stored before it sends a rejection.
  */
 import { assert } from '../../base/assert.ts'
@@ -62,7 +62,7 @@ export interface SegmentWriterOwner {
    */
   onEnded(writer: SegmentWriter, outcome: { readonly isOutcomeUnknown: boolean }): void
   /**
-   * The queued events will not be sent, so the owner fails them. `isOutcomeUnknown` means that an earlier session sent
+   * The owner fails the queued events. Those that it leaves in the queue are sent again. `isOutcomeUnknown` means that an earlier session sent
    * some without getting a response.
    */
   onFailed(writer: SegmentWriter, error: Error, outcome: { readonly isOutcomeUnknown: boolean }): void

@@ -179,10 +179,14 @@ export class StreamWriter {
           void this.#replace(ended, segment)
         },
         onFailed: (failed, error, { isOutcomeUnknown }) => {
-          this.#failQueue(
-            failed.queue,
-            isOutcomeUnknown ? afterLostResponse(error, this.#metadata.stream) : error,
-          )
+          const { stream } = this.#metadata
+          if (isSegmentError(error, 'invalid-value') && failed.queue.events > 0)
+            return this.sink.free(
+              failed.queue.failFirst(
+                (event) => new MillraceError('invalid-value', error.message, { stream, event, cause: error }),
+              ),
+            )
+          this.#failQueue(failed.queue, isOutcomeUnknown ? afterLostResponse(error, stream) : error)
           if (isSegmentError(error, 'data-loss')) void this.#leaveCorrupt(failed, segment)
         },
       })

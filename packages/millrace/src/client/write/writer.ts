@@ -2,7 +2,7 @@
 import { dateOf } from '../../base/date.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { Completion } from './completion.ts'
-import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
+import { asMillraceError, invalidArgument, isMillraceError, storeClosed } from '../errors.ts'
 import { checkOptions, hasPlainKey } from '../options.ts'
 import type { KeyOption } from './event-pusher.ts'
 import type { EventSink } from './event-sink.ts'
@@ -17,6 +17,9 @@ import type { Wait } from '../wire/segment-calls.ts'
  *
  * After an event fails to be stored, every later `push` and `flush` rejects, so a gap cannot go unnoticed. Create a new
  * writer to continue. `close()` flushes, and rejects with the failure unless a flush has already reported it.
+ *
+ * If the server rejects an event with `invalid-value`, the events queued after it for the same segment fail too. The writer
+ * is usable again once `flush()` has reported that.
  */
 export interface Writer<T> extends Closeable {
   /**
@@ -67,12 +70,15 @@ export class EventWriter<T> implements Writer<T> {
   /** The first failure. It is set immediately, so that no event is pushed after a failed one. */
   #failure: Error | undefined
   readonly #onFailed = (error: Error): void => {
-    this.#failure ??= error
+    if (this.#failure === undefined || (isInvalidValue(this.#failure) && !isInvalidValue(error)))
+      this.#failure = error
   }
   /** Covers the events pushed since the last flush. */
   #pushed: Completion = new Completion(this.#onFailed)
   /** The last flush. Each flush chains only to the previous one, because thousands can pile up during an outage. */
   #flushed: Promise<void> = Promise.resolve()
+  /** Resolves when the events of all flushes are durable or have failed. */
+  #settled: Promise<unknown> = Promise.resolve()
   /** `flush` has already reported the failure. */
   #reported = false
   #closed: Promise<void> | undefined
@@ -130,14 +136,29 @@ export class EventWriter<T> implements Writer<T> {
     try {
       await orAborted(this.#durable(), signal)
     } catch (error) {
-      if (this.#failure === undefined) throw error
-      this.#reported = true
-      throw asMillraceError(this.#failure, this.#parts.stream)
+      const failure = this.#failure
+      if (failure === undefined) throw error
+      if (isInvalidValue(failure)) await this.#recover(failure, signal)
+      this.#reported = this.#failure === failure
+      throw asMillraceError(failure, this.#parts.stream)
     }
+  }
+
+  /** Waits for the events of the other segments first, so that none of them fails after the writer has gone on. */
+  async #recover(failure: Error, signal: Wait['signal']): Promise<void> {
+    this.#durable().catch(() => undefined)
+    await orAborted(this.#settled, signal)
+    if (this.#failure !== failure) return
+    this.#failure = undefined
+    this.#flushed = Promise.resolve()
+    // A failure ends the writer's time. The next event begins a new one.
+    this.#time?.close().catch(() => undefined)
+    this.#time = undefined
   }
 
   #durable(): Promise<void> {
     this.#flushed = Promise.all([this.#flushed, this.#pushed.done()]).then(() => undefined)
+    this.#settled = Promise.all([this.#settled, this.#pushed.stored()]).then(() => undefined)
     this.#pushed = new Completion(this.#onFailed)
     return this.#flushed
   }
@@ -151,6 +172,10 @@ export class EventWriter<T> implements Writer<T> {
       this.#parts.onClosed()
     }
   }
+}
+
+function isInvalidValue(error: Error): boolean {
+  return isMillraceError(error) && error.code === 'invalid-value'
 }
 
 /** A rejected promise that the caller may ignore. */

@@ -25,6 +25,8 @@ const CODES: Readonly<Record<SegmentErrorCode, ControllerErrorCode>> = {
   'not-empty': 'internal',
   invalid: 'internal',
   unsupported: 'internal',
+  'invalid-value': 'internal',
+  'invalid-batch': 'internal',
 }
 
 /** Any other error indicates a bug and is returned unchanged. */

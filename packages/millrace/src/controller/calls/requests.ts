@@ -12,7 +12,7 @@ import {
 } from '../../protocol/controller/messages.ts'
 import { FIXED_KEY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { NEVER } from '../../protocol/segment-attributes.ts'
+import { NEVER, VALIDATIONS } from '../../protocol/segment-attributes.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 import type { StreamSettings } from '../stream/lifecycle.ts'
@@ -35,6 +35,11 @@ export function settingsOf(config: StreamConfig): StreamSettings {
   )
   const guarantee = config.guaranteedBytesPerSecond ?? 0n
   check(guarantee >= 0n, `A guarantee is at least 0 bytes per second, not ${guarantee}`)
+  const { validate = 'off' } = config
+  check(
+    VALIDATIONS.some((one) => one === validate),
+    `\`validate\` is off, id or full, not ${validate.slice(0, 32)}`,
+  )
   const tags = config.tags?.tag ?? []
   check(tags.length <= TAGS_MAX, `A stream has at most ${TAGS_MAX} tags, not ${tags.length}`)
   for (const tag of tags)
@@ -50,7 +55,20 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     rolloverSizeBytes: config.rolloverSizeBytes,
     ...tieringOf(config.tiering),
     ...(guarantee > 0n && { guaranteedBytesPerSecond: guarantee }),
+    ...((validate === 'id' || validate === 'full') && { validate }),
   }
+}
+
+/** The previous release would store any event in such a stream. */
+export function requireUpgradeFor(
+  { validate }: Pick<StreamSettings, 'validate'>,
+  isUpgraded: () => boolean,
+): void {
+  if (validate !== undefined && !isUpgraded())
+    throw new ControllerError(
+      'unimplemented',
+      'Validation needs format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
+    )
 }
 
 /** An empty policy is not stored. */

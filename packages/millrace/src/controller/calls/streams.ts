@@ -24,7 +24,7 @@ import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } fr
 import { NEVER } from '../../protocol/segment-attributes.ts'
 import type { Aliases } from '../names/aliases.ts'
 import { NoTableError } from '../records/records.ts'
-import { settingsOf } from './requests.ts'
+import { requireUpgradeFor, settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
 import { type IncarnationGuard, isSwitched, type StreamRecord } from '../stream/lifecycle.ts'
@@ -63,6 +63,7 @@ export function streamCalls(
     retentionOfNew: RetentionPolicy | undefined
     hasArchive: boolean
     isCluster: boolean
+    isUpgraded: () => boolean
   },
 ): StreamCalls {
   const { aliases, tenants, transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
@@ -73,7 +74,9 @@ export function streamCalls(
         'unimplemented',
         "A cluster archives every stream, because its nodes keep no data. Set a duration instead of 'never'",
       )
-    return settingsOf(config)
+    const settings = settingsOf(config)
+    requireUpgradeFor(settings, parts.isUpgraded)
+    return settings
   }
 
   async function change<R>(
@@ -144,6 +147,7 @@ export function streamCalls(
         keepsScaling,
         keepsRetention,
         setsTiering,
+        setsValidate: config.validate !== undefined,
         setsGuarantee: config.guaranteedBytesPerSecond !== undefined,
         nowMs: clock.now(),
       } as const

@@ -72,6 +72,8 @@ export interface StreamSettings {
   readonly tiering?: TieringPolicy
   /** For each segment. */
   readonly guaranteedBytesPerSecond?: bigint
+  /** Absent for `off`. It reaches the segments together with the tiering policy. */
+  readonly validate?: 'id' | 'full'
 }
 
 export type StreamState =
@@ -116,7 +118,7 @@ export interface StreamRecord extends History {
   readonly truncatedAt: CutMap | undefined
   /** Only in records from versions without subscriber tables. They are migrated before any other work on the stream. */
   readonly subscribers?: readonly Subscriber[]
-  /** Some segments may still have an earlier tiering policy. It is not a state, which earlier versions could not read. */
+  /** Some segments may still have an earlier tiering policy or `validate`. It is not a state, which earlier versions could not read. */
   readonly isTieringPending?: true
   /** Absent unless Kafka's clients have used the stream. */
   readonly topic?: TopicRecord
@@ -156,8 +158,9 @@ interface Configuration {
   readonly keepsRetention?: boolean
   /** Otherwise the tiering policy is preserved, because Pravega's clients do not know it. */
   readonly setsTiering?: boolean
-  /** The same for the guarantee. */
+  /** The same for the guarantee, and for `validate`. */
   readonly setsGuarantee?: boolean
+  readonly setsValidate?: boolean
 }
 
 export type StreamUpdate =
@@ -450,14 +453,20 @@ function sealedBy(record: StreamRecord, epoch: number): readonly StreamSegment[]
   return (segmentsOfEpoch(record, epoch - 1) ?? []).filter(({ sealedIn }) => sealedIn === epoch)
 }
 
+/** Makes the existing segments get the attributes of the settings. */
+export function withAttributesPending(record: StreamRecord): StreamRecord {
+  // A corrupt history page must fail this call. As pending work, it would block every later one.
+  retainedSegments(record)
+  return { ...record, isTieringPending: true }
+}
+
 /** If the policy requires a different number of segments, the key space is repartitioned evenly, as in Pravega. */
 function configure(before: StreamRecord, event: Configuration & { nowMs: number }): StreamChange {
   if (before.state.kind === 'sealed')
     return refuse('sealed', 'The configuration of a sealed stream cannot change')
   const { nowMs, setsTiering = false } = event
-  // A corrupt history page must fail this call. As pending work, it would block every later one.
-  if (setsTiering) retainedSegments(before)
-  const record: StreamRecord = setsTiering ? { ...before, isTieringPending: true } : before
+  const { validate } = event.setsValidate === true ? event.settings : before.settings
+  const record = setsTiering || validate !== before.settings.validate ? withAttributesPending(before) : before
   const { tiering } = setsTiering ? event.settings : record.settings
   const { retentionPolicy } = event.keepsRetention === true ? record.settings : event.settings
   if (retentionPolicy !== undefined && !isDeleting(record.topic?.configs ?? {}))
@@ -470,6 +479,7 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
     ...event.settings,
     retentionPolicy,
     ...(tiering && { tiering }),
+    ...(validate && { validate }),
     ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
   }
   if (event.keepsScaling === true) {

@@ -54,11 +54,11 @@ export class PostponedWork {
     work: SegmentWork,
   ): Promise<void> {
     const key = keyOf({ scope, stream }, work)
-    const { rolloverSizeBytes, tiering } = settings
+    const { rolloverSizeBytes, tiering, validate } = settings
     const atMs = this.#clock.now()
     const postponed = {
       stream: { scope, stream },
-      settings: { rolloverSizeBytes, ...(tiering && { tiering }) },
+      settings: { rolloverSizeBytes, ...(tiering && { tiering }), ...(validate && { validate }) },
       work,
       atMs,
     }

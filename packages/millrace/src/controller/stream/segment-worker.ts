@@ -7,17 +7,18 @@ import {
   type SegmentCalls,
   unlessMissing,
 } from '../../client/wire/segment-calls.ts'
-import type { CutMap, TieringPolicy } from '../../protocol/controller/messages.ts'
+import type { CutMap } from '../../protocol/controller/messages.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
 import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
+import { VALIDATIONS } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long, type WireTiering } from '../../protocol/wire/commands.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Merge, SegmentWork, StreamSettings } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
 
-export type SegmentSettings = Pick<StreamSettings, 'rolloverSizeBytes' | 'tiering'>
+export type SegmentSettings = Pick<StreamSettings, 'rolloverSizeBytes' | 'tiering' | 'validate'>
 
 export class SegmentWorker {
   readonly #segments: SegmentCalls
@@ -30,15 +31,15 @@ export class SegmentWorker {
     const name = segmentNameOfId(stream.scope, stream.stream, work.id)
     switch (work.kind) {
       case 'create-segment':
-        // The segment has its tiering policy from the start, so no byte is archived against it.
+        // The segment has its attributes from the start, so no byte is archived against them, or stored unchecked.
         await this.#segments.createSegment(name, {
           ...segmentOptions(settings),
-          tiering: settings.tiering && attributesOf(settings.tiering),
+          tiering: firstAttributesOf(settings),
         })
         return
       // A deleted segment need not be changed.
       case 'set-tiering':
-        return unlessMissing(this.#segments.setTiering(name, attributesOf(settings.tiering)))
+        return unlessMissing(this.#segments.setTiering(name, attributesOf(settings)))
       case 'truncate-segment':
         return unlessMissing(this.#truncate(name, work.offset))
       case 'seal-segment':
@@ -62,9 +63,9 @@ export class SegmentWorker {
   }
 
   /** A later base gets the policy of the order log. */
-  setPartitionTiering(stream: StreamName, { tiering }: SegmentSettings, home: number): Promise<void> {
+  setPartitionTiering(stream: StreamName, settings: SegmentSettings, home: number): Promise<void> {
     return eachOfPartition(stream, home, (name) =>
-      unlessMissing(this.#segments.setTiering(name, attributesOf(tiering))),
+      unlessMissing(this.#segments.setTiering(name, attributesOf(settings))),
     )
   }
 
@@ -168,11 +169,17 @@ export function segmentOptions({ rolloverSizeBytes: bytes }: Pick<StreamSettings
   return { rolloverBytes: bytes <= Number.MAX_SAFE_INTEGER ? Number(bytes) : bytes }
 }
 
-export function attributesOf({
-  archiveAfterMs = LONG_MIN,
-  keepLocalMs = LONG_MIN,
-}: TieringPolicy = {}): WireTiering {
-  return { archiveAfter: archiveAfterMs, keepLocal: keepLocalMs }
+function attributesOf({ tiering, validate }: SegmentSettings): WireTiering {
+  return {
+    archiveAfter: tiering?.archiveAfterMs ?? LONG_MIN,
+    keepLocal: tiering?.keepLocalMs ?? LONG_MIN,
+    ...(validate && { validate: VALIDATIONS.indexOf(validate) }),
+  }
+}
+
+/** Undefined if a new segment needs none. */
+export function firstAttributesOf(settings: SegmentSettings): WireTiering | undefined {
+  return (settings.tiering ?? settings.validate) && attributesOf(settings)
 }
 
 /** A corrupt container must not block the change of the stream. */

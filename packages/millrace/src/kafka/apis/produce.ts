@@ -2,7 +2,7 @@
 import { orAborted } from '../../base/waiting.ts'
 import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
-import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { Code, InvalidRecordsError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { NO_BYTES } from '../partition/entries.ts'
 import type { Appended, Partition } from '../partition/partition.ts'
 import type { View } from '../partition/view.ts'
@@ -158,7 +158,8 @@ async function replyOf(call: Call, outcome: Outcome): Promise<PartitionReply> {
   } catch (error) {
     if ('appended' in outcome) noteFailure(call, outcome, error)
     const { errorCode, errorMessage } = call.failure(error, Code.NOT_LEADER_OR_FOLLOWER)
-    return { index, baseOffset: -1, errorCode: codeOf(call, errorCode), errorMessage }
+    const recordErrors = error instanceof InvalidRecordsError ? error.recordErrors : []
+    return { index, baseOffset: -1, errorCode: codeOf(call, errorCode), errorMessage, recordErrors }
   }
 }
 

@@ -3,6 +3,7 @@ import { isCompacted, isDeleting, type Topic } from '../../protocol/kafka/topics
 
 export const DEFAULT_CONFIGS = {
   'cleanup.policy': 'delete',
+  'confluent.value.schema.validation': 'false',
   'delete.retention.ms': '86400000',
   'max.compaction.lag.ms': '9223372036854775807',
   'max.message.bytes': '1048588',

@@ -17,6 +17,7 @@ import {
 } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
+import { validationOf } from '../../segment-store/wire/validation.ts'
 import { Changes } from '../site.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from './cleaner.ts'
@@ -24,6 +25,7 @@ import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
 import { Follower } from './follower.ts'
 import type { NewEntry, OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
+import { checkRecords } from './validation.ts'
 import type { Producer } from './state.ts'
 
 const COPY_BYTES = 4 * 1024 * 1024
@@ -116,6 +118,15 @@ export class Partition {
     // The producer must learn that a batch which it sends again is stored.
     if (refusal !== undefined && log.state.checkSequence(header) === undefined)
       throw new KafkaError(Code.POLICY_VIOLATION, refusal)
+    const validation = validationOf(log.entries.segment)
+    if (validation !== undefined && log.state.checkSequence(header) === undefined) {
+      for (let obstacle; (obstacle = this.#decompressed.obstacle(signal)) !== undefined; ) await obstacle
+      const checking = checkRecords(log.site, validation, batch)
+      if (checking !== undefined) {
+        this.#decompressed.hold(checking.bytes, checking.done)
+        await orAborted(checking.done, signal)
+      }
+    }
     if (isTransactional) this.#waiting.add(waiting)
     try {
       if (isTransactional && log.state.checkSequence(header) === undefined) {

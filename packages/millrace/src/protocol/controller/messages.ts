@@ -146,6 +146,8 @@ export interface StreamConfig {
   readonly hasArchive?: boolean | undefined
   /** For each segment. An update without it keeps the stream's guarantee, and 0 removes it. */
   readonly guaranteedBytesPerSecond?: bigint | undefined
+  /** A `Validation`. An update without it keeps the stream's setting. Responses omit `off`. */
+  readonly validate?: string | undefined
 }
 
 export const CreateStreamStatus = {

@@ -82,6 +82,16 @@ export class KafkaError extends Error {
   }
 }
 
+/** Some records of a batch do not fit the topic's schema (KIP-467). */
+export class InvalidRecordsError extends KafkaError {
+  readonly recordErrors: readonly { batchIndex: number; batchIndexErrorMessage: string }[]
+
+  constructor(message: string, recordErrors: InvalidRecordsError['recordErrors']) {
+    super(Code.INVALID_RECORD, message)
+    this.recordErrors = recordErrors
+  }
+}
+
 export function isKafkaError(error: unknown, code: Code): error is KafkaError {
   return error instanceof KafkaError && error.code === code
 }

@@ -138,3 +138,6 @@ export function isCompacted(configs: Topic['configs']): boolean {
 export function isDeleting(configs: Topic['configs']): boolean {
   return configs['cleanup.policy']?.includes('delete') ?? true
 }
+
+/** Confluent's topic config. It is true unless the stream's `validate` is `off`, and setting it turns `off` into `id`. */
+export const VALIDATION_CONFIG = 'confluent.value.schema.validation'

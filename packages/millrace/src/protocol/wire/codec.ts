@@ -201,7 +201,7 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
     read: (reader) => readList(reader, 27, readChunk),
   },
   tiering: {
-    size: (tiering) => (tiering === undefined ? 0 : TIERING_BYTES),
+    size: (tiering) => (tiering === undefined ? 0 : TIERING_BYTES + (tiering.validate === undefined ? 0 : 8)),
     write: writeTiering,
     read: readTiering,
   },
@@ -210,12 +210,14 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
 function writeTiering(target: Buffer, position: number, tiering: WireTiering | undefined): number {
   if (tiering === undefined) return position
   const afterTag = writeId64(target, position, TIERING_TAG)
-  return writeLong(target, writeLong(target, afterTag, tiering.archiveAfter), tiering.keepLocal)
+  const end = writeLong(target, writeLong(target, afterTag, tiering.archiveAfter), tiering.keepLocal)
+  return tiering.validate === undefined ? end : writeLong(target, end, tiering.validate)
 }
 
 function readTiering(reader: ByteReader): WireTiering | undefined {
   if (reader.left < TIERING_BYTES || reader.latin1(8) !== TIERING_TAG) return undefined
-  return { archiveAfter: reader.long(), keepLocal: reader.long() }
+  const tiering = { archiveAfter: reader.long(), keepLocal: reader.long() }
+  return reader.left < 8 ? tiering : { ...tiering, validate: reader.long() }
 }
 
 /**

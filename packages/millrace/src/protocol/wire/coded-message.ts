@@ -1,8 +1,15 @@
 /**
  * Error codes that Pravega's protocol lacks. Millrace prefixes them to the text of an `error-message`, as in
  * `disk-full: <text>`. A corrupt container adds the segment's readable range, as in `data-loss 0-4096: <text>`.
+ * `invalid-value` refuses the writer's first event that is not acknowledged, and `invalid-batch` a whole append.
  */
-export type MessageCode = 'disk-full' | 'memory-full' | 'quota-exceeded' | 'data-loss'
+export type MessageCode =
+  | 'disk-full'
+  | 'memory-full'
+  | 'quota-exceeded'
+  | 'data-loss'
+  | 'invalid-value'
+  | 'invalid-batch'
 
 /** The range of a segment that is still readable. The segment may have been longer. */
 export interface IntactPart {
@@ -23,9 +30,10 @@ export function codedMessage(code: MessageCode, text: string, intact?: IntactPar
 
 /** Undefined if the message begins with no code. */
 export function parseCodedMessage(message: string): CodedMessage | undefined {
-  const match = /^(disk-full|memory-full|quota-exceeded|data-loss)(?: (\d{1,15})-(\d{1,15}))?:\s*(.*)$/s.exec(
-    message,
-  )
+  const match =
+    /^(disk-full|memory-full|quota-exceeded|data-loss|invalid-value|invalid-batch)(?: (\d{1,15})-(\d{1,15}))?:\s*(.*)$/s.exec(
+      message,
+    )
   if (match === null) return undefined
   const [, code, start, end, text = ''] = match
   const intact = start === undefined ? undefined : { startOffset: Number(start), writeOffset: Number(end) }

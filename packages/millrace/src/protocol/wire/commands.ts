@@ -73,6 +73,8 @@ export interface WireChunk {
 export interface WireTiering {
   readonly archiveAfter: Long
   readonly keepLocal: Long
+  /** The attribute `VALIDATE` reaches segments the same way. Without a value it is removed. */
+  readonly validate?: Long
 }
 
 /** The value that a field of each type has in a message. */

@@ -1,17 +1,19 @@
 /**
  * The writers of one connection and their appends. An append is held while the log cannot tell yet whether the disk has
  * space for it, or until it is its tenant's turn. The connection then stops reading. While a transaction segment is
- * created, only its writer waits.
+ * created, only its writer waits. While appends are validated, the connection reads on, and later appends queue behind them.
  */
 import type { Turn } from '../../admission/tenants.ts'
-import { totalLength } from '../../base/received-bytes.ts'
+import { Fifo } from '../../base/queues.ts'
+import { cut, totalLength } from '../../base/received-bytes.ts'
 import { isTransactionSegment, userStreamOf } from '../../protocol/names.ts'
-import { ARCHIVE_AFTER, KEEP_LOCAL } from '../../protocol/segment-attributes.ts'
+import type { InvalidEvent, Validator } from '../../protocol/schemas.ts'
+import { ARCHIVE_AFTER, KEEP_LOCAL, VALIDATE } from '../../protocol/segment-attributes.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
 import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { poolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import { attributeOf, deletedSegment, type Segment } from '../state/segment.ts'
-import { APPEND_BYTES_MAX, CREATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
+import { APPEND_BYTES_MAX, CREATION_BYTES, OPERATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import type { RefusalCheck, RefusedWriters, WriteRefusal } from './refused-writers.ts'
@@ -25,6 +27,7 @@ import {
   wrongHostReply,
 } from './replies.ts'
 import { isFullFor, weightIn } from './disk-full.ts'
+import { bytesOfFirst, validationOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
 
@@ -45,8 +48,16 @@ export interface SharedByWriters {
   /** By segment and writer. When a writer is set up again, its earlier session takes no more appends. */
   readonly writers: Map<string, WriterSession>
   readonly refusedWriters: RefusedWriters
+  readonly validator: Validator
   /** See `SegmentServerOptions`. */
   readonly createTransactionSegment: (segment: string) => Promise<void>
+}
+
+interface CheckedAppend {
+  readonly session: WriterSession
+  readonly append: SessionAppend
+  /** Undefined until the check has ended. Empty if all events are valid. */
+  invalid: readonly InvalidEvent[] | undefined
 }
 
 export class Appends {
@@ -58,6 +69,8 @@ export class Appends {
   #held: { readonly session: WriterSession; readonly append: SessionAppend } | undefined
   /** An append that waits for its turn. */
   #queued: { readonly turn: Turn; readonly append: SessionAppend } | undefined
+  /** Appends that are being validated, and those that arrived after them. */
+  #checked = new Fifo<CheckedAppend>()
   /** Ids of writers for which the segment of a transaction is being created. */
   readonly #creating = new Set<string>()
   #closed = false
@@ -89,6 +102,11 @@ export class Appends {
     return this.#queued !== undefined
   }
 
+  /** Whether the next append is still being validated. */
+  get awaitCheck(): boolean {
+    return this.#checked.length > 0 && this.#checked.next!.invalid === undefined
+  }
+
   /** Whether the token of a writer has expired. */
   get needToken(): boolean {
     for (const session of this.#sessions.values()) if (!session.stillAuthorized()) return true
@@ -103,7 +121,7 @@ export class Appends {
   /** Submits the append that has waited. False if there is none. */
   submitHeld(): boolean {
     const held = this.#held
-    if (held === undefined) return false
+    if (held === undefined) return this.#checked.length > 0 && this.#submitChecked()
     this.#held = undefined
     this.#submit(held.session, held.append)
     return true
@@ -115,6 +133,7 @@ export class Appends {
     this.#queued?.turn.end()
     this.#queued = undefined
     this.#held = undefined
+    this.#checked = new Fifo()
     for (const session of this.#sessions.values()) this.#forget(session)
   }
 
@@ -123,7 +142,7 @@ export class Appends {
     const container = this.#connection.store.containerOf(name)
     if (this.#connection.refuseIfFailed(container, requestId, name)) return
     // A writer's id is also the id of an attribute, which the writer would control without the right to `update`.
-    if (writerId === ARCHIVE_AFTER || writerId === KEEP_LOCAL)
+    if (writerId === ARCHIVE_AFTER || writerId === KEEP_LOCAL || writerId === VALIDATE)
       return this.#connection.reply(
         errorMessage(requestId, name, 'This writer id is reserved. Use a random UUID'),
       )
@@ -216,7 +235,7 @@ export class Appends {
       const isOvertaken = expectedOffset >= 0 && expectedOffset !== segment.length
       this.#connection.reportGroupWrite(segment.name, data, { isOvertaken })
     }
-    this.#schedule(session, {
+    this.#validate(session, {
       kind: 'append',
       segment,
       writerId: session.writerId,
@@ -227,6 +246,79 @@ export class Appends {
       data,
       length,
     })
+  }
+
+  #validate(session: WriterSession, append: SessionAppend): void {
+    const { validator } = this.#shared
+    // Appends of a sealed segment or an ended session are not stored anyway.
+    const check = session.hasEnded || append.segment.sealed ? undefined : validationOf(session.policySegment)
+    const isValid = check === undefined || validator.accepts({ ...check, data: append.data })
+    if (isValid && this.#checked.length === 0) return this.#schedule(session, append)
+    const connection = this.#connection
+    const checked: CheckedAppend = { session, append: withOwnData(append), invalid: undefined }
+    const bytes = append.length + OPERATION_BYTES
+    // A blocked flow submits nothing, so an append that only waits to be submitted must not count towards blocking it.
+    const settle = (invalid: readonly InvalidEvent[]): void => {
+      checked.invalid = invalid
+      connection.flow.charge('session', bytes)
+    }
+    this.#checked.push(checked)
+    if (isValid) return settle([])
+    connection.charge(bytes)
+    validator.check({ ...check, data: checked.append.data }, 1).then(
+      (invalid) => {
+        connection.charge(-bytes)
+        settle(invalid)
+        connection.proceed()
+      },
+      (error: unknown) => {
+        connection.charge(-bytes)
+        // The client connects again and resends the append.
+        connection.fail(error as Error)
+      },
+    )
+  }
+
+  #submitChecked(): boolean {
+    const checked = this.#checked.next!
+    const { session, append, invalid } = checked
+    if (invalid === undefined) return false
+    const { flow, isJava, isRust, store } = this.#connection
+    const { index, reason = '' } = invalid[0] ?? {}
+    const { eventNumber, eventCount, expectedOffset, data, length, requestId } = append
+    // Our client learns which event is invalid from the acknowledgement of those before it. Other appends are atomic.
+    const isDivisible = !isJava && !isRust && expectedOffset < 0 && index !== undefined && index < eventCount
+    if (session.container.failure?.code === 'moved') session.redirect(requestId)
+    else if (invalid.length === 0) this.#schedule(session, append)
+    else if (isDivisible && index > 0 && typeof eventNumber === 'number') {
+      const bytes = bytesOfFirst(index, data[0]!)
+      const last = eventNumber - eventCount + index
+      checked.invalid = [{ index: 0, reason }]
+      this.#schedule(session, {
+        ...append,
+        eventNumber: last,
+        eventCount: index,
+        data: cut(data, 0, bytes),
+        length: bytes,
+      })
+      return true
+    } else {
+      const which =
+        isDivisible || eventCount === 1
+          ? 'The event'
+          : index === undefined
+            ? 'An event'
+            : `Event ${index + 1} of ${eventCount}`
+      const refusal = {
+        code: isDivisible ? 'invalid-value' : 'invalid-batch',
+        text: `${which} ${reason}`,
+      } as const
+      if (this.#refuse(session, append, refusal, whileValidated(session.policySegment, refusal)))
+        store.invalidEvents++
+    }
+    this.#checked.shift()
+    flow.charge('session', -length - OPERATION_BYTES)
+    return true
   }
 
   #schedule(session: WriterSession, append: SessionAppend): void {
@@ -269,19 +361,27 @@ export class Appends {
     if (append.segment.sealed || append.segment.deleted) return session.append(append)
     const diskSpace = diskSpaceFor(connection.store, append)
     const refusal = storageRefusal(connection, append, diskSpace)
-    if (refusal !== undefined) this.#refuse(session, append, refusal, storageCheck(connection, append))
-    else if (diskSpace === 'open') session.append(append)
+    if (refusal !== undefined) {
+      if (this.#refuse(session, append, refusal, storageCheck(connection, append)))
+        connection.store.rejectedAppends++
+    } else if (diskSpace === 'open') session.append(append)
     else this.#held = { session, append: withOwnData(append) }
   }
 
-  /** The one way to refuse an append with a code and a message. `check` tells later whether the refusal still holds. */
-  #refuse(session: WriterSession, append: SessionAppend, refusal: WriteRefusal, check: RefusalCheck): void {
+  /** The one way to refuse an append with a code and a message. `check` tells later whether the refusal still holds. False if the append is ignored. */
+  #refuse(
+    session: WriterSession,
+    append: SessionAppend,
+    refusal: WriteRefusal,
+    check: RefusalCheck,
+  ): boolean {
     const { requestId, segment, expectedOffset } = append
     // Java's conditional writers do report an error message.
     const missesErrors = this.#connection.isJava && expectedOffset < 0
-    if (!missesErrors) session.refuse(append, codedReply(requestId, segment.name, refusal))
-    else if (session.refuse(append, wrongHostReply(requestId, segment.name)))
-      this.#shared.refusedWriters.add(writerKey(session), check)
+    if (!missesErrors) return session.refuse(append, codedReply(requestId, segment.name, refusal))
+    const isRefused = session.refuse(append, wrongHostReply(requestId, segment.name))
+    if (isRefused) this.#shared.refusedWriters.add(writerKey(session), check)
+    return isRefused
   }
 
   /** Why the segment cannot get a new writer, if state memory is full. A plain attribute with the writer's id does not count as one. */
@@ -352,4 +452,9 @@ function storageCheck(
 ): RefusalCheck {
   const append = { segment, writerId, length }
   return () => storageRefusal({ store, tenants, isInside }, append, diskSpaceFor(store, append))
+}
+
+function whileValidated(segment: Segment, refusal: WriteRefusal): RefusalCheck {
+  const before = segment.attributes.get(VALIDATE)
+  return () => (segment.attributes.get(VALIDATE) === before ? refusal : undefined)
 }

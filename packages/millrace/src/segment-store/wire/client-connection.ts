@@ -45,6 +45,8 @@ export interface ClientConnection {
   charge(bytes: number): void
   /** Pauses or resumes reading, according to the current state. */
   regulate(): void
+  /** Handles what has been waiting, also if the connection has not paused. */
+  proceed(): void
   fail(error: Error): void
   failAfterReply(error: Error): void
 }

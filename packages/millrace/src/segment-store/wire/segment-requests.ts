@@ -2,7 +2,7 @@
 import { transientSegmentName } from '../../protocol/names.ts'
 import { queryOfAttribute } from '../../protocol/segment-index.ts'
 import { randomUuid } from '../../protocol/uuid.ts'
-import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
+import { type AnyMessage, LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
 import {
   ARCHIVE_AFTER,
   CREATION_TIME,
@@ -11,6 +11,7 @@ import {
   ROLLOVER_BYTES,
   SCALE_RATE,
   SCALE_TYPE,
+  VALIDATE,
 } from '../../protocol/segment-attributes.ts'
 import { UpdateType } from '../state/attributes.ts'
 import type { Container } from '../container/container.ts'
@@ -20,6 +21,7 @@ import type { Request } from '../state/requests.ts'
 import { ITEMS_MAX, RUNS_OF_BATCH_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
 import type { AttributeValue, SegmentType } from '../state/operation.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
+import { policySegmentOf, validationOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
 
 /** Executes a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
@@ -138,6 +140,12 @@ function createTransient(
   const { requestId, parentSegment, writerId } = message
   const parent = container.find(parentSegment)
   if (parent === undefined) return missing(parentSegment, requestId)
+  if (validationOf(policySegmentOf(container, parent)) !== undefined)
+    return errorMessage(
+      requestId,
+      parentSegment,
+      'This stream validates its events, so an event may have at most 8 MiB',
+    )
   // Names would grow with each level.
   if (parent.type === 'transient')
     return errorMessage(requestId, parentSegment, 'The parts of a large event cannot have parts of their own')
@@ -175,6 +183,7 @@ function policyOf(message: Message<'create-segment' | 'update-segment-policy'>):
       : [
           { id: ARCHIVE_AFTER, value: tiering.archiveAfter },
           { id: KEEP_LOCAL, value: tiering.keepLocal },
+          { id: VALIDATE, value: tiering.validate ?? LONG_MIN },
         ]),
   ]
 }
@@ -286,6 +295,10 @@ function sourceProblem(
   sources: readonly string[],
 ): string | undefined {
   if (sources.length > ITEMS_MAX) return tooManyItems(sources.length)
+  // The controller merges only transactions, whose events were checked as they were written.
+  const segment = connection.isInside ? undefined : container.find(target)
+  if (segment !== undefined && validationOf(policySegmentOf(container, segment)) !== undefined)
+    return `The stream of ${target} validates its events, so clients cannot merge segments into it`
   const foreign = sources.find((source) => connection.store.containerOf(source) !== container)
   if (foreign === undefined) return undefined
   return `${foreign} is in another container than ${target}, so they cannot be merged`

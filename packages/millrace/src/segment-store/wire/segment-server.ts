@@ -2,6 +2,7 @@
 import type { AdmissionControl } from '../../admission/control.ts'
 import type { Address, Connection, Host } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
+import type { Validator } from '../../protocol/schemas.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { Authorizer } from './authorizer.ts'
 import { PausedConnections } from './paused-connections.ts'
@@ -60,6 +61,8 @@ export interface SegmentServerOptions {
   /** Creates the segment of a transaction when its first writer asks for it. Does nothing unless the transaction is open. */
   readonly createTransactionSegment?: (segment: string) => Promise<void>
   readonly groupWriters?: GroupWriters
+  /** Without it, an append to a stream that validates closes its connection. */
+  readonly validator?: Validator
 }
 
 export async function startSegmentServer(options: SegmentServerOptions): Promise<SegmentServer> {
@@ -73,6 +76,10 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
     paused: new PausedConnections(store.host.clock),
     createTransactionSegment: options.createTransactionSegment ?? (async () => undefined),
     groupWriters: options.groupWriters,
+    validator: options.validator ?? {
+      accepts: () => false,
+      check: () => Promise.reject(new Error('This store has no validator')),
+    },
     onClosed: (connection, reason) => {
       connections.delete(connection)
       if (reason !== undefined) options.onBroken?.(connection.remote, reason)

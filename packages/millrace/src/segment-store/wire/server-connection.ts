@@ -328,6 +328,10 @@ export class ServerConnection implements ClientConnection {
     void Promise.resolve().then(() => this.#handleFrames())
   }
 
+  proceed(): void {
+    if (!this.#closed) this.#handleFrames()
+  }
+
   /** On a slow link, the client's own keep-alives are stuck behind its large request. */
   #keepAliveWhile(isReceiving: boolean): void {
     if (!isReceiving) {
@@ -459,6 +463,11 @@ export class ServerConnection implements ClientConnection {
       const { writerId } = message
       const own = message.kind === 'append' ? withOwnData(message) : message
       this.#held = { message: () => own, mustWait: () => this.#appends.isCreatingFor(writerId) }
+      return
+    }
+    // The answer to a set-up must cover the writer's earlier appends.
+    if (message.kind === 'setup-append' && this.#appends.awaitCheck) {
+      this.#held = { message: () => message, mustWait: () => this.#appends.awaitCheck }
       return
     }
     if (this.store.moving.size > 0 && this.#holdIfMoving(message)) return

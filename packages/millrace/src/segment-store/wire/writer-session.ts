@@ -12,6 +12,7 @@ import type { Segment } from '../state/segment.ts'
 import { OPERATION_BYTES } from '../limits.ts'
 import type { LogError } from '../log/durable-log.ts'
 import { refusalReply, wrongHostReply } from './replies.ts'
+import { policySegmentOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
 
 export type SessionAppend = AppendRequest & { readonly requestId: string }
@@ -53,6 +54,8 @@ export class WriterSession implements Waiting {
   readonly container: Container
   /** Whether the segment holds the state of a reader group. */
   readonly isOfGroup: boolean
+  /** See `policySegmentOf`. */
+  readonly policySegment: Segment
   readonly counts: WriterCounts
   /** The last pooling advice that the client got for this writer. */
   connectionKey: string | undefined
@@ -100,6 +103,7 @@ export class WriterSession implements Waiting {
     this.segment = options.segment
     this.isOfGroup = groupOfSegment(options.segment.name) !== undefined
     this.container = options.container
+    this.policySegment = policySegmentOf(options.container, options.segment)
     this.#sealedBefore = options.segment.sealed
     this.#acknowledged = options.lastEventNumber
     this.#durable = options.lastEventNumber
@@ -153,7 +157,6 @@ export class WriterSession implements Waiting {
    */
   refuse(append: SessionAppend, reply: AnyMessage): boolean {
     if (!this.#takesMore()) return false
-    this.#connection.store.rejectedAppends++
     this.#expectAnswer(append, reply)
     return true
   }

@@ -252,6 +252,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   ],
   Errors: [
     gauge('store_failed', SERVER, '1 if the store has failed, for example in an fsync, and the server must restart', (s) => Number(s.server.store.failure !== undefined)),
+    counter('invalid_events_total', SERVER, "Events that failed their stream's `validate`, without those that were refused along with them", (s) => s.server.store.invalidEvents),
     counter('errors_total', ERROR, 'Errors by kind', (count) => count),
     gauge('shut_containers', SERVER, 'Quarantined containers, which reject writes, usually because of corruption', (s) => s.server.store.containers.filter(({ failure }) => failure !== undefined && failure.code !== 'moved').length),
     counter('corrupt_reads_total', SERVER, 'Reads that failed because stored events are corrupt', (s) => s.server.corruption.reads),

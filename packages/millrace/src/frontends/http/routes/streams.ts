@@ -65,6 +65,11 @@ const policyOf = (amount: Schema, segments: Schema): Schema =>
       type: ['object', 'null'],
       description: 'The write rate that each segment gets on a busy server. `null` removes it',
     },
+    validate: {
+      ...TEXT,
+      enum: ['off', 'id', 'full'],
+      description: "Whether new events must name a version of the stream's schema, or also fit it",
+    },
   })
 const POLICY = policyOf(POSITIVE, SEGMENTS)
 /** Pravega's clients and its REST API can store values that our own API refuses, such as 0. */

@@ -65,6 +65,7 @@ const REPLICAS = listOf(/^(\d+:\d+|\*)$/, 'PARTITION:BROKER, or *')
 
 const EFFECTIVE: Record<keyof typeof DEFAULT_CONFIGS, [Values, synonym?: string]> = {
   'cleanup.policy': [listOf(/^(compact|delete)$/, 'compact and delete'), 'log.cleanup.policy'],
+  'confluent.value.schema.validation': [BOOLEAN],
   'delete.retention.ms': [long(0), 'log.cleaner.delete.retention.ms'],
   'max.compaction.lag.ms': [long(1), 'log.cleaner.max.compaction.lag.ms'],
   'max.message.bytes': [int(0), 'message.max.bytes'],

@@ -565,6 +565,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional int64 guaranteedBytesPerSecond = 1003;
    */
   guaranteedBytesPerSecond?: bigint | undefined;
+
+  /**
+   * Ours: off, id or full. An update without it keeps the stream's setting.
+   *
+   * @generated from field: optional string validate = 1004;
+   */
+  validate?: string | undefined;
 };
 
 /**

@@ -1,0 +1,31 @@
+/** Which segments have their events checked against a schema. */
+import { primarySegmentName } from '../../protocol/names.ts'
+import type { EventsToCheck } from '../../protocol/schemas.ts'
+import { VALIDATE, VALIDATIONS } from '../../protocol/segment-attributes.ts'
+import type { Container } from '../container/container.ts'
+import type { Segment } from '../state/segment.ts'
+
+const EVENT_HEADER_BYTES = 8
+
+/** The segment with the stream's settings: the parent of a transaction's segment, or else the segment itself. */
+export function policySegmentOf(container: Container, segment: Segment): Segment {
+  return container.find(primarySegmentName(segment.name)) ?? segment
+}
+
+/** Undefined for `off`. */
+export function validationOf({
+  name,
+  attributes,
+}: Segment): Pick<EventsToCheck, 'stream' | 'validate'> | undefined {
+  const value = attributes.get(VALIDATE)
+  if (value === undefined) return undefined
+  const validate = VALIDATIONS[Number(value)] ?? 'off'
+  return validate === 'off' ? undefined : { stream: name.split('/', 2).join('/'), validate }
+}
+
+/** `data` begins with at least `count` whole events. */
+export function bytesOfFirst(count: number, data: Buffer): number {
+  let bytes = 0
+  for (let nth = 0; nth < count; nth++) bytes += EVENT_HEADER_BYTES + data.readUInt32BE(bytes + 4)
+  return bytes
+}
