@@ -22,10 +22,13 @@ import { needCollector, needPromtool, needStatsdExporter } from '../interop/moni
 import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
 import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
+import { needAvro, needBuf } from '../interop/schemas/references.ts'
 import { needMc, needMinio, needRclone } from '../interop/object-stores/servers.ts'
 import { needChromium } from '../interop/web/chromium.ts'
 
 export type PeerName =
+  | 'avro'
+  | 'buf'
   | 'chromium'
   | 'engines'
   | 'hadoop-s3a'
@@ -50,6 +53,8 @@ export type PeerName =
   | 'otel-collector'
 
 const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<unknown> }>> = {
+  avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
+  buf: { needs: 'npm', install: needBuf },
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: async () => void needChromium() },
   engines: { needs: 'JDK 17, Maven', install: needEngines },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },

@@ -104,6 +104,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['schema-registry'],
     steps: [['interop/schema-registry/run.ts']],
   },
+  'schema-verdicts': {
+    about: "our verdicts on the compatibility of schemas against Apache Avro's and buf's",
+    peers: ['avro', 'buf'],
+    steps: [['interop/schemas/verdicts.ts']],
+  },
   'connectors-core': {
     about: 'what all connectors share: cuts, transactions, errors, TLS and a cluster',
     peers: ['engines'],

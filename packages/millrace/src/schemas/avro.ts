@@ -65,7 +65,7 @@ const PlainUnion = withAnyDefault(avsc.types.UnwrappedUnionType)
 const WrappedUnion = withAnyDefault(avsc.types.WrappedUnionType)
 const JAVASCRIPT_TYPES = [/int|long|float|double/, /string|enum/, /bytes|fixed/, /record|map/]
 
-/** Accepts what Apache Avro accepts and `avsc` does not. */
+/** Follows the specification where `avsc` does not. */
 function typeHook(schema: Schema, options: ForSchemaOptions): Type | undefined {
   if (isLong(schema)) return LONG
   if (Array.isArray(schema)) {
@@ -75,6 +75,11 @@ function typeHook(schema: Schema, options: ForSchemaOptions): Type | undefined {
     )
     return new (isAmbiguous ? WrappedUnion : PlainUnion)(branches as never, options)
   }
+  // A full name sets the namespace of the type's aliases and members, whatever `namespace` says.
+  const named = schema as { name?: unknown; namespace?: unknown }
+  const namespace = /^(.*)\.[^.]*$/.exec(String(named.name))?.[1]
+  if (namespace !== undefined && namespace !== named.namespace)
+    return avsc.Type.forSchema({ ...named, namespace } as Schema, options)
   const name = typeof schema === 'string' ? schema : (schema as { type?: unknown }).type
   if (typeof name !== 'string' || /^(record|error|enum|fixed|array|map)$/.test(name)) return undefined
   return options.registry[`${options.namespace}.${name}`] ?? options.registry[name]

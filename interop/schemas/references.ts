@@ -1,0 +1,37 @@
+/** Installs and runs the programs whose verdicts on schemas ours are compared with. */
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import { needJava, startJava } from '../java.ts'
+import { needNodePackages } from '../programs.ts'
+
+const PROJECT = import.meta.dirname
+const RUN_MS_MAX = 300_000
+/** The status with which `buf` reports findings. */
+const FOUND = 100
+
+export function needAvro(): Promise<void> {
+  return needJava(PROJECT)
+}
+
+export function needBuf(): Promise<void> {
+  return needNodePackages(PROJECT)
+}
+
+/** Whether the reader can read the writer, for each line of `file`. */
+export async function askAvro(file: string): Promise<boolean[]> {
+  const verdicts: boolean[] = []
+  const onLine = (line: string) => void verdicts.push(line === 'COMPATIBLE')
+  await startJava('AvroVerdicts', [file], { project: PROJECT, onLine }).finish(RUN_MS_MAX)
+  return verdicts
+}
+
+export function buf(cwd: string, ...args: string[]): Buffer {
+  const command = join(PROJECT, 'node_modules/.bin/buf')
+  const { status, stdout, stderr } = spawnSync(command, args, {
+    cwd,
+    maxBuffer: 2 ** 28,
+    timeout: RUN_MS_MAX,
+  })
+  if (status !== 0 && status !== FOUND) throw new Error(`buf ${args.join(' ')} failed: ${String(stderr)}`)
+  return stdout
+}
