@@ -52,7 +52,11 @@ export function avroPair(random: Random): Pair<string> {
     const fields = Array.from({ length: random.integer(4) }, (_, index) => {
       const types = type(depth + 1, [...outer, both((side) => name[side].name)])
       const traits = mostlySame(() => ({
-        ...pick(random, [{ name: `f${index}` }, { name: `g${index}` }, { name: `g${index}`, aliases: [`f${index}`] }]),
+        ...pick(random, [
+          { name: `f${index}` },
+          { name: `g${index}` },
+          { name: `g${index}`, aliases: [`f${index}`] },
+        ]),
         hasDefault: random.integer(2) === 0,
       }))
       return both((side) => {
