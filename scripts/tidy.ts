@@ -55,7 +55,10 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
 
 /** Third-party packages, and the files that may import them. */
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
-  [/^@grpc\/|^@bufbuild\//, /\/(grpc[a-z-]*|gen\/.*|schemas\/protobuf\/.*|schemas\/verdicts)\.(test\.)?(ts|js)$/],
+  [
+    /^@grpc\/|^@bufbuild\//,
+    /\/(grpc[a-z-]*|gen\/.*|schemas\/protobuf\/.*|schemas\/verdicts)\.(test\.)?(ts|js)$/,
+  ],
   [/^avsc$/, /\/schemas\/avro[a-z-]*\.ts$/],
   [/^hash-wasm$/, /\/kafka\//],
   [/^re2js$/, /\/(kafka|schemas\/json)\//],
