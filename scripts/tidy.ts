@@ -18,7 +18,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   'segment-store': ['base', 'protocol', 'admission'],
   client: ['base', 'protocol'],
   web: ['client'],
-  controller: ['base', 'protocol', 'client'],
+  controller: ['base', 'protocol', 'client', 'schemas'],
   frontends: ['base', 'protocol', 'access', 'admission', 'client'],
   kafka: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'frontends'],
   cluster: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'controller'],

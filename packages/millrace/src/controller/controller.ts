@@ -43,6 +43,7 @@ import { withThrottledWrites } from './records/throttled-writes.ts'
 import { Records } from './records/records.ts'
 import { scopeCalls } from './calls/scopes.ts'
 import { withReplication } from './records/replicated-tables.ts'
+import { type LazyRegistry, lazyRegistry } from './registry/lazy.ts'
 import { retainableStreams } from './retention/retainable-streams.ts'
 import { retainedStreams } from './retention/retained-streams.ts'
 import { type GrowthSource, Retainer, type RetentionEvent } from './retention/retainer.ts'
@@ -207,14 +208,13 @@ export function createController(options: ControllerOptions): Controller {
   }
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
-  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets } = assemble(
-    parts,
-    queue,
-  )
+  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets, registry } =
+    assemble(parts, queue)
   const calls: ControllerService = {
     ...scopeCalls(scopes, streams),
     ...aliases.calls,
     ...sets.calls,
+    ...registry.calls,
     ...streamCalls(scopes, streams, {
       aliases,
       tenants,
@@ -477,6 +477,7 @@ function assemble(
   resolver: ResolverParts
   aliases: Aliases
   sets: Sets
+  registry: LazyRegistry
 } {
   const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
@@ -519,12 +520,15 @@ function assemble(
       onChange: (name, what) => retainer?.onChange(name, what),
     },
   })
+  const { isUpgraded = (): boolean => true } = options
   const names: Names = new Names({
     records: new Records(stored, { codec: NAMES_CODEC, cacheBytesMax: cacheBytesMax / 16 }),
     queue,
     streams,
-    isUpgraded: options.isUpgraded ?? ((): boolean => true),
+    isUpgraded,
   })
+  const openScope = (scope: string): Promise<ScopeTable | undefined> => scopes.open(scope)
+  const registry = lazyRegistry({ host, segments, queue, streams, isUpgraded, openScope })
   const { hasTable } = options
   const watermarks = new Watermarks({
     segments,
@@ -560,6 +564,7 @@ function assemble(
         capacity: streams,
       }),
       names,
+      registry,
       closing,
       clientTablesIn: options.tablesIn ?? (async () => []),
       onTenant: (scope, tenant) => tenants.onScope(scope, tenant),
@@ -612,7 +617,7 @@ function assemble(
     streams,
   })
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
-  return { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets }
+  return { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets, registry }
 }
 
 function wallTime(clock: Clock): StoreTime {

@@ -10,6 +10,7 @@ import { LISTED_NAMES_MAX } from './limits.ts'
 import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
 import { pagesOf, type RecordKey, type Records } from './records/records.ts'
+import type { LazyRegistry } from './registry/lazy.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
 import type { Tables } from './table/tables.ts'
@@ -51,6 +52,7 @@ export class Scopes {
   readonly #transactions: Transactions
   readonly #groups: Groups
   readonly #names: Names
+  readonly #registry: LazyRegistry
   readonly #records: Records<ScopeRecord>
   readonly #closing: AbortSignal
   readonly #deleteRest: (scope: string) => Promise<unknown>
@@ -67,6 +69,7 @@ export class Scopes {
       transactions: Transactions
       tables: Tables
       names: Names
+      registry: LazyRegistry
       clientTablesIn: (scope: string) => Promise<readonly string[]>
       /** Interrupts the deletion of scopes. */
       closing: AbortSignal
@@ -85,6 +88,7 @@ export class Scopes {
     this.tables = dependencies.tables
     this.clientTablesIn = dependencies.clientTablesIn
     this.#names = dependencies.names
+    this.#registry = dependencies.registry
     this.#records = records
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
@@ -270,8 +274,8 @@ export class Scopes {
     try {
       await this.#segments.deleteTable(open.table, { mustBeEmpty: true })
     } catch (error) {
-      if (isSegmentError(error, 'not-empty')) return false
-      throw error
+      if (!isSegmentError(error, 'not-empty')) throw error
+      return (await this.#registry.removeIfAlone(open)) && this.#deleteTable(open)
     }
     this.#streams.forgetScope(open)
     this.tables.forgetScope(open)

@@ -6,7 +6,9 @@ import { toArray } from '../../base/queues.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
 import type { AliasChange } from '../../protocol/aliases.ts'
+import { REGISTRY_CALLS } from '../../protocol/controller/admin.ts'
 import type { ReaderGroupConfiguration, StreamInfo } from '../../protocol/controller/messages.ts'
+import { ownerOfSubject, type SubjectName } from '../../protocol/controller/registry.ts'
 import {
   type CallContext,
   callByName,
@@ -173,6 +175,23 @@ export function resolving(
     return callByName(service, { ...call, request: { ...change, ifTarget } })
   }
 
+  /** The schemas of an alias are those of its target. */
+  async function onSchemas(
+    call: Call,
+    request: Partial<SubjectName & StreamName> & { scope: string },
+  ): Promise<object> {
+    const { scope, subject } = request
+    const owner = typeof subject === 'string' ? ownerOfSubject(subject) : undefined
+    const isOnStream = call.rpc === 'getStreamSchemas'
+    const stream = isOnStream ? request.stream : owner?.stream
+    const found =
+      stream !== undefined && names.mayHaveAny(scope) ? await resolve(call, { scope, stream }) : undefined
+    if (found?.record?.kind !== 'alias') return callByName(service, call)
+    const target = found.streams.at(-1)!
+    const change = isOnStream ? { stream: target } : { subject: target + owner!.suffix }
+    return callByName(service, { ...call, request: { ...request, ...change } })
+  }
+
   return serviceOf(async (rpc, request, context) => {
     const call = { rpc, request, context }
     const path = PATHS[rpc]
@@ -192,6 +211,7 @@ export function resolving(
       return onGroup(call, [{ scope, stream }])
     } else if (rpc === 'switchAlias' && (request as AliasChange).ifTarget === undefined)
       return onSwitch(call, request as AliasChange)
+    else if (rpc in REGISTRY_CALLS) return onSchemas(call, request as SubjectName)
     return callByName(service, call)
   })
 }

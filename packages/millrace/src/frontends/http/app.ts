@@ -20,6 +20,7 @@ import { eventRoutes } from './routes/events.ts'
 import { groupRoutes } from './routes/groups.ts'
 import { historyRoutes } from './routes/history.ts'
 import { monitoringRoutes } from './routes/monitoring.ts'
+import { registryRoutes } from './routes/registry.ts'
 import { scopeRoutes } from './routes/scopes.ts'
 import { sessionRoutes } from './routes/session.ts'
 import { setRoutes } from './routes/sets.ts'
@@ -47,6 +48,7 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   sessionRoutes,
   tokenRoutes,
   pravegaRoutes,
+  registryRoutes,
 ]
 
 /** A table key of 1 KiB, percent-encoded. */

@@ -63,7 +63,9 @@ export async function addOpenApi(app: FastifyInstance, cookie: string): Promise<
       info: {
         title: 'Millrace',
         version: '1',
-        description: 'Streams, events, reader groups and tables over HTTP.',
+        description:
+          'Streams, events, reader groups and tables over HTTP. Each scope also has a schema registry at `/registry/{scope}`, ' +
+          "with [Confluent's REST API](https://docs.confluent.io/platform/current/schema-registry/develop/api.html).",
       },
       components: {
         securitySchemes: {

@@ -204,7 +204,11 @@ export const CALL_RIGHTS: CallRights = {
   mayGroupRead: ({ scope, readerGroup }) => [right('read', groupResource(scope, readerGroup))],
   updateScope: administration,
   getScopeUsage: ({ scope }) => [right('describe', scopeResource(scope))],
-  registerSchema: schemas('write'),
+  // All subjects share the scope's ids, so choosing one is administration.
+  registerSchema: (request) => [
+    ...schemas('write')(request),
+    ...(request.id === undefined ? [] : [right('update', scopeResource(request.scope))]),
+  ],
   checkSchema: schemas('describe'),
   findSchema: schemas('describe'),
   // An id names no resource. The registry finds only what the caller's subjects have or refer to.

@@ -91,6 +91,15 @@ export interface StreamSchemas {
   readonly versions?: readonly (ResolvedSchema & Pick<Schema, 'references'> & VersionInfo)[]
 }
 
+/** Why a schema is incompatible with an earlier version. */
+export interface VersionProblem extends SchemaProblem {
+  readonly version: number
+}
+
+export function showProblem({ version, path, reason }: VersionProblem): string {
+  return `version ${version}${path === '' ? '' : ` at ${path}`}: ${reason}`
+}
+
 type Deleted = { readonly deleted?: boolean | undefined }
 type SettingsName = { readonly scope: string; readonly subject?: string | undefined }
 
@@ -100,7 +109,7 @@ export interface RegistryService {
   /** Returns the existing version if the subject has the schema. `id` and `version` need the mode `IMPORT`. Rejects with `conflict` (409) if the schema is incompatible. */
   registerSchema(request: SchemaRequest & { readonly id?: number | undefined; readonly version?: number | undefined }, call?: CallContext): Promise<SchemaVersion>
   /** Why `registerSchema` would find the schema incompatible. With `version`, compares it only with that one; -1 is the latest. */
-  checkSchema(request: SchemaRequest & { readonly version?: number | undefined }, call?: CallContext): Promise<{ readonly problems: readonly (SchemaProblem & { readonly version: number })[] }>
+  checkSchema(request: SchemaRequest & { readonly version?: number | undefined }, call?: CallContext): Promise<{ readonly problems: readonly VersionProblem[] }>
   /** The version of the subject that has this schema. */
   findSchema(request: SchemaRequest & Deleted, call?: CallContext): Promise<SchemaVersion>
   /** Needs a right on a subject that has the schema, or that refers to it. */

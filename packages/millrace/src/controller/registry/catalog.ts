@@ -1,0 +1,227 @@
+/**
+ * Stores the registry of a scope in the scope's table (docs/formats/metadata.md). Everything but the schemas' texts is
+ * kept in memory.
+ *
+ * A registration writes the highest id, then the schema, then the subject. Only the last write makes anything visible.
+ * So a crash skips an id, or leaves a schema that no version has. The retry uses that schema, or a deletion removes it.
+ */
+import type { Host } from '../../base/host.ts'
+import type { KeyedQueue } from '../../base/queues.ts'
+import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { ownerOfSubject, type SchemaSettings, type VersionInfo } from '../../protocol/controller/registry.ts'
+import { registryError } from '../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import type { Schema, SchemaReference } from '../../protocol/schemas.ts'
+import { NEW_SEGMENT_BYTES, RECORD_CACHE_BYTES } from '../limits.ts'
+import { plainCodec } from '../records/codec.ts'
+import { idOf, pagesOf, Records, type StoredRecord } from '../records/records.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { HEAD_KEY } from './lazy.ts'
+
+const SUBJECT = `${HEAD_KEY}/subject/`
+const SCHEMA = `${HEAD_KEY}/id/`
+
+interface HeadRecord {
+  readonly highestId: number
+  readonly settings: Partial<SchemaSettings>
+}
+
+export interface SubjectRecord {
+  /** As it was first spelled. */
+  readonly subject: string
+  /** Ascending. */
+  readonly versions: readonly { readonly version: number; readonly id: number; readonly isDeleted?: true }[]
+  readonly settings: Partial<SchemaSettings>
+}
+
+export interface SchemaRecord extends Schema {
+  readonly guid: string
+  /** Of the text and all its imports. */
+  readonly bytes: number
+}
+
+type AnyRecord = HeadRecord | SubjectRecord | SchemaRecord
+
+export interface CatalogParts {
+  readonly host: Host
+  readonly segments: SegmentCalls
+  readonly queue: KeyedQueue
+  readonly streams: Pick<Streams, 'reserveWhile'>
+  /** See `ControllerOptions`. */
+  readonly isUpgraded: () => boolean
+}
+
+/** A topic's `_` is its stream's `.`, so both spellings name one subject. */
+export function keyOfSubject(subject: string): string {
+  const owner = ownerOfSubject(subject)
+  return owner === undefined ? subject : owner.stream + owner.suffix
+}
+
+export function refersTo(reference: SchemaReference, { subject, version }: VersionInfo): boolean {
+  return reference.version === version && keyOfSubject(reference.subject) === keyOfSubject(subject)
+}
+
+/** The registry of one scope. Write only inside `Catalogs.change`. */
+export class Catalog {
+  head: HeadRecord = { highestId: 0, settings: {} }
+  readonly subjects: Map<string, SubjectRecord> = new Map()
+  readonly schemas: Map<number, Omit<SchemaRecord, 'schema'>> = new Map()
+  readonly #entryVersions = new Map<string, StoredRecord<AnyRecord>['version']>()
+  readonly #open: ScopeTable
+  readonly #records: Records<AnyRecord>
+  readonly #with: CatalogParts
+  #all: readonly VersionInfo[] | undefined
+  /** A write has failed, so the table may differ from what is in memory. */
+  isStale = false
+
+  constructor(open: ScopeTable, records: Records<AnyRecord>, parts: CatalogParts) {
+    this.#open = open
+    this.#records = records
+    this.#with = parts
+  }
+
+  /** With the soft-deleted ones. Without `subject`, those of all subjects. */
+  versions(subject?: string): readonly VersionInfo[] {
+    if (subject === undefined)
+      return (this.#all ??= [...this.subjects.values()]
+        .map((one) => one.subject)
+        .sort()
+        .flatMap((one) => this.versions(one)))
+    const record = this.subjects.get(keyOfSubject(subject))
+    return (record?.versions ?? []).map((version) => {
+      const { guid, schemaType } = this.schemas.get(version.id)!
+      return { subject: record!.subject, ...version, guid, schemaType }
+    })
+  }
+
+  async schema(id: number): Promise<Schema> {
+    const found = await this.#records.get({ table: this.#open.table, key: SCHEMA + id })
+    if (found === undefined) throw registryError(40403, `Schema ${id} was deleted during the call`)
+    const { schemaType, schema, references } = found.record as SchemaRecord
+    return { schemaType, schema, references }
+  }
+
+  putHead(change: Partial<HeadRecord>): Promise<void> {
+    return this.#write(HEAD_KEY, { ...this.head, ...change })
+  }
+
+  async putSchema(id: number, record: SchemaRecord): Promise<void> {
+    if (id > this.head.highestId) await this.putHead({ highestId: id })
+    await this.#write(SCHEMA + id, record)
+  }
+
+  /** Removes a subject that is left with neither versions nor settings. */
+  async putSubject(subject: string, change: Partial<SubjectRecord>): Promise<void> {
+    const key = keyOfSubject(subject)
+    const next = { subject, versions: [], settings: {}, ...this.subjects.get(key), ...change }
+    const isEmpty = next.versions.length + Object.keys(next.settings).length === 0
+    if (!this.#entryVersions.has(HEAD_KEY)) await this.putHead({})
+    await this.#write(SUBJECT + key, isEmpty ? undefined : next)
+  }
+
+  /** Rejects if the scope's share of the memory, or the disk, has no room for this many bytes in two replicas. */
+  grow(bytes: number, work: () => Promise<void>): Promise<void> {
+    return this.#with.streams.reserveWhile({ ...this.#open, key: HEAD_KEY }, (reserve) => {
+      reserve(Math.ceil((2 * bytes) / NEW_SEGMENT_BYTES))
+      return work()
+    })
+  }
+
+  async removeUnusedSchemas(): Promise<void> {
+    const used = new Set(this.versions().map(({ id }) => id))
+    for (const id of this.schemas.keys()) if (!used.has(id)) await this.#write(SCHEMA + id, undefined)
+  }
+
+  async removeAll(): Promise<void> {
+    for (const key of this.subjects.keys()) await this.#write(SUBJECT + key, undefined)
+    await this.removeUnusedSchemas()
+    await this.#write(HEAD_KEY, undefined)
+  }
+
+  /** Takes over an entry of the table, or its removal. */
+  apply(key: string, stored: StoredRecord<AnyRecord> | undefined): void {
+    this.#all = undefined
+    if (stored === undefined) {
+      this.#entryVersions.delete(key)
+      if (key.startsWith(SUBJECT)) this.subjects.delete(key.slice(SUBJECT.length))
+      else this.schemas.delete(Number(key.slice(SCHEMA.length)))
+      return
+    }
+    const { record, version } = stored
+    this.#entryVersions.set(key, version)
+    if ('highestId' in record) this.head = record
+    else if ('versions' in record) this.subjects.set(key.slice(SUBJECT.length), record)
+    else {
+      const { schema: _, ...rest } = record
+      this.schemas.set(Number(key.slice(SCHEMA.length)), rest)
+    }
+  }
+
+  async #write(key: string, record: AnyRecord | undefined): Promise<void> {
+    if (!this.#with.isUpgraded())
+      throw new ControllerError(
+        'unimplemented',
+        'Schemas need format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
+      )
+    const at = { table: this.#open.table, key }
+    const version = this.#entryVersions.get(key)
+    // The compare-and-set looks only at the version.
+    const expected = version === undefined ? undefined : { version, record: this.head }
+    try {
+      const stored = record && (await this.#records.put(at, record, expected))
+      const isDone = record ? stored !== undefined : !expected || (await this.#records.remove(at, expected))
+      if (!isDone)
+        throw new ControllerError('unavailable', 'An earlier controller has changed the schemas. Retry')
+      this.apply(key, stored)
+    } catch (error) {
+      this.isStale = true
+      throw error
+    }
+  }
+}
+
+export class Catalogs {
+  readonly #with: CatalogParts
+  readonly #records: Records<AnyRecord>
+  readonly #byTable = new Map<string, Catalog>()
+
+  constructor(parts: CatalogParts) {
+    this.#with = parts
+    this.#records = new Records(
+      { segments: parts.segments, random: parts.host.random },
+      { codec: plainCodec<AnyRecord>('schema registry'), cacheBytesMax: RECORD_CACHE_BYTES / 8 },
+    )
+  }
+
+  /** A scope that does not exist has an empty registry. */
+  async read(open: ScopeTable | undefined): Promise<Catalog> {
+    if (open === undefined) return new Catalog({ scope: '', table: '' }, this.#records, this.#with)
+    const known = this.#byTable.get(open.table)
+    return known?.isStale === false ? known : this.change(open, async (catalog) => catalog)
+  }
+
+  /** The changes of one scope run one at a time. */
+  change<T>(open: ScopeTable, work: (catalog: Catalog) => Promise<T>): Promise<T> {
+    return this.#with.queue.run(idOf({ table: open.table, key: HEAD_KEY }), async () => {
+      const known = this.#byTable.get(open.table)
+      if (known?.isStale === false) return work(known)
+      const catalog = new Catalog(open, this.#records, this.#with)
+      this.#records.forgetTable(open.table)
+      for await (const page of this.#records.list(open.table, HEAD_KEY))
+        for (const entry of page) catalog.apply(entry.key, entry)
+      this.#byTable.set(open.table, catalog)
+      return work(catalog)
+    })
+  }
+
+  /** The registry goes last, because a scope survives its deletion if a stream was created meanwhile. */
+  removeIfAlone(open: ScopeTable): Promise<boolean> {
+    return this.change(open, async (catalog) => {
+      for await (const entries of pagesOf(this.#with.segments, open.table))
+        if (entries.some(({ key }) => !key.toString().startsWith(HEAD_KEY))) return false
+      await catalog.removeAll()
+      this.#byTable.delete(open.table)
+      return true
+    })
+  }
+}

@@ -1,0 +1,34 @@
+/** Loads the schema registry at its first call, so that a server without schemas loads none of it. */
+import { unlessMissing } from '../../client/wire/segment-calls.ts'
+import { REGISTRY_CALLS } from '../../protocol/controller/admin.ts'
+import type { RegistryRpcName, RegistryService } from '../../protocol/controller/registry.ts'
+import type { CallContext } from '../../protocol/controller/service.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import type { Registry, RegistryParts } from './registry.ts'
+
+/** The entry that a registry writes first and removes last. */
+export const HEAD_KEY = 'schemas'
+
+export interface LazyRegistry {
+  readonly calls: RegistryService
+  /** For a scope that is being deleted. True if the registry was all that its table held. */
+  removeIfAlone(open: ScopeTable): Promise<boolean>
+}
+
+export function lazyRegistry(parts: RegistryParts): LazyRegistry {
+  let loaded: Promise<Registry> | undefined
+  const load = (): Promise<Registry> =>
+    (loaded ??= import('./registry.ts').then(({ Registry }) => new Registry(parts)))
+  const calls = (Object.keys(REGISTRY_CALLS) as RegistryRpcName[]).map((rpc) => [
+    rpc,
+    async (request: never, call?: CallContext) => (await load())[rpc](request, call),
+  ])
+  return {
+    calls: Object.fromEntries(calls) as RegistryService,
+    async removeIfAlone(open) {
+      const [head] =
+        (await unlessMissing(parts.segments.readTable(open.table, [Buffer.from(HEAD_KEY)]))) ?? []
+      return head !== undefined && (await load()).catalogs.removeIfAlone(open)
+    },
+  }
+}

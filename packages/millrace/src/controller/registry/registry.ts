@@ -1,0 +1,353 @@
+/** The calls of the schema registry. They behave as Confluent's Schema Registry does, and use its error codes. */
+import { createHash } from 'node:crypto'
+import {
+  type RegistryRpcName,
+  type RegistryService,
+  type SchemaRequest,
+  showProblem,
+  type VersionInfo,
+  type VersionProblem,
+} from '../../protocol/controller/registry.ts'
+import { registryError } from '../../protocol/controller/rejection.ts'
+import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
+import { INT32_MAX } from '../../protocol/limits.ts'
+import { SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { type ResolvedSchema, subjectOf } from '../../protocol/schemas.ts'
+import { engineOf, type SchemaEngine } from '../../schemas/engine.ts'
+import { SchemaError } from '../../schemas/format.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import { type CatalogParts, Catalogs, keyOfSubject, type SchemaRecord } from './catalog.ts'
+import {
+  changedSettings,
+  checkId,
+  checkSubject,
+  checkVersion,
+  invalidSchema,
+  RECORD_BYTES_MAX,
+  RESOLVED_BYTES_MAX,
+  schemaOf,
+  SUBJECT_BYTES_MAX,
+  SUBJECT_VERSIONS_MAX,
+  SUBJECTS_MAX,
+  VERSIONS_MAX,
+} from './requests.ts'
+import { isLive, View } from './view.ts'
+
+export interface RegistryParts extends CatalogParts {
+  readonly openScope: (scope: string) => Promise<ScopeTable | undefined>
+}
+
+type Request<N extends RegistryRpcName> = Parameters<RegistryService[N]>[0]
+type Response<N extends RegistryRpcName> = ReturnType<RegistryService[N]>
+type Named = { readonly scope: string; readonly subject?: string | undefined }
+
+const PROBLEMS_MAX = 100
+
+export class Registry implements RegistryService {
+  readonly catalogs: Catalogs
+  readonly #openScope: RegistryParts['openScope']
+  readonly #engine: SchemaEngine
+
+  constructor(parts: RegistryParts) {
+    this.catalogs = new Catalogs(parts)
+    this.#openScope = parts.openScope
+    this.#engine = engineOf(parts.host)
+  }
+
+  async registerSchema(request: Request<'registerSchema'>, call?: CallContext): Response<'registerSchema'> {
+    const { subject, id: givenId, version: givenVersion } = request
+    checkId(givenId)
+    checkVersion(givenVersion)
+    return this.#change(request, call, async (view) => {
+      const { catalog } = view
+      const { record, resolved } = await this.#parse(view, request)
+      const { schemaType, schema, references, guid } = record
+      const versions = catalog.versions(subject)
+      const isGiven = (given: number | undefined, value: number): boolean =>
+        [undefined, -1, value].includes(given)
+      const same = versions.findLast(
+        (one) =>
+          isLive(one) && one.guid === guid && isGiven(givenId, one.id) && isGiven(givenVersion, one.version),
+      )
+      if (same !== undefined) return { ...same, schema, references }
+
+      view.requireWritable(subject)
+      const isImport = view.settings(subject).effective.mode === 'IMPORT'
+      const next = (versions.at(-1)?.version ?? 0) + 1
+      if (isImport ? givenId === undefined : givenId !== undefined || !isGiven(givenVersion, next))
+        throw registryError(
+          42205,
+          `Subject '${subject}' takes an id and a version exactly in the mode IMPORT`,
+        )
+      const version = isGiven(givenVersion, next) ? next : givenVersion!
+      const id =
+        givenId ??
+        [...catalog.schemas].find(([, one]) => one.guid === guid)?.[0] ??
+        catalog.head.highestId + 1
+      const isStored = catalog.schemas.get(id)?.guid === guid
+      if (!isStored && catalog.versions().some((one) => one.id === id))
+        throw registryError(42205, `Id ${id} belongs to another schema`)
+      if (versions.some((one) => one.version === version && one.id !== id))
+        throw registryError(42205, `Version ${version} of subject '${subject}' has another schema`)
+      if (Math.max(id, version) > INT32_MAX)
+        throw registryError(42205, `Ids and versions end at ${INT32_MAX}`)
+      requireRoom(view, subject, record.bytes)
+      const problems = isImport ? [] : await this.#problems(view, subject, resolved)
+      if (problems.length > 0) {
+        const some = problems.slice(0, 3).map((one) => showProblem(one).slice(0, 300))
+        const { compatibility } = view.settings(subject).effective
+        throw registryError(
+          409,
+          `The schema is incompatible with subject '${subject}' (${compatibility}): ${some.join('; ')}`,
+        )
+      }
+      await catalog.grow(isStored ? 1 : schema.length, async () => {
+        if (!isStored) await catalog.putSchema(id, record)
+        const others = catalog.subjects
+          .get(keyOfSubject(subject))
+          ?.versions.filter((one) => one.version !== version)
+        await catalog.putSubject(subject, {
+          versions: [...(others ?? []), { version, id }].sort((a, b) => a.version - b.version),
+        })
+      })
+      return { ...view.version(subject, version), schemaType, schema, references }
+    })
+  }
+
+  async checkSchema(request: Request<'checkSchema'>, call?: CallContext): Response<'checkSchema'> {
+    const { subject, version } = request
+    const view = await this.#read(request, call)
+    const { record, resolved } = await this.#parse(view, request)
+    const live = view.catalog.versions(subject).filter(isLive)
+    if (version !== undefined && (version !== -1 || live.length > 0))
+      return { problems: await this.#problems(view, subject, resolved, view.version(subject, version)) }
+    const isRegistered = live.some(({ guid }) => guid === record.guid)
+    return { problems: isRegistered ? [] : await this.#problems(view, subject, resolved) }
+  }
+
+  async findSchema(request: Request<'findSchema'>, call?: CallContext): Response<'findSchema'> {
+    const view = await this.#read(request, call)
+    const versions = view.versionsOf(request.subject, request.deleted)
+    const { schema, references, guid } = (await this.#parse(view, request)).record
+    const found = versions.findLast((one) => one.guid === guid)
+    if (found === undefined)
+      throw registryError(40403, `Subject '${request.subject}' does not have this schema`)
+    return { ...found, schema, references }
+  }
+
+  async getSchema(request: Request<'getSchema'>, call?: CallContext): Response<'getSchema'> {
+    const { scope, id, guid, subject, version = -1, deleted } = request
+    const view = await this.#read(request, call)
+    const all = view.catalog.versions()
+    let found: VersionInfo | undefined
+    if (id !== undefined || guid !== undefined || subject === undefined) {
+      const versions = view.visible(
+        all.filter((one) => (id === undefined ? one.guid === guid : one.id === id)),
+      )
+      found = versions.findLast(isLive) ?? versions.at(-1)
+      if (found === undefined)
+        throw registryError(40403, `Schema ${String(id ?? guid).slice(0, 40)} not found in scope ${scope}`)
+    } else if (view.sees(subject)) found = view.version(subject, version, deleted)
+    else found = view.visible(view.catalog.versions(subject).filter((one) => one.version === version))[0]
+    if (found === undefined)
+      throw new ControllerError(
+        'permission-denied',
+        `Permission denied: user "${call?.identity?.name}" needs \`read\` or \`write\` for subject '${subject}'`,
+      )
+    const usedBy = view.visible(all.filter((one) => one.id === found.id))
+    const referrers = view.referrersOf(found).filter((one) => isLive(one) && view.sees(one.subject))
+    const loaded = await view.load(found)
+    const schema =
+      request.serialized === true ? await orInvalid(this.#engine.serialized(loaded)) : loaded.schema
+    return { ...loaded, schema, usedBy, referencedBy: [...new Set(referrers.map((one) => one.id))] }
+  }
+
+  async listSchemas(request: Request<'listSchemas'>, call?: CallContext): Response<'listSchemas'> {
+    const view = await this.#read(request, call)
+    const versions = view.catalog.versions(request.subject)
+    return {
+      versions: versions.filter((one) => (request.deleted === true || isLive(one)) && view.sees(one.subject)),
+    }
+  }
+
+  async getStreamSchemas(
+    request: Request<'getStreamSchemas'>,
+    call?: CallContext,
+  ): Response<'getStreamSchemas'> {
+    const view = await this.#read({ scope: request.scope }, call)
+    const live = view.catalog.versions(subjectOf(request.stream)).filter(isLive).reverse()
+    const tag = guidOf(live)
+    if (tag === request.unlessTag) return { tag }
+    const versions = []
+    for (const version of live) versions.push(await view.load(version))
+    return { tag, versions }
+  }
+
+  deleteSchemas(request: Request<'deleteSchemas'>, call?: CallContext): Response<'deleteSchemas'> {
+    const { subject, version } = request
+    const isHard = request.permanent === true
+    return this.#change(request, call, async (view) => {
+      const { catalog } = view
+      const named =
+        version === undefined
+          ? view.versionsOf(subject, true)
+          : [view.version(subject, version, isHard || version !== -1)]
+      view.requireWritable(subject)
+      const what = `${version === undefined ? 'Subject' : `Version ${named[0]!.version} of subject`} '${subject}'`
+      const offset = version === undefined ? 0 : 2
+      if (isHard && named.some(isLive))
+        throw registryError(40405 + offset, `${what} must be soft-deleted first`)
+      const doomed = new Set(named.filter((one) => isHard || isLive(one)).map((one) => one.version))
+      if (doomed.size === 0)
+        throw registryError(
+          40404 + offset,
+          `${what} is soft-deleted. Set permanent=true to delete it for good`,
+        )
+      // The id of a soft-deleted version still resolves, so its references must stay.
+      const stays = (one: VersionInfo): boolean =>
+        (isHard || isLive(one)) && !(one.subject === named[0]!.subject && doomed.has(one.version))
+      if (named.some((one) => view.referrersOf(one).some(stays)))
+        throw registryError(42206, `${what} is referenced by another schema. Delete that one first`)
+      const { versions } = catalog.subjects.get(keyOfSubject(subject))!
+      await catalog.putSubject(subject, {
+        versions: versions.flatMap((one) =>
+          !doomed.has(one.version) ? one : isHard ? [] : { ...one, isDeleted: true },
+        ),
+        ...(version === undefined ? { settings: {} } : {}),
+      })
+      if (isHard) await catalog.removeUnusedSchemas()
+      return { versions: [...doomed] }
+    })
+  }
+
+  async getSchemaSettings(request: Named, call?: CallContext): Response<'getSchemaSettings'> {
+    return (await this.#read(request, call)).settings(request.subject)
+  }
+
+  updateSchemaSettings(
+    request: Request<'updateSchemaSettings'>,
+    call?: CallContext,
+  ): Response<'updateSchemaSettings'> {
+    const { subject, mode } = request
+    return this.#change(request, call, async (view) => {
+      const { catalog } = view
+      const { own, effective } = view.settings(subject)
+      const settings = changedSettings(own, request)
+      if (mode === undefined) view.requireWritable(subject)
+      if (
+        mode === 'IMPORT' &&
+        effective.mode !== mode &&
+        request.force !== true &&
+        catalog.versions(subject).some(isLive)
+      )
+        throw registryError(42205, 'The mode IMPORT needs force=true, because there are schemas already')
+      if (subject === undefined) await catalog.putHead({ settings })
+      else if (catalog.subjects.has(keyOfSubject(subject))) await catalog.putSubject(subject, { settings })
+      else {
+        requireRoom(view, subject, 0)
+        await catalog.grow(1, () => catalog.putSubject(subject, { settings }))
+      }
+      return view.settings(subject)
+    })
+  }
+
+  async #read({ scope, subject }: Named, call: CallContext | undefined): Promise<View> {
+    checkSubject(subject)
+    return new View(await this.catalogs.read(await this.#openScope(scope)), scope, call?.identity)
+  }
+
+  async #change<T>(
+    { scope, subject }: Named,
+    call: CallContext | undefined,
+    work: (view: View) => Promise<T>,
+  ): Promise<T> {
+    checkSubject(subject)
+    const open = scope === SYSTEM_SCOPE ? undefined : await this.#openScope(scope)
+    if (open === undefined) throw registryError(404, `Scope ${scope} does not exist`)
+    return this.catalogs.change(open, (catalog) => work(new View(catalog, scope, call?.identity)))
+  }
+
+  async #parse(
+    view: View,
+    request: SchemaRequest,
+  ): Promise<{ record: SchemaRecord; resolved: ResolvedSchema }> {
+    const given = schemaOf(request)
+    const { schemaType } = given
+    const references = view.pin(given)
+    const { imports } = await view.resolve({ ...given, references })
+    const importBytes = imports.reduce((sum, one) => sum + Buffer.byteLength(one.schema), 0)
+    if (given.schema.length + importBytes > RESOLVED_BYTES_MAX)
+      throw invalidSchema(`with its imports it exceeds ${RESOLVED_BYTES_MAX} bytes`)
+    const schema = await orInvalid(this.#engine.canonical({ schemaType, schema: given.schema, imports }))
+    if (Buffer.byteLength(JSON.stringify([schema, references])) > RECORD_BYTES_MAX)
+      throw invalidSchema(`as a JSON string it exceeds ${RECORD_BYTES_MAX} bytes`)
+    const targets = references.map((one) =>
+      JSON.stringify([one.name, keyOfSubject(one.subject), one.version]),
+    )
+    const guid = guidOf([schemaType, schema, targets.sort()])
+    const bytes = Buffer.byteLength(schema) + importBytes
+    return {
+      record: { schemaType, schema, references, guid, bytes },
+      resolved: { schemaType, schema, imports },
+    }
+  }
+
+  /** Newest version first. Without `only`, the subject's level decides which versions count. */
+  async #problems(
+    view: View,
+    subject: string,
+    schema: ResolvedSchema,
+    only?: VersionInfo,
+  ): Promise<VersionProblem[]> {
+    const { compatibility: level, compatibilityPolicy } = view.settings(subject).effective
+    if (level === 'NONE') return []
+    const options = { isLenient: compatibilityPolicy === 'LENIENT' }
+    const live = view.catalog.versions(subject).filter(isLive).reverse()
+    const problems: VersionProblem[] = []
+    for (const info of only ? [only] : level.endsWith('_TRANSITIVE') ? live : live.slice(0, 1)) {
+      const { version, schemaType, schema: text, imports } = await view.load(info)
+      const old = { schemaType, schema: text, imports }
+      const add = async (reader: ResolvedSchema, writer: ResolvedSchema, prefix = ''): Promise<void> => {
+        const found = await orInvalid(this.#engine.problemsReading(reader, writer, options))
+        for (const { path, reason } of found) problems.push({ version, path, reason: prefix + reason })
+      }
+      if (!level.startsWith('FORWARD')) await add(schema, old)
+      if (!level.startsWith('BACKWARD')) await add(old, schema, 'with the old schema as the reader, ')
+      if (problems.length >= PROBLEMS_MAX) break
+    }
+    return problems.slice(0, PROBLEMS_MAX)
+  }
+}
+
+function requireRoom({ catalog }: View, subject: string, bytes: number): void {
+  const versions = catalog.versions(subject)
+  const held = versions.reduce((sum, { id }) => sum + catalog.schemas.get(id)!.bytes, bytes)
+  const limits = [
+    [versions.length >= SUBJECT_VERSIONS_MAX, `A subject can have ${SUBJECT_VERSIONS_MAX} versions`],
+    [
+      held > SUBJECT_BYTES_MAX,
+      `The versions of a subject can have ${SUBJECT_BYTES_MAX} bytes with their imports`,
+    ],
+    [catalog.versions().length >= VERSIONS_MAX, `A scope can have ${VERSIONS_MAX} versions`],
+    [
+      versions.length === 0 && catalog.subjects.size >= SUBJECTS_MAX,
+      `A scope can have ${SUBJECTS_MAX} subjects`,
+    ],
+  ] as const
+  for (const [isReached, limit] of limits)
+    if (isReached) throw registryError(42205, `${limit}. Delete some permanently`)
+}
+
+async function orInvalid<T>(job: Promise<T>): Promise<T> {
+  try {
+    return await job
+  } catch (error) {
+    throw error instanceof SchemaError ? invalidSchema(error.message) : error
+  }
+}
+
+/** Derived from the content, so that a schema has the same GUID in every registry that it is copied to. */
+function guidOf(content: unknown): string {
+  const hex = createHash('sha256').update(JSON.stringify(content)).digest('hex')
+  return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12}).*/, '$1-$2-$3-$4-$5')
+}

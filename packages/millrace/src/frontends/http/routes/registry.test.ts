@@ -1,0 +1,165 @@
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import type { SchemaVersion } from '../../../protocol/schemas.ts'
+import { answer, type HttpTestOptions, serveHttp } from '../../../testing/harness/http.ts'
+
+const record = (name: string, fields: object[] = []): { schema: string } => ({
+  schema: JSON.stringify({ type: 'record', name, fields }),
+})
+const MONEY = record('Money')
+const orderOf = (subject: string): object => ({
+  ...record('Order', [{ name: 'total', type: 'Money' }]),
+  references: [{ name: 'Money', subject: decodeURIComponent(subject), version: 1 }],
+})
+
+/** `ask` takes `METHOD PATH`, and resolves with the body, or with `error CODE`. */
+async function serveRegistry(t: TestContext, options?: HttpTestOptions) {
+  const served = await serveHttp(t, options)
+  const ask = async (route: string, json?: unknown, as?: string): Promise<unknown> => {
+    const [method, path] = route.split(' ') as [string, string]
+    const type = 'application/vnd.schemaregistry.v1+json'
+    const headers = { 'content-type': type }
+    const response = await served.call(`/registry/shop${path}`, { method, json, headers, ...(as && { as }) })
+    strictEqual(response.headers.get('content-type')?.split(';')[0], type)
+    const body = (await response.json()) as { error_code: number }
+    if (response.ok) return body
+    strictEqual(String(response.status), String(body.error_code).slice(0, 3))
+    return `error ${body.error_code}`
+  }
+  /** An object in `expected` names only the members that matter. */
+  const expect = async (
+    steps: [route: string, expected: unknown, json?: unknown][],
+    as?: string,
+  ): Promise<void> => {
+    for (const [route, expected, json] of steps) {
+      const got = await ask(route, json, as)
+      const isPartial = typeof got === 'object' && typeof expected === 'object' && !Array.isArray(expected)
+      deepStrictEqual([route, got], [route, isPartial ? { ...got, ...expected } : expected])
+    }
+  }
+  return { ...served, ask, expect }
+}
+
+test('registry over HTTP: versions, references, deletion, settings and imports', async (t) => {
+  const { ask, expect, call } = await serveRegistry(t)
+  const money = 'common%2Fmoney'
+  const order = orderOf(money)
+  await expect([
+    ['GET /subjects', []],
+    ['POST /subjects/orders-value/versions', 'error 42201', order],
+    [`POST /subjects/${money}/versions`, { id: 1, version: 1 }, MONEY],
+    ['POST /subjects/orders-value/versions?normalize=true', { id: 2 }, order],
+    ['POST /subjects/copy/versions', { id: 2 }, order],
+    ['POST /subjects/orders-value', { id: 2, version: 1 }, order],
+    ['POST /subjects/orders-value', 'error 40403', MONEY],
+    ['POST /subjects/none', 'error 40401', MONEY],
+    ['POST /subjects/orders-value/versions', 'error 409', MONEY],
+    ['POST /compatibility/subjects/orders-value/versions/latest', { is_compatible: false }, MONEY],
+    ['POST /compatibility/subjects/none/versions?verbose=true', { is_compatible: true, messages: [] }, MONEY],
+    ['GET /subjects?subjectPrefix=co&offset=1', ['copy']],
+    ['GET /schemas/ids/2/subjects', ['copy', 'orders-value']],
+    ['GET /schemas/ids/1/versions', [{ subject: 'common/money', version: 1 }]],
+    ['GET /schemas/ids/1/schema', { name: 'Money' }],
+    ['GET /schemas/ids/x', 'error 40403'],
+    ['GET /subjects/copy/versions/2', 'error 40402'],
+    ['GET /subjects/copy/versions/x', 'error 42202'],
+    ['GET /subjects/:.other:copy/versions', 'error 42208'],
+    ['GET /associations/resources/-/orders', 'error 404'],
+    [`GET /subjects/${money}/versions/1/referencedby`, [2]],
+    [`DELETE /subjects/${money}`, 'error 42206'],
+    ['DELETE /subjects/copy?permanent=true', 'error 40405'],
+    ['DELETE /subjects/copy/versions/1?permanent=true', 'error 40407'],
+    ['DELETE /subjects/copy/versions/latest', 1],
+    ['DELETE /subjects/copy/versions/1', 'error 40406'],
+    ['DELETE /subjects/copy', 'error 40404'],
+    ['GET /subjects/copy/versions', 'error 40401'],
+    ['GET /subjects?deletedOnly=true', ['copy']],
+    ['DELETE /subjects/orders-value', [1]],
+    [`DELETE /subjects/${money}`, [1]],
+    [`DELETE /subjects/${money}?permanent=true`, 'error 42206'],
+    ['GET /schemas/ids/2', { id: 2 }],
+    ['DELETE /subjects/copy?permanent=true', [1]],
+    ['DELETE /subjects/orders-value?permanent=true', [1]],
+    ['GET /schemas/ids/2', 'error 40403'],
+
+    ['GET /config', { compatibilityLevel: 'BACKWARD' }],
+    ['PUT /config', { compatibility: 'FULL' }, { compatibility: 'full' }],
+    ['GET /config/a', 'error 40408'],
+    ['PUT /config/a', 'error 42203', { compatibility: 'SIDEWAYS' }],
+    ['PUT /config/a', 'error 422', { defaultRuleSet: {} }],
+    ['PUT /config/a', {}, { compatibilityPolicy: 'LENIENT' }],
+    ['GET /config/a?defaultToGlobal=true', { compatibilityLevel: 'FULL', compatibilityPolicy: 'LENIENT' }],
+    ['DELETE /config/a', { compatibilityPolicy: 'LENIENT' }],
+    ['GET /mode/a', 'error 40409'],
+    ['PUT /mode', 'error 42204', { mode: 'OFF' }],
+    ['PUT /mode', { mode: 'READONLY' }, { mode: 'READONLY' }],
+    ['POST /subjects/a/versions', 'error 42205', record('A')],
+    ['DELETE /mode', { mode: 'READONLY' }],
+    ['POST /subjects/a/versions', 'error 42205', { ...record('A'), id: 70 }],
+    ['PUT /mode/a', {}, { mode: 'IMPORT' }],
+    ['POST /subjects/a/versions', 'error 42205', { ...record('A'), id: 1 }],
+    ['POST /subjects/a/versions', { id: 70, version: 5 }, { ...record('A'), id: 70, version: 5 }],
+    ['POST /subjects/a/versions', { id: 60, version: 2 }, { ...record('B'), id: 60, version: 2 }],
+    ['POST /subjects/a/versions', 'error 42205', { ...record('C'), id: 61, version: 2 }],
+    ['GET /subjects/a/versions', [2, 5]],
+    ['PUT /mode', 'error 42205', { mode: 'IMPORT' }],
+    ['POST /subjects/b/versions', { id: 71 }, record('C')],
+  ])
+  const latest = (await ask('GET /schemas?latestOnly=true')) as SchemaVersion[]
+  deepStrictEqual(
+    latest.map(({ id }) => id),
+    [70, 71],
+  )
+  await expect([[`GET /schemas/guids/${latest[0]!.guid}`, { id: 70 }]])
+  for (const body of [undefined, 1, [], { schema: 1 }, { schema: '{' }, { ...MONEY, references: [null] }])
+    await expect([['POST /subjects/bad/versions', 'error 42201', body]])
+  const check = call('/registry/shop/compatibility/subjects/b/versions?verbose=true', { json: MONEY })
+  match((await answer<{ messages: string[] }>(check)).messages[0]!, /^version 1.*: ./)
+})
+
+test("registry over HTTP: a subject has its stream's rights, and lends them to its references", async (t) => {
+  const on = (stream: string, permission: string): string => `prn::/scope:shop/stream:${stream},${permission}`
+  const users = {
+    admin: 'prn::*,READ_UPDATE',
+    reader: on('orders', 'READ'),
+    writer: `${on('orders', 'WRITE')};prn::/scope:shop,READ`,
+  }
+  const { expect } = await serveRegistry(t, { users })
+  await expect([['GET /subjects', 'error 401']])
+  await expect(
+    [
+      ['POST /subjects/prices-value/versions', { id: 1 }, MONEY],
+      ['POST /subjects/secret-value/versions', { id: 2 }, record('Money', [{ name: 'a', type: 'int' }])],
+      ['POST /subjects/orders-value/versions', { id: 3 }, orderOf('prices-value')],
+      ['POST /subjects/shared/versions', { id: 4 }, record('Shared')],
+    ],
+    'admin',
+  )
+  await expect(
+    [
+      ['GET /subjects/orders-value/versions/latest', { id: 3 }],
+      ['GET /subjects/prices-value/versions/1', { id: 1 }],
+      ['GET /schemas/ids/1', { id: 1 }],
+      ['GET /schemas/ids/2', 'error 40403'],
+      ['GET /schemas/ids/4', 'error 40403'],
+      ['GET /subjects/secret-value/versions/1', 'error 403'],
+      ['GET /subjects/absent-value/versions/1', 'error 403'],
+      ['POST /subjects/orders-key/versions', 'error 403', MONEY],
+    ],
+    'reader',
+  )
+  await expect(
+    [
+      ['GET /subjects', ['orders-value', 'shared']],
+      ['POST /subjects/orders-key/versions', 'error 42201', orderOf('secret-value')],
+      ['POST /subjects/orders-key/versions', { id: 1 }, MONEY],
+      ['POST /subjects/orders-key/versions', 'error 403', { ...MONEY, id: 9 }],
+      ['POST /subjects/shared/versions', { id: 4 }, record('Shared')],
+      ['POST /subjects/shared/versions', 'error 403', MONEY],
+      ['PUT /config/orders-value', 'error 403', { compatibility: 'NONE' }],
+      ['PUT /mode/orders-value', 'error 403', { mode: 'READONLY' }],
+      ['DELETE /subjects/orders-value', 'error 403'],
+    ],
+    'writer',
+  )
+})

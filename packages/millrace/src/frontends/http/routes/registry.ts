@@ -1,0 +1,332 @@
+/**
+ * `/registry/{scope}`: the REST API of Confluent's Schema Registry, with its paths, bodies and error codes
+ * (https://docs.confluent.io/platform/current/schema-registry/develop/api.html).
+ */
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import {
+  type SchemaDetails,
+  type SchemaRequest,
+  type SchemaSettings,
+  type SchemaSettingsChange,
+  showProblem,
+  type VersionInfo,
+} from '../../../protocol/controller/registry.ts'
+import { parseRegistryError, registryError } from '../../../protocol/controller/rejection.ts'
+import { ControllerError, type ControllerService } from '../../../protocol/controller/service.ts'
+import type { SchemaVersion } from '../../../protocol/schemas.ts'
+import { parseJson, readBody } from '../bodies.ts'
+import { DISCONNECTED, type RouteContext } from '../context.ts'
+import { HttpError, problemOf } from '../problems.ts'
+
+const MEDIA_TYPE = 'application/vnd.schemaregistry.v1+json'
+/** A schema of 1 MiB, with its quotes escaped. */
+const BODY_BYTES_MAX = 2 * 1024 * 1024
+const LISTED_SCHEMAS_MAX = 1000
+const LISTED_BYTES_MAX = 16 * 1024 * 1024
+
+interface Call {
+  readonly controller: ControllerService
+  readonly scope: string
+  /** Undefined where the path has none. */
+  readonly subject: string
+  readonly params: Readonly<Record<string, string | undefined>>
+  readonly query: Readonly<Record<string, string | undefined>>
+  readonly body: Readonly<Record<string, unknown>>
+}
+
+type Handler = (call: Call) => Promise<unknown>
+
+const isSet = (flag: string | undefined): boolean => String(flag).toLowerCase() === 'true'
+
+const ROUTES: Readonly<Record<string, Handler>> = {
+  'GET ': async () => ({}),
+  'GET /contexts': async () => ['.'],
+  'GET /schemas/types': async () => ['AVRO', 'JSON', 'PROTOBUF'],
+
+  'GET /schemas': listSchemas,
+  'GET /schemas/ids/:id': async (call) => showVersion(await getSchema(call)),
+  'GET /schemas/guids/:guid': async (call) => showVersion(await getSchema(call)),
+  'GET /schemas/ids/:id/schema': async (call) => Buffer.from((await getSchema(call)).schema),
+  'GET /schemas/guids/:guid/ids': async (call) => [{ context: '.', id: (await getSchema(call)).id }],
+  'GET /schemas/ids/:id/subjects': async (call) => pageOf(call, subjectsOf(await usersOf(call))),
+  'GET /schemas/ids/:id/versions': async (call) =>
+    pageOf(call, await usersOf(call)).map(({ subject, version }) => ({ subject, version })),
+
+  'GET /subjects': async (call) => {
+    const versions = await listVersions(call)
+    const live = new Set(
+      isSet(call.query['deletedOnly']) ? subjectsOf(versions.filter((one) => !one.isDeleted)) : [],
+    )
+    return pageOf(
+      call,
+      subjectsOf(versions).filter((subject) => !live.has(subject)),
+    )
+  },
+  'GET /subjects/:subject/versions': async (call) => {
+    const versions = await listVersions(call)
+    if (versions.length === 0)
+      throw registryError(40401, `Subject '${call.subject}' not found in scope ${call.scope}`)
+    const listed = versions.filter((one) => one.isDeleted === true || !isSet(call.query['deletedOnly']))
+    return pageOf(call, listed).map(({ version }) => version)
+  },
+  'GET /subjects/:subject/versions/:version': async (call) => showVersion(await getSchema(call)),
+  'GET /subjects/:subject/versions/:version/schema': async (call) =>
+    Buffer.from((await getSchema(call)).schema),
+  'GET /subjects/:subject/versions/:version/referencedby': async (call) =>
+    pageOf(call, (await getSchema(call)).referencedBy),
+  'POST /subjects/:subject': async (call) => {
+    const found = await call.controller.findSchema({
+      ...schemaOf(call),
+      deleted: isSet(call.query['deleted']),
+    })
+    return inFormat(call, found)
+  },
+  'POST /subjects/:subject/versions': async (call) => inFormat(call, await register(call)),
+  'DELETE /subjects/:subject': deleteVersions,
+  'DELETE /subjects/:subject/versions/:version': async (call) => (await deleteVersions(call))[0],
+
+  'POST /compatibility/subjects/:subject/versions': checkCompatibility,
+  'POST /compatibility/subjects/:subject/versions/:version': checkCompatibility,
+
+  'GET /config/:subject?': async (call) => {
+    const { own, effective } = await getSettings(call)
+    if (call.subject === undefined || isSet(call.query['defaultToGlobal']))
+      return showConfig({ ...own, compatibility: effective.compatibility })
+    if (Object.keys(own).every((name) => name === 'mode'))
+      throw registryError(40408, `Subject '${call.subject}' has no configuration of its own`)
+    return showConfig(own)
+  },
+  'PUT /config/:subject?': async (call) => {
+    const { compatibility, compatibilityLevel, compatibilityPolicy, normalize, ...rest } = call.body
+    refuseAll(rest)
+    const change = {
+      compatibility: upperCase(compatibility ?? compatibilityLevel),
+      compatibilityPolicy: upperCase(compatibilityPolicy),
+      normalize: normalize ?? undefined,
+    }
+    await updateSettings(call, change as SchemaSettingsChange)
+    return change
+  },
+  'DELETE /config/:subject?': async (call) => {
+    const { own, effective } = await getSettings(call)
+    await updateSettings(call, { compatibility: null, compatibilityPolicy: null, normalize: null })
+    return showConfig({ ...own, compatibility: effective.compatibility })
+  },
+
+  'GET /mode/:subject?': async (call) => {
+    const { own, effective } = await getSettings(call)
+    if (call.subject !== undefined && own.mode === undefined && !isSet(call.query['defaultToGlobal']))
+      throw registryError(40409, `Subject '${call.subject}' has no mode of its own`)
+    return { mode: effective.mode }
+  },
+  'PUT /mode/:subject?': async (call) => {
+    const change = { mode: upperCase(call.body['mode']) ?? null }
+    await updateSettings(call, change as SchemaSettingsChange)
+    return change
+  },
+  'DELETE /mode/:subject?': async (call) => {
+    const { mode } = (await getSettings(call)).effective
+    await updateSettings(call, { mode: null })
+    return { mode }
+  },
+}
+
+export function registryRoutes(app: FastifyInstance, { backend }: RouteContext): void {
+  app.addContentTypeParser(
+    [MEDIA_TYPE, 'application/vnd.schemaregistry+json', 'application/octet-stream'],
+    async (request: FastifyRequest) => {
+      const body = await readBody(request)
+      return body.length === 0 ? undefined : parseJson(body, 'The body')
+    },
+  )
+  app.setErrorHandler((error, { method, routeOptions }, reply) => {
+    const problem = problemOf(error)
+    const { code, text } = parseRegistryError(error) ?? { code: problem.status, text: problem.detail }
+    if (code === 500 && problem.code === 'internal' && error !== DISCONNECTED)
+      backend.onFailure({ rpc: `${method} ${routeOptions.url}`, error })
+    // Not `Basic`, for which a browser would show a dialog. Confluent's clients send their password unasked.
+    if (code === 401) reply.header('www-authenticate', 'Bearer realm="millrace"')
+    return send(reply.code(Number(String(code).slice(0, 3))), { error_code: code, message: text })
+  })
+  const options = { bodyLimit: BODY_BYTES_MAX, schema: { hide: true } }
+  for (const [route, handler] of Object.entries(ROUTES)) {
+    const [method, path] = route.split(' ') as [string, string]
+    app.route({
+      ...options,
+      method,
+      url: `/registry/:scope${path}`,
+      async handler({ session: { controller }, params, query, body }, reply) {
+        const call = { controller, ...(params as object), params, query, body: body ?? {} } as Call
+        return send(reply, await handler(call))
+      },
+    })
+  }
+  // Serializers probe for `/associations`, and continue after a 404 in this form.
+  app.route({
+    ...options,
+    method: ['GET', 'POST', 'PUT', 'DELETE'],
+    url: '/registry/:scope/*',
+    async handler({ method, url }) {
+      throw new HttpError(404, `The registry does not support ${method} ${url.split('?')[0]}`)
+    },
+  })
+}
+
+function send(reply: FastifyReply, body: unknown): FastifyReply {
+  return reply.type(MEDIA_TYPE).send(Buffer.isBuffer(body) ? body : JSON.stringify(body))
+}
+
+function versionOf({ params: { version } }: Call): number | undefined {
+  // The controller refuses 0 as invalid. NaN would not survive the way to another node.
+  return version === undefined ? undefined : version === 'latest' ? -1 : Number(version) || 0
+}
+
+function upperCase(value: unknown): unknown {
+  return typeof value === 'string' ? value.toUpperCase() : (value ?? undefined)
+}
+
+/** Ignoring a data rule could store in the clear what its author expects to be encrypted. */
+function refuseAll(fields: Readonly<Record<string, unknown>>): void {
+  const [name] = Object.entries(fields).find(([, value]) => value !== undefined && value !== null) ?? []
+  if (name !== undefined) throw new HttpError(422, `The registry does not support '${name.slice(0, 100)}'`)
+}
+
+function schemaOf({ scope, subject, body }: Call): SchemaRequest {
+  const { schemaType, schema, references, metadata, ruleSet } = body
+  refuseAll({ metadata, ruleSet })
+  return {
+    scope,
+    subject,
+    schemaType: schemaType ?? 'AVRO',
+    schema,
+    references: references ?? [],
+  } as SchemaRequest
+}
+
+function pageOf<T>({ query }: Call, items: readonly T[]): T[] {
+  const [offset, limit] = [Math.max(0, Number(query['offset']) || 0), Number(query['limit'] ?? -1)]
+  return items.slice(offset, limit >= 0 ? offset + limit : undefined)
+}
+
+function subjectsOf(versions: readonly VersionInfo[]): string[] {
+  return [...new Set(versions.map(({ subject }) => subject))]
+}
+
+function showVersion(found: SchemaVersion & VersionInfo): object {
+  const { subject, version, id, guid, schemaType, schema, references, isDeleted: deleted } = found
+  return {
+    subject,
+    version,
+    id,
+    guid,
+    schemaType,
+    ...(references.length > 0 ? { references } : {}),
+    schema,
+    deleted,
+  }
+}
+
+function showConfig({ compatibility, compatibilityPolicy, normalize }: Partial<SchemaSettings>): object {
+  return { compatibilityLevel: compatibility, compatibilityPolicy, normalize }
+}
+
+function getSchema(call: Call): Promise<SchemaDetails> {
+  const { controller, scope, subject, params, query } = call
+  return controller.getSchema({
+    scope,
+    subject,
+    version: versionOf(call),
+    id: params['id'] === undefined ? undefined : Number(params['id']) || 0,
+    guid: params['guid']?.toLowerCase(),
+    deleted: isSet(query['deleted']),
+    serialized: query['format'] === 'serialized',
+  })
+}
+
+async function inFormat({ controller, scope, query }: Call, found: SchemaVersion): Promise<object> {
+  if (query['format'] !== 'serialized') return showVersion(found)
+  const { schema } = await controller.getSchema({ scope, id: found.id, serialized: true })
+  return showVersion({ ...found, schema })
+}
+
+async function usersOf(call: Call): Promise<VersionInfo[]> {
+  return (await getSchema(call)).usedBy.filter((one) => !one.isDeleted || isSet(call.query['deleted']))
+}
+
+async function listVersions({ controller, scope, subject, query }: Call): Promise<VersionInfo[]> {
+  const deleted = isSet(query['deleted']) || isSet(query['deletedOnly'])
+  const { versions } = await controller.listSchemas({ scope, subject, deleted })
+  // `:*:` stands for all contexts.
+  const prefix = String(query['subjectPrefix'] ?? '').replace(/^:\*:/, '')
+  return versions.filter((one) => one.subject.startsWith(prefix))
+}
+
+async function listSchemas(call: Call): Promise<object[]> {
+  const { controller, scope, query } = call
+  const all = await listVersions(call)
+  const wanted = all.filter((one, at) => !isSet(query['latestOnly']) || one.subject !== all[at + 1]?.subject)
+  const schemas: object[] = []
+  let bytes = 0
+  for (const { subject, version } of pageOf(call, wanted).slice(0, LISTED_SCHEMAS_MAX)) {
+    const found = await controller.getSchema({ scope, subject, version, deleted: true })
+    bytes += found.schema.length
+    if (bytes > LISTED_BYTES_MAX)
+      throw new HttpError(422, 'The schemas are too large for one response. Set limit')
+    schemas.push(showVersion(found))
+  }
+  return schemas
+}
+
+/** Creates the scope if necessary, as creating a stream does: a serializer registers before its topic exists. */
+async function inScope<T>({ controller, scope }: Call, change: () => Promise<T>): Promise<T> {
+  try {
+    return await change()
+  } catch (error) {
+    if (parseRegistryError(error)?.code !== 404) throw error
+    await controller.createScope({ scope })
+    return change()
+  }
+}
+
+async function register(call: Call): Promise<SchemaVersion> {
+  const { controller, body } = call
+  // Java's client sends -1 and 0 for "none".
+  const given = (value: unknown): number | undefined =>
+    value === null || value === -1 || value === 0 ? undefined : (value as number | undefined)
+  const request = { ...schemaOf(call), id: given(body['id']), version: given(body['version']) }
+  try {
+    return await inScope(call, () => controller.registerSchema(request))
+  } catch (error) {
+    if (!(error instanceof ControllerError) || error.code !== 'permission-denied' || request.id !== undefined)
+      throw error
+    // The Protobuf serializer registers each import too, although the writer of one stream may only look it up.
+    return controller.findSchema(request).catch(() => Promise.reject(error))
+  }
+}
+
+async function deleteVersions(call: Call): Promise<readonly number[]> {
+  const { controller, scope, subject, query } = call
+  const permanent = isSet(query['permanent'])
+  return (await controller.deleteSchemas({ scope, subject, version: versionOf(call), permanent })).versions
+}
+
+async function checkCompatibility(call: Call): Promise<object> {
+  const { problems } = await call.controller.checkSchema({ ...schemaOf(call), version: versionOf(call) })
+  const messages = isSet(call.query['verbose']) ? problems.map(showProblem) : undefined
+  return { is_compatible: problems.length === 0, messages }
+}
+
+function getSettings({
+  controller,
+  scope,
+  subject,
+}: Call): ReturnType<ControllerService['getSchemaSettings']> {
+  return controller.getSchemaSettings({ scope, subject })
+}
+
+function updateSettings(call: Call, change: SchemaSettingsChange): Promise<unknown> {
+  const { controller, scope, subject, query } = call
+  return inScope(call, () =>
+    controller.updateSchemaSettings({ scope, subject, ...change, force: isSet(query['force']) }),
+  )
+}
