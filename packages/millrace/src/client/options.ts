@@ -1,5 +1,6 @@
 /** Rejects unknown options at run time, for JavaScript callers and for objects that TypeScript does not check. */
 import { invalidArgument } from './millrace-error.ts'
+import type { Codec } from './value-types.ts'
 
 /** The type of `known` requires every option of `T`, so a new option cannot be forgotten. */
 export function checkOptions<T extends object>(
@@ -22,6 +23,12 @@ export function checkOptions<T extends object>(
  */
 export function hasPlainKey(options: { key?: unknown; ifTail?: unknown; idempotencyKey?: unknown }): boolean {
   return options.key !== undefined && options.ifTail === undefined && options.idempotencyKey === undefined
+}
+
+/** For handles that never run a codec's asynchronous steps. */
+export function checkSynchronous(what: string, codec: Codec<unknown> | undefined): void {
+  if (codec?.prepareEncode !== undefined || codec?.prepareDecode !== undefined)
+    throw invalidArgument(`${what} does not support codecs with prepareEncode or prepareDecode`)
 }
 
 export function checkWriteAll<T extends object>(

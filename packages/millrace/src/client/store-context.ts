@@ -6,6 +6,7 @@ import type { Report } from './diagnostics.ts'
 import type { Meter } from './stats.ts'
 import type { Author } from './write/conditional-writer.ts'
 import type { EventSink } from './write/event-sink.ts'
+import type { HeldWrites } from './write/held-writes.ts'
 import type { KeyHashes } from './write/key-hashes.ts'
 import type { Locations } from './wire/locations.ts'
 import type { Reachability } from './wire/reachability.ts'
@@ -54,6 +55,7 @@ export interface StoreContext {
   readonly closing: AbortSignal
   /** For `stream.write` and `stream.writeAll`. */
   readonly sharedSinks: SinkPool
+  readonly heldWrites: HeldWrites
   /** The times of writers, closed before the store. The key is a stream's name if its `write` calls share the time. */
   readonly writerTimes: Map<string | symbol, WriterTime>
   /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */

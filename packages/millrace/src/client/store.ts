@@ -16,10 +16,12 @@ import { Reachability } from './wire/reachability.ts'
 import { retryingController } from './wire/retrying-controller.ts'
 import type { Wait } from './wire/segment-calls.ts'
 import { segmentCalls } from './wire/segment-client.ts'
+import { HeldWrites } from './write/held-writes.ts'
 import { KeyHashes } from './write/key-hashes.ts'
 import { Tokens } from './wire/tokens.ts'
 import { SlabPool } from './write/slabs.ts'
 import { type Closeable, openPool, type StoreContext } from './store-context.ts'
+import { type Subject, streamSubject, subjectNamed } from './registry/subject.ts'
 import { type Scope, scopeHandle } from './scope.ts'
 import { SetHandle, type SetOptions, type StreamSet } from './set/set.ts'
 import { type State, StateHandle, type StateOptions } from './state/state.ts'
@@ -86,6 +88,24 @@ export interface Store extends Closeable {
    * ```
    */
   set<T = Json>(name: string, options?: SetOptions<T>): StreamSet<T>
+  /**
+   * Returns a handle to the versions of a stream's schema, which are the subject `STREAM-value` in the scope's registry.
+   * An alias stands for its present target. This does no I/O, and the stream need not exist.
+   *
+   * @throws `invalid-argument` for an invalid name.
+   * @example
+   * ```ts
+   * const problems = await store.schemas('shop/orders').check(Order)
+   * ```
+   */
+  schemas(stream: string): Subject
+  /**
+   * Returns a handle to any subject of a scope's registry, such as one that other schemas refer to. This does no I/O.
+   *
+   * @param name `scope/subject`. The subject may contain further slashes.
+   * @throws `invalid-argument` for an invalid name.
+   */
+  subject(name: string): Subject
   /**
    * Returns a handle to a key-value table. This does no I/O: the first write creates the table. Values are stored as
    * JSON unless there is a `codec`.
@@ -268,6 +288,7 @@ class StoreHandle implements Store {
       reads: new Meter(),
       closing,
       sharedSinks: new SinkPool(host.random),
+      heldWrites: new HeldWrites(),
       writerTimes: new Map(),
       idleAuthors: [],
       updates: new KeyedQueue(),
@@ -307,6 +328,16 @@ class StoreHandle implements Store {
   set<T = Json>(name: string, options: SetOptions<T> = {}): StreamSet<T> {
     this.#closing.signal.throwIfAborted()
     return new SetHandle(this.#context, parseStreamName(name), options)
+  }
+
+  schemas(stream: string): Subject {
+    this.#closing.signal.throwIfAborted()
+    return streamSubject(this.#context.controller, parseStreamName(stream))
+  }
+
+  subject(name: string): Subject {
+    this.#closing.signal.throwIfAborted()
+    return subjectNamed(this.#context.controller, name)
   }
 
   table<V = Json>(name: string, options: TableOptions<V> = {}): Table<V> {
@@ -375,7 +406,8 @@ class StoreHandle implements Store {
   async #finishWrites(): Promise<void> {
     const { clock } = this.#parts.host
     const startMs = clock.monotonicMs()
-    while (this.stats().pendingBytes > 0 && clock.monotonicMs() - startMs < CLOSE_MS_MAX)
+    const isPending = (): boolean => this.stats().pendingBytes > 0 || !this.#context.heldWrites.isEmpty
+    while (isPending() && clock.monotonicMs() - startMs < CLOSE_MS_MAX)
       await sleep(clock, CLOSE_STEP_MS)
   }
 }

@@ -69,7 +69,8 @@ import {
   type TransactionParts,
 } from './transaction/transaction.ts'
 import { transactionCalls, type TransactionStatus } from './transaction/calls.ts'
-import { type Codec, type Json, valueForm } from './values.ts'
+import { type Codec, type Json, streamForm } from './values.ts'
+import { withRegistry } from './registry/codec.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
 import { eventTimeOf, type TimeOwner, WriterTime } from './time/writer-time.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
@@ -91,6 +92,14 @@ export interface StreamOptions<T> {
    * @see https://standardschema.dev
    */
   readonly schema?: StandardSchemaV1<unknown, T> | undefined
+  /**
+   * Registers `schema` as a version of the stream's schema before this handle's first write. Writes reject with
+   * `schema-incompatible` if the registry refuses it. The schema must implement Standard JSON Schema, as Zod does. Events
+   * stay plain JSON, unless `codec` is a `registryCodec()`.
+   *
+   * @see https://standardschema.dev/json-schema
+   */
+  readonly register?: boolean | undefined
   /** Encodes events in a format other than JSON. */
   readonly codec?: Codec<T> | undefined
   /**
@@ -130,6 +139,7 @@ export interface Stream<T = Json> {
    * @throws `encode` if the value cannot be encoded.
    * @throws `event-too-large` if the encoded value exceeds 8 MiB.
    * @throws `stream-sealed` if the stream is sealed.
+   * @throws `schema-incompatible` if the handle registers a schema, and the registry refuses it.
    * @throws `conflict` if the condition of `ifTail` does not hold, or `idempotencyKey` was used for other events.
    * @throws `unsupported` for `idempotencyKey` on a Pravega server.
    * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
@@ -304,7 +314,7 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
   constructor(context: StoreContext, name: StreamName, options: StreamOptions<T>) {
-    checkOptions('stream()', options, { key: true, schema: true, codec: true, time: true, create: true })
+    checkOptions('stream()', options, { key: true, schema: true, register: true, codec: true, time: true, create: true })
     if (typeof options.key !== 'function' && options.key !== null)
       throw invalidArgument(
         'The `key` option must be a function that returns the routing key of a value, or null',
@@ -313,9 +323,14 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context = context
     this.#metadata = new StreamMetadata(context.controller, name)
     this.name = this.#metadata.stream
+    const target = async (): Promise<StreamName> => {
+      const [open] = await this.#orCreate(() => this.#metadata.writable({}), {})
+      return this.#metadata.ofSegment(open!.name).info
+    }
+    const bound = withRegistry({ controller: context.controller, name, target }, options)
     this.#form = {
       stream: this.name,
-      values: valueForm(this.name, options),
+      values: streamForm(this.name, bound, context.closing),
       keyOf: options.key,
       timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),
     }
@@ -325,6 +340,29 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   write(value: T, options: Wait & WriteOptions = {}): Promise<void> {
+    const { heldWrites } = this.#context
+    const { values: form } = this.#form
+    if (!heldWrites.mustHold(this.name, form)) return this.#write(value, options)
+    return this.#call(() => {
+      checkOptions('write()', options, WRITE_OPTIONS)
+      const kept = { ...options }
+      return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (one) => this.#write(one, kept))
+    })
+  }
+
+  writeAll(values: Iterable<T>, options: Wait & WriteOptions = {}): Promise<void> {
+    const { heldWrites } = this.#context
+    const { values: form } = this.#form
+    if (!heldWrites.mustHold(this.name, form)) return this.#writeAll(values, options)
+    return this.#call(() => {
+      checkWriteAll(values, options, WRITE_OPTIONS)
+      const kept = { ...options }
+      const value = isCollection(values) || isAtomic(kept) ? [...values] : values
+      return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (all) => this.#writeAll(all, kept))
+    })
+  }
+
+  #write(value: T, options: Wait & WriteOptions): Promise<void> {
     return this.#call(async () => {
       if (!hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
       options.signal?.throwIfAborted()
@@ -341,7 +379,7 @@ export class StreamHandle<T> implements Stream<T> {
     })
   }
 
-  writeAll(values: Iterable<T>, options: Wait & WriteOptions = {}): Promise<void> {
+  #writeAll(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
     return this.#call(async () => {
       checkWriteAll(values, options, WRITE_OPTIONS)
       const { signal, key } = options
@@ -419,6 +457,8 @@ export class StreamHandle<T> implements Stream<T> {
       stream: this.name,
       sink,
       meter,
+      values: this.#form.values,
+      heldWrites: this.#context.heldWrites,
       push: (value, options, completion) => pusher.push(sink, value, options, completion),
       newTime: (flush) => this.#newTime(timeKey, { flush }),
       onClosed: () => {

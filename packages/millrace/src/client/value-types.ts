@@ -26,8 +26,9 @@ export type FormOf<T> = [T] extends [JsonOf<T>]
         }
 
 /**
- * Converts values to and from bytes, for formats other than JSON. Both functions must be synchronous.
- * `codecs` has ready-made ones for text and bytes.
+ * Converts values to and from bytes, for formats other than JSON. `encode` and `decode` must be synchronous.
+ * A codec that needs keys or schemas fetches them in `prepareEncode` and `prepareDecode`, which tables and
+ * `millrace/web` do not support. `codecs` has ready-made codecs for text and bytes.
  *
  * @example
  * ```ts
@@ -44,4 +45,22 @@ export interface Codec<T> {
   encode(value: T): Uint8Array
   /** The bytes are never modified, so the value can keep a view of them. An exception becomes a `decode` error. */
   decode(bytes: Uint8Array): T
+  /**
+   * Runs once for each stream handle, before its first `encode`. Writes wait for it, and keep their order. If it fails,
+   * they reject with `encode`, and the next write calls it again.
+   */
+  prepareEncode?(context: CodecContext): Promise<void> | void
+  /**
+   * Runs once for each batch that a reader receives, before any of these events is decoded. If it fails, the reader ends
+   * with `decode`, and no event is skipped or dead-lettered. To reject a single event, throw in `decode`.
+   */
+  prepareDecode?(events: readonly Uint8Array[], context: CodecContext): Promise<void> | void
+}
+
+/** What the asynchronous steps of a {@link Codec} receive. */
+export interface CodecContext {
+  /** The name of the stream handle, as `scope/stream`. */
+  readonly stream: string
+  /** Aborts when the result is no longer needed, because the reader or the store has closed. */
+  readonly signal: AbortSignal
 }

@@ -1,7 +1,8 @@
 /** Encodes values as event bytes, and decodes them. */
 import { utf8Of, withoutByteOrderMark } from '../base/text.ts'
-import { encodeFailed, eventTooLarge, invalidArgument, type MillraceError } from './errors.ts'
-import { EVENT_BYTES_MAX } from './write/event-queue.ts'
+import { orAborted } from '../base/waiting.ts'
+import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
+import { EVENT_BYTES_MAX, EVENT_HEADER_BYTES } from './write/event-queue.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'
 import type { Codec } from './value-types.ts'
 
@@ -17,6 +18,32 @@ export interface ValueForm<T> {
   encode(value: T): Encoded
   /** Decodes the value between two positions of a batch. Throws any error of JSON, codec or schema. */
   decode(data: Buffer, start: number, end: number): T
+  /** Must be done before the first `encode`. */
+  readonly preparation?: Preparation | undefined
+  /** Must resolve before an event of the batch is decoded. `data` has whole events with their headers. */
+  readonly prepareBatch?: ((data: Buffer, signal: AbortSignal) => Promise<void>) | undefined
+}
+
+/** Work that must succeed once. Concurrent callers share an attempt. */
+export class Preparation {
+  isDone = false
+  readonly #work: () => Promise<void>
+  #attempt: Promise<void> | undefined
+
+  constructor(work: () => Promise<void>) {
+    this.#work = work
+  }
+
+  run(): Promise<void> {
+    this.#attempt ??= this.#work().then(
+      () => void (this.isDone = true),
+      (error: unknown) => {
+        this.#attempt = undefined
+        throw error
+      },
+    )
+    return this.#attempt
+  }
 }
 
 export interface FormOptions<T> {
@@ -50,6 +77,44 @@ export function valueForm<T>(stream: string, { codec, schema }: FormOptions<T>):
     return encoded
   }
   return { check, encode, decode }
+}
+
+/** Like `valueForm`, with the codec's asynchronous steps. `register` also runs before the first write. */
+export function streamForm<T>(
+  stream: string,
+  options: FormOptions<T> & { readonly register: (() => Promise<unknown>) | undefined },
+  closing: AbortSignal,
+): ValueForm<T> {
+  const { codec, register } = options
+  async function prepareWrites(): Promise<void> {
+    await register?.()
+    try {
+      await orAborted(Promise.resolve(codec?.prepareEncode?.({ stream, signal: closing })), closing)
+    } catch (error) {
+      throw isMillraceError(error) ? error : encodeFailed(stream, reasonOf(error), error)
+    }
+  }
+  async function prepareBatch(data: Buffer, signal: AbortSignal): Promise<void> {
+    const events: Buffer[] = []
+    for (let end = 0; end < data.length; ) {
+      const start = end + EVENT_HEADER_BYTES
+      end = start + data.readInt32BE(end + 4)
+      events.push(data.subarray(start, end))
+    }
+    try {
+      await orAborted(Promise.resolve(codec?.prepareDecode?.(events, { stream, signal })), signal)
+    } catch (cause) {
+      if (isMillraceError(cause)) throw cause
+      const problem = `The codec of ${stream} could not prepare to decode: ${reasonOf(cause)}`
+      throw new MillraceError('decode', problem, { stream, cause })
+    }
+  }
+  const preparesWrites = register !== undefined || codec?.prepareEncode !== undefined
+  return {
+    ...valueForm(stream, options),
+    preparation: preparesWrites ? new Preparation(prepareWrites) : undefined,
+    prepareBatch: codec?.prepareDecode === undefined ? undefined : prepareBatch,
+  }
 }
 
 function readBack<T>(stream: string, form: ValueForm<T>, bytes: Buffer): T {

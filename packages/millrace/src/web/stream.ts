@@ -1,6 +1,6 @@
 /** The `Stream` handle of `millrace/web`. */
 import { invalidArgument, isMillraceError, MillraceError } from '../client/millrace-error.ts'
-import { checkOptions, checkWriteAll } from '../client/options.ts'
+import { checkOptions, checkSynchronous, checkWriteAll } from '../client/options.ts'
 import { checkBy, isUnusableSchema, type StandardSchemaV1 } from '../client/schema.ts'
 import type { Codec, Json } from '../client/value-types.ts'
 import { follow } from './follow.ts'
@@ -100,6 +100,7 @@ export function streamOf<T>(
 ): Stream<T> {
   checkOptions('stream()', options, { key: true, schema: true, codec: true })
   const { key: keyOf, schema, codec } = options
+  checkSynchronous('millrace/web', codec)
   if (keyOf !== null && typeof keyOf !== 'function')
     throw invalidArgument(`The option 'key' of ${name} must be a function, or null for events without a key`)
   const check = schema === undefined ? (value: unknown): T => value as T : checkBy(name, schema)

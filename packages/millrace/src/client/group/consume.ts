@@ -94,7 +94,8 @@ export async function consume<T>(
     }
   }
 
-  const undecoded = { stream, values: valueForm(stream, { codec: codecs.bytes }), keyOf: null }
+  const values = { ...valueForm(stream, { codec: codecs.bytes }), prepareBatch: form.values.prepareBatch }
+  const undecoded = { stream, values, keyOf: null }
   for await (const event of parts.read(undecoded, { until, signal })) {
     const failure = await handle(event)
     if (failure === undefined) continue

@@ -339,6 +339,12 @@ export class EventReader<T> implements Reader<T> {
       await this.close()
       return false
     }
+    const { prepareBatch } = this.#parts.form.values
+    if (prepareBatch !== undefined) {
+      await prepareBatch(batch.data, signal)
+      // The group may have reassigned the segment meanwhile.
+      if (this.#isYieldDue) await source.confirm?.(signal)
+    }
     this.#cursor = new EventCursor(this.#parts.form, batch, this.#meter)
     return true
   }

@@ -4,7 +4,7 @@ import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import type { ScopedName } from '../../protocol/names.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { asMillraceError, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
-import { checkOptions } from '../options.ts'
+import { checkOptions, checkSynchronous } from '../options.ts'
 import type { StandardSchemaV1 } from '../schema.ts'
 import type { StoreContext } from '../store-context.ts'
 import { type Codec, type Json, type ValueForm, valueForm } from '../values.ts'
@@ -117,6 +117,7 @@ export class TableHandle<V> implements Table<V> {
 
   constructor(context: StoreContext, name: ScopedName, options: TableOptions<V>) {
     checkOptions('table()', options, { schema: true, codec: true })
+    checkSynchronous('table()', options.codec)
     this.#context = context
     this.#segment = new TableSegment(context, name)
     this.name = this.#segment.table

@@ -30,6 +30,7 @@ import {
   type TransactionStatus,
 } from './calls.ts'
 import { TransactionWriter } from './writer.ts'
+import type { ValueForm } from '../values.ts'
 import type { WriterTime } from '../time/writer-time.ts'
 import type { EventSink } from '../write/event-sink.ts'
 
@@ -189,6 +190,7 @@ export class TransactionHandle<T> implements Transaction<T> {
   readonly #context: StoreContext
   readonly #calls: TransactionCalls
   readonly #pusher: EventPusher<T>
+  readonly #values: ValueForm<T>
   readonly #sink: EventSink
   readonly #lease: LeaseKeeper | undefined
   /** Registered with the store, which closes it when the store itself is closed. */
@@ -218,6 +220,7 @@ export class TransactionHandle<T> implements Transaction<T> {
     this.id = calls.name.transaction
     this.#context = context
     this.#calls = calls
+    this.#values = form.values
     // As in Pravega, events without a key all go to one segment, which keeps them in order.
     const keyless = routingKeyHash(this.id)
     const onTime = (ms: number): void => {
@@ -256,15 +259,23 @@ export class TransactionHandle<T> implements Transaction<T> {
   }
 
   write(value: T, options: Wait & KeyOption = {}): Promise<void> {
-    return this.#unlessRefused(() => this.#write(value, options), options)
+    return this.#unlessRefused(value, (one) => this.#write(one, options), options)
   }
 
   writeAll(values: Iterable<T>, options: Wait = {}): Promise<void> {
-    return this.#unlessRefused(() => this.#writeAll(values, options), options)
+    const given = values instanceof Set ? [...(values as Set<T>)] : values
+    return this.#unlessRefused(given, (all) => this.#writeAll(all, options), options)
   }
 
-  #unlessRefused(write: () => Promise<void>, wait: Wait | null): Promise<void> {
+  #unlessRefused<V>(value: V, start: (value: V) => Promise<void>, wait: Wait | null): Promise<void> {
     const signal = wait?.signal
+    const { heldWrites } = this.#context
+    const write = (): Promise<void> =>
+      heldWrites.mustHold(this, this.#values)
+        ? heldWrites.hold(this, this.#values, { value, signal }, (copy) =>
+            this.#sink.closed ? Promise.reject(this.#refusal ?? storeClosed()) : start(copy),
+          )
+        : start(value)
     return this.#call(signal, async () => {
       const refusal = this.#refusal
       // A later commit would be missing this event, and could overtake an abort.

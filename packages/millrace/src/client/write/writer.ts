@@ -6,6 +6,8 @@ import { asMillraceError, invalidArgument, isMillraceError, storeClosed } from '
 import { checkOptions, hasPlainKey } from '../options.ts'
 import type { KeyOption } from './event-pusher.ts'
 import type { EventSink } from './event-sink.ts'
+import type { HeldWrites } from './held-writes.ts'
+import type { ValueForm } from '../values.ts'
 import type { Meter, WriterStats } from '../stats.ts'
 import type { Closeable } from '../store-context.ts'
 import { checkedTime, type WriterTime } from '../time/writer-time.ts'
@@ -27,6 +29,9 @@ export interface Writer<T> extends Closeable {
    * respect backpressure; it does not mean that the event is durable.
    *
    * After an earlier failure, or once the writer is closed, it returns a rejected promise.
+   *
+   * It also returns a promise while the stream's schema is being registered or its codec prepares. Such an event is
+   * encoded later, and fails the writer if that is not possible.
    *
    * @throws `invalid-value`, `encode`, `event-too-large` or `invalid-argument`, synchronously. The event is not queued,
    *   and the writer stays usable.
@@ -58,6 +63,8 @@ export interface EventWriterParts<T> {
   readonly stream: string
   readonly sink: EventSink
   readonly meter: Meter
+  readonly values: ValueForm<T>
+  readonly heldWrites: HeldWrites
   /** Pushes a value into the sink. Throws if the value is not valid. */
   readonly push: (value: T, options: KeyOption | undefined, completion: Completion) => void
   /** Creates the writer's time. `flush` resolves when the events pushed so far are durable. */
@@ -93,8 +100,31 @@ export class EventWriter<T> implements Writer<T> {
     if (this.#closed !== undefined) return (this.#closed = quietly(storeClosed()))
     if (this.#failure !== undefined) return quietly(asMillraceError(this.#failure, this.#parts.stream))
     if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, { key: true })
+    if (this.#parts.heldWrites.mustHold(this, this.#parts.values)) return this.#hold(value, { ...options })
     this.#parts.push(value, options, this.#pushed)
     return this.#parts.sink.capacity
+  }
+
+  #hold(value: T, options: KeyOption): Promise<void> {
+    const { heldWrites, values, sink, push, stream } = this.#parts
+    values.check(value)
+    const completion = this.#pushed
+    const held = heldWrites.hold(this, values, { value }, (copy) => {
+      try {
+        if (this.#failure !== undefined || sink.closed) throw this.#failure ?? storeClosed()
+        push(copy, options, completion)
+      } catch (error) {
+        // At once, so that the next held event is not pushed.
+        this.#onFailed(error as Error)
+        throw error
+      }
+    })
+    completion.add()
+    held.then(
+      () => completion.markMoved(),
+      (error: unknown) => completion.fail(asMillraceError(error, stream) as Error, 1),
+    )
+    return held
   }
 
   async flush(options?: Wait): Promise<void> {

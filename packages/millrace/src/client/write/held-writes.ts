@@ -1,0 +1,63 @@
+/** Holds writes back while their codec prepares or their schema is registered, and then starts them in order. */
+import { orAborted } from '../../base/waiting.ts'
+import type { ValueForm } from '../values.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+
+/** What orders writes among each other: a stream's name for its `write` calls, or a writer or transaction. */
+type Order = string | object
+type Form = Pick<ValueForm<unknown>, 'preparation'>
+
+export class HeldWrites {
+  /** Resolves when the last held write has started or failed. */
+  readonly #last = new Map<Order, Promise<void>>()
+
+  get isEmpty(): boolean {
+    return this.#last.size === 0
+  }
+
+  /** Whether a write must go through `hold`. This runs for every event. */
+  mustHold(order: Order, { preparation }: Form): boolean {
+    return preparation?.isDone === false || (this.#last.size > 0 && this.#last.has(order))
+  }
+
+  /**
+   * Calls `start` once the form is prepared and the earlier writes have started. `start` must queue its events before it
+   * first waits. It gets a copy of the value, because the caller may modify the value as soon as its call returns.
+   */
+  hold<V>(
+    order: Order,
+    { preparation }: Form,
+    { value, signal }: Wait & { readonly value: V },
+    start: (value: V) => Promise<void> | void,
+  ): Promise<void> {
+    signal?.throwIfAborted()
+    const copy = copyOf(value, new Map()) as V
+    const held = new Promise<void>((resolve) => {
+      const last = Promise.allSettled([preparation?.run(), this.#last.get(order)]).then(([prepared]) => {
+        if (this.#last.get(order) === last) this.#last.delete(order)
+        const started = async (): Promise<void> => {
+          if (prepared.status === 'rejected') throw prepared.reason
+          signal?.throwIfAborted()
+          await start(copy)
+        }
+        resolve(started())
+      })
+      this.#last.set(order, last)
+    })
+    return orAborted(held, signal)
+  }
+}
+
+/** Copies plain data. `structuredClone` would strip instances of their classes, which a codec may need. */
+function copyOf(value: unknown, copies: Map<object, unknown>): unknown {
+  if (typeof value !== 'object' || value === null) return value
+  if (copies.has(value)) return copies.get(value)
+  if (value instanceof Uint8Array) return Uint8Array.prototype.slice.call(value)
+  const prototype: unknown = Object.getPrototypeOf(value)
+  if (prototype === Date.prototype) return structuredClone(value)
+  if (prototype !== Object.prototype && prototype !== Array.prototype) return value
+  const copy = (Array.isArray(value) ? value.slice() : { ...value }) as Record<string, unknown>
+  copies.set(value, copy)
+  for (const name of Object.keys(copy)) copy[name] = copyOf(copy[name], copies)
+  return copy
+}
