@@ -48,6 +48,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'point, switch, list and delete second names for streams',
     load: async () => (await import('./commands/alias.ts')).aliasCommand,
   },
+  schema: {
+    summary: "add, check, list and show the versions of a stream's schema",
+    load: async () => (await import('./commands/schema.ts')).schemaCommand,
+  },
   group: {
     summary: 'create, list, describe and delete reader groups',
     load: async () => (await import('./commands/group.ts')).groupCommand,

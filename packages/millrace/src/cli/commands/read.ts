@@ -7,6 +7,7 @@ import type { Position } from '../../client/read/positions.ts'
 import type { Reader } from '../../client/read/reader.ts'
 import type { Store } from '../../client/store.ts'
 import { withClientNotes } from '../client-notes.ts'
+import { jsonDecoder, type ShownEvent } from './framed-events.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
 import { lastEvents } from './last-events.ts'
 import { parseName } from '../names.ts'
@@ -18,6 +19,7 @@ import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 
 const HELP = `
 Prints each event unchanged, followed by a newline. On a terminal, control characters are escaped, such as \\u001b.
+An event that begins with the id of a registered schema is printed as JSON, unless you pass --raw.
 With --json, each event is an object with "pointer" and one of "value" (JSON), "text" (other UTF-8) or "base64".
 Through an alias or a set, "stream" names the stream that stores the event.
 It also has "key" if you pass --key-field or --key.
@@ -40,6 +42,7 @@ interface ReadOptions extends ServerOption, KeyOptions {
   readonly group?: string
   readonly max?: number
   readonly json?: boolean
+  readonly raw?: boolean
 }
 
 export function readCommand(terminal: Terminal): Command {
@@ -59,6 +62,7 @@ export function readCommand(terminal: Terminal): Command {
     .option('-f, --follow', 'keep waiting for new events')
     .option('--group <name>', 'read as a member of this reader group')
     .addOption(new Option('--max <n>', 'exit after n events').argParser(parsePositiveInteger))
+    .option('--raw', 'do not decode Avro, Protobuf and JSON events that begin with a schema id')
     .option('--json', 'print each event as a JSON object')
   return addServerOption(addKeyOptions(command))
     .addHelpText('after', HELP)
@@ -82,6 +86,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   const { max = Number.POSITIVE_INFINITY } = options
   const signal = AbortSignal.any([terminal.stopSignal(), terminal.outputClosed])
   const show = options.json === true ? jsonOf(handle(store, stream).name, options.selector) : linesOf
+  const decode = options.raw === true ? undefined : jsonDecoder(terminal, store, stream)
   let reader: Reader<Uint8Array> | undefined
   async function* batches(): AsyncIterable<readonly Event<Uint8Array>[]> {
     let start = {}
@@ -99,7 +104,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   try {
     for await (const batch of batches()) {
       const events = batch.length > left ? batch.slice(0, left) : batch
-      await terminal.write(show(events))
+      await terminal.write(show((await decode?.(events, signal)) ?? events))
       if (terminal.outputClosed.aborted) break
       left -= events.length
       if (left > 0) continue
@@ -169,7 +174,7 @@ async function noteHeldEvents(
 const NEWLINE = 10
 
 /** Joins the events of a batch, so that they need only one write. */
-function linesOf(events: readonly Event<Uint8Array>[]): Buffer {
+function linesOf(events: readonly ShownEvent[]): Buffer {
   let length = events.length
   for (const { value } of events) length += value.length
   const lines = Buffer.allocUnsafe(length)
@@ -185,16 +190,17 @@ function linesOf(events: readonly Event<Uint8Array>[]): Buffer {
 function jsonOf(
   name: string,
   selector: KeySelector | undefined,
-): (events: readonly Event<Uint8Array>[]) => string {
+): (events: readonly ShownEvent[]) => string {
   return (events) => {
     let text = ''
-    for (const { pointer, stream, value } of events) {
+    for (const { pointer, stream, value, schemaId } of events) {
       const key = selector?.select(value)
       const bytes = Buffer.from(value.buffer, value.byteOffset, value.byteLength)
       const place = JSON.stringify({
         ...(key === undefined ? {} : { key }),
         ...(stream !== name && { stream }),
         pointer,
+        schemaId,
       })
       text += `${place.slice(0, -1)},${contentOf(bytes)}}\n`
     }

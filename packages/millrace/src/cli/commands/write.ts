@@ -1,7 +1,7 @@
 /** `millrace write`: writes each line of stdin as an event. */
 import { fstatSync } from 'node:fs'
 import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promises'
-import { Command } from 'commander'
+import { Command, Option } from 'commander'
 import { isUtf16 } from '../../base/text.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { codecs } from '../../client/codecs.ts'
@@ -9,6 +9,7 @@ import type { Store } from '../../client/store.ts'
 import type { Writer } from '../../client/write/writer.ts'
 import { withClientNotes } from '../client-notes.ts'
 import { CommandError, codeOf, Exit, explain } from '../exit.ts'
+import { jsonEncoder } from './framed-events.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
 import { LineSplitter } from './lines.ts'
 import { parseName } from '../names.ts'
@@ -24,10 +25,13 @@ A final line without a newline is also written, unless the command is interrupte
 Examples:
   seq 1 1000 | millrace write demo/orders --key-field 1
   millrace write shop/orders --key /customer < orders.jsonl
+  millrace write shop/orders --key /customer --encode < orders.jsonl
   tail -F access.log | millrace write logs/access`
 
 interface WriteOptions extends ServerOption, KeyOptions {
   readonly json?: boolean
+  readonly encode?: boolean
+  readonly message?: string
 }
 
 export function writeCommand(terminal: Terminal): Command {
@@ -35,6 +39,10 @@ export function writeCommand(terminal: Terminal): Command {
     .description('write each line of stdin to a stream')
     .argument('<stream>', "scope/name, or just a name for the scope 'default'")
   return addServerOption(addKeyOptions(command))
+    .option('--encode', "encode each line of JSON with the latest version of the stream's schema")
+    .addOption(
+      new Option('--message <name>', 'encode as this Protobuf message (default: the first)').implies({ encode: true }),
+    )
     .option('--json', 'print the summary to stdout as JSON')
     .addHelpText('after', HELP)
     .action(async (name: string, options: WriteOptions) => {
@@ -43,7 +51,10 @@ export function writeCommand(terminal: Terminal): Command {
       refuseDirectory(terminal.stdin)
       const settings = { stream: `${scope}/${stream}`, selector, json: options.json === true }
       await withStore(options, (store) =>
-        withClientNotes(terminal, () => new LineWriter(terminal, settings).run(store)),
+        withClientNotes(terminal, async () => {
+          const encode = options.encode === true ? await jsonEncoder(store, settings.stream, options.message) : undefined
+          await new LineWriter(terminal, { ...settings, encode }).run(store)
+        }),
       )
     })
 }
@@ -66,11 +77,14 @@ const DISCONNECTED_TICKS_MAX = 20
 /** Ctrl-C also kills the process that feeds stdin, often mid-line. EOF can arrive this much earlier than the signal. */
 const SIGNAL_MS = 100
 
+type Encode = (line: Buffer) => Uint8Array
+
 class LineWriter {
   readonly #terminal: Terminal
   readonly #stream: string
   readonly #selector: KeySelector | undefined
   readonly #json: boolean
+  readonly #encode: Encode | undefined
   readonly #startedMs = performance.now()
   readonly #stop: AbortSignal
   /** Key of the event that is being pushed. */
@@ -88,13 +102,14 @@ class LineWriter {
 
   constructor(
     terminal: Terminal,
-    options: { stream: string; selector: KeySelector | undefined; json: boolean },
+    options: { stream: string; selector: KeySelector | undefined; json: boolean; encode: Encode | undefined },
   ) {
     this.#terminal = terminal
     this.#stop = terminal.stopSignal()
     this.#stream = options.stream
     this.#selector = options.selector
     this.#json = options.json
+    this.#encode = options.encode
   }
 
   async run(store: Store): Promise<void> {
@@ -165,7 +180,13 @@ class LineWriter {
         throw new CommandError(Exit.failed, `Line ${number} ${this.#selector.explain(line)}`)
       this.#key = key
     }
-    const backpressure = writer.push(line)
+    let event: Uint8Array
+    try {
+      event = this.#encode?.(line) ?? line
+    } catch (cause) {
+      throw new CommandError(Exit.failed, `Cannot encode line ${number}: ${(cause as Error).message}`, { cause })
+    }
+    const backpressure = writer.push(event)
     this.#events++
     this.#bytes += line.length
     return backpressure

@@ -1,0 +1,144 @@
+/** `millrace schema`: the versions of a stream's schema. */
+import { readFile } from 'node:fs/promises'
+import { extname } from 'node:path'
+import { Command, InvalidArgumentError, Option } from 'commander'
+import { withoutByteOrderMark } from '../../base/text.ts'
+import type { Subject } from '../../client/registry/subject.ts'
+import {
+  COMPATIBILITY_LEVELS,
+  type CompatibilityLevel,
+  type Schema,
+  type SchemaReference,
+  type SchemaType,
+} from '../../protocol/schemas.ts'
+import { CommandError, Exit } from '../exit.ts'
+import { withStore } from '../session.ts'
+import { showTable } from '../show.ts'
+import type { Terminal } from '../terminal.ts'
+import { parsePositiveInteger } from '../units.ts'
+import { addVerb, type VerbOptions } from './verbs.ts'
+
+const HELP = `
+Examples:
+  millrace schema add shop/orders order.avsc
+  millrace schema check shop/orders order.avsc
+  millrace schema add shop/money --subject money.proto
+  millrace schema add shop/payments payment.proto --reference money.proto=money:1
+  millrace schema show shop/orders 1`
+
+const TYPES: Readonly<Record<string, SchemaType>> = { '.avsc': 'AVRO', '.json': 'JSON', '.proto': 'PROTOBUF' }
+
+interface Options extends VerbOptions {
+  readonly subject?: boolean
+  readonly type?: string
+  readonly reference?: readonly SchemaReference[]
+  readonly compatibility?: string
+}
+
+export function schemaCommand(terminal: Terminal): Command {
+  const command = new Command('schema')
+    .description("add, check, list and show the versions of a stream's schema")
+    .addHelpText('after', HELP)
+  const verb = (name: string, args: readonly string[], description: string): Command =>
+    addVerb(command, name, ['<stream>', ...args], description).option(
+      '--subject',
+      'the name is scope/subject, for a subject that belongs to no stream',
+    )
+
+  addFileOptions(verb('add', ['<file>'], 'register a schema as a new version, unless it is one already'))
+    .addOption(levelOption("set the subject's compatibility level first"))
+    .action(async (name: string, file: string, options: Options) => {
+      const schema = await readSchema(file, options)
+      const added = await withSubject(name, options, async (subject) => {
+        const level = levelOf(options)
+        if (level !== undefined) await subject.setCompatibility(level)
+        return subject.add(schema)
+      })
+      const { subject, version, id, guid } = added
+      const text = `${file} is version ${version} of ${subject}, with the id ${id}`
+      await terminal.result(options, { subject, version, id, guid }, text)
+    })
+
+  addFileOptions(verb('check', ['<file>'], 'exit with status 1 if `add` would refuse a schema')).action(
+    async (name: string, file: string, options: Options) => {
+      const schema = await readSchema(file, options)
+      const problems = await withSubject(name, options, (subject) => subject.check(schema))
+      const compatible = problems.length === 0
+      const lines = problems.map(({ path, reason }) => (path === '' ? reason : `${path}: ${reason}`))
+      const text = compatible ? `${file} is compatible with ${name}` : lines.join('\n')
+      await terminal.result(options, { compatible, problems }, text)
+      if (!compatible) throw new CommandError(Exit.failed, `${file} is not compatible with ${name}`)
+    },
+  )
+
+  verb('list', [], 'list the versions').action((name: string, options: Options) =>
+    withSubject(name, options, async (subject) => {
+      const versions = await subject.list()
+      if (options.json === true) {
+        for (const version of versions) await terminal.json(version)
+        return
+      }
+      const rows = versions.map(({ version, id, schemaType, references }) => [
+        String(version),
+        String(id),
+        schemaType,
+        references.map((one) => `${one.name}=${one.subject}:${one.version}`).join(' '),
+      ])
+      if (rows.length > 0) await terminal.line(showTable([['VERSION', 'ID', 'TYPE', 'REFERENCES'], ...rows]))
+      else terminal.note(`${name} has no schema`)
+      terminal.note(`Compatibility: ${await subject.compatibility()}`)
+    }),
+  )
+
+  verb('show', [], 'print a version')
+    .argument('[version]', 'its number (default: the latest)', (text) =>
+      text === 'latest' ? text : parsePositiveInteger(text),
+    )
+    .action(async (name: string, version: number | 'latest' | undefined, options: Options) => {
+      const shown = await withSubject(name, options, (subject) => subject.show(version))
+      await terminal.result(options, shown, shown.schema.trimEnd())
+    })
+  return command
+}
+
+function addFileOptions(verb: Command): Command {
+  return verb
+    .addOption(
+      new Option('--type <type>', 'the format (default: by the extension .avsc, .json or .proto)').choices(
+        Object.values(TYPES).map((type) => type.toLowerCase()),
+      ),
+    )
+    .option(
+      '--reference <name=subject:version>',
+      'a schema that this one uses, by its type name, $ref or import; may be repeated',
+      addReference,
+    )
+}
+
+function levelOption(description: string): Option {
+  return new Option('--compatibility <level>', description).choices(
+    COMPATIBILITY_LEVELS.map((level) => level.toLowerCase()),
+  )
+}
+
+function levelOf({ compatibility }: Options): CompatibilityLevel | undefined {
+  return compatibility?.toUpperCase() as CompatibilityLevel | undefined
+}
+
+function addReference(text: string, earlier: readonly SchemaReference[] = []): SchemaReference[] {
+  const [, name, subject, version] = /^(.+)=(.+):([1-9]\d*)$/.exec(text) ?? []
+  if (name === undefined || subject === undefined)
+    throw new InvalidArgumentError('Expected NAME=SUBJECT:VERSION, such as money.proto=money:1.')
+  return [...earlier, { name, subject, version: Number(version) }]
+}
+
+async function readSchema(file: string, { type, reference = [] }: Options): Promise<Schema> {
+  const schemaType = (type?.toUpperCase() as SchemaType | undefined) ?? TYPES[extname(file).toLowerCase()]
+  if (schemaType === undefined)
+    throw new CommandError(Exit.usage, `The name of ${file} does not tell its format. Add --type`)
+  return { schemaType, schema: withoutByteOrderMark(await readFile(file, 'utf8')), references: reference }
+}
+
+function withSubject<R>(name: string, options: Options, use: (subject: Subject) => Promise<R>): Promise<R> {
+  return withStore(options, (store) => use(options.subject === true ? store.subject(name) : store.schemas(name)))
+}
