@@ -16,7 +16,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   access: ['base', 'protocol'],
   schemas: ['base', 'protocol'],
   'segment-store': ['base', 'protocol', 'admission'],
-  client: ['base', 'protocol'],
+  client: ['base', 'protocol', 'schemas'],
   web: ['client'],
   controller: ['base', 'protocol', 'client', 'schemas'],
   frontends: ['base', 'protocol', 'access', 'admission', 'client'],

@@ -24,6 +24,10 @@ export type {
   StandardSchemaResult,
   StandardSchemaV1,
 } from './client/schema.ts'
+export { registryCodec, type RegistryCodecOptions } from './client/registry/codec.ts'
+export type { SchemaSource, Subject } from './client/registry/subject.ts'
+export type { CompatibilityLevel } from './protocol/controller/registry.ts'
+export type { SchemaProblem, SchemaReference, SchemaType, SchemaVersion } from './protocol/schemas.ts'
 export type { Scope } from './client/scope.ts'
 export type {
   ExceededLimit,
@@ -49,7 +53,7 @@ export type { Topology, TopologySegment } from './client/metadata/topology.ts'
 export type { KeyRange } from './protocol/key-range.ts'
 export type { Transaction, TransactionOptions } from './client/transaction/transaction.ts'
 export type { TransactionStatus } from './client/transaction/calls.ts'
-export type { Codec, Json } from './client/values.ts'
+export type { Codec, CodecContext, Json } from './client/values.ts'
 export type { TimeWindow } from './client/time/time-windows.ts'
 export type { Latency, ReaderStats, WriterStats } from './client/stats.ts'
 export type { Writer } from './client/write/writer.ts'

@@ -27,6 +27,7 @@ export class CommandError extends Error {
 const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   'invalid-argument': Exit.usage,
   'invalid-value': Exit.failed,
+  'schema-incompatible': Exit.failed,
   encode: Exit.failed,
   decode: Exit.failed,
   'event-too-large': Exit.failed,

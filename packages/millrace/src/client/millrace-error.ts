@@ -7,6 +7,7 @@
 const RETRYABLE = {
   'invalid-argument': false,
   'invalid-value': false,
+  'schema-incompatible': false,
   encode: false,
   decode: false,
   'event-too-large': false,
@@ -51,6 +52,7 @@ export interface ValueIssue {
   readonly message: string
   /**
    * Property names and array indexes that lead to the invalid field, such as `['items', 0]`. Empty for the whole value.
+   * For `schema-incompatible` it has one element, the place in the schema.
    */
   readonly path: readonly (string | number)[]
 }
@@ -105,7 +107,7 @@ export class MillraceError extends Error {
   declare readonly transaction?: string
   /** For `decode`: the `pointer` of the event that could not be decoded. */
   declare readonly pointer?: string
-  /** For `invalid-value` and `decode`: every problem that the schema reported. */
+  /** For `invalid-value`, `decode` and `schema-incompatible`: every problem that was found. */
   declare readonly issues?: readonly ValueIssue[]
   /** For `invalid-value` from the server, outside transactions and atomic writes: the encoded event that it refused. */
   declare readonly event?: Uint8Array
@@ -150,6 +152,15 @@ export function partlyWritten(failure: MillraceError, stream: string, written: n
 export function invalidValue(stream: string, issues: readonly ValueIssue[], cause?: unknown): MillraceError {
   const problem = `Invalid value for ${stream}: ${showIssues(issues)}`
   return new MillraceError('invalid-value', problem, { stream, issues, cause })
+}
+
+export function schemaIncompatible(
+  stream: string,
+  problems: readonly { readonly path: string; readonly reason: string }[],
+): MillraceError {
+  const issues = problems.map(({ path, reason }) => ({ message: reason, path: path === '' ? [] : [path] }))
+  const problem = `The schema is incompatible with the registered versions of ${stream}: ${showIssues(issues)}`
+  return new MillraceError('schema-incompatible', problem, { stream, issues })
 }
 
 /** How many issues a message lists. The `issues` field has all of them. */

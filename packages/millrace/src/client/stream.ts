@@ -323,11 +323,9 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context = context
     this.#metadata = new StreamMetadata(context.controller, name)
     this.name = this.#metadata.stream
-    const target = async (): Promise<StreamName> => {
-      const [open] = await this.#orCreate(() => this.#metadata.writable({}), {})
-      return this.#metadata.ofSegment(open!.name).info
-    }
-    const bound = withRegistry({ controller: context.controller, name, target }, options)
+    const ensureStream = (): Promise<unknown> =>
+      this.#call(() => this.#orCreate(() => this.#metadata.writable({}), {}))
+    const bound = withRegistry({ controller: context.controller, name, ensureStream }, options)
     this.#form = {
       stream: this.name,
       values: streamForm(this.name, bound, context.closing),

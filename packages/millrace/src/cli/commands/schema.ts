@@ -4,13 +4,8 @@ import { extname } from 'node:path'
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { withoutByteOrderMark } from '../../base/text.ts'
 import type { Subject } from '../../client/registry/subject.ts'
-import {
-  COMPATIBILITY_LEVELS,
-  type CompatibilityLevel,
-  type Schema,
-  type SchemaReference,
-  type SchemaType,
-} from '../../protocol/schemas.ts'
+import { COMPATIBILITY_LEVELS, type CompatibilityLevel } from '../../protocol/controller/registry.ts'
+import type { Schema, SchemaReference, SchemaType } from '../../protocol/schemas.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withStore } from '../session.ts'
 import { showTable } from '../show.ts'

@@ -40,6 +40,7 @@ const STATUSES: Readonly<Record<ErrorCode, number>> = {
   'table-not-found': 404,
   'txn-not-found': 404,
   conflict: 409,
+  'schema-incompatible': 409,
   'group-mismatch': 409,
   'reader-replaced': 409,
   'segment-not-open': 409,
