@@ -62,7 +62,7 @@ export async function jsonEncoder(
   return (line) => {
     if (schemaType !== 'JSON') {
       const value: unknown = JSON.parse(withoutByteOrderMark(line.toString()), keepDigits)
-      return framed(id, schema.encode(value, { message, isJson: true }))
+      return framed(id, schema.encode(value, { message }))
     }
     // Parsing and printing the line would round large integers.
     schema.decode(line)

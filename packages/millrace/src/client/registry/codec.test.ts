@@ -1,0 +1,139 @@
+import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
+import { test } from 'node:test'
+import { z } from 'zod'
+import { codecs, type Event, isMillraceError, open, registryCodec, type Store } from '../../index.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+import { inDirectory } from '../../testing/harness/command-line.ts'
+import { testStore } from '../../testing/index.ts'
+
+const Order = z.object({ id: z.number(), email: z.email() })
+const ORDER = { id: 1, email: 'ada@example.com' }
+const key = (): string => 'one'
+const TAIL = { until: 'tail' } as const
+
+const avro = (...fields: object[]) =>
+  ({ schemaType: 'AVRO', schema: { type: 'record', name: 'Order', fields } }) as const
+const ID = { name: 'id', type: 'int' }
+
+function withStore(scenario: (store: Store) => Promise<void>): () => Promise<void> {
+  return async () => {
+    await using store = await testStore()
+    await scenario(store)
+  }
+}
+
+function valuesOf<T>(events: AsyncIterable<Event<T>>): Promise<T[]> {
+  return Array.fromAsync(events, ({ value }) => value)
+}
+
+test(
+  'register: a Zod schema evolves, and an incompatible one writes nothing on any path',
+  withStore(async (store) => {
+    const first = store.stream('shop/orders', { key, schema: Order, register: true })
+    await first.write(ORDER)
+    const schema = Order.extend({ note: z.string().optional() })
+    const second = store.stream('shop/orders', { key, schema, register: true })
+    await using transaction = await second.transaction()
+    await Promise.all([transaction.write({ ...ORDER, note: 'a' }), transaction.commit()])
+
+    const Broken = schema.extend({ id: z.string() })
+    const broken = store.stream('shop/orders', { key, schema: Broken, register: true })
+    const value = { ...ORDER, id: 'x' }
+    const isRefused = (error: unknown): boolean => {
+      ok(isMillraceError(error) && error.code === 'schema-incompatible', String(error))
+      ok(String(error.issues?.[0]?.path).includes('id'))
+      return true
+    }
+    await rejects(broken.write(value), isRefused)
+    await rejects(broken.writeAll([value], { idempotencyKey: 'k' }), isRefused)
+    const writer = broken.writer()
+    throws(() => writer.push(ORDER as never), failsWith('invalid-value'))
+    void writer.push(value)
+    await rejects(writer.close(), isRefused)
+    await using other = await broken.transaction()
+    await rejects(other.write(value), isRefused)
+
+    const subject = store.schemas('shop/orders')
+    deepStrictEqual((await subject.list()).map(({ version }) => version), [1, 2])
+    deepStrictEqual(await subject.check(schema), [])
+    const plain = store.stream('shop/orders', { key: null })
+    deepStrictEqual(await valuesOf(plain.read(TAIL)), [ORDER, { ...ORDER, note: 'a' }])
+    await subject.setCompatibility('NONE')
+    await broken.write(value)
+    strictEqual((await subject.show()).version, 3)
+  }),
+)
+
+test(
+  'register: needs a schema that has a JSON Schema, and a stream that may exist',
+  withStore(async (store) => {
+    const options = { key, register: true }
+    throws(() => store.stream('a/b', options), failsWith('invalid-argument', /needs the option `schema`/))
+    throws(() => store.stream('a/b', { ...options, schema: z.date() }), failsWith('invalid-argument', /Date/))
+    await store.stream('a/other', { key }).create()
+    const missing = store.stream('a/b', { ...options, schema: Order, create: false })
+    await rejects(missing.write(ORDER), failsWith('stream-not-found'))
+    deepStrictEqual(await store.schemas('a/b').list(), [])
+  }),
+)
+
+test('register: closing the store waits for a write that was not awaited', () =>
+  inDirectory(async (directory) => {
+    const store = await open(directory)
+    const written = store.stream('shop/orders', { key, schema: Order, register: true }).write(ORDER)
+    await Promise.all([store.close(), written])
+  }))
+
+test(
+  'registryCodec: writes the framing of each format, and one codec serves several scopes',
+  withStore(async (store) => {
+    const proto = 'syntax = "proto3"; message A {} message Order { int32 id = 1; }'
+    const writers = [
+      { codec: registryCodec(avro(ID)), payload: '0e' },
+      { codec: registryCodec({ schemaType: 'PROTOBUF', schema: proto, message: 'Order' }), payload: '02020807' },
+      { codec: registryCodec(), schema: z.object({ id: z.number() }), register: true, payload: '7b226964223a377d' },
+    ]
+    const codec = registryCodec<{ id: number }>()
+    for (const [index, { payload, ...options }] of writers.entries()) {
+      const name = `scope${index}/orders`
+      await store.stream<unknown>(name, { key, ...options }).write({ id: 7 })
+      const { id } = await store.schemas(name).show()
+      const [bytes] = await valuesOf(store.stream(name, { key, codec: codecs.bytes }).read(TAIL))
+      strictEqual(Buffer.from(bytes!).toString('hex'), `${id.toString(16).padStart(10, '0')}${payload}`)
+      strictEqual((await valuesOf(store.stream(name, { key, codec }).read(TAIL)))[0]?.id, 7)
+    }
+  }),
+)
+
+test(
+  'registryCodec: every kind of reader decodes all versions and plain JSON',
+  withStore(async (store) => {
+    const stream = (codec = registryCodec()) => store.stream('shop/orders', { key, codec })
+    await rejects(stream().write({ id: 0 }), failsWith('not-found'))
+    await stream(registryCodec(avro(ID))).write({ id: 1 })
+    await store.stream('shop/orders', { key }).write({ id: 2 })
+    await store.subject('shop/a/b').add({ schemaType: 'AVRO', schema: { type: 'enum', name: 'Size', symbols: ['S', 'L'] } })
+    const references = [{ name: 'Size', subject: 'a/b', version: 1 }]
+    await store.schemas('shop/orders').add({ ...avro(ID, { name: 'size', type: 'Size', default: 'S' }), references })
+    await store.alias('shop/current').point('orders')
+    await store.stream('shop/current', { key, codec: registryCodec() }).write({ id: 3, size: 'L' })
+    await rejects(stream().write({ id: 'x' }), failsWith('encode', /id/))
+
+    const expected = [{ id: 1 }, { id: 2 }, { id: 3, size: 'L' }]
+    deepStrictEqual(await valuesOf(stream().read(TAIL)), expected)
+    deepStrictEqual(await valuesOf(stream().group('one').reader(TAIL)), expected)
+    deepStrictEqual(await valuesOf(stream().read({ segments: await stream().segments() })), expected)
+    const all = store.set('shop/all', { codec: registryCodec() })
+    await all.create({ prefix: 'ord' })
+    deepStrictEqual(await valuesOf(all.read(TAIL)), expected)
+
+    // An unknown id, and Avro whose id was in a Kafka header.
+    const undecodable = [Buffer.of(0, 0, 0, 9, 9, 2), Buffer.of(2)]
+    await store.stream('shop/orders', { key, codec: codecs.bytes }).writeAll(undecodable)
+    await rejects(valuesOf(stream().read(TAIL)), failsWith('decode', /no schema with the id 2313/))
+    const consumed: unknown[] = []
+    await stream().group('two').consume(({ value }) => consumed.push(value), { ...TAIL, deadLetter: 'shop/dead' })
+    deepStrictEqual(consumed, expected)
+    strictEqual((await store.stream('shop/dead', { key }).info()).events, 2)
+  }),
+)

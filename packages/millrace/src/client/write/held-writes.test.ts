@@ -1,0 +1,111 @@
+import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
+import { test } from 'node:test'
+import { deferred } from '../../base/deferred.ts'
+import { failsWith, withClient } from '../../testing/harness/client.ts'
+import { codecs } from '../codecs.ts'
+import type { Stream } from '../stream.ts'
+import type { Codec } from '../values.ts'
+
+interface Item {
+  n: number
+}
+
+const key = (): string => 'one'
+
+/** Encodes only after `prepare` has resolved. */
+function preparing(prepare: () => Promise<void>): Codec<Item> {
+  let isPrepared = false
+  return {
+    async prepareEncode() {
+      await prepare()
+      isPrepared = true
+    },
+    encode(item) {
+      if (!isPrepared || item.n < 0) throw new Error('cannot encode')
+      return codecs.text.encode(JSON.stringify(item))
+    },
+    decode: (bytes) => JSON.parse(codecs.text.decode(bytes)) as Item,
+  }
+}
+
+function numbersOf(stream: Stream<Item>): Promise<number[]> {
+  return Array.fromAsync(stream.read({ until: 'tail' }), ({ value }) => value.n)
+}
+
+test(
+  'prepareEncode: runs once, and the writes of all handles keep their order and their values',
+  withClient(async ({ store }) => {
+    const ready = deferred<void>()
+    let calls = 0
+    const codec = preparing(() => (calls++, ready.promise))
+    const [held, plain] = [store.stream('a/b', { key, codec }), store.stream<Item>('a/b', { key })]
+    const [item, patience] = [{ n: 1 }, new AbortController()]
+    const writes = [held.write(item)]
+    item.n = 2
+    writes.push(plain.write(item))
+    const abandoned = held.write({ n: 99 }, { signal: patience.signal })
+    const items = [{ n: 3 }, { n: 4 }]
+    writes.push(held.writeAll(items))
+    items.length = 0
+    patience.abort(new Error('too slow'))
+    await rejects(abandoned, /too slow/)
+    ready.resolve()
+    for (let n = 5; n <= 20; n++) await Promise.resolve(writes.push(held.write({ n })))
+    await Promise.all(writes)
+    deepStrictEqual(await numbersOf(plain), Array.from({ length: 20 }, (_, index) => index + 1))
+    strictEqual(calls, 1)
+  }),
+)
+
+test(
+  'prepareEncode: a failure rejects the waiting writes and fails a writer, and the next write tries again',
+  withClient(async ({ store }) => {
+    let isDown = true
+    const codec = preparing(() => (isDown ? Promise.reject(new Error('no key')) : Promise.resolve()))
+    const stream = store.stream('a/b', { key, codec })
+    await rejects(stream.write({ n: 1 }), failsWith('encode', /no key/))
+    const writer = stream.writer()
+    void writer.push({ n: 2 })
+    await rejects(writer.close(), failsWith('encode', /no key/))
+    isDown = false
+    await stream.write({ n: 3 })
+    deepStrictEqual(await numbersOf(stream), [3])
+  }),
+)
+
+test(
+  'prepareEncode: a flush waits for held events, and none follows one that cannot be encoded',
+  withClient(async ({ store }) => {
+    const stream = store.stream('a/b', { key, codec: preparing(() => Promise.resolve()) })
+    const writer = stream.writer()
+    void writer.push({ n: 1 })
+    const flushed = writer.flush()
+    for (const n of [-1, 2]) void writer.push({ n })
+    await flushed
+    await rejects(writer.close(), failsWith('encode'))
+    deepStrictEqual(await numbersOf(stream), [1])
+  }),
+)
+
+test(
+  'prepareDecode: sees each batch first, and its failure skips no event',
+  withClient(async ({ store }) => {
+    await store.stream('a/b', { key, codec: codecs.text }).writeAll(['x', 'y'])
+    const steps: string[] = []
+    const codec: Codec<string> = {
+      encode: (text) => codecs.text.encode(text),
+      async prepareDecode(events, { stream }) {
+        await Promise.resolve()
+        if (steps.length > 0) throw new Error('no key')
+        steps.push(`${stream}: ${events.map((event) => codecs.text.decode(event)).join()}`)
+      },
+      decode: (bytes) => String(steps.push(codecs.text.decode(bytes))),
+    }
+    const stream = store.stream('a/b', { key, codec })
+    await Array.fromAsync(stream.read({ until: 'tail' }))
+    deepStrictEqual(steps, ['a/b: x,y', 'x', 'y'])
+    const reader = stream.read({ until: 'tail', onDecodeError: 'skip' })
+    await rejects(Array.fromAsync(reader), failsWith('decode', /no key/))
+    throws(() => store.table('a/t', { codec }), failsWith('invalid-argument', /prepareDecode/))
+  }),
+)
