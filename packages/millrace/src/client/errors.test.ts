@@ -54,7 +54,9 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
     { message: 'Too short', path: ['id'] },
     { message: 'Too long', path: ['id'] },
   ]),
-  'schema-incompatible': schemaIncompatible(S, [{ path: 'Order.total', reason: 'int cannot be read as string' }]),
+  'schema-incompatible': schemaIncompatible(S, [
+    { path: 'Order.total', reason: 'int cannot be read as string' },
+  ]),
   encode: encodeFailed(S, 'JSON cannot represent undefined'),
   decode: decodeFailed(S, `${SEGMENT}:9-11`, new SyntaxError('Unexpected token')),
   'event-too-large': eventTooLarge(S, 9_000_000),
@@ -104,7 +106,10 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
     false,
     'Invalid value for shop/orders: lines.2.total: Expected number; Expected string; id: Too short; 1 more',
   ],
-  'schema-incompatible': [false, 'The schema is incompatible with the registered versions of shop/orders: Order.total: int cannot be read as string'],
+  'schema-incompatible': [
+    false,
+    'The schema is incompatible with the registered versions of shop/orders: Order.total: int cannot be read as string',
+  ],
   encode: [false, 'Cannot encode a value for shop/orders: JSON cannot represent undefined'],
   decode: [false, 'Cannot decode the event at shop/orders/0.#epoch.0:9-11: Unexpected token'],
   'event-too-large': [false, 'Event too large for shop/orders: 9000000 bytes, and the limit is 8388608'],

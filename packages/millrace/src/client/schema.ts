@@ -21,7 +21,9 @@ export interface StandardSchemaProps<Input = unknown, Output = Input> {
   /** Validates a value. If it returns a promise, Millrace fails with `invalid-argument`. */
   readonly validate: (value: unknown) => StandardSchemaResult<Output> | Promise<StandardSchemaResult<Output>>
   /** Standard JSON Schema, which the option `register` needs: https://standardschema.dev/json-schema. */
-  readonly jsonSchema?: { readonly output: (options: { readonly target: 'draft-2020-12' }) => object } | undefined
+  readonly jsonSchema?:
+    | { readonly output: (options: { readonly target: 'draft-2020-12' }) => object }
+    | undefined
   /** Exists only for type inference. */
   readonly types?: { readonly input: Input; readonly output: Output } | undefined
 }

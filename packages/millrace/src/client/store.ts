@@ -407,7 +407,6 @@ class StoreHandle implements Store {
     const { clock } = this.#parts.host
     const startMs = clock.monotonicMs()
     const isPending = (): boolean => this.stats().pendingBytes > 0 || !this.#context.heldWrites.isEmpty
-    while (isPending() && clock.monotonicMs() - startMs < CLOSE_MS_MAX)
-      await sleep(clock, CLOSE_STEP_MS)
+    while (isPending() && clock.monotonicMs() - startMs < CLOSE_MS_MAX) await sleep(clock, CLOSE_STEP_MS)
   }
 }

@@ -314,7 +314,14 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
   constructor(context: StoreContext, name: StreamName, options: StreamOptions<T>) {
-    checkOptions('stream()', options, { key: true, schema: true, register: true, codec: true, time: true, create: true })
+    checkOptions('stream()', options, {
+      key: true,
+      schema: true,
+      register: true,
+      codec: true,
+      time: true,
+      create: true,
+    })
     if (typeof options.key !== 'function' && options.key !== null)
       throw invalidArgument(
         'The `key` option must be a function that returns the routing key of a value, or null',
@@ -356,7 +363,9 @@ export class StreamHandle<T> implements Stream<T> {
       checkWriteAll(values, options, WRITE_OPTIONS)
       const kept = { ...options }
       const value = isCollection(values) || isAtomic(kept) ? [...values] : values
-      return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (all) => this.#writeAll(all, kept))
+      return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (all) =>
+        this.#writeAll(all, kept),
+      )
     })
   }
 

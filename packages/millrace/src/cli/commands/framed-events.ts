@@ -45,7 +45,8 @@ export function jsonDecoder(terminal: Terminal, store: Store, stream: string): D
     } catch (error) {
       if (!isMillraceError(error)) throw error
       hasRegistry = false
-      if (error.code !== 'unsupported') terminal.note(`Printing events without decoding them: ${error.message}`)
+      if (error.code !== 'unsupported')
+        terminal.note(`Printing events without decoding them: ${error.message}`)
     }
     return events.map(decoded)
   }

@@ -187,10 +187,7 @@ function linesOf(events: readonly ShownEvent[]): Buffer {
   return lines
 }
 
-function jsonOf(
-  name: string,
-  selector: KeySelector | undefined,
-): (events: readonly ShownEvent[]) => string {
+function jsonOf(name: string, selector: KeySelector | undefined): (events: readonly ShownEvent[]) => string {
   return (events) => {
     let text = ''
     for (const { pointer, stream, value, schemaId } of events) {

@@ -135,5 +135,7 @@ async function readSchema(file: string, { type, reference = [] }: Options): Prom
 }
 
 function withSubject<R>(name: string, options: Options, use: (subject: Subject) => Promise<R>): Promise<R> {
-  return withStore(options, (store) => use(options.subject === true ? store.subject(name) : store.schemas(name)))
+  return withStore(options, (store) =>
+    use(options.subject === true ? store.subject(name) : store.schemas(name)),
+  )
 }

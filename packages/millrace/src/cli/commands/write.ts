@@ -41,7 +41,9 @@ export function writeCommand(terminal: Terminal): Command {
   return addServerOption(addKeyOptions(command))
     .option('--encode', "encode each line of JSON with the latest version of the stream's schema")
     .addOption(
-      new Option('--message <name>', 'encode as this Protobuf message (default: the first)').implies({ encode: true }),
+      new Option('--message <name>', 'encode as this Protobuf message (default: the first)').implies({
+        encode: true,
+      }),
     )
     .option('--json', 'print the summary to stdout as JSON')
     .addHelpText('after', HELP)
@@ -52,7 +54,8 @@ export function writeCommand(terminal: Terminal): Command {
       const settings = { stream: `${scope}/${stream}`, selector, json: options.json === true }
       await withStore(options, (store) =>
         withClientNotes(terminal, async () => {
-          const encode = options.encode === true ? await jsonEncoder(store, settings.stream, options.message) : undefined
+          const encode =
+            options.encode === true ? await jsonEncoder(store, settings.stream, options.message) : undefined
           await new LineWriter(terminal, { ...settings, encode }).run(store)
         }),
       )
@@ -184,7 +187,9 @@ class LineWriter {
     try {
       event = this.#encode?.(line) ?? line
     } catch (cause) {
-      throw new CommandError(Exit.failed, `Cannot encode line ${number}: ${(cause as Error).message}`, { cause })
+      throw new CommandError(Exit.failed, `Cannot encode line ${number}: ${(cause as Error).message}`, {
+        cause,
+      })
     }
     const backpressure = writer.push(event)
     this.#events++

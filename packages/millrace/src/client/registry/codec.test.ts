@@ -54,7 +54,10 @@ test(
     await rejects(other.write(value), isRefused)
 
     const subject = store.schemas('shop/orders')
-    deepStrictEqual((await subject.list()).map(({ version }) => version), [1, 2])
+    deepStrictEqual(
+      (await subject.list()).map(({ version }) => version),
+      [1, 2],
+    )
     deepStrictEqual(await subject.check(schema), [])
     const plain = store.stream('shop/orders', { key: null })
     deepStrictEqual(await valuesOf(plain.read(TAIL)), [ORDER, { ...ORDER, note: 'a' }])
@@ -90,8 +93,16 @@ test(
     const proto = 'syntax = "proto3"; message A {} message Order { int32 id = 1; }'
     const writers = [
       { codec: registryCodec(avro(ID)), payload: '0e' },
-      { codec: registryCodec({ schemaType: 'PROTOBUF', schema: proto, message: 'Order' }), payload: '02020807' },
-      { codec: registryCodec(), schema: z.object({ id: z.number() }), register: true, payload: '7b226964223a377d' },
+      {
+        codec: registryCodec({ schemaType: 'PROTOBUF', schema: proto, message: 'Order' }),
+        payload: '02020807',
+      },
+      {
+        codec: registryCodec(),
+        schema: z.object({ id: z.number() }),
+        register: true,
+        payload: '7b226964223a377d',
+      },
     ]
     const codec = registryCodec<{ id: number }>()
     for (const [index, { payload, ...options }] of writers.entries()) {
@@ -112,9 +123,13 @@ test(
     await rejects(stream().write({ id: 0 }), failsWith('not-found'))
     await stream(registryCodec(avro(ID))).write({ id: 1 })
     await store.stream('shop/orders', { key }).write({ id: 2 })
-    await store.subject('shop/a/b').add({ schemaType: 'AVRO', schema: { type: 'enum', name: 'Size', symbols: ['S', 'L'] } })
+    await store
+      .subject('shop/a/b')
+      .add({ schemaType: 'AVRO', schema: { type: 'enum', name: 'Size', symbols: ['S', 'L'] } })
     const references = [{ name: 'Size', subject: 'a/b', version: 1 }]
-    await store.schemas('shop/orders').add({ ...avro(ID, { name: 'size', type: 'Size', default: 'S' }), references })
+    await store
+      .schemas('shop/orders')
+      .add({ ...avro(ID, { name: 'size', type: 'Size', default: 'S' }), references })
     await store.alias('shop/current').point('orders')
     await store.stream('shop/current', { key, codec: registryCodec() }).write({ id: 3, size: 'L' })
     await rejects(stream().write({ id: 'x' }), failsWith('encode', /id/))
@@ -132,7 +147,9 @@ test(
     await store.stream('shop/orders', { key, codec: codecs.bytes }).writeAll(undecodable)
     await rejects(valuesOf(stream().read(TAIL)), failsWith('decode', /no schema with the id 2313/))
     const consumed: unknown[] = []
-    await stream().group('two').consume(({ value }) => consumed.push(value), { ...TAIL, deadLetter: 'shop/dead' })
+    await stream()
+      .group('two')
+      .consume(({ value }) => consumed.push(value), { ...TAIL, deadLetter: 'shop/dead' })
     deepStrictEqual(consumed, expected)
     strictEqual((await store.stream('shop/dead', { key }).info()).events, 2)
   }),

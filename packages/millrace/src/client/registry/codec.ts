@@ -42,7 +42,12 @@ interface Settings {
  * ```
  */
 export function registryCodec<T = unknown>(options: RegistryCodecOptions = {}): Codec<T> {
-  checkOptions('registryCodec()', options, { schemaType: true, schema: true, references: true, message: true })
+  checkOptions('registryCodec()', options, {
+    schemaType: true,
+    schema: true,
+    references: true,
+    message: true,
+  })
   const { message, ...source } = options
   const hasSchema = Object.values(source).some((value) => value !== undefined)
   const settings: Settings = { schema: hasSchema ? schemaOf(source as SchemaSource) : undefined, message }
@@ -67,7 +72,9 @@ export function withRegistry<T>(
 ): FormOptions<T> & { readonly register: (() => Promise<unknown>) | undefined } {
   const settings = (codec as { readonly [SETTINGS]?: Settings } | undefined)?.[SETTINGS]
   if (register === true && (schema === undefined || settings?.schema !== undefined))
-    throw invalidArgument('`register` needs the option `schema`, and cannot be combined with a codec that has a schema')
+    throw invalidArgument(
+      '`register` needs the option `schema`, and cannot be combined with a codec that has a schema',
+    )
   const source = register === true ? schemaOf(schema!) : settings?.schema
   async function writerId(): Promise<number> {
     const subject = streamSubject(controller, name)
@@ -96,14 +103,16 @@ function decode(cache: SchemaCache, event: Uint8Array): unknown {
   const id = idOf(event)
   if (id !== undefined) {
     const schema = cache.get(id)
-    if (schema === undefined) throw new Error(`the registry has no schema with the id ${id} that this client may read`)
+    if (schema === undefined)
+      throw new Error(`the registry has no schema with the id ${id} that this client may read`)
     return schema.decode(payloadOf(event))
   }
   try {
     const bytes = Buffer.from(event.buffer, event.byteOffset, event.length)
     return JSON.parse(withoutByteOrderMark(utf8Of(bytes, 0, bytes.length)))
   } catch (cause) {
-    const problem = "it is not JSON, and does not begin with a schema id. An id in a Kafka header is not part of the event"
+    const problem =
+      'it is not JSON, and does not begin with a schema id. An id in a Kafka header is not part of the event'
     throw new Error(problem, { cause })
   }
 }

@@ -116,10 +116,14 @@ function subjectHandle(controller: ControllerService, subject: SubjectName, name
           if (refusal?.code !== 409) throw error
           // The list is empty if the subject has changed since the refusal.
           const problems = await problemsOf(request, { signal })
-          throw schemaIncompatible(name, problems.length > 0 ? problems : [{ path: '', reason: refusal.text }])
+          throw schemaIncompatible(
+            name,
+            problems.length > 0 ? problems : [{ path: '', reason: refusal.text }],
+          )
         }
       }),
-    check: (schema, { signal } = {}) => call(async () => problemsOf({ ...subject, ...schemaOf(schema) }, { signal })),
+    check: (schema, { signal } = {}) =>
+      call(async () => problemsOf({ ...subject, ...schemaOf(schema) }, { signal })),
     list: ({ signal } = {}) =>
       call(async () => {
         const { versions } = await controller.listSchemas(subject, { signal })
@@ -130,12 +134,22 @@ function subjectHandle(controller: ControllerService, subject: SubjectName, name
       call(async () => (await controller.getSchemaSettings(subject, { signal })).effective.compatibility),
     setCompatibility: (compatibility, { signal } = {}) =>
       call(async () => {
-        await inScope(() => controller.updateSchemaSettings({ ...subject, compatibility }, { signal }), { signal })
+        await inScope(() => controller.updateSchemaSettings({ ...subject, compatibility }, { signal }), {
+          signal,
+        })
       }),
   }
 }
 
-function versionOf({ subject, version, id, guid, schemaType, schema, references }: SchemaVersion): SchemaVersion {
+function versionOf({
+  subject,
+  version,
+  id,
+  guid,
+  schemaType,
+  schema,
+  references,
+}: SchemaVersion): SchemaVersion {
   return { subject, version, id, guid, schemaType, schema, references }
 }
 

@@ -52,7 +52,10 @@ test(
     ready.resolve()
     for (let n = 5; n <= 20; n++) await Promise.resolve(writes.push(held.write({ n })))
     await Promise.all(writes)
-    deepStrictEqual(await numbersOf(plain), Array.from({ length: 20 }, (_, index) => index + 1))
+    deepStrictEqual(
+      await numbersOf(plain),
+      Array.from({ length: 20 }, (_, index) => index + 1),
+    )
     strictEqual(calls, 1)
   }),
 )
