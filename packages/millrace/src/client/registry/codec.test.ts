@@ -22,8 +22,10 @@ function withStore(scenario: (store: Store) => Promise<void>): () => Promise<voi
   }
 }
 
-function valuesOf<T>(events: AsyncIterable<Event<T>>): Promise<T[]> {
-  return Array.fromAsync(events, ({ value }) => value)
+async function valuesOf<T>(events: AsyncIterable<Event<T>>): Promise<T[]> {
+  const values: T[] = []
+  for await (const { value } of events) values.push(value)
+  return values
 }
 
 test(

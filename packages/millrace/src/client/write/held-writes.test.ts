@@ -28,8 +28,10 @@ function preparing(prepare: () => Promise<void>): Codec<Item> {
   }
 }
 
-function numbersOf(stream: Stream<Item>): Promise<number[]> {
-  return Array.fromAsync(stream.read({ until: 'tail' }), ({ value }) => value.n)
+async function numbersOf(stream: Stream<Item>): Promise<number[]> {
+  const numbers: number[] = []
+  for await (const { value } of stream.read({ until: 'tail' })) numbers.push(value.n)
+  return numbers
 }
 
 test(
@@ -105,10 +107,10 @@ test(
       decode: (bytes) => String(steps.push(codecs.text.decode(bytes))),
     }
     const stream = store.stream('a/b', { key, codec })
-    await Array.fromAsync(stream.read({ until: 'tail' }))
+    for await (const event of stream.read({ until: 'tail' })) event.ack()
     deepStrictEqual(steps, ['a/b: x,y', 'x', 'y'])
     const reader = stream.read({ until: 'tail', onDecodeError: 'skip' })
-    await rejects(Array.fromAsync(reader), failsWith('decode', /no key/))
+    await rejects(reader[Symbol.asyncIterator]().next(), failsWith('decode', /no key/))
     throws(() => store.table('a/t', { codec }), failsWith('invalid-argument', /prepareDecode/))
   }),
 )

@@ -1,4 +1,5 @@
 /** Holds writes back while their codec prepares or their schema is registered, and then starts them in order. */
+import { dateOf, isDate } from '../../base/date.ts'
 import { orAborted } from '../../base/waiting.ts'
 import type { ValueForm } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -54,8 +55,8 @@ function copyOf(value: unknown, copies: Map<object, unknown>): unknown {
   if (copies.has(value)) return copies.get(value)
   if (value instanceof Uint8Array) return Uint8Array.prototype.slice.call(value)
   const prototype: unknown = Object.getPrototypeOf(value)
-  if (prototype === Date.prototype) return structuredClone(value)
-  if (prototype !== Object.prototype && prototype !== Array.prototype) return value
+  if (prototype !== Object.prototype && !Array.isArray(value))
+    return isDate(value) ? dateOf(value.getTime()) : value
   const copy = (Array.isArray(value) ? value.slice() : { ...value }) as Record<string, unknown>
   copies.set(value, copy)
   for (const name of Object.keys(copy)) copy[name] = copyOf(copy[name], copies)

@@ -124,6 +124,8 @@ export class SimServer {
       scope: (name) => store.scope(name),
       alias: (name) => store.alias(name),
       aliases: (options) => store.aliases(options),
+      schemas: (stream) => store.schemas(stream),
+      subject: (name) => store.subject(name),
       token: (options) => store.token(options),
       stats: () => store.stats(),
       close: () => store.close(),
