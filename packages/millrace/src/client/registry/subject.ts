@@ -46,7 +46,6 @@ export interface Subject {
    * Returns why `add` would find a schema incompatible, and changes nothing. The list is empty if it is compatible.
    *
    * @throws `invalid-argument` if the schema does not parse, or a reference is missing.
-   * @throws `not-found` if the scope does not exist.
    */
   check(schema: SchemaSource | StandardSchemaV1, options?: Wait): Promise<readonly SchemaProblem[]>
   /** Returns the versions that are not deleted, oldest first. */
