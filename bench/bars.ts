@@ -271,6 +271,8 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'scale-out', name: 'rate of 27 simulated nodes to one, own keys', bar: 24, better: 'more' },
   { part: 'tenants', name: 'worst 10 s of a guaranteed segment to its guarantee', bar: 0.95, better: 'more' },
   { part: 'tenants', name: 'higher rate of two equal tenants to the lower', bar: 1.15 },
+  { part: 'schemas', name: 'rate with id to that without', bar: 0.9, better: 'more' },
+  { part: 'schemas', name: 'rate with full to that without', bar: 0.3, better: 'more' },
   { part: 'http', name: 'rate of single events to an empty fastify route', bar: 0.33, better: 'more' },
   { part: 'http', name: 'rate of NDJSON to P4', bar: 0.33, better: 'more' },
   { part: 'http', name: 'written to read p99 with 2,000 followers', bar: 100 },

@@ -25,6 +25,7 @@ const PARTS = [
   'groups',
   'scale-out',
   'tenants',
+  'schemas',
   'http',
   'kafka',
   'connectors',

@@ -4,6 +4,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, isMillraceError, type Store } from 'millrace'
+import { connectGrpcController } from '../packages/millrace/src/client/wire/grpc-controller.ts'
 import type { Case } from './cases.ts'
 import { deploy } from './deployment.ts'
 import { JavaPeer } from './peer.ts'
@@ -52,6 +53,14 @@ export const refusalCases: readonly Case[] = [
         })
       }),
   },
+  {
+    name: 'refusal: a stream that validates stores only the Java events that fit, also in a transaction',
+    run: () =>
+      withDirectory(async (directory) => {
+        await using server = await deploy({ directory })
+        await refuseInvalid(server.uri)
+      }),
+  },
 ]
 
 const BYTES_STREAM = { key: null, codec: codecs.bytes }
@@ -94,6 +103,37 @@ async function refuse(uri: string, cause: Cause): Promise<void> {
     }
     const upTo = (length: number): number[] => Array.from({ length }, (_, sequence) => sequence)
     assert.deepEqual(stored, [[], upTo(Number(acked.split(' ')[1])), upTo(26)])
+  } finally {
+    await java.kill()
+  }
+}
+
+async function refuseInvalid(uri: string): Promise<void> {
+  await using store = await connect(uri)
+  const orders = store.stream('shop/orders', BYTES_STREAM)
+  await orders.create({ scaling: { segments: 1 } })
+  // An event begins with its writer's number in four bytes, and a 0. As a prefix, that names the schema 256 times the number.
+  const subject = { scope: 'shop', subject: 'orders-value' }
+  const schema = JSON.stringify({ type: 'fixed', name: 'Rest', size: 95 })
+  const { hostname: host, port } = new URL(uri.split(',')[0]!)
+  const controller = connectGrpcController({ addresses: [{ host, port: Number(port) }] })
+  await controller.updateSchemaSettings({ ...subject, mode: 'IMPORT' })
+  await controller.registerSchema({ ...subject, schemaType: 'AVRO', schema, id: 256, version: 1 })
+  await controller.close()
+  const java = new JavaPeer(uri, { main: 'RefusedPeer', args: ['shop', 'orders'] })
+  try {
+    await java.command('begin')
+    await orders.update({ validate: 'full' })
+    assert.match(await java.ask('finish'), /^refused invalid-batch: .* the schema 0, which is not a version/)
+    await java.command('open', 1, 3)
+    await java.command('send', 1, 1000, 100)
+    assert.deepEqual(await java.command('await', 1), ['acked 1000'])
+    await java.command('send', 1, 1, 99)
+    await java.command('send', 1, 10, 100)
+    const [acked, reason = ''] = await java.command('await', 1)
+    assert.equal(acked, 'acked 1000')
+    assert.match(reason, /^refused invalid-batch: .* does not fit orders-value/)
+    assert.equal((await orders.info()).bytes, 1000 * 108)
   } finally {
     await java.kill()
   }

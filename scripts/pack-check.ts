@@ -183,12 +183,13 @@ async function runOn(node: string, directory: string): Promise<void> {
   checkTestStore(node, directory)
   checkRequire(node, directory)
   checkKafka(node, directory)
+  checkSchemas(node, directory)
   checkConsole(node, directory)
   const page = run(node, ['--input-type=module', '--eval', WEB_PROGRAM], { cwd: directory })
   expect(page.trim(), 'default/orders', 'output of millrace/web')
   await checkCommands(node, directory)
   console.log(
-    `ok   Node ${version}: imports, the README's program twice, a test store, Kafka, the console, serve, write, read`,
+    `ok   Node ${version}: imports, the README's program twice, a test store, Kafka, schemas, the console, serve, write, read`,
   )
 }
 
@@ -234,6 +235,27 @@ function checkKafka(node: string, directory: string): void {
   for (const folder of ['dist', 'dist/cjs']) {
     const args = ['--no-warnings', '--input-type=commonjs', '--eval', program(folder)]
     expect(run(node, args, { cwd: directory }).trim(), '42', `event from Kafka's producer, with ${folder}`)
+  }
+}
+
+/** Both builds find the thread for schemas, and the thread does not keep the program alive. */
+function checkSchemas(node: string, directory: string): void {
+  const program = (folder: string): string => `(async () => {
+    const { open } = require('./node_modules/millrace/${folder}/index.js')
+    const store = await open(require('node:fs').mkdtempSync('schemas-'))
+    const orders = store.stream('orders', { key: null })
+    await orders.create({ validate: 'full' })
+    await store.schemas('orders').add({ schemaType: 'JSON', schema: '{"type":"integer"}' })
+    await orders.write(42)
+    await orders.write('text').catch(({ code, message }) => console.log(code, message.split(': ').at(-1)))
+    await store.close()
+  })()`
+  for (const folder of ['dist', 'dist/cjs']) {
+    const output = run(node, ['--input-type=commonjs', '--eval', program(folder)], {
+      cwd: directory,
+      timeout: 25_000,
+    })
+    expect(output.trim(), 'invalid-value must be integer', `refusal of an invalid event, with ${folder}`)
   }
 }
 

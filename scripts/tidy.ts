@@ -33,6 +33,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'controller',
     'cluster',
     'kafka',
+    'schemas',
   ],
   cli: ['base', 'protocol', 'access', 'client', 'server', ''],
   testing: [

@@ -21,6 +21,7 @@ import { measureRetention } from './retention.ts'
 import { runWorkloads } from './runs.ts'
 import { measureScaleOut } from './scale-out.ts'
 import { measureTenants } from './tenants.ts'
+import { measureSchemas } from './schemas.ts'
 import { measureSegments } from './segments.ts'
 import { measureStart } from './start.ts'
 import { measureStreams } from './streams.ts'
@@ -43,6 +44,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   groups: measureGroups,
   'scale-out': measureScaleOut,
   tenants: measureTenants,
+  schemas: measureSchemas,
   http: measureHttp,
   kafka: measureKafka,
   connectors: measureConnectors,

@@ -14,6 +14,7 @@ import { clientCases } from './client-cases.ts'
 import { faultCases } from './faults.ts'
 import { mixedCases } from './mixed.ts'
 import { quotaCases } from './quotas.ts'
+import { validationCases } from './validation.ts'
 import { securityCases } from './security.ts'
 import { tenantCases } from './tenants.ts'
 import { toolCases } from './tools.ts'
@@ -31,6 +32,7 @@ const cases = [
   ...faultCases,
   ...aliasCases,
   ...quotaCases,
+  ...validationCases,
 ].filter(({ needsCluster }) => values.cluster || needsCluster !== true)
 const unknown = positionals.find((pattern) => !cases.some(({ name }) => name.includes(pattern)))
 if (unknown !== undefined) {

@@ -42,6 +42,8 @@ interface RunOptions {
   readonly cwd: string
   readonly env?: NodeJS.ProcessEnv
   readonly input?: string
+  /** In milliseconds. */
+  readonly timeout?: number
 }
 
 export function run(command: string, args: readonly string[], options: RunOptions): string {

@@ -1,6 +1,6 @@
 /**
  * How a server works with its clients' schemas. A schema or a value can be built to take any amount of time and memory, so
- * the work runs in a worker thread with limits. Get the engine with `(await import('../schemas/engine.ts')).engineOf(host)`.
+ * the work runs in a worker thread with limits. Load this file on first use.
  */
 import { type Deferred, deferred } from '../base/deferred.ts'
 import type { Host, Thread, Timer } from '../base/host.ts'

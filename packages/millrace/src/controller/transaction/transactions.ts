@@ -33,7 +33,7 @@ import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
 import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
 import { currentEpoch, currentSegments, findSegment, firstNumber, isInEpoch } from '../stream/history.ts'
 import type { StreamSegment } from '../stream/segment.ts'
-import { segmentOptions } from '../stream/segment-worker.ts'
+import { firstAttributesOf, segmentOptions } from '../stream/segment-worker.ts'
 import type { ScopeMemory } from '../stream/segment-budget.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import {
@@ -280,7 +280,10 @@ export class Transactions {
     const isFirst = found.writtenTo?.has(parent.id) === false
     found.writtenTo?.add(parent.id)
     try {
-      await this.#with.segments.createSegment(segment, segmentOptions(record.settings))
+      // Its events must still be validated after a truncation has deleted the parent.
+      const { rolloverSizeBytes, validate } = record.settings
+      const tiering = validate && firstAttributesOf({ rolloverSizeBytes, validate })
+      await this.#with.segments.createSegment(segment, { ...segmentOptions(record.settings), tiering })
     } catch (error) {
       // The corrupt container holds at most an empty segment, which must not block the commit.
       if (isFirst && isSegmentError(error, 'data-loss')) found.writtenTo?.delete(parent.id)

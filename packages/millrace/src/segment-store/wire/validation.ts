@@ -1,5 +1,5 @@
 /** Which segments have their events checked against a schema. */
-import { primarySegmentName } from '../../protocol/names.ts'
+import { parentSegmentName } from '../../protocol/names.ts'
 import type { EventsToCheck } from '../../protocol/schemas.ts'
 import { VALIDATE, VALIDATIONS } from '../../protocol/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
@@ -7,9 +7,10 @@ import type { Segment } from '../state/segment.ts'
 
 const EVENT_HEADER_BYTES = 8
 
-/** The segment with the stream's settings: the parent of a transaction's segment, or else the segment itself. */
+/** The segment with the stream's settings: the parent of a transaction's segment, unless a truncation has deleted it. */
 export function policySegmentOf(container: Container, segment: Segment): Segment {
-  return container.find(primarySegmentName(segment.name)) ?? segment
+  const parent = parentSegmentName(segment.name)
+  return (parent === undefined ? undefined : container.find(parent)) ?? segment
 }
 
 /** Undefined for `off`. */

@@ -54,12 +54,11 @@ export class WriterSession implements Waiting {
   readonly container: Container
   /** Whether the segment holds the state of a reader group. */
   readonly isOfGroup: boolean
-  /** See `policySegmentOf`. */
-  readonly policySegment: Segment
   readonly counts: WriterCounts
   /** The last pooling advice that the client got for this writer. */
   connectionKey: string | undefined
   readonly #connection: ClientConnection
+  readonly #policySegment: Segment
   /** Appends without an answer, oldest first. */
   readonly #pending = new Fifo<PendingAppend>()
   /** Set after a refused append: later ones are ignored until the client sets up the writer again. */
@@ -103,7 +102,7 @@ export class WriterSession implements Waiting {
     this.segment = options.segment
     this.isOfGroup = groupOfSegment(options.segment.name) !== undefined
     this.container = options.container
-    this.policySegment = policySegmentOf(options.container, options.segment)
+    this.#policySegment = policySegmentOf(options.container, options.segment)
     this.#sealedBefore = options.segment.sealed
     this.#acknowledged = options.lastEventNumber
     this.#durable = options.lastEventNumber
@@ -111,6 +110,11 @@ export class WriterSession implements Waiting {
 
   get remote(): string {
     return this.#connection.remote
+  }
+
+  /** See `policySegmentOf`. */
+  get policySegment(): Segment {
+    return this.#policySegment.deleted ? this.segment : this.#policySegment
   }
 
   /** Whether appends are ignored. */

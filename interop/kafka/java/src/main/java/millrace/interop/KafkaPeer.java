@@ -73,10 +73,13 @@ public final class KafkaPeer {
             case "producer" -> producers.put(name, producer(given));
             case "send" -> given.get("records").forEach(one -> producer.sent.add(producer.client.send(recordOf(topic, one))));
             case "flush" -> {
-                for (Future<RecordMetadata> sent : producer.sent) {
-                    sent.get();
+                try {
+                    for (Future<RecordMetadata> sent : producer.sent) {
+                        sent.get();
+                    }
+                } finally {
+                    producer.sent.clear();
                 }
-                producer.sent.clear();
             }
             case "begin" -> producer.client.beginTransaction();
             case "offset" -> {
