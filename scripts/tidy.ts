@@ -19,7 +19,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   client: ['base', 'protocol', 'schemas'],
   web: ['client'],
   controller: ['base', 'protocol', 'client', 'schemas'],
-  frontends: ['base', 'protocol', 'access', 'admission', 'client'],
+  frontends: ['base', 'protocol', 'access', 'admission', 'client', 'schemas'],
   kafka: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'frontends'],
   cluster: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'controller'],
   server: [

@@ -41,6 +41,9 @@ export interface SchemaProblem {
   readonly reason: string
 }
 
+/** The most JSON that a page of events is decoded to. A few bytes can stand for much text. */
+export const JSON_LENGTH_MAX: number = 16 * 1024 * 1024
+
 /** The subject of a stream's events, as in Confluent's `TopicNameStrategy`. */
 export function subjectOf(stream: string): string {
   return `${stream}-value`

@@ -1,6 +1,6 @@
 /** The work on clients' schemas. It runs in the worker thread, so arguments and results are plain data. */
 import { LruCache } from '../base/lru.ts'
-import type { ResolvedSchema, SchemaProblem } from '../protocol/schemas.ts'
+import { JSON_LENGTH_MAX, type ResolvedSchema, type SchemaProblem } from '../protocol/schemas.ts'
 import { type ParsedSchema, SCHEMA_BYTES_MAX, SchemaError } from './format.ts'
 import { FORMATS } from './formats.ts'
 
@@ -76,9 +76,13 @@ export function inlineEngine(): SchemaEngine {
     serialized: async (schema) => (await parsed(schema)).serialized?.() ?? schema.schema,
     async toJson(schema, payloads) {
       const format = await parsed(schema)
+      const tooLong = { problem: { path: '', reason: `the JSON exceeds ${JSON_LENGTH_MAX} characters` } }
+      let length = 0
       return payloads.map((payload) => {
         try {
-          return { json: JSON.stringify(format.toJson(bufferOf(payload))) ?? 'null' }
+          if (length > JSON_LENGTH_MAX) return tooLong
+          const json = JSON.stringify(format.toJson(bufferOf(payload))) ?? 'null'
+          return (length += json.length) > JSON_LENGTH_MAX ? tooLong : { json }
         } catch (error) {
           return { problem: problemOf(error) }
         }

@@ -16,6 +16,7 @@ import { showEventPointer } from '../../protocol/event-pointer.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
+import type { Decoder, Encoded } from './decoding.ts'
 import { contentOf } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
 import { positionsIn, showPosition } from './positions.ts'
@@ -48,6 +49,8 @@ export interface Range {
   readonly eventBytesMax?: number | undefined
   /** Adds the size, pointer and arrival time of each event. */
   readonly details?: boolean | undefined
+  /** Adds `decoded` to the events that name a registered schema. */
+  readonly decoder?: Decoder | undefined
 }
 
 interface Arrival {
@@ -76,6 +79,8 @@ export class EventText {
   /** The batch that is being sliced, and how far that has come. */
   #batch: EventBatch | undefined
   #at = 0
+  /** The member `decoded` of each of the batch's next events, last first. */
+  #decoded: string[] = []
 
   /** Resolves both ends of the range. Nothing is read before the first call of `next`. */
   static async open(store: Store, range: Range, signal: AbortSignal): Promise<EventText> {
@@ -108,6 +113,8 @@ export class EventText {
       if (this.#batch === undefined) return undefined
     }
     const arrival = this.range.details === true ? await this.#arrival(this.#batch!, signal) : undefined
+    if (this.range.decoder !== undefined && this.#decoded.length === 0)
+      this.#decoded = (await this.range.decoder.decode(this.#upcoming(this.#batch!), signal)).toReversed()
     const startMs = performance.now()
     const slice = this.#slice(this.#batch!, arrival)
     sender.spend(performance.now() - startMs)
@@ -128,8 +135,20 @@ export class EventText {
     return { json, until: (await ask('time', ms + 2)) ?? Infinity }
   }
 
+  /** About as many events as a slice holds. */
+  #upcoming({ data }: EventBatch): Encoded[] {
+    const events: Encoded[] = []
+    const end = Math.min(data.length, this.#at + SLICE_LENGTH)
+    for (let at = this.#at; at < end && events.length < this.#eventsLeft; ) {
+      const start = at + EVENT_HEADER_BYTES
+      at = start + data.readInt32BE(start - 4)
+      events.push({ value: data.subarray(start, at) })
+    }
+    return events
+  }
+
   #slice({ segment, offset, data, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
-    const { encoding, eventBytesMax = Infinity } = this.range
+    const { encoding, decoder, eventBytesMax = Infinity } = this.range
     const end = Math.min(data.length, (arrival?.until ?? Infinity) - offset)
     const cuts = this.#source.position
     const positionAt = positionsIn(this.range.stream, cuts, segment)
@@ -146,6 +165,7 @@ export class EventText {
         ? contentOf(data.subarray(start, start + eventBytesMax), 'base64')
         : contentOf(data.subarray(start, this.#at), encoding)
       content += stream
+      if (decoder !== undefined) content += this.#decoded.pop()
       if (isCut || arrival !== undefined) content += `,"bytes":${bytes}`
       if (arrival !== undefined) {
         const lengthBytes = bytes + EVENT_HEADER_BYTES
@@ -153,6 +173,7 @@ export class EventText {
         content += `,"pointer":"${pointer}"${arrival.json}`
       }
       isLast = --this.#eventsLeft === 0 || this.#at >= end || text.length + content.length > SLICE_LENGTH
+      isLast ||= decoder !== undefined && this.#decoded.length === 0
       if (segments > SEGMENTS_MAX && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
       else {
         const position = (this.position = positionAt(offset + this.#at))

@@ -4,8 +4,10 @@ import { anyOf, pause } from '../../../base/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
+import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import {
   acceptEvents,
+  contentOf,
   ENCODING,
   EVENT_CONTENT,
   eventsOf,
@@ -20,7 +22,7 @@ import { lastEvents } from '../last-events.ts'
 import { object, STREAM_PARAMS, type StreamParams } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
-import { BOOLEAN, COUNT, optional, requireRead, routesOf, streamOf, TEXT, TIME } from './resources.ts'
+import { asJson, BOOLEAN, COUNT, optional, requireRead, routesOf, streamOf, TEXT, TIME } from './resources.ts'
 
 const URL = '/api/streams/:scope/:stream/events'
 const POINTER = /^(.+)\/([^/]+):(\d{1,15})-(\d{1,10})$/
@@ -35,7 +37,7 @@ interface Write {
 
 interface Read {
   Params: StreamParams
-  Querystring: { from?: string; until?: string; last?: number } & Pick<
+  Querystring: { from?: string; until?: string; last?: number; decode?: boolean } & Pick<
     Range,
     'limit' | 'encoding' | 'eventBytesMax' | 'details'
   >
@@ -80,6 +82,7 @@ const READ = {
     last: { type: 'integer', minimum: 1, description: 'Starts with the newest events, instead of at `from`' },
     eventBytesMax: EVENT_BYTES_MAX_QUERY,
     details: { ...BOOLEAN, description: 'Adds `bytes`, `pointer` and `arrivedAt` to each event' },
+    decode: DECODE_QUERY,
   }),
   headers: {
     type: 'object',
@@ -96,6 +99,7 @@ const READ = {
           schema: {},
           'x-item-schema': optional({
             ...EVENT_CONTENT,
+            decoded: DECODED,
             stream: EVENT_STREAM,
             position: TEXT,
             bytes: { ...COUNT, description: 'The size of the whole event' },
@@ -156,21 +160,28 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
       encoding: query.encoding,
       eventBytesMax: query.eventBytesMax,
       details: query.details,
+      decoder: query.decode === true ? new Decoder(context.backend, request, query) : undefined,
       format,
     }
     await (format === 'sse' ? follow(request, reply, range) : read(request, reply, range))
   })
 
-  routesOf(app, 'events')<undefined, { pointer: string }>(
+  routesOf(app, 'events')<undefined, { pointer: string; decode?: boolean }>(
     'GET /api/streams/:scope/:stream/event',
     {
       operationId: 'getEvent',
       summary: 'Download one event by its pointer',
-      querystring: object({ pointer: { ...TEXT, description: 'From a poll, or a read with `details`' } }),
+      querystring: object(
+        { pointer: { ...TEXT, description: 'From a poll, or a read with `details`' }, decode: DECODE_QUERY },
+        ['decode'],
+      ),
       response: {
         200: {
-          description: 'The bytes of the event',
-          content: { 'application/octet-stream': { schema: {} } },
+          description: 'The bytes of the event. With `decode`, they are in a JSON object',
+          content: {
+            'application/octet-stream': { schema: {} },
+            'application/json': { schema: object({ base64: TEXT, decoded: DECODED }, ['decoded']) },
+          },
         },
       },
     },
@@ -180,10 +191,16 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
       const invalid = new HttpError(400, `The pointer is not that of an event of ${stream.name}`)
       if (name !== stream.name) throw invalid
       const part = { id: id!, from: Number(offset), until: Number(offset) + Number(length) }
-      for await (const { value } of stream.read({ segments: [part], signal: signalOf(reply) })) {
+      const signal = signalOf(reply)
+      for await (const { value } of stream.read({ segments: [part], signal })) {
+        const bytes = Buffer.from(value)
+        if (request.query.decode === true) {
+          const [decoded] = await new Decoder(context.backend, request).decode([{ value: bytes }], signal)
+          return asJson(reply, `{${contentOf(bytes, 'base64')}${decoded}}`)
+        }
         // A browser must never interpret an event.
         reply.type('application/octet-stream').header('content-disposition', 'attachment')
-        return Buffer.from(value)
+        return bytes
       }
       throw invalid
     },
@@ -222,7 +239,8 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
     // With this id, a client that reconnects before the first event misses nothing.
     sender.write(`id: ${text.position}\n\n`)
     keepAlive(request, sender, signal).catch((error: unknown) => refused.abort(error))
-    const isShared = (range.until ?? range.limit ?? range.eventBytesMax ?? range.details) === undefined
+    const isShared =
+      (range.until ?? range.limit ?? range.eventBytesMax ?? range.details ?? range.decoder) === undefined
     let last = 'event: end\ndata: {}\n\n'
     try {
       if (isShared) await feeds.follow({ session, stream: range.stream, sender }, text, signal)

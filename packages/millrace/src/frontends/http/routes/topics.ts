@@ -7,6 +7,7 @@ import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { From, NewRecord } from '../../../protocol/kafka/service.ts'
 import { parseJson, readBody } from '../bodies.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
+import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import { EVENT_BYTES_MAX_QUERY } from '../event-text.ts'
 import { EXPECTED, object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -171,7 +172,7 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
     },
   )
 
-  route<undefined, { from: string; limit: number; waitMs: number } & Shape>(
+  route<undefined, { from: string; limit: number; waitMs: number; decode?: boolean } & Shape>(
     'GET /api/topics/:scope/:topic/partitions/:partition/records',
     {
       operationId: 'readRecords',
@@ -194,6 +195,7 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
         },
         encoding: { ...ENCODING, default: 'json' },
         eventBytesMax: EVENT_BYTES_MAX_QUERY,
+        decode: DECODE_QUERY,
       }),
       response: ok('Offsets may have gaps, from transactions and compaction', {
         records: arrayOf(
@@ -202,8 +204,9 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
               offset: COUNT,
               ...RECORD,
               bytes: { ...COUNT, description: 'The size of a value that was cut' },
+              decoded: DECODED,
             },
-            ['encoding', 'bytes'],
+            ['encoding', 'bytes', 'decoded'],
           ),
         ),
         next: { ...COUNT, description: 'Pass it as `from` to continue' },
@@ -233,8 +236,13 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
           waitMs,
         })
         const startMs = clock.monotonicMs()
-        const { texts, rest = next } = showRecords(records, { ...query, bytesMax })
+        const { shown, texts, rest = next } = showRecords(records, { ...query, bytesMax })
         flow.spend(clock.monotonicMs() - startMs)
+        if (query.decode === true)
+          for (const [nth, decoded] of (
+            await new Decoder(backend, request, query).decode(shown, signal)
+          ).entries())
+            texts[nth] = `${texts[nth]!.slice(0, -1)}${decoded}}`
         if (texts.length > 0 || closing.aborted || (next >= stable && clock.monotonicMs() >= untilMs))
           return asJson(reply, `{"records":[${texts.join(',')}],"next":${rest},"stable":${stable}}`)
         signal.throwIfAborted()
@@ -407,15 +415,17 @@ function recordOf(record: RecordJson, encoding: Encoding, nth: number): NewRecor
 function showRecords(
   records: Iterable<KafkaRecord>,
   { limit, bytesMax, encoding, eventBytesMax = Infinity }: { limit: number; bytesMax: number } & Shape,
-): { texts: string[]; rest?: number } {
+): { shown: KafkaRecord[]; texts: string[]; rest?: number } {
+  const shown: KafkaRecord[] = []
   const texts: string[] = []
   let length = 0
   for (const record of records) {
-    if (texts.length === limit || length >= bytesMax) return { texts, rest: record.offset }
+    if (texts.length === limit || length >= bytesMax) return { shown, texts, rest: record.offset }
+    shown.push(record)
     texts.push(showRecord(record, encoding, eventBytesMax))
     length += texts.at(-1)!.length
   }
-  return { texts }
+  return { shown, texts }
 }
 
 function showRecord(record: KafkaRecord, wanted: Encoding, bytesMax: number): string {
