@@ -28,6 +28,7 @@ test('demo: every part of the shop runs, and the store is deleted at the end', a
     // A charge shows that billing has read an order.
     match(await firstOf('shop/payments'), /"kind":"charge"/)
     match(await firstOf('shop/shipments'), /"parcel":/)
+    match(await firstOf('shop/reviews'), /"stars":/)
     match(await run('table', 'get', 'shop/stock', 'kettle'), /"available":/)
     const group = JSON.parse(await run('group', 'describe', 'shop/notifications', '--json')) as GroupInfo
     deepStrictEqual(group.members[0]?.assignment, [{ topic: 'shipments', partitions: [0, 1, 2] }])

@@ -125,6 +125,7 @@ function announce(terminal: Terminal, options: DemoOptions, server: Server, data
     ['shop/packing', 'a slow group that falls behind and catches up'],
     ['shop/page-views', 'has a hot key, which no split can spread'],
     ['shop/payments', 'has an open transaction now and then'],
+    ['shop/reviews', 'is in Avro, with two versions of its schema'],
     ['shop/shipments', 'a Kafka topic, with the groups notifications and export'],
     ['shop/stock', 'a table'],
   ]

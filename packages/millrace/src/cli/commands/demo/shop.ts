@@ -1,6 +1,7 @@
 /** The demo's load, written with the public API. Its rates are low, and so are the scaling targets, to spare the CPU. */
 import type { Host } from '../../../base/host.ts'
 import { sleep } from '../../../base/waiting.ts'
+import { registryCodec } from '../../../client/registry/codec.ts'
 import type { Store } from '../../../client/store.ts'
 import type { Stream } from '../../../client/stream.ts'
 
@@ -23,6 +24,16 @@ const PRODUCTS = Object.keys(PRICES) as (keyof typeof PRICES)[]
 const NAMES = ['ada', 'bruno', 'chen', 'dara', 'emil', 'farah', 'goran', 'hana', 'ines', 'jonas']
 const COUNTRIES = ['BR', 'DE', 'FR', 'IN', 'JP', 'US']
 
+/** The fields of the second version of a review. The first has only three, and is still written by the app. */
+const REVIEW_FIELDS = [
+  { name: 'product', type: 'string' },
+  { name: 'customer', type: 'string' },
+  { name: 'stars', type: 'int' },
+  { name: 'comment', type: ['null', 'string'], default: null },
+]
+const COMMENTS = [null, 'Arrived a day early', 'As described', 'Smaller than I expected']
+
+type Review = { product: string; customer: string; stars: number; comment?: string | null }
 type Order = { id: number; customer: string; country: string; items: Item[]; cents: number }
 type Item = { product: string; quantity: number }
 type Payment = { order: number; customer: string; kind: 'charge' | 'refund'; cents: number }
@@ -62,6 +73,15 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
   const orders = store.stream<Order>('shop/orders', { key: (order) => order.customer })
   const views = store.stream<PageView>('shop/page-views', { key: (view) => view.path })
   const payments = store.stream<Payment>('shop/payments', { key: (payment) => payment.customer })
+  const reviewsWith = (fields: readonly object[]): Stream<Review> =>
+    store.stream('shop/reviews', {
+      key: (review: Review) => review.product,
+      codec: registryCodec<Review>({
+        schemaType: 'AVRO',
+        schema: { type: 'record', name: 'Review', fields },
+      }),
+    })
+  const [appReviews, webReviews] = [reviewsWith(REVIEW_FIELDS.slice(0, 3)), reviewsWith(REVIEW_FIELDS)]
   const stock = store.table<{ available: number; cents: number }>('shop/stock')
   const [billing, packing] = [orders.group('billing'), orders.group('packing')]
   const restock = async (product: keyof typeof PRICES): Promise<void> =>
@@ -70,6 +90,7 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
   await orders.create({ scaling: { eventsPerSecond: 50 }, tags: { team: 'checkout' } })
   await views.create({ scaling: { eventsPerSecond: 60 }, tags: { team: 'web' } })
   await payments.create({ scaling: { segments: 2 }, tags: { team: 'finance' } })
+  await webReviews.create({ scaling: { segments: 1 }, tags: { team: 'web' }, validate: 'id' })
   await Promise.all([billing.create(), packing.create(), ...PRODUCTS.map(restock)])
 
   let lastId = 100_000
@@ -87,6 +108,11 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
     referrer: pick(['newsletter', 'search', 'social', 'direct']),
     loadMs: 80 + random.integer(400),
   })
+  const newReview = (): Review => ({
+    product: pick(PRODUCTS),
+    customer: customer(),
+    stars: 1 + random.integer(5),
+  })
   const produce = <T>(stream: Stream<T>, make: () => T, rateAt: (ms: number) => number): Promise<void> =>
     every(TICK_MS, parts, (atMs) => {
       const count = (rateAt(atMs) * TICK_MS * (90 + random.integer(21))) / 100_000
@@ -97,6 +123,13 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
     checkout: () => produce(orders, newOrder, (ms) => 10 + 230 * demandAt(ms)),
     website: () => produce(views, newView, (ms) => 100 + 40 * demandAt(ms)),
     inventory: () => every(2000, parts, () => restock(pick(PRODUCTS))),
+
+    // The first write of each handle registers its version.
+    reviews: () =>
+      every(2000, parts, async () => {
+        await appReviews.write(newReview())
+        await webReviews.write({ ...newReview(), comment: pick(COMMENTS) })
+      }),
 
     async billing() {
       await using charges = payments.writer()
