@@ -33,6 +33,7 @@ export interface Locator {
   hover(options: { position: { x: number; y: number } }): Promise<void>
   focus(): Promise<void>
   fill(text: string): Promise<void>
+  selectOption(value: string): Promise<unknown>
   count(): Promise<number>
   allInnerTexts(): Promise<string[]>
   waitFor(options?: { state: 'detached' }): Promise<void>

@@ -1,4 +1,4 @@
-/** `npm run dev -w packages/console` serves the sources, and passes `/api` to the server of `npm start`. */
+/** `npm run dev -w packages/console` serves the sources, and passes `/api` and `/registry` to the server of `npm start`. */
 export default {
   // Relative URLs also work behind a proxy that adds a prefix to the path.
   base: './',
@@ -9,5 +9,7 @@ export default {
     // TanStack Query's "use client" matters only to rendering on a server.
     rolldownOptions: { checks: { moduleLevelDirective: false } },
   },
-  server: { proxy: { '/api': { target: process.env.MILLRACE_HTTP ?? 'http://localhost:10081' } } },
+  server: {
+    proxy: { '^/(api|registry)/': { target: process.env.MILLRACE_HTTP ?? 'http://localhost:10081' } },
+  },
 }

@@ -6,6 +6,7 @@ import { TenantsPage } from './pages/tenants.tsx'
 import { AliasesPage } from './pages/names/aliases.tsx'
 import { setsPage } from './pages/names/sets.tsx'
 import { groupsPage } from './pages/groups/groups.tsx'
+import { schemasPage } from './pages/schemas/schemas.tsx'
 import { StreamPage } from './pages/stream/stream.tsx'
 import { tablesPage } from './pages/tables/tables.tsx'
 import type { IconName } from './ui/index.ts'
@@ -33,6 +34,7 @@ export const SECTIONS: readonly Section[] = [
   { path: 'sets', label: 'Sets', icon: 'sets', page: setsPage },
   { path: 'groups', label: 'Groups', icon: 'groups', page: groupsPage },
   { path: 'tables', label: 'Tables', icon: 'tables', page: tablesPage },
+  { path: 'schemas', label: 'Schemas', icon: 'schemas', page: schemasPage },
   { path: 'tenants', label: 'Tenants', icon: 'tenants', page: () => <TenantsPage /> },
   { path: 'cluster', label: 'Cluster', icon: 'cluster', page: () => <ClusterPage /> },
 ]

@@ -35,13 +35,16 @@ export const queries = new QueryClient({
   },
 })
 
-/** The URL of a path below `/api/`. Empty parameters are omitted, and an array repeats its parameter. */
+/**
+ * The URL of a path below `/api/`, or of one that begins with `/registry/`. Empty parameters are omitted, and an array
+ * repeats its parameter.
+ */
 export function urlOf(path: string, query: Query = {}): string {
   const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== '')
   const search = new URLSearchParams(
     given.flatMap(([name, value]) => [value].flat().map((one) => [name, String(one)])),
   ).toString()
-  return `api/${path}${search && `?${search}`}`
+  return `${path.startsWith('/registry/') ? '.' : 'api/'}${path}${search && `?${search}`}`
 }
 
 /** Returns a successful response. Throws `ApiError`. */
@@ -61,10 +64,16 @@ export async function send(method: string, path: string, options: Options = {}):
   const response = await fetch(urlOf(path, query), { method, headers, body, signal }).catch(() => undefined)
   clearInterval(watch)
   signal?.throwIfAborted()
-  const problem: { code?: string; detail?: string } =
+  const problem: { code?: string; detail?: string; message?: string } =
     response?.ok === false ? await response.json().catch(() => ({})) : {}
+  // The registry's errors have Confluent's form.
+  const detail = problem.detail ?? problem.message
   // A proxy in front of a stopped server answers with an error page of its own.
-  if (!response || problem.code === 'closed' || (response.status >= 502 && problem.code === undefined)) {
+  if (
+    !response ||
+    problem.code === 'closed' ||
+    (response.status >= 502 && (problem.code ?? detail) === undefined)
+  ) {
     setAway(true)
     throw new ApiError(0, 'away', 'The server does not answer.')
   }
@@ -72,7 +81,7 @@ export async function send(method: string, path: string, options: Options = {}):
   if (response.ok) return response
   if (response.status === 401 && path !== 'session')
     void queries.invalidateQueries({ queryKey: ['session'] }, { cancelRefetch: false })
-  throw new ApiError(response.status, problem.code ?? 'internal', problem.detail ?? response.statusText)
+  throw new ApiError(response.status, problem.code ?? 'internal', detail ?? response.statusText)
 }
 
 /** Returns the JSON of a successful response. Throws `ApiError`. */

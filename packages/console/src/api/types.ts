@@ -36,6 +36,8 @@ export interface StreamPolicy {
   readonly tiering?: { readonly archiveAfterMs?: number | 'never'; readonly keepLocalMs?: number }
 }
 
+export type Validation = 'off' | 'id' | 'full'
+
 export interface StreamInfo {
   /** `scope/stream` */
   readonly name: string
@@ -48,7 +50,7 @@ export interface StreamInfo {
   readonly events: number
   readonly oldest?: string
   readonly damaged: readonly string[]
-  readonly policy: StreamPolicy
+  readonly policy: StreamPolicy & { readonly validate?: Validation }
   readonly topology: {
     readonly epoch: number
     readonly segments: readonly { readonly id: string; readonly range: KeyRange }[]

@@ -202,9 +202,10 @@ function columnsOf(isTopic: boolean, select: (id: string) => void): Column<Item>
   const rest: Column<Item>[] = [
     {
       label: 'Value',
-      cell: ({ id, bytes, record }) => (
+      cell: ({ id, bytes, decoded, record }) => (
         <ValueButton
           bytes={bytes}
+          decoded={decoded}
           note={record?.isTombstone ? 'Tombstone' : undefined}
           onClick={() => select(id)}
         />
@@ -272,6 +273,7 @@ function Detail({ stream, source, id, row, onClose }: DetailProps) {
                           </div>
                         )),
                   Pointer: !record && <span className="mono">{id}</span>,
+                  'Schema id': item.decoded?.schemaId,
                   Size: record?.isTombstone ? 'None: this is a tombstone' : format.bytes(item.size),
                 }}
               />
@@ -279,6 +281,7 @@ function Detail({ stream, source, id, row, onClose }: DetailProps) {
                 <ValueView
                   bytes={item.bytes}
                   size={item.size}
+                  json={item.decoded?.json}
                   name={(record ? `${stream}-${id}` : id).replaceAll(/[^\w-]+/g, '-')}
                   whole={async () => (item.bytes.length < item.size ? await source.whole(id) : item).bytes}
                 />

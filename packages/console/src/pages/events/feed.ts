@@ -54,7 +54,8 @@ class Run {
   constructor(open: () => Reader, filter: string, isTail: boolean, onChange: (feed: Feed) => void) {
     const matches = matcherOf(filter)
     this.#open = open
-    this.#matches = (item) => filter === '' || matches(textOf(item.bytes), othersOf(item))
+    this.#matches = (item) =>
+      filter === '' || matches(item.decoded?.json ?? textOf(item.bytes), othersOf(item))
     this.#isTail = isTail
     this.#onChange = onChange
     if (isTail) document.addEventListener('visibilitychange', this.#onVisibility)
@@ -111,7 +112,8 @@ class Run {
           scanned++
           reachedMs = item.timeMs
           if (this.#matches(item)) {
-            this.#added.push({ ...item, bytes: item.bytes.slice(0, PREVIEW_BYTES) })
+            const decoded = item.size > PREVIEW_BYTES ? undefined : item.decoded
+            this.#added.push({ ...item, decoded, bytes: item.bytes.slice(0, PREVIEW_BYTES) })
             wanted--
           }
           item.ack?.()

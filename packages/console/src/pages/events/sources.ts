@@ -5,6 +5,11 @@ import { fromBase64 } from './bytes.ts'
 
 type Bytes = Uint8Array<ArrayBuffer>
 
+export interface Decoded {
+  readonly schemaId: number
+  readonly json: string
+}
+
 export interface Item {
   /** An event's pointer, or `partition:offset`. */
   readonly id: string
@@ -14,6 +19,8 @@ export interface Item {
   /** The size of the whole value. `bytes` may be only its start. */
   readonly size: number
   readonly bytes: Bytes
+  /** The whole value, if the server could decode it with a registered schema. */
+  readonly decoded?: Decoded
   readonly record?: {
     readonly offset: number
     readonly key: Bytes | null
@@ -45,10 +52,19 @@ export const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve
 
 const shapeOf = (isWhole: boolean): Query => ({
   encoding: 'base64',
+  decode: true,
   eventBytesMax: isWhole ? undefined : PREVIEW_BYTES,
 })
 
-interface Line {
+/** The member `decoded` of an event or a record. */
+interface DecodedJson {
+  readonly decoded?: { readonly schemaId: number; readonly value: unknown }
+}
+
+const decodedOf = ({ decoded }: DecodedJson): Decoded | undefined =>
+  decoded && { schemaId: decoded.schemaId, json: JSON.stringify(decoded.value) }
+
+interface Line extends DecodedJson {
   readonly base64?: string
   readonly bytes: number
   readonly pointer: string
@@ -103,7 +119,15 @@ export function eventSource(stream: string): Source {
           throw new ApiError(error.code === 'closed' ? 0 : error.status!, error.code, error.detail)
         const ack = position === undefined ? undefined : () => void (cursor.from = position)
         const timeMs = arrivedAt === undefined ? undefined : Date.parse(arrivedAt)
-        items.push({ id, place: segmentOf(id), timeMs, size, bytes: fromBase64(base64), ack })
+        items.push({
+          id,
+          place: segmentOf(id),
+          timeMs,
+          size,
+          bytes: fromBase64(base64),
+          decoded: decodedOf(line),
+          ack,
+        })
         count++
       }
       const complete = items.splice(0, items.findLastIndex(({ ack }) => ack) + 1)
@@ -143,22 +167,23 @@ export function eventSource(stream: string): Source {
     },
 
     async whole(id, signal) {
-      const response = await send('GET', `streams/${stream}/event`, { query: { pointer: id }, signal })
-      const bytes = new Uint8Array(await response.arrayBuffer())
-      return { id, place: segmentOf(id), size: bytes.length, bytes }
+      const query = { pointer: id, decode: true }
+      const event = await call<Line>('GET', `streams/${stream}/event`, { query, signal })
+      const bytes = fromBase64(event.base64!)
+      return { id, place: segmentOf(id), size: bytes.length, bytes, decoded: decodedOf(event) }
     },
   }
 }
 
 interface Records {
-  readonly records: readonly {
+  readonly records: readonly (DecodedJson & {
     readonly offset: number
     readonly timestamp: number
     readonly key: string | null
     readonly value: string | null
     readonly bytes?: number
     readonly headers: readonly { readonly key: string; readonly value: string | null }[]
-  }[]
+  })[]
   readonly next: number
   readonly stable: number
 }
@@ -177,23 +202,26 @@ export function recordSource(stream: string, path: string, partitions: readonly 
       query,
       signal,
     })
-    const items = page.records.map(({ offset, timestamp, key, value, bytes: size, headers }): Item => {
-      const bytes = fromBase64(value ?? '')
-      return {
-        id: `${partition}:${offset}`,
-        place: String(partition),
-        timeMs: timestamp >= 0 && timestamp < 8e15 ? timestamp : undefined,
-        size: size ?? bytes.length,
-        bytes,
-        record: {
-          offset,
-          key: orNull(key),
-          headers: headers.map((one) => ({ key: one.key, value: orNull(one.value) })),
-          isTombstone: value === null,
-        },
-        ack: () => onAck?.(offset + 1),
-      }
-    })
+    const items = page.records.map(
+      ({ offset, timestamp, key, value, bytes: size, headers, ...rest }): Item => {
+        const bytes = fromBase64(value ?? '')
+        return {
+          id: `${partition}:${offset}`,
+          place: String(partition),
+          timeMs: timestamp >= 0 && timestamp < 8e15 ? timestamp : undefined,
+          size: size ?? bytes.length,
+          bytes,
+          decoded: decodedOf(rest),
+          record: {
+            offset,
+            key: orNull(key),
+            headers: headers.map((one) => ({ key: one.key, value: orNull(one.value) })),
+            isTombstone: value === null,
+          },
+          ack: () => onAck?.(offset + 1),
+        }
+      },
+    )
     return { ...page, partition, items }
   }
 

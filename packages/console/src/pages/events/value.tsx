@@ -2,6 +2,7 @@
 import { useMemo, useState } from 'react'
 import { Badge, Button, Choice, format, toast } from '../../ui/index.ts'
 import { hexDump, indented, kindOf, summaryOf, textOf } from './bytes.ts'
+import type { Decoded } from './sources.ts'
 import './events.css'
 
 /** More would take long to lay out. */
@@ -12,21 +13,24 @@ interface ValueProps {
   /** The value, or its start. */
   bytes: Uint8Array
   size: number
+  /** The value as its schema decodes it. */
+  json?: string
   /** Of the downloaded file, without an extension. */
   name: string
   whole(): Promise<Uint8Array<ArrayBuffer>>
 }
 
-export function ValueView({ bytes, size, name, whole }: ValueProps) {
+export function ValueView({ bytes, size, json, name, whole }: ValueProps) {
   const start = useMemo(() => bytes.subarray(0, SHOWN_BYTES), [bytes])
   const kind = useMemo(() => kindOf(start, start.length < size), [start, size])
   const [chosen, setView] = useState<string>()
-  const view = chosen ?? (kind === 'binary' ? 'hex' : kind)
+  const view = chosen ?? (json !== undefined ? 'decoded' : kind === 'binary' ? 'hex' : kind)
   const shown = view === 'hex' ? start.subarray(0, HEX_BYTES) : start
   const text = useMemo(() => {
+    if (view === 'decoded') return indented(json!.slice(0, SHOWN_BYTES))
     if (view === 'hex') return hexDump(start.subarray(0, HEX_BYTES), innerWidth < 760 ? 8 : 16)
     return view === 'json' ? indented(textOf(start)) : textOf(start)
-  }, [start, view])
+  }, [start, view, json])
   const download = async () => {
     // The type and the extension keep a browser from opening the file as a page.
     const href = URL.createObjectURL(new Blob([await whole()], { type: 'application/octet-stream' }))
@@ -35,6 +39,7 @@ export function ValueView({ bytes, size, name, whole }: ValueProps) {
     setTimeout(() => URL.revokeObjectURL(href), 10_000)
   }
   const options: Record<string, string> = {
+    ...(json !== undefined && { decoded: 'Decoded' }),
     ...(kind === 'json' && { json: 'JSON' }),
     text: 'Text',
     hex: 'Hex',
@@ -50,7 +55,10 @@ export function ValueView({ bytes, size, name, whole }: ValueProps) {
       <pre className={`value-view ${view}`} role="group" aria-label="Value" tabIndex={0}>
         {text}
       </pre>
-      {shown.length < size && (
+      {view === 'decoded' && json!.length > SHOWN_BYTES && (
+        <p className="muted">These are the first {format.count(SHOWN_BYTES)} characters.</p>
+      )}
+      {view !== 'decoded' && shown.length < size && (
         <p className="muted">
           These are the first {format.bytes(shown.length)} of {format.bytes(size)}. The download has all.
         </p>
@@ -59,8 +67,15 @@ export function ValueView({ bytes, size, name, whole }: ValueProps) {
   )
 }
 
+interface ValueButtonProps {
+  bytes: Uint8Array
+  decoded?: Decoded
+  note?: string
+  onClick(): void
+}
+
 /** One line that opens the value. `note` replaces the bytes. */
-export function ValueButton({ bytes, note, onClick }: { bytes: Uint8Array; note?: string; onClick(): void }) {
+export function ValueButton({ bytes, decoded, note, onClick }: ValueButtonProps) {
   const [summary, isBinary] = useMemo(
     () => [summaryOf(bytes), kindOf(bytes.subarray(0, 240), true) === 'binary'],
     [bytes],
@@ -68,8 +83,8 @@ export function ValueButton({ bytes, note, onClick }: { bytes: Uint8Array; note?
   const badge = note ?? (isBinary ? 'Binary' : summary.trim() === '' ? 'Blank' : undefined)
   return (
     <button type="button" className="value-line mono" onClick={onClick}>
-      {badge && <Badge>{badge}</Badge>}
-      {summary}
+      {decoded ? <Badge>Schema {decoded.schemaId}</Badge> : badge && <Badge>{badge}</Badge>}
+      {decoded?.json.slice(0, 240) ?? summary}
     </button>
   )
 }

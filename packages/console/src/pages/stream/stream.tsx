@@ -117,6 +117,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
               Retention: text.retention,
               Guarantee: text.guarantee,
               Tiering: tiers && text.tiering,
+              Validation: policy.validate !== 'off' && policy.validate,
               Tags: tags.length > 0 ? <div className="row">{tags}</div> : 'None',
             }}
           />

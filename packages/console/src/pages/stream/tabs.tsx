@@ -3,6 +3,7 @@ import type { StreamInfo } from '../../api/types.ts'
 import { EventsTab } from '../events/events.tsx'
 import { TransactionsTab } from '../events/transactions.tsx'
 import { GroupsTab } from '../groups/groups.tsx'
+import { SchemaTab } from '../schemas/schemas.tsx'
 
 interface Tab {
   /** The last part of the route. */
@@ -16,6 +17,7 @@ interface Tab {
 /** The tabs of a stream after its overview. */
 export const TABS: readonly Tab[] = [
   { path: 'events', label: 'Events', needs: 'read', Content: EventsTab },
+  { path: 'schema', label: 'Schema', needs: 'read', Content: SchemaTab },
   { path: 'groups', label: 'Groups', needs: 'describe', Content: GroupsTab },
   { path: 'transactions', label: 'Transactions', needs: 'update', Content: TransactionsTab },
 ]
