@@ -24,12 +24,14 @@ import { needRust } from '../interop/rust.ts'
 import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
 import { needAvro, needBuf } from '../interop/schemas/references.ts'
 import { needMc, needMinio, needRclone } from '../interop/object-stores/servers.ts'
+import { needSerializers } from '../interop/schemas/serializers.ts'
 import { needChromium } from '../interop/web/chromium.ts'
 
 export type PeerName =
   | 'avro'
   | 'buf'
   | 'chromium'
+  | 'confluent-serializers'
   | 'engines'
   | 'hadoop-s3a'
   | 'hadoop'
@@ -56,6 +58,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
   buf: { needs: 'npm', install: needBuf },
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: async () => void needChromium() },
+  'confluent-serializers': { needs: 'Python 3.10 or newer', install: needSerializers },
   engines: { needs: 'JDK 17, Maven', install: needEngines },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },

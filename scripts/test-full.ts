@@ -104,6 +104,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['schema-registry'],
     steps: [['interop/schema-registry/run.ts']],
   },
+  schemas: {
+    about: "Confluent's serializers and its client of the schema registry, on one server and on three nodes",
+    peers: ['confluent-serializers'],
+    steps: [['interop/schemas/run.ts'], ['interop/schemas/run.ts', '--cluster']],
+  },
   'schema-verdicts': {
     about: "our verdicts on the compatibility of schemas against Apache Avro's and buf's",
     peers: ['avro', 'buf'],

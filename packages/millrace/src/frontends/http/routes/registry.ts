@@ -37,6 +37,8 @@ interface Call {
 type Handler = (call: Call) => Promise<unknown>
 
 const isSet = (flag: string | undefined): boolean => String(flag).toLowerCase() === 'true'
+/** Python's client uses the second spelling. */
+const isDeletedOnly = (query: Call['query']): boolean => isSet(query['deletedOnly'] ?? query['deleted_only'])
 
 const ROUTES: Readonly<Record<string, Handler>> = {
   'GET ': async () => ({}),
@@ -55,7 +57,7 @@ const ROUTES: Readonly<Record<string, Handler>> = {
   'GET /subjects': async (call) => {
     const versions = await listVersions(call)
     const live = new Set(
-      isSet(call.query['deletedOnly']) ? subjectsOf(versions.filter((one) => !one.isDeleted)) : [],
+      isDeletedOnly(call.query) ? subjectsOf(versions.filter((one) => !one.isDeleted)) : [],
     )
     return pageOf(
       call,
@@ -66,7 +68,7 @@ const ROUTES: Readonly<Record<string, Handler>> = {
     const versions = await listVersions(call)
     if (versions.length === 0)
       throw registryError(40401, `Subject '${call.subject}' not found in scope ${call.scope}`)
-    const listed = versions.filter((one) => one.isDeleted === true || !isSet(call.query['deletedOnly']))
+    const listed = versions.filter((one) => one.isDeleted === true || !isDeletedOnly(call.query))
     return pageOf(call, listed).map(({ version }) => version)
   },
   'GET /subjects/:subject/versions/:version': async (call) => showVersion(await getSchema(call)),
@@ -254,7 +256,7 @@ async function usersOf(call: Call): Promise<VersionInfo[]> {
 }
 
 async function listVersions({ controller, scope, subject, query }: Call): Promise<VersionInfo[]> {
-  const deleted = isSet(query['deleted']) || isSet(query['deletedOnly'])
+  const deleted = isSet(query['deleted']) || isDeletedOnly(query)
   const { versions } = await controller.listSchemas({ scope, subject, deleted })
   // `:*:` stands for all contexts.
   const prefix = String(query['subjectPrefix'] ?? '').replace(/^:\*:/, '')

@@ -1,0 +1,79 @@
+/**
+ * `node interop/schemas/run.ts [--cluster]`: Confluent's Python serializers evolve a schema of each format through the Kafka
+ * port, on streams with `validate: 'full'`, and our client reads the values. Confluent's client then uses the rest of the
+ * registry's API. At the end every process is killed, and the values are read again.
+ *
+ * - `--cluster`: uses three nodes. Each case calls the registry of another one.
+ */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { parseArgs } from 'node:util'
+import { connect, registryCodec } from 'millrace'
+import { endOnSignals } from '../child.ts'
+import { startStorage } from '../cluster/nodes.ts'
+import { deploy, deployClustersOn } from '../deployment.ts'
+import { MILLRACE, withDirectory } from '../server.ts'
+import { needSerializers, runSerializers } from './serializers.ts'
+
+const FORMATS = ['avro', 'json', 'protobuf']
+const TOPICS = FORMATS.flatMap((format) => [`${format}.prefix`, `${format}.header`])
+/** A header is not part of the event, and only JSON can be read without its schema. */
+const READABLE = [...FORMATS.map((format) => `${format}.prefix`), 'json.header']
+const PASSWORD = 'a password for tests'
+
+/** Returns an API token of `reports`. */
+function addUsers(directory: string): string {
+  const millrace = (command: string): string =>
+    execFileSync(process.execPath, [MILLRACE, ...command.split(' '), '--users', 'users'], {
+      cwd: directory,
+      input: PASSWORD,
+      stdio: 'pipe',
+    }).toString()
+  for (const user of ['alice', 'till', 'reports']) millrace(`user add ${user} --password-stdin`)
+  for (const grant of ['alice update shop', 'till write shop/*', 'reports read shop/*'])
+    millrace(`user grant ${grant}`)
+  return millrace('token add reports/registry').trim()
+}
+
+async function expectOrders(uri: string, name: string): Promise<void> {
+  await using store = await connect(uri, { credentials: { user: 'reports', password: PASSWORD } })
+  const orders: unknown[] = []
+  const stream = store.stream(`shop/${name}`, { key: null, codec: registryCodec() })
+  for await (const { value } of stream.read({ until: 'tail' })) {
+    const { id, total, note } = value as { id: string; total: { cents: number }; note?: string }
+    orders.push([id, total.cents, note])
+  }
+  assert.deepEqual(orders, [
+    ['order-1', 1, undefined],
+    ['order-2', 2, 'gift'],
+  ])
+}
+
+const { values } = parseArgs({ options: { cluster: { type: 'boolean', default: false } } })
+endOnSignals()
+await needSerializers()
+if (values.cluster) deployClustersOn(await startStorage('directory'))
+await withDirectory(async (directory) => {
+  const env = { PASSWORD, TOKEN: addUsers(directory) }
+  const args = ['--users', join(directory, 'users'), '--http-port', '0']
+  await using deployment = await deploy({ directory, kafka: true, args })
+  const { uri, brokers } = deployment
+  {
+    await using store = await connect(uri, { credentials: { user: 'alice', password: PASSWORD } })
+    for (const topic of TOPICS)
+      await store.stream(`shop/${topic}`, { key: null }).create({ validate: 'full' })
+  }
+  const servers = deployment.servers()
+  for (const [index, name] of [...FORMATS, 'api'].entries()) {
+    const registry = `${servers[index % servers.length]!.server.http}/registry/shop`
+    await runSerializers([name, registry, brokers], env)
+    for (const stream of READABLE) if (stream.startsWith(name)) await expectOrders(uri, stream)
+    console.log(`ok   ${name} (after ${Math.round(process.uptime())} s)`)
+  }
+  await deployment.crash()
+  for (const stream of READABLE) await expectOrders(uri, stream)
+  console.log('ok   after kill -9')
+})
+console.log('schemas passed')
+process.exit(0)
