@@ -11,6 +11,8 @@ import type { SchemaVersion } from '../protocol/schemas.ts'
 import { VALIDATE } from '../protocol/segment-attributes.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
 import { valuesOf } from '../testing/cluster/failovers.ts'
+import { FakeSegments } from '../testing/fakes/segments.ts'
+import { openController, streamConfig } from '../testing/harness/controller.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { answer, refusal, serveHttp } from '../testing/harness/http.ts'
 import { WireClient } from '../testing/harness/wire-client.ts'
@@ -198,4 +200,17 @@ test('validate: HTTP answers 422, and the wire protocol has no way around the ch
     match((await java.receive('error-message')).message, reason)
   }
   deepStrictEqual(await valuesOf(orders), [1, ...many])
+})
+
+test('validate: it needs a finished upgrade, because the previous release would not enforce it', async (t) => {
+  const fake = new FakeSegments()
+  const controller = openController(fake, fake.connect(), { isUpgraded: () => false })
+  t.after(() => controller.close())
+  const { service, topics } = controller
+  await service.createScope({ scope: 'shop' })
+  await service.createStream(streamConfig('shop/orders', { validate: 'off' }))
+  await rejects(service.updateStream(streamConfig('shop/orders', { validate: 'id' })), /upgrade --finish/)
+  await rejects(service.createStream(streamConfig('shop/new', { validate: 'full' })), /upgrade --finish/)
+  const topic = { scope: 'shop', name: 'topic', partitions: 1, configs: { [VALIDATION_CONFIG]: 'true' } }
+  await rejects(topics('create', topic), /upgrade --finish/)
 })
