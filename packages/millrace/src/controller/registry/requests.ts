@@ -1,6 +1,7 @@
 /** Checks the requests of the registry, which are untyped JSON, and holds its limits. The error codes are Confluent's. */
 import {
   COMPATIBILITY_LEVELS,
+  REFERENCES_MAX,
   type SchemaRequest,
   type SchemaSettings,
   type SchemaSettingsChange,
@@ -16,7 +17,6 @@ export const SUBJECT_VERSIONS_MAX = 1000
 export const SUBJECT_BYTES_MAX: number = 16 * 1024 * 1024
 /** A schema with its imports fits one gRPC response. */
 export const RESOLVED_BYTES_MAX: number = 1536 * 1024
-export const IMPORTS_MAX = 100
 /** Of a schema and its references as JSON. The record must fit a table entry. */
 export const RECORD_BYTES_MAX = 1_000_000
 
@@ -62,8 +62,8 @@ export function schemaOf({ schemaType, schema, references = [] }: SchemaRequest)
     throw invalidSchema('schema must be a string with its text')
   const isReference = (one: SchemaReference | null): boolean =>
     isName(one?.name) && isName(one?.subject) && (one?.version === -1 || isNumber(one?.version))
-  if (!Array.isArray(references) || references.length > IMPORTS_MAX || !references.every(isReference))
-    throw invalidSchema(`references must list up to ${IMPORTS_MAX} objects with name, subject and version`)
+  if (!Array.isArray(references) || references.length > REFERENCES_MAX || !references.every(isReference))
+    throw invalidSchema(`references must list up to ${REFERENCES_MAX} objects with name, subject and version`)
   return { schemaType, schema, references }
 }
 

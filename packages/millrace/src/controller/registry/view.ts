@@ -1,11 +1,15 @@
 /** What one caller sees of a registry: versions, their imports, and settings. */
 import type { Identity } from '../../protocol/access/identity.ts'
 import { subjectResource } from '../../protocol/access/rights.ts'
-import type { SchemaSettingsInfo, VersionInfo } from '../../protocol/controller/registry.ts'
+import {
+  REFERENCES_MAX,
+  type SchemaSettingsInfo,
+  type VersionInfo,
+} from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
 import type { ResolvedSchema, Schema, SchemaReference } from '../../protocol/schemas.ts'
 import { type Catalog, keyOfSubject, refersTo } from './catalog.ts'
-import { checkVersion, IMPORTS_MAX, invalidSchema } from './requests.ts'
+import { checkVersion, invalidSchema } from './requests.ts'
 
 const DEFAULTS = {
   compatibility: 'BACKWARD',
@@ -101,7 +105,8 @@ export class View {
     const add = async (reference: SchemaReference): Promise<void> => {
       const { name, subject, version } = references.find((own) => own.name === reference.name) ?? reference
       if (names.has(name)) return
-      if (names.add(name).size > IMPORTS_MAX) throw invalidSchema(`it has more than ${IMPORTS_MAX} imports`)
+      if (names.add(name).size > REFERENCES_MAX)
+        throw invalidSchema(`it has more than ${REFERENCES_MAX} imports`)
       const imported = await this.catalog.schema(this.version(subject, version, true).id)
       for (const next of imported.references) await add(next)
       imports.push({ name, schema: imported.schema })

@@ -20,6 +20,9 @@ export const COMPATIBILITY_LEVELS = [
   'FULL_TRANSITIVE',
 ] as const
 
+/** Of one schema, with those of the schemas that it refers to. */
+export const REFERENCES_MAX = 100
+
 export type CompatibilityLevel = (typeof COMPATIBILITY_LEVELS)[number]
 
 /** A subject inherits what it does not set from the scope. */

@@ -111,7 +111,14 @@ test('registry over HTTP: versions, references, deletion, settings and imports',
     [70, 71],
   )
   await expect([[`GET /schemas/guids/${latest[0]!.guid}`, { id: 70 }]])
-  for (const body of [undefined, 1, [], { schema: 1 }, { schema: '{' }, { ...MONEY, references: [null] }])
+  for (const body of [
+    undefined,
+    1,
+    [],
+    { schema: { $n: 'x' } },
+    { schema: '{' },
+    { ...MONEY, references: [null] },
+  ])
     await expect([['POST /subjects/bad/versions', 'error 42201', body]])
   const check = call('/registry/shop/compatibility/subjects/b/versions?verbose=true', { json: MONEY })
   match((await answer<{ messages: string[] }>(check)).messages[0]!, /^version 1.*: ./)

@@ -4,6 +4,7 @@
  */
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import {
+  REFERENCES_MAX,
   type SchemaDetails,
   type SchemaRequest,
   type SchemaSettings,
@@ -158,7 +159,7 @@ export function registryRoutes(app: FastifyInstance, { backend }: RouteContext):
       method,
       url: `/registry/:scope${path}`,
       async handler({ session: { controller }, params, query, body }, reply) {
-        const call = { controller, ...(params as object), params, query, body: body ?? {} } as Call
+        const call = { controller, ...(params as object), params, query, body: flatten(body) } as Call
         return send(reply, await handler(call))
       },
     })
@@ -176,6 +177,25 @@ export function registryRoutes(app: FastifyInstance, { backend }: RouteContext):
 
 function send(reply: FastifyReply, body: unknown): FastifyReply {
   return reply.type(MEDIA_TYPE).send(Buffer.isBuffer(body) ? body : JSON.stringify(body))
+}
+
+/**
+ * Only a body's references have members of their own. Any other object becomes `[]`, which is invalid wherever it is
+ * used. So a client cannot send names such as `$n`, which have a meaning in the calls between nodes.
+ */
+function flatten(body: unknown): Call['body'] {
+  const flat = (value: unknown): unknown => (typeof value === 'object' && value !== null ? [] : value)
+  const referenceOf = (one: Call['body'] | null): object =>
+    Object.fromEntries(['name', 'subject', 'version'].map((name) => [name, flat(one?.[name])]))
+  const { references, ...rest } = (
+    typeof body !== 'object' || Array.isArray(body) ? {} : (body ?? {})
+  ) as Call['body']
+  if (Array.isArray(references) && references.length > REFERENCES_MAX)
+    throw registryError(42201, `Invalid schema: it has more than ${REFERENCES_MAX} references`)
+  return {
+    ...Object.fromEntries(Object.entries(rest).map(([name, value]) => [name, flat(value)])),
+    references: references && [references].flat().map((one) => referenceOf(one as Call['body'])),
+  }
 }
 
 function versionOf({ params: { version } }: Call): number | undefined {
