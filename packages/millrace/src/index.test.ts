@@ -58,7 +58,7 @@ test('a server that uses no schemas loads neither the registry, nor a format, no
     ok(loaded.some((url) => url.endsWith('/kafka/partition/partition.ts')))
     deepStrictEqual(
       loaded.filter((url) =>
-        /\/src\/(schemas\/|controller\/registry\/(?!lazy))|\/node_modules\/avsc\//.test(url),
+        /\/src\/(schemas\/|controller\/registry\/(?!lazy|head-key))|\/node_modules\/avsc\//.test(url),
       ),
       [],
     )

@@ -16,7 +16,7 @@ import { NEW_SEGMENT_BYTES, RECORD_CACHE_BYTES } from '../limits.ts'
 import { plainCodec } from '../records/codec.ts'
 import { idOf, pagesOf, Records, type StoredRecord } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
-import { HEAD_KEY } from './lazy.ts'
+import { HEAD_KEY } from './head-key.ts'
 
 const SUBJECT = `${HEAD_KEY}/subject/`
 const SCHEMA = `${HEAD_KEY}/id/`

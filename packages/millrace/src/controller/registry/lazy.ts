@@ -4,10 +4,8 @@ import { REGISTRY_CALLS } from '../../protocol/controller/admin.ts'
 import type { RegistryRpcName, RegistryService } from '../../protocol/controller/registry.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
 import type { ScopeTable } from '../stream/streams.ts'
+import { HEAD_KEY } from './head-key.ts'
 import type { Registry, RegistryParts } from './registry.ts'
-
-/** The entry that a registry writes first and removes last. */
-export const HEAD_KEY = 'schemas'
 
 export interface LazyRegistry {
   readonly calls: RegistryService
