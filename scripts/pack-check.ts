@@ -238,7 +238,7 @@ function checkKafka(node: string, directory: string): void {
   }
 }
 
-/** Both builds find the thread for schemas, and the thread does not keep the program alive. */
+/** Both builds find the worker for schemas, and the worker does not keep the program alive. */
 function checkSchemas(node: string, directory: string): void {
   const program = (folder: string): string => `(async () => {
     const { open } = require('./node_modules/millrace/${folder}/index.js')

@@ -282,25 +282,25 @@ export interface Random {
   bytes(length: number): Buffer
 }
 
-export interface ThreadOptions {
+export interface WorkerOptions {
   readonly heapBytesMax: number
   onMessage(message: unknown): void
   /** Called after the last message, unless `end` was called. */
   onEnd(reason: Error): void
 }
 
-/** A worker thread. Messages are copied. */
-export interface Thread {
+/** A child process that runs a module. Messages are copied. */
+export interface WorkerProcess {
   send(message: unknown): void
   setKeepsAlive(keepsAlive: boolean): void
   /** Also interrupts running code. */
   end(): void
 }
 
-/** Tells whether other processes on this machine are alive, and starts threads. */
+/** Tells whether other processes on this machine are alive, and starts workers. */
 export interface Processes {
   /** Absent in simulations. */
-  startThread?(module: URL, options: ThreadOptions): Thread
+  startWorker?(module: URL, options: WorkerOptions): WorkerProcess
   /** Gives a name to something that this process does until `end` is called. */
   begin(): Run
   /**

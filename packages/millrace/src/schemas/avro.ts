@@ -82,6 +82,13 @@ function typeHook(schema: Schema, options: ForSchemaOptions): Type | undefined {
     return avsc.Type.forSchema({ ...named, namespace } as Schema, options)
   const name = typeof schema === 'string' ? schema : (schema as { type?: unknown }).type
   if (typeof name !== 'string' || /^(record|error|enum|fixed|array|map)$/.test(name)) return undefined
+  // avsc would find these on the prototype of its table of types.
+  if (
+    name in Object.prototype &&
+    !Object.hasOwn(options.registry, `${options.namespace}.${name}`) &&
+    !Object.hasOwn(options.registry, name)
+  )
+    throw new Error(`undefined type name: ${name}`)
   return options.registry[`${options.namespace}.${name}`] ?? options.registry[name]
 }
 

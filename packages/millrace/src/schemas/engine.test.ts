@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { Clock } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
 import type { ResolvedSchema } from '../protocol/schemas.ts'
-import { threadEngine } from './engine.ts'
+import { workerEngine } from './engine.ts'
 import type { Payloads } from './jobs.ts'
 
 const LIMITS = { jobMs: 60_000, heapBytes: 48 * 1024 * 1024, idleMs: 100 }
@@ -18,7 +18,7 @@ function payloadOf(schema: object, text: string): Payloads {
 }
 
 /** Lets the test decide when a job has taken too long. */
-function hostWithTimeout(): { host: Parameters<typeof threadEngine>[0]; timeOut(): void } {
+function hostWithTimeout(): { host: Parameters<typeof workerEngine>[0]; timeOut(): void } {
   const real = nodeHost()
   let expire = (): void => undefined
   const setTimer: Clock['setTimer'] = (delayMs, callback, options) => {
@@ -30,7 +30,7 @@ function hostWithTimeout(): { host: Parameters<typeof threadEngine>[0]; timeOut(
 
 test('schema engine: a job that exceeds the time or the heap fails alone', async () => {
   const { host, timeOut } = hostWithTimeout()
-  const engine = threadEngine(host, LIMITS)
+  const engine = workerEngine(host, LIMITS)
   await rejects(engine.canonical({ ...jsonSchema({}), schema: '{' }), { name: 'SchemaError' })
   const nested = await engine.check(payloadOf({ pattern: '^(a+)+$' }, `"${'a'.repeat(5000)}!"`), 1)
   strictEqual(nested.length, 1)

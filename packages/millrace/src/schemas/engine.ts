@@ -1,9 +1,9 @@
 /**
  * How a server works with its clients' schemas. A schema or a value can be built to take any amount of time and memory, so
- * the work runs in a worker thread with limits. Load this file on first use.
+ * the work runs in a child process with limits. Load this file on first use.
  */
 import { type Deferred, deferred } from '../base/deferred.ts'
-import type { Host, Thread, Timer } from '../base/host.ts'
+import type { Host, WorkerProcess, Timer } from '../base/host.ts'
 import { SchemaError } from './format.ts'
 import { inlineEngine, type Job, type JobAnswer, type SchemaEngine } from './jobs.ts'
 
@@ -12,7 +12,7 @@ export type { DecodedPayload, SchemaEngine } from './jobs.ts'
 type EngineHost = Pick<Host, 'clock' | 'processes'>
 
 /**
- * The time includes the start of the thread and the loading of a library, also on a busy machine. The heap is twice
+ * The time includes the start of the worker and the loading of a library, also on a busy machine. The heap is twice
  * what 8 MiB of JSON can take, because `JSON.parse` cannot be interrupted.
  */
 const LIMITS: Readonly<Record<'jobMs' | 'heapBytes' | 'idleMs', number>> = {
@@ -21,51 +21,51 @@ const LIMITS: Readonly<Record<'jobMs' | 'heapBytes' | 'idleMs', number>> = {
   idleMs: 30_000,
 }
 
-/** In the package, this code is in `code/`, and the thread has an entry point of its own. */
+/** In the package, this code is in `code/`, and the worker has an entry point of its own. */
 const WORKER = import.meta.url.endsWith('.ts') ? './node-worker.ts' : '../schemas/node-worker.js'
 
 const engines = new WeakMap<Host['processes'], SchemaEngine>()
 
-/** The one engine of the host's process. It needs no closing. A simulated host has no threads, and runs the jobs inline. */
+/** The one engine of the host's process. It needs no closing. A simulated host has no workers, and runs the jobs inline. */
 export function engineOf(host: EngineHost): SchemaEngine {
   const { processes } = host
   const engine =
-    engines.get(processes) ?? (processes.startThread === undefined ? inlineEngine() : threadEngine(host))
+    engines.get(processes) ?? (processes.startWorker === undefined ? inlineEngine() : workerEngine(host))
   engines.set(processes, engine)
   return engine
 }
 
-/** The thread starts with the first job and ends when it is idle. It is replaced if a job exceeds a limit. */
-export function threadEngine({ clock, processes }: EngineHost, limits: typeof LIMITS = LIMITS): SchemaEngine {
+/** The worker starts with the first job and ends when it is idle. It is replaced if a job exceeds a limit. */
+export function workerEngine({ clock, processes }: EngineHost, limits: typeof LIMITS = LIMITS): SchemaEngine {
   /** All have been sent. The first one is running. */
   const jobs: { readonly job: Job; readonly outcome: Deferred<unknown> }[] = []
-  let thread: Thread | undefined
+  let worker: WorkerProcess | undefined
   let timer: Timer | undefined
 
   function watch(): void {
     const [running] = jobs
     timer?.cancel()
-    thread?.setKeepsAlive(running !== undefined)
-    // If this thread was blocked, the answer may be waiting already.
+    worker?.setKeepsAlive(running !== undefined)
+    // If this process was blocked, the answer may be waiting already.
     const expire = (): void =>
       clock.defer(() => {
         if (jobs[0] === running) replace(`it takes more than ${limits.jobMs / 1000} s`)
       })
     timer =
-      thread && clock.setTimer(running === undefined ? limits.idleMs : limits.jobMs, expire, { weak: true })
+      worker && clock.setTimer(running === undefined ? limits.idleMs : limits.jobMs, expire, { weak: true })
   }
 
   /** Fails the running job, if there is one. */
   function replace(reason: string): void {
-    thread?.end()
-    thread = undefined
+    worker?.end()
+    worker = undefined
     jobs.shift()?.outcome.reject(new SchemaError({ path: '', reason }))
     for (const { job } of jobs) send(job)
     watch()
   }
 
   function send(job: Job): void {
-    thread ??= processes.startThread!(new URL(WORKER, import.meta.url), {
+    worker ??= processes.startWorker!(new URL(WORKER, import.meta.url), {
       heapBytesMax: limits.heapBytes,
       onMessage(message) {
         const [answer, { outcome }] = [message as JobAnswer, jobs.shift()!]
@@ -75,12 +75,13 @@ export function threadEngine({ clock, processes }: EngineHost, limits: typeof LI
       },
       onEnd: (error) =>
         replace(
-          'code' in error && error.code === 'ERR_WORKER_OUT_OF_MEMORY'
+          // V8 aborts at its heap limit.
+          'signal' in error && (error.signal === 'SIGABRT' || error.signal === 'SIGTRAP')
             ? `it needs more than ${limits.heapBytes / 2 ** 20} MiB of memory`
-            : `the server's thread for schemas has failed: ${error.message}`,
+            : `the server's worker for schemas has failed: ${error.message}`,
         ),
     })
-    thread.send(job)
+    worker.send(job)
   }
 
   const call =

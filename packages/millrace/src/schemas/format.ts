@@ -68,7 +68,9 @@ export function problemIn(action: () => unknown): SchemaProblem | undefined {
   }
 }
 
-/** A JSON Pointer (RFC 6901). */
+/** A JSON Pointer (RFC 6901) for a message. Long keys are cut, because a recursive value repeats them at every level. */
 export function pointerOf(keys: readonly (string | number)[]): string {
-  return keys.map((key) => `/${String(key).replaceAll('~', '~0').replaceAll('/', '~1')}`).join('')
+  return keys
+    .map((key) => `/${String(key).slice(0, 200).replaceAll('~', '~0').replaceAll('/', '~1')}`)
+    .join('')
 }

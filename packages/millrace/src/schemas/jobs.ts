@@ -1,10 +1,10 @@
-/** The work on clients' schemas. It runs in the worker thread, so arguments and results are plain data. */
+/** The work on clients' schemas. It runs in the worker process, so arguments and results are plain data. */
 import { LruCache } from '../base/lru.ts'
 import { JSON_LENGTH_MAX, type ResolvedSchema, type SchemaProblem } from '../protocol/schemas.ts'
 import { type ParsedSchema, SCHEMA_BYTES_MAX, SchemaError } from './format.ts'
 import { FORMATS } from './formats.ts'
 
-/** Values to check, packed so that they reach the thread in one piece. */
+/** Values to check, packed so that they reach the worker in one piece. */
 export interface Payloads {
   readonly schemas: readonly ResolvedSchema[]
   /** The schemas for `ANY_JSON`. The first gives the reason if none fits. */
@@ -23,7 +23,7 @@ export interface PayloadProblem extends SchemaProblem {
 
 export type DecodedPayload = { readonly json: string } | { readonly problem: SchemaProblem }
 
-/** Each call rejects with `SchemaError` if a schema does not parse, or if the call exceeds the thread's time or heap. */
+/** Each call rejects with `SchemaError` if a schema does not parse, or if the call exceeds the worker's time or heap. */
 export interface SchemaEngine {
   /** Parses a schema, and returns the text to store. */
   canonical(schema: ResolvedSchema): Promise<string>
@@ -41,7 +41,7 @@ export interface SchemaEngine {
   check(payloads: Payloads, problemsMax: number): Promise<readonly PayloadProblem[]>
 }
 
-/** A call of the engine, on its way to the thread. */
+/** A call of the engine, on its way to the worker. */
 export interface Job {
   readonly name: keyof SchemaEngine
   readonly args: readonly unknown[]
@@ -122,7 +122,7 @@ export function problemOf(error: unknown): SchemaProblem {
   return error instanceof SchemaError ? plain(error) : { path: '', reason: String(error) }
 }
 
-/** An error would lose its fields on the way between threads. */
+/** An error would lose its fields on the way between processes. */
 function plain({ path, reason }: SchemaProblem): SchemaProblem {
   return { path, reason }
 }

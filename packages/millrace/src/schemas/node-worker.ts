@@ -1,5 +1,5 @@
-/** The entry point of the engine's thread. It answers jobs in order, so the oldest unanswered one is the one that runs. */
-import { parentPort } from 'node:worker_threads'
+/** The entry point of the engine's worker process. It answers jobs in order, so the oldest unanswered one is the one that runs. */
+import { Worker } from 'node:worker_threads'
 import { inlineEngine, type Job, type JobAnswer, problemOf } from './jobs.ts'
 
 const engine = inlineEngine()
@@ -13,6 +13,13 @@ async function answer({ name, args }: Job): Promise<JobAnswer> {
   }
 }
 
-parentPort!.on('message', (job: Job) => {
-  previous = previous.then(async () => parentPort!.postMessage(await answer(job), []))
+process.on('message', (job: Job) => {
+  previous = previous.then(async () => void process.send!(await answer(job)))
 })
+
+// A terminal or a service manager signals the whole group, and the server needs its worker while it drains.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined)
+
+// An idle worker ends with its channel. A job can run for ever, so a thread notices if the server is killed meanwhile.
+const watchdog = `setInterval(() => process.ppid === ${process.ppid} || process.kill(process.pid, 'SIGKILL'), 1000)`
+new Worker(watchdog, { eval: true }).unref()

@@ -51,13 +51,14 @@ test(
 test(
   "validator: Kafka's header selects the Protobuf message",
   withValidator(async (validator) => {
-    // Field 1 has the byte 0xff, which is no text. The last record names a third message.
-    const data = [withHeaders(['0801', '0a01ff', '0a0161', '0801'].map(hex))]
-    const headers = ['0202', '00', '00', '0204'].map((indexes) => hex(`01${GUID}${indexes}`))
+    // Field 1 has the byte 0xff, which is no text. The fourth record names a third message.
+    // The last one has a part of its value in the header.
+    const data = [withHeaders(['0801', '0a01ff', '0a0161', '0801', '61'].map(hex))]
+    const headers = ['0202', '00', '00', '0204', '000a01'].map((indexes) => hex(`01${GUID}${indexes}`))
     const invalid = await validator.check({ stream, validate: 'full', data, headers }, 10)
     deepStrictEqual(
       invalid.map(({ index }) => index),
-      [1, 3],
+      [1, 3, 4],
     )
   }),
 )

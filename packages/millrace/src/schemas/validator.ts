@@ -39,6 +39,10 @@ class Versions {
     for (const one of newestFirst) this.#byId.set(one.id, one).set(one.guid.replaceAll('-', ''), one)
   }
 
+  get isEmpty(): boolean {
+    return this.#byId.size === 0
+  }
+
   /** The version that the `length` bytes at `at` begin with. */
   named(bytes: Buffer, at: number, length: number): UsableVersion | undefined {
     const id = idAt(bytes, at, length)
@@ -49,6 +53,14 @@ class Versions {
 function idAt(bytes: Buffer, at: number, length: number): number | string | undefined {
   if (length === 0 || length < (PREFIX_BYTES[bytes[at]!] ?? Infinity)) return undefined
   return bytes[at] === 0 ? bytes.readInt32BE(at + 1) : bytes.toString('hex', at + 1, at + 17)
+}
+
+/** Only Protobuf's message indexes may follow the id: a count and that many numbers, as zigzag varints. */
+function endsProperly(header: Buffer, { schemaType }: UsableVersion): boolean {
+  const rest = header.subarray(PREFIX_BYTES[header[0]!])
+  if (rest.length === 0) return true
+  const varints = rest.reduce((count, byte) => count + Number(byte < 0x80), 0)
+  return schemaType === 'PROTOBUF' && rest.at(-1)! < 0x80 && rest[0] === 2 * (varints - 1)
 }
 
 export function createValidator(
@@ -117,9 +129,12 @@ export function createValidator(
       } else if (version === undefined) {
         const reason =
           id === undefined
-            ? `does not begin with a schema's id. Serialize it with a version of ${subject}`
+            ? `does not begin with a schema's id. ${versions.isEmpty ? `Register a schema for ${subject} first` : `Serialize it with a version of ${subject}`}`
             : `has the schema ${id}, which is not a version of ${subject}`
         if (invalid.length < problemsMax) invalid.push({ index, reason })
+      } else if (header !== undefined && !endsProperly(header, version)) {
+        if (invalid.length < problemsMax)
+          invalid.push({ index, reason: "has more than a schema's id in its header" })
       } else if (validate === 'full') {
         if (!used.has(version)) used.set(version, used.size)
         const from = start + PREFIX_BYTES[bytes[start]!]!

@@ -34,6 +34,22 @@ function framed(id: number, payload: string): Buffer {
 }
 
 test(
+  'validate: a call stores nothing after its invalid event, although other calls come between',
+  withBroker(async ({ store, server }) => {
+    const orders = store.stream('orders', { key: null })
+    await orders.create({ ...ONE, validate: 'full' })
+    await register(server.controller)
+    const [one, other] = [orders.writer(), orders.writer()]
+    for (const value of [1, 'two', 3, 4]) {
+      void one.push(value)
+      void other.push(0)
+    }
+    await Promise.all([rejects(one.flush(), invalid(/must be integer/)), other.flush()])
+    deepStrictEqual(await valuesOf(orders), [1, 0, 0, 0, 0])
+  }),
+)
+
+test(
   'validate: an invalid event fails its own call, and those of other calls are stored in order',
   withBroker(async ({ store, server }) => {
     const orders = store.stream('orders', { key: null })

@@ -13,11 +13,11 @@
  * Linux has all of this in /proc. macOS reports only whether a PID is in use, which is enough to detect an exit. On
  * other systems the state is always unknown.
  */
-import { spawnSync } from 'node:child_process'
+import { fork, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { hostname, uptime } from 'node:os'
-import { isMainThread, Worker } from 'node:worker_threads'
+import { isMainThread } from 'node:worker_threads'
 import type { Processes, RunState } from '../host.ts'
 import { nodeRandom } from './random.ts'
 
@@ -34,22 +34,34 @@ const running = new Set<string>()
 const gone = new Set<string>()
 
 export const nodeProcesses: Processes = {
-  startThread(module, options) {
-    // At the limit, Node adds 16 MiB to let the thread end. If one collection promotes more, V8 aborts the whole process.
-    const resourceLimits = {
-      maxOldGenerationSizeMb: options.heapBytesMax / 2 ** 20,
-      maxYoungGenerationSizeMb: 12,
+  startWorker(module, options) {
+    // A thread would not do: one allocation far beyond its heap limit aborts the whole process.
+    const child = fork(module, {
+      // The application's flags, such as `--input-type` or `--import`, are not meant for the worker.
+      execArgv: [`--max-old-space-size=${options.heapBytesMax / 2 ** 20}`],
+      env: { ...process.env, NODE_OPTIONS: '' },
+      serialization: 'advanced',
+      stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
+    })
+    let hasEnded = false
+    const end = (reason?: Error): void => {
+      if (hasEnded) return
+      hasEnded = true
+      child.kill('SIGKILL')
+      if (reason !== undefined) options.onEnd(reason)
     }
-    // The application's flags, such as `--input-type` or `--import`, are not meant for this thread.
-    const worker = new Worker(module, { resourceLimits, execArgv: [] })
-    let reason = new Error('The thread has exited')
-    worker.on('error', (error: Error) => (reason = error))
-    worker.on('message', (message) => options.onMessage(message))
-    worker.on('exit', () => options.onEnd(reason))
+    child.on('message', (message) => hasEnded || options.onMessage(message))
+    child.on('error', end)
+    child.on('close', (code, signal) =>
+      end(Object.assign(new Error(`it ended with ${signal ?? code}`), { signal })),
+    )
     return {
-      send: (message) => worker.postMessage(message, []),
-      setKeepsAlive: (keepsAlive) => (keepsAlive ? worker.ref() : worker.unref()),
-      end: () => void worker.removeAllListeners('message').removeAllListeners('exit').terminate(),
+      // If the worker has died, `close` reports why.
+      send: (message) => void child.send(message as object, () => undefined),
+      setKeepsAlive(keepsAlive) {
+        for (const handle of [child, child.channel]) handle?.[keepsAlive ? 'ref' : 'unref']()
+      },
+      end: () => end(),
     }
   },
   begin() {

@@ -23,6 +23,7 @@ function cacheOf(store: Store, stream: string): SchemaCache {
 export function jsonDecoder(terminal: Terminal, store: Store, stream: string): Decode {
   let cache: SchemaCache | undefined
   let hasRegistry = true
+  let hasWarned = false
   function decoded(event: ShownEvent): ShownEvent {
     const schemaId = idOf(event.value)
     const schema = schemaId === undefined ? undefined : cache?.get(schemaId)
@@ -30,7 +31,12 @@ export function jsonDecoder(terminal: Terminal, store: Store, stream: string): D
     try {
       const value = Buffer.from(JSON.stringify(schema.toJson(payloadOf(event.value))))
       return { value, pointer: event.pointer, stream: event.stream, schemaId }
-    } catch {
+    } catch (error) {
+      if (!hasWarned)
+        terminal.note(
+          `An event of the schema ${schemaId} is printed as it is stored: ${(error as Error).message}`,
+        )
+      hasWarned = true
       return event
     }
   }

@@ -55,14 +55,18 @@ test(
         const input = '{"id":9007199254740993}\n{"id":true}\n'
         const written = await run(['write', name, '--encode', '--key', '/id'], { input })
         match(written.stderr, /^Cannot encode line 2: .*id.*\nDurable: 1 event/)
-        strictEqual((await run(['read', name])).stdout, '{"id":"9007199254740993"}\n')
+        strictEqual(
+          (await run(['read', name])).stdout,
+          index === 1 ? '{"id":9007199254740993}\n' : '{"id":"9007199254740993"}\n',
+        )
         match((await run(['read', name, '--json'])).stdout, /"schemaId":\d,"value":\{"id"/)
         match((await run(['read', name, '--json', '--raw'])).stdout, /"(base64|text)":/)
       }
       const input = 'text\n\0\0\0\0\x7funknown id\n\0\0\0\0\x01does not fit\n'
       await run(['write', 'shop/bytes'], { input })
       const { stdout, stderr } = await run(['read', 'shop/bytes'])
-      deepStrictEqual([stdout, stderr], [input, ''])
+      strictEqual(stdout, input)
+      match(stderr, /^An event of the schema 1 is printed as it is stored: .*\n$/)
     }),
   ),
 )

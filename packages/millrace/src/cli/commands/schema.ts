@@ -28,6 +28,7 @@ interface Options extends VerbOptions {
   readonly type?: string
   readonly reference?: readonly SchemaReference[]
   readonly compatibility?: string
+  readonly lenient?: boolean
 }
 
 export function schemaCommand(terminal: Terminal): Command {
@@ -42,11 +43,16 @@ export function schemaCommand(terminal: Terminal): Command {
 
   addFileOptions(verb('add', ['<file>'], 'register a schema as a new version, unless it is one already'))
     .addOption(levelOption("set the subject's compatibility level first"))
+    .option('--lenient', 'from now on, let JSON objects gain and lose optional properties')
     .action(async (name: string, file: string, options: Options) => {
       const schema = await readSchema(file, options)
       const added = await withSubject(name, options, async (subject) => {
-        const level = levelOf(options)
-        if (level !== undefined) await subject.setCompatibility(level)
+        const { lenient } = options
+        const level = levelOf(options) ?? (lenient === true ? await subject.compatibility() : undefined)
+        if (level !== undefined) {
+          await subject.setCompatibility(level, { lenient })
+          terminal.note(`The compatibility of ${name} is now ${level}${lenient === true ? ', lenient' : ''}`)
+        }
         return subject.add(schema)
       })
       const { subject, version, id, guid } = added
@@ -57,7 +63,12 @@ export function schemaCommand(terminal: Terminal): Command {
   addFileOptions(verb('check', ['<file>'], 'exit with status 1 if `add` would refuse a schema')).action(
     async (name: string, file: string, options: Options) => {
       const schema = await readSchema(file, options)
-      const problems = await withSubject(name, options, (subject) => subject.check(schema))
+      const problems = await withSubject(name, options, async (subject) => {
+        const found = await subject.check(schema)
+        if (found.length === 0 && (await subject.list()).length === 0)
+          terminal.note(`${name} has no versions, so nothing was compared. Check its name`)
+        return found
+      })
       const compatible = problems.length === 0
       const lines = problems.map(({ path, reason }) => (path === '' ? reason : `${path}: ${reason}`))
       const text = compatible ? `${file} is compatible with ${name}` : lines.join('\n')

@@ -58,8 +58,14 @@ export interface Subject {
   show(version?: number | 'latest', options?: Wait): Promise<SchemaVersion>
   /** Returns the compatibility level in force: the subject's own, or else the scope's, or else `BACKWARD`. */
   compatibility(options?: Wait): Promise<CompatibilityLevel>
-  /** Sets the compatibility level for later versions. `null` returns to the scope's. Needs `update`. */
-  setCompatibility(level: CompatibilityLevel | null, options?: Wait): Promise<void>
+  /**
+   * Sets the compatibility level for later versions. `null` returns to the scope's. Needs `update`.
+   * With `lenient`, a JSON object may gain and lose optional properties. If it is absent, that setting stays.
+   */
+  setCompatibility(
+    level: CompatibilityLevel | null,
+    options?: Wait & { readonly lenient?: boolean | undefined },
+  ): Promise<void>
 }
 
 const VERSIONS_AT_ONCE = 8
@@ -131,11 +137,16 @@ function subjectHandle(controller: ControllerService, subject: SubjectName, name
     show,
     compatibility: ({ signal } = {}) =>
       call(async () => (await controller.getSchemaSettings(subject, { signal })).effective.compatibility),
-    setCompatibility: (compatibility, { signal } = {}) =>
+    setCompatibility: (compatibility, { signal, lenient } = {}) =>
       call(async () => {
-        await inScope(() => controller.updateSchemaSettings({ ...subject, compatibility }, { signal }), {
-          signal,
-        })
+        const policy =
+          lenient === undefined ? {} : ({ compatibilityPolicy: lenient ? 'LENIENT' : 'STRICT' } as const)
+        await inScope(
+          () => controller.updateSchemaSettings({ ...subject, compatibility, ...policy }, { signal }),
+          {
+            signal,
+          },
+        )
       }),
   }
 }

@@ -168,22 +168,28 @@ export class EventQueue {
   }
 
   /**
-   * Fails the first event, which the store has refused, and those of the same caller that follow it. The events of other
+   * Fails the first event, which the store has refused, and all others of the same caller. The events of other
    * callers are sent again. Returns the size of the failed ones.
    */
   failFirst(errorOf: (event: Uint8Array) => Error): number {
     const { slab, start, firstNumber } = this.#batches[0]!
     const at = start + EVENT_HEADER_BYTES
     const error = errorOf(Buffer.from(slab.bytes.subarray(at, at + slab.bytes.readInt32BE(start + 4))))
-    const mask = this.#completions.length - 1
-    const first = this.#completions[firstNumber & mask]!
-    let number = firstNumber
-    for (; number < this.#nextNumber && first.hasCallerOf(this.#completions[number & mask]!); number++) {
-      this.#completions[number & mask]!.fail(error, 1)
-      this.#completions[number & mask] = undefined
-    }
-    this.rewind()
-    return this.#removeUntil(number)
+    const first = this.#completions[firstNumber & (this.#completions.length - 1)]!
+    const all: { event: Buffer; hash: number; completion: Completion }[] = []
+    const { bytes } = this
+    // Nothing after the refused event is stored, so the others can get new numbers.
+    this.moveAll((event, hash, completion) => {
+      completion.add()
+      all.push({ event: Buffer.from(event), hash, completion })
+    })
+    for (const { event, hash, completion } of all)
+      if (!first.hasCallerOf(completion)) this.pushBytes(event, hash, completion)
+    const failedBytes = bytes - this.bytes
+    for (const { completion } of all)
+      if (first.hasCallerOf(completion)) completion.fail(error, 1)
+      else completion.markMoved()
+    return failedBytes
   }
 
   #removeUntil(endNumber: number): number {

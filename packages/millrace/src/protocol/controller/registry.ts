@@ -29,7 +29,7 @@ export type CompatibilityLevel = (typeof COMPATIBILITY_LEVELS)[number]
 export interface SchemaSettings {
   /** Default: `BACKWARD`. */
   readonly compatibility: CompatibilityLevel
-  /** `LENIENT` lets an open JSON object gain and lose optional properties. Default: `STRICT`. */
+  /** `LENIENT` lets a JSON object gain and lose optional properties. Default: `STRICT`. */
   readonly compatibilityPolicy: 'STRICT' | 'LENIENT'
   /** Stored for Confluent's clients. Schemas are always compared in their canonical form. */
   readonly normalize: boolean

@@ -108,7 +108,7 @@ test('json compatibility: a wider schema reads a narrower one, and not the other
 
 test('json compatibility: only a lenient check lets an open object gain a property', () => {
   const [before, after] = [open({ a: text }), open({ a: text, b: text })]
-  match(problems(before, after)[0]!.reason, /LENIENT/)
+  match(problems(before, after)[0]!.reason, /lenient/)
   deepEqual(problems(before, after, true), [])
   deepEqual(problems(before, closed({ a: text }), true), [])
   equal(problems(before, { ...after, required: ['b'] }, true)[0]?.path, '/b')

@@ -210,15 +210,18 @@ class Comparison {
 
   #property(written: readonly Node[], read: Node, isDeclared: boolean): Problems {
     const isOpen = !isDeclared && written.every((schema) => schema === true)
-    if (isOpen && this.#isLenient) return []
+    if ((isOpen || read === false) && this.#isLenient) return []
     const problems = this.compare(written, read)
     if (problems.length === 0) return problems
     if (isOpen)
       return problem(
         "the writer's object is open, so this property can have any value, and the reader's schema restricts it; " +
-          'set compatibilityPolicy to LENIENT, or use additionalProperties: false from the first version',
+          'use lenient compatibility, or additionalProperties: false from the first version',
       )
-    return read === false ? onlyWriterAllows('this property') : problems
+    if (read !== false) return problems
+    return problem(
+      "the writer's schema allows this property, and the reader's does not; if readers ignore unknown properties, use lenient compatibility",
+    )
   }
 
   /** The properties that neither schema names. */
@@ -313,7 +316,7 @@ class Comparison {
   }
 }
 
-/** `isLenient` assumes that a writer does not use the properties about which its schema says nothing. */
+/** `isLenient` assumes that a writer does not use the properties about which its schema says nothing, and that a reader ignores unknown ones. */
 export function problemsReading(reader: Node, writer: Node, isLenient: boolean): SchemaProblem[] {
   try {
     return new Comparison(isLenient).compare([writer], reader)

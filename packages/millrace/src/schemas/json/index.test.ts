@@ -97,7 +97,7 @@ test('json schema: a payload is exactly one value in UTF-8', () => {
   for (const payload of [Buffer.from('1 2'), Buffer.alloc(0), Buffer.of(0x22, 0xff, 0x22)])
     match(schema.check(payload)!.reason, /^is not JSON/)
   equal(schema.decode(Buffer.from(schema.encode(new Date(0)))), '1970-01-01T00:00:00.000Z')
-  equal(schema.toJson(Buffer.from('9007199254740993')), '9007199254740993')
+  equal(JSON.stringify(schema.toJson(Buffer.from('9007199254740993'))), '9007199254740993')
   throws(() => schema.encode(1.5), { name: 'SchemaError' })
   throws(() => schema.decode(bytes(null)), { name: 'SchemaError' })
 })
@@ -148,7 +148,12 @@ test("json schema: Zod's schemas accept what Zod accepts, and can gain an option
     const after = schemaOf(z.toJSONSchema(Before.extend({ note: z.string().optional() })))
     deepEqual(after.problemsReading(before, { isLenient: false }), [])
     deepEqual(before.problemsReading(after, { isLenient: false }), [
-      { path: '/note', reason: "the writer's schema allows this property, and the reader's does not" },
+      {
+        path: '/note',
+        reason:
+          "the writer's schema allows this property, and the reader's does not; if readers ignore unknown properties, use lenient compatibility",
+      },
     ])
+    deepEqual(before.problemsReading(after, { isLenient: true }), [])
   }
 })

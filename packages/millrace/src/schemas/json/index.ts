@@ -8,6 +8,10 @@ import { AjvCompiler, problemOf } from './compiler.ts'
 import { load } from './load.ts'
 import type { Node } from './node.ts'
 
+interface RawJson {
+  rawJSON(text: string): unknown
+}
+
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|\s+|[[\]{}]/g
 
 function problemFrom(error: unknown): SchemaProblem {
@@ -46,10 +50,12 @@ function textOf(payload: Buffer): string {
   return payload.toString()
 }
 
-/** Shows an integer that a double would round as a string. */
+/** Keeps the text of an integer that a double would round. */
 function keepDigits(_key: string, value: unknown, context?: { readonly source?: string }): unknown {
   const isRounded = typeof value === 'number' && !Number.isSafeInteger(value)
-  return isRounded && /^-?\d+$/.test(context?.source ?? '') ? context?.source : value
+  return isRounded && /^-?\d+$/.test(context?.source ?? '')
+    ? (JSON as unknown as RawJson).rawJSON(context!.source!)
+    : value
 }
 
 class JsonSchema implements ParsedSchema {
