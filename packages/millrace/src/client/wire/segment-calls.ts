@@ -7,6 +7,7 @@
  * `unknown-outcome`.
  */
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
+import type { Arrival, Copy } from '../../protocol/segment-copy.ts'
 import type { IndexQuery } from '../../protocol/segment-index.ts'
 import type { Long, WireTiering } from '../../protocol/wire/commands.ts'
 
@@ -40,6 +41,7 @@ export type SegmentErrorCode =
   /** See `MessageCode`. */
   | 'invalid-value'
   | 'invalid-batch'
+  | 'read-only'
   | 'unknown-outcome'
   | 'closed'
 
@@ -110,6 +112,14 @@ export interface SegmentCalls {
   readSegment(segment: string, part: { offset: number; bytes: number }, options?: Wait): Promise<Buffer>
   /** Appends an event, with its header, if the segment ends at the offset. Resolves with whether it did. */
   appendAt(segment: string, append: { event: Buffer; expectedOffset: number }): Promise<boolean>
+  /**
+   * Appends events that a mirror has read from its source, even to a read-only segment. Only the server may call it.
+   * Resolves with false if the segment does not end at the offset, which may be the result of an attempt whose reply
+   * was lost.
+   */
+  copy(segment: string, copy: Copy, options?: Wait): Promise<boolean>
+  /** When the events between two offsets arrived, ascending. Empty on a Pravega server, which does not know. */
+  arrivals(segment: string, part: { from: number; to: number }, options?: Wait): Promise<readonly Arrival[]>
   /** Has no effect on a sealed segment. */
   sealSegment(segment: string, options?: Wait): Promise<void>
   /** Has no effect if the segment starts at this offset or later. */

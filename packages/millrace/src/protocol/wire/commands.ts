@@ -75,6 +75,8 @@ export interface WireTiering {
   readonly keepLocal: Long
   /** The attribute `VALIDATE` reaches segments the same way. Without a value it is removed. */
   readonly validate?: Long
+  /** Makes the segment read-only, as a copy from the site with this name. Without a value it is writable. */
+  readonly readOnly?: string
 }
 
 /** The value that a field of each type has in a message. */

@@ -106,10 +106,23 @@ export class FakeSegments {
         ),
       appendAt: (name, { event, expectedOffset }) =>
         run('appendAt', name, () => {
+          if (this.#segment(name).tiering?.readOnly !== undefined)
+            throw new SegmentError('read-only', name, 'read-only')
           if (this.#segment(name).writeOffset !== expectedOffset) return false
           this.append(name, event.length)
           return true
         }),
+      copy: (name, { offset, batches, skip }) =>
+        run('copy', name, () => {
+          const segment = this.#segment(name)
+          if (segment.sealed) throw new SegmentError('sealed', name, 'sealed')
+          if (skip !== undefined && segment.writeOffset < offset)
+            segment.startOffset = segment.writeOffset = offset
+          if (segment.writeOffset !== offset) return false
+          for (const { data } of batches) segment.writeOffset += data.length
+          return true
+        }),
+      arrivals: (name) => run('arrivals', name, () => []),
       sealSegment: (name) =>
         run('sealSegment', name, () => {
           this.#segment(name).sealed = true
@@ -228,7 +241,14 @@ export class FakeSegments {
   }
 }
 
-const READS: ReadonlySet<string> = new Set(['ask', 'attribute', 'listTable', 'readTable', 'segmentState'])
+const READS: ReadonlySet<string> = new Set([
+  'arrivals',
+  'ask',
+  'attribute',
+  'listTable',
+  'readTable',
+  'segmentState',
+])
 
 export function isChange({ name }: { readonly name: keyof SegmentCalls }): boolean {
   return !READS.has(name)
