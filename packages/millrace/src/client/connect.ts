@@ -75,14 +75,14 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
       )
     }
   }
-  const host = address.isSecure ? secure(nodeHost(), tls) : nodeHost()
+  const host = address.isSecure ? withTls(nodeHost(), tls) : nodeHost()
   // A client certificate also authenticates.
   const hasCredentials = (credentials ?? tls?.cert) !== undefined
   return createStore({ host, controller, hasCredentials, report: nodeReport })
 }
 
 /** Wraps a host so that all outgoing connections use TLS. */
-function secure(host: Host, tls: ClientTls = {}): Host {
+export function withTls(host: Host, tls: ClientTls = {}): Host {
   const { listen, connect: connectTo } = host.network
   return {
     ...host,

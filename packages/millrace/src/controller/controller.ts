@@ -34,6 +34,8 @@ import { ResponseCache } from './calls/response-cache.ts'
 import { Groups } from './group/groups.ts'
 import { type Caller, KeyedQueue } from '../base/queues.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
+import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
+import type { SiteOptions } from './mirror/parts.ts'
 import { Aliases } from './names/aliases.ts'
 import { Names, NAMES_CODEC } from './names/names.ts'
 import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
@@ -107,6 +109,8 @@ export interface ControllerOptions extends Endpoints {
   readonly memory?: ScopeMemory
   /** Default: Pravega's limits. */
   readonly transactions?: Partial<TransactionLimits>
+  /** How other sites know this store, and how it connects to them. Default: no id, and gRPC. */
+  readonly sites?: SiteOptions
   /** For tests. */
   readonly history?: HistoryLimits | undefined
   /** Called with `scope/stream` once a scale is stored, whatever its cause. */
@@ -208,13 +212,15 @@ export function createController(options: ControllerOptions): Controller {
   }
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
-  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets, registry } =
-    assemble(parts, queue)
+  const assembled = assemble(parts, queue)
+  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver } = assembled
+  const { aliases, sets, registry, mirrors } = assembled
   const calls: ControllerService = {
     ...scopeCalls(scopes, streams),
     ...aliases.calls,
     ...sets.calls,
     ...registry.calls,
+    ...mirrors.calls,
     ...streamCalls(scopes, streams, {
       aliases,
       tenants,
@@ -309,6 +315,7 @@ export function createController(options: ControllerOptions): Controller {
     await retryWithBackoff(prepare)
     retainer?.start()
     void track(retryWithBackoff(() => tolerateCorruption(sets.resume())))
+    void track(retryWithBackoff(() => tolerateCorruption(mirrors.resume())))
     await track(retryWithBackoff(() => tolerateCorruption(watermarks.resume())))
   }
 
@@ -404,6 +411,7 @@ export function createController(options: ControllerOptions): Controller {
         watermarks.close(),
         tenants.close(),
         sets.close(),
+        mirrors.close(),
         autoScaler?.close(),
         retainer?.close(),
       ])
@@ -478,6 +486,7 @@ function assemble(
   aliases: Aliases
   sets: Sets
   registry: LazyRegistry
+  mirrors: LazyMirrors
 } {
   const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
@@ -617,7 +626,22 @@ function assemble(
     streams,
   })
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
-  return { scopes, streams, tenants, transactions, watermarks, retainer, resolver, aliases, sets, registry }
+  const shared = { scopes, streams, transactions, registry }
+  const mirrors = lazyMirrors({
+    ...(options.sites ?? { storeId: '', transport: 'grpc' }),
+    ...shared,
+    host,
+    segments,
+    containers,
+    queue,
+    names,
+    closing,
+    service: options.service,
+    isUpgraded,
+    hasTable,
+    onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
+  })
+  return { ...shared, tenants, watermarks, retainer, resolver, aliases, sets, mirrors }
 }
 
 function wallTime(clock: Clock): StoreTime {

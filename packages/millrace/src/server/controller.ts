@@ -71,7 +71,10 @@ export function siteOf(parts: {
 }
 
 export function startController(parts: {
-  settings: ControllerSettings & { readonly capacity?: number | undefined }
+  settings: ControllerSettings & {
+    readonly capacity?: number | undefined
+    readonly listen?: { readonly transport?: 'grpc' | 'local' } | undefined
+  }
   host: Host
   store: SegmentStore
   site: ControllerSite
@@ -87,6 +90,7 @@ export function startController(parts: {
     time: store.time,
     hasArchive: store.archive !== undefined,
     isUpgraded: () => format() >= NAMES_VERSION,
+    sites: { storeId: store.publicId, transport: settings.listen?.transport ?? 'grpc' },
     history: settings.history,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},

@@ -218,6 +218,21 @@ export const CALL_RIGHTS: CallRights = {
   deleteSchemas: schemas('update'),
   getSchemaSettings: schemas('describe'),
   updateSchemaSettings: schemas('update'),
+  describeStore: authenticated,
+  // A mirror acts with the credentials of its site.
+  addSite: administration,
+  listSites: administration,
+  removeSite: administration,
+  createMirror: administration,
+  promoteMirror: administration,
+  rejoinMirror: administration,
+  deleteMirror: administration,
+  // The handler leaves out the streams that the caller may not see.
+  listMirrors: authenticated,
+}
+
+function mirrored({ scope, stream: name }: RequestOf<'deleteMirror'>): string | undefined {
+  return typeof name === 'string' ? streamResource(scope, name) : scopeResource(scope)
 }
 
 /** Calls whose required right is on a parent of the resource that they affect. */
@@ -232,6 +247,10 @@ const SUBJECTS: { readonly [N in RpcName]?: (request: RequestOf<N>) => string | 
   updateSet: ({ scope, set }) => streamResource(scope, set),
   deleteSet: ({ scope, set }) => streamResource(scope, set),
   updateScope: ({ scope }) => scopeResource(scope),
+  createMirror: mirrored,
+  promoteMirror: mirrored,
+  rejoinMirror: mirrored,
+  deleteMirror: mirrored,
 }
 
 /** The resource that a call affects, or empty if there is none. Not for calls that need no authentication. */

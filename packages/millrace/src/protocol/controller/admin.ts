@@ -3,6 +3,7 @@
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
 import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
+import type { MirrorRpcName, MirrorService } from '../mirrors.ts'
 import type { StreamName } from '../names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest } from '../sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../tenants.ts'
@@ -13,7 +14,7 @@ import type { RegistryRpcName, RegistryService } from './registry.ts'
 export type NameKind = 'stream' | 'alias' | 'set'
 
 /* biome-ignore format: one line an RPC */
-export interface AdminService extends RegistryService {
+export interface AdminService extends RegistryService, MirrorService {
   describeName(request: StreamName, call?: CallContext): Promise<{ readonly kind: NameKind }>
   pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
@@ -55,6 +56,18 @@ export const REGISTRY_CALLS: Readonly<Record<RegistryRpcName, AdminCall>> = {
   updateSchemaSettings: { names: ['scope'], changes: true },
 }
 
+export const MIRROR_CALLS: Readonly<Record<MirrorRpcName, AdminCall>> = {
+  describeStore: { names: [] },
+  addSite: { names: ['site', 'uri'], changes: true },
+  listSites: { names: [] },
+  removeSite: { names: ['site'], changes: true },
+  createMirror: { names: ['scope', 'from'], changes: true },
+  listMirrors: { names: [] },
+  promoteMirror: { names: ['scope'], changes: true },
+  rejoinMirror: { names: ['scope'], changes: true },
+  deleteMirror: { names: ['scope'], changes: true },
+}
+
 export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
   describeName: { names: ['scope', 'stream'] },
   pointAlias: { names: ['scope', 'alias', 'target'], changes: true },
@@ -70,6 +83,7 @@ export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
   updateScope: { names: ['scope'], changes: true },
   getScopeUsage: { names: ['scope'] },
   ...REGISTRY_CALLS,
+  ...MIRROR_CALLS,
 }
 
 export const ADMIN_RPC_NAMES: readonly AdminRpcName[] = Object.keys(ADMIN_CALLS) as AdminRpcName[]

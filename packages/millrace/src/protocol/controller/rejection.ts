@@ -1,7 +1,14 @@
 /** Errors of the controller that gRPC has no code for. Our client gives them the code with which their text begins. */
 import { ControllerError } from './service.ts'
 
-const CODES = ['not-found', 'conflict', 'stream-sealed', 'quota-exceeded', 'no-capacity'] as const
+const CODES = [
+  'not-found',
+  'conflict',
+  'stream-sealed',
+  'quota-exceeded',
+  'no-capacity',
+  'unavailable',
+] as const
 
 export type RejectionCode = (typeof CODES)[number]
 

@@ -1,0 +1,41 @@
+/** Loads the code of mirrors at their first call, or at startup if the store has a site. */
+import { unlessMissing } from '../../client/wire/segment-calls.ts'
+import { MIRROR_CALLS } from '../../protocol/controller/admin.ts'
+import type { CallContext } from '../../protocol/controller/service.ts'
+import type { MirrorRpcName, MirrorService } from '../../protocol/mirrors.ts'
+import type { Mirroring } from './calls.ts'
+import { type MirrorParts, SITES_TABLE } from './parts.ts'
+
+export interface LazyMirrors {
+  readonly calls: MirrorService
+  /** Undefined until it is needed. */
+  readonly loaded: Mirroring | undefined
+  /** Continues the mirrors of an earlier controller. */
+  resume(): Promise<void>
+  /** Call after `closing` has aborted. */
+  close(): Promise<void>
+}
+
+export function lazyMirrors(parts: MirrorParts): LazyMirrors {
+  let loading: Promise<Mirroring> | undefined
+  let loaded: Mirroring | undefined
+  const load = (): Promise<Mirroring> =>
+    (loading ??= import('./calls.ts').then(({ Mirroring }) => (loaded = new Mirroring(parts))))
+  const calls = (Object.keys(MIRROR_CALLS) as MirrorRpcName[]).map((rpc) => [
+    rpc,
+    async (request: never, call?: CallContext) => (await load()).calls[rpc](request, call),
+  ])
+  return {
+    calls: Object.fromEntries(calls) as MirrorService,
+    get loaded() {
+      return loaded
+    },
+    async resume() {
+      if (parts.hasTable?.(SITES_TABLE) !== true) return
+      // In a cluster, `hasTable` is also true for a table that another node may have.
+      const found = await unlessMissing(parts.segments.listTable(SITES_TABLE, { count: 1 }))
+      if (found !== undefined) await (await load()).resume()
+    },
+    close: async () => (await loading)?.close(),
+  }
+}

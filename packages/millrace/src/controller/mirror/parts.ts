@@ -1,0 +1,39 @@
+/** What the controller gives to the code of mirrors. */
+import type { Host } from '../../base/host.ts'
+import type { KeyedQueue } from '../../base/queues.ts'
+import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { ControllerService } from '../../protocol/controller/service.ts'
+import type { Names } from '../names/names.ts'
+import type { LazyRegistry } from '../registry/lazy.ts'
+import type { Scopes } from '../scopes.ts'
+import type { Streams } from '../stream/streams.ts'
+import type { Transactions } from '../transaction/transactions.ts'
+
+/** Exists once the store has had a site. No ACL can grant access to it. */
+export const SITES_TABLE = '_system/_tables/sites'
+
+export interface SiteOptions {
+  /** The public id of this store. */
+  readonly storeId: string
+  /** The protocol on the controller ports of other sites. Simulations use `local`. */
+  readonly transport: 'grpc' | 'local'
+}
+
+export interface MirrorParts extends SiteOptions {
+  readonly host: Host
+  readonly segments: SegmentCalls
+  readonly containers: number
+  readonly queue: KeyedQueue
+  readonly scopes: Scopes
+  readonly streams: Streams
+  readonly transactions: Transactions
+  readonly names: Names
+  readonly registry: LazyRegistry
+  readonly closing: AbortSignal
+  /** This controller's calls, without authorization, aliases and sets. */
+  readonly service: () => ControllerService
+  /** See `ControllerOptions`. */
+  readonly isUpgraded: () => boolean
+  readonly hasTable: ((table: string) => boolean) | undefined
+  readonly onFailure: (error: unknown) => void
+}
