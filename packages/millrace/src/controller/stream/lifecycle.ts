@@ -29,6 +29,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
+import type { MirrorRecord } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { Subscriber } from './subscribers.ts'
@@ -126,6 +127,10 @@ export interface StreamRecord extends History {
   readonly continuedIn?: Continuation
   /** The latest switch to this stream, and its first epoch. It was only begun unless that stream's `continuedIn` agrees. */
   readonly continues?: { readonly stream: string; readonly epoch: number }
+  /** Present while the stream is a read-only copy of a stream at another site. */
+  readonly mirror?: MirrorRecord
+  /** Rises with each promotion of a mirror. Absent for 0. */
+  readonly term?: number
 }
 
 /** The epoch of another stream of the scope whose segments succeed the last ones of a stream. */

@@ -1,0 +1,36 @@
+/** The part of a stream's record that makes it a mirror. `controller/mirror/` does the copying. */
+import type { RoundEpoch, RoundSegment } from '../../protocol/mirror-rounds.ts'
+
+export interface MirrorRecord {
+  /** The name of the source's site. */
+  readonly site: string
+  /** Whether the positions of groups are copied, or of which groups. */
+  readonly groups: boolean | readonly string[]
+  /** Once `staged` is finished, the mirror ends at a cut between commits. False during the first copy. */
+  readonly isComplete: boolean
+  /** The source has truncated events that had not arrived. The next full round truncates the mirror likewise. */
+  readonly hasGap?: boolean | undefined
+  /** Set when copying has ended for good. */
+  readonly stop?: MirrorStop | undefined
+  readonly staged?: StagedRound | undefined
+}
+
+export interface MirrorStop {
+  readonly code: 'deleted' | 'recreated' | 'restored' | 'corrupt' | 'forgotten'
+  /** What happened at the source, as a sentence. */
+  readonly reason: string
+}
+
+/** Bytes that must reach the mirror together or not at all. Each part is collected in a transaction segment. */
+export interface StagedRound {
+  /** The id of that transaction, in 32 hexadecimal digits. */
+  readonly id: string
+  /** `segment` is a full name, and the offsets are those in that segment. */
+  readonly parts: readonly { readonly segment: string; readonly from: number; readonly to: number }[]
+  /** Set once all parts have arrived. From then on the round must be finished, and before that it can be dropped. */
+  readonly filled?: {
+    /** The epochs that the round adds, and the segments that they create. */
+    readonly epochs: readonly RoundEpoch[]
+    readonly segments: readonly RoundSegment[]
+  }
+}
