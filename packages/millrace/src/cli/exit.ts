@@ -34,6 +34,7 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   'not-found': Exit.notFound,
   'stream-not-found': Exit.notFound,
   'stream-sealed': Exit.failed,
+  'read-only': Exit.failed,
   conflict: Exit.failed,
   'segment-not-open': Exit.failed,
   'txn-aborted': Exit.failed,

@@ -217,6 +217,7 @@ const SEGMENT_CODES: Readonly<Record<SegmentError['code'], ErrorCode>> = {
   'data-loss': 'data-loss',
   'invalid-value': 'invalid-value',
   'invalid-batch': 'invalid-value',
+  'read-only': 'read-only',
   'unknown-outcome': 'unknown-outcome',
   closed: 'closed',
 }

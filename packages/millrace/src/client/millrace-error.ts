@@ -14,6 +14,7 @@ const RETRYABLE = {
   'not-found': false,
   'stream-not-found': false,
   'stream-sealed': false,
+  'read-only': false,
   conflict: false,
   'segment-not-open': false,
   'not-retained': false,

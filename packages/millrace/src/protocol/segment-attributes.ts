@@ -30,3 +30,16 @@ export const KEEP_LOCAL = 'millrace-keeploc'
 /** Millrace's own: what is checked of each new event, as an index into `VALIDATIONS`. Absent for `off`. */
 export const VALIDATE = 'millrace-validat'
 export const VALIDATIONS: readonly Validation[] = ['off', 'id', 'full']
+
+/** Millrace's own: marks a segment of a mirror. The value is the length of its source's name in bytes. */
+export const READ_ONLY = 'millrace-readonl'
+/** Millrace's own: six bytes of that name, for `nth` from 0 to 15. */
+export function sourceAttribute(nth: number): string {
+  return `millrace-source${nth.toString(16)}`
+}
+/** The writer id of the events that a mirror has copied. */
+export const COPYING = 'millrace-copying'
+
+export function isOwnAttribute(id: string): boolean {
+  return id.startsWith('millrace-')
+}

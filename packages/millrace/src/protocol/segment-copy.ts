@@ -72,3 +72,8 @@ export function batchesOf(
 function endOfEvent(data: Buffer, at: number): number {
   return at + EVENT_HEADER_BYTES + data.readUInt32BE(at + 4)
 }
+
+/** The text of the error `read-only`. */
+export function readOnlyText(source: string): string {
+  return `The stream is a read-only mirror of site "${source}". Write at that site, or promote the mirror`
+}

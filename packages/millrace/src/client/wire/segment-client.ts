@@ -3,11 +3,14 @@ import { type Address, type Host, NetworkError } from '../../base/host.ts'
 import { KeyedQueue } from '../../base/queues.ts'
 import { Backoff, orAborted } from '../../base/waiting.ts'
 import { containerOf } from '../../protocol/hash.ts'
+import { COPYING } from '../../protocol/segment-attributes.ts'
+import type { Copy, CopiedBatch } from '../../protocol/segment-copy.ts'
 import { attributeOfQuery } from '../../protocol/segment-index.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { type Author, ConditionalWriter, newAuthor } from '../write/conditional-writer.ts'
 import { type Locate, Locations } from './locations.ts'
 import {
+  isSegmentError,
   type SegmentCalls,
   SegmentError,
   type TableCondition,
@@ -45,7 +48,14 @@ export function createSegmentCalls(options: SegmentClientOptions): SegmentCalls 
 export function segmentCalls(parts: ConnectionParts): SegmentCalls {
   const call: Call = (segment, request, expected, options = {}) =>
     callUntilAnswered(parts, { segment, request, ...options }, expected)
-  return { ...lifecycleCalls(call), ...attributeCalls(call), ...tableCalls(call), ...appendCalls(parts) }
+  return {
+    ...lifecycleCalls(call),
+    ...attributeCalls(call),
+    ...tableCalls(call),
+    ...appendCalls(parts),
+    ...copyCalls(parts),
+    ...arrivalCalls(call),
+  }
 }
 
 /** Concurrent appends. Each lane has one writer identity, because a segment remembers every identity for weeks. */
@@ -64,6 +74,135 @@ function appendCalls(parts: ConnectionParts): Pick<SegmentCalls, 'appendAt'> {
         const stored = new ConditionalWriter({ ...parts, pool }, segment, author).append(append)
         return orAborted(stored, parts.pool.closing).finally(() => pool.close())
       })
+    },
+  }
+}
+
+/** A request has at most so many bytes and batches. Its bytes hold the largest event that needs no transient segment. */
+const COPY_BYTES_MAX = 8 * 1024 * 1024 + 8
+const COPY_BATCHES_MAX = 1000
+
+function copyCalls(parts: ConnectionParts): Pick<SegmentCalls, 'copy'> {
+  let pool: StorePool | undefined
+  const call: Call = (segment, request, expected, options = {}) => {
+    // Like a writer's connection, this one is paused while the store waits for disk space.
+    if (pool === undefined && !parts.pool.closing.aborted) {
+      const own = (pool = new StorePool(parts.host, { tokens: parts.pool.tokens }))
+      parts.pool.closing.addEventListener('abort', () => own.close(), { once: true })
+    }
+    return callUntilAnswered(
+      { ...parts, pool: pool ?? parts.pool },
+      { segment, request, ...options },
+      expected,
+    )
+  }
+
+  async function send(
+    segment: string,
+    { offset, batches, skip }: Copy,
+    wait: Wait,
+    from = '',
+  ): Promise<boolean> {
+    const request = {
+      kind: 'copy-segment',
+      segment,
+      delegationToken,
+      offset,
+      skippedEvents: skip?.events ?? -1,
+      parts: from,
+      lengths: batches.map(({ data }) => data.length),
+      eventCounts: batches.map(({ events }) => events),
+      arrivedMs: batches.map(({ arrivedMs }) => Math.round(arrivedMs ?? -1)),
+      data: batches.length === 1 ? batches[0]!.data : Buffer.concat(batches.map(({ data }) => data)),
+    } as const
+    return (await call(segment, request, ['segment-copied'], wait)).success
+  }
+
+  /** Collects the batch in a transient segment, so that a crash cannot leave a part of an event. */
+  async function sendLarge(parentSegment: string, copy: Copy, wait: Wait): Promise<boolean> {
+    const { data, events, arrivedMs } = copy.batches[0]!
+    const request = {
+      kind: 'create-transient-segment',
+      writerId: COPYING,
+      parentSegment,
+      delegationToken,
+    } as const
+    const { segment } = await call(parentSegment, request, ['segment-created'], wait)
+    try {
+      for (let offset = 0; offset < data.length; offset += COPY_BYTES_MAX) {
+        const part = {
+          data: data.subarray(offset, offset + COPY_BYTES_MAX),
+          events: offset === 0 ? events : 0,
+          arrivedMs,
+        }
+        if (!(await send(segment, { offset, batches: [part] }, wait))) return false
+      }
+      return await send(parentSegment, { ...copy, batches: [] }, wait, segment)
+    } catch (error) {
+      // The store deletes a transient segment when its connection breaks.
+      if (isSegmentError(error, 'no-such-segment')) return false
+      throw error
+    } finally {
+      await call(
+        segment,
+        { kind: 'delete-segment', segment, delegationToken },
+        ['segment-deleted', 'no-such-segment'],
+        wait,
+      )
+    }
+  }
+
+  // Copies are sent in the order of their calls. Only a large batch has to finish before the next one is sent.
+  const queue = new KeyedQueue()
+  return {
+    async copy(segment, copy, { signal } = {}) {
+      const sent: Promise<boolean>[] = []
+      await queue.run(segment, async () => {
+        for (const piece of piecesOf(copy)) {
+          const isLarge = (piece.batches[0]?.data.length ?? 0) > COPY_BYTES_MAX
+          const sending = (isLarge ? sendLarge : send)(segment, piece, { signal })
+          sent.push(sending)
+          const settled = sending.catch(() => false)
+          if (isLarge && !(await settled)) return
+        }
+      })
+      return (await Promise.all(sent)).every(Boolean)
+    },
+  }
+}
+
+/** Divides a copy into requests. A batch that is too large for one is alone in its piece. */
+function* piecesOf({ offset, batches, skip }: Copy): Generator<Copy> {
+  let piece = { offset, batches: [] as CopiedBatch[], skip }
+  let bytes = 0
+  for (const batch of batches) {
+    const isFull = bytes + batch.data.length > COPY_BYTES_MAX || piece.batches.length === COPY_BATCHES_MAX
+    if (isFull && bytes > 0) {
+      yield piece
+      piece = { offset: piece.offset + bytes, batches: [], skip: undefined }
+      bytes = 0
+    }
+    piece.batches.push(batch)
+    bytes += batch.data.length
+  }
+  yield piece
+}
+
+function arrivalCalls(call: Call): Pick<SegmentCalls, 'arrivals'> {
+  const { ask } = attributeCalls(call)
+  let hasIndex: boolean | undefined
+  return {
+    async arrivals(segment, { from, to }, { signal } = {}) {
+      // Pravega's server would close the connection at a command that it does not know.
+      hasIndex ??= (await ask(segment, { about: 'clock', value: 0 }, { signal })) !== undefined
+      if (!hasIndex) return []
+      const request = { kind: 'read-arrivals', segment, delegationToken, from, to } as const
+      const { offsets, fromMs, untilMs } = await call(segment, request, ['arrivals-read'], { signal })
+      return offsets.map((offset, nth) => ({
+        offset: Number(offset),
+        fromMs: Number(fromMs[nth]),
+        untilMs: Number(untilMs[nth]),
+      }))
     },
   }
 }

@@ -27,6 +27,7 @@ const CODES: Readonly<Record<SegmentErrorCode, ControllerErrorCode>> = {
   unsupported: 'internal',
   'invalid-value': 'internal',
   'invalid-batch': 'internal',
+  'read-only': 'failed-precondition',
 }
 
 /** Any other error indicates a bug and is returned unchanged. */

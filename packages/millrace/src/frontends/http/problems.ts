@@ -45,6 +45,7 @@ const STATUSES: Readonly<Record<ErrorCode, number>> = {
   'reader-replaced': 409,
   'segment-not-open': 409,
   'stream-sealed': 409,
+  'read-only': 409,
   'txn-aborted': 409,
   'txn-committed': 409,
   'not-retained': 410,

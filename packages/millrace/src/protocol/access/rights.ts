@@ -286,6 +286,9 @@ export type RequestWithToken = Message<KindWithToken>
 
 const USES: Readonly<Record<KindWithToken, Use>> = {
   'read-segment': 'read',
+  'read-arrivals': 'read',
+  // The segment store refuses it even to an administrator.
+  'copy-segment': 'create',
   'get-stream-segment-info': 'describe',
   'get-segment-attribute': 'describe',
   'get-table-segment-info': 'describe',

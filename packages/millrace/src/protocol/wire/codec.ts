@@ -201,23 +201,34 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
     read: (reader) => readList(reader, 27, readChunk),
   },
   tiering: {
-    size: (tiering) => (tiering === undefined ? 0 : TIERING_BYTES + (tiering.validate === undefined ? 0 : 8)),
+    size: tieringSize,
     write: writeTiering,
     read: readTiering,
   },
+}
+
+function tieringSize(tiering: WireTiering | undefined): number {
+  if (tiering === undefined) return 0
+  if (tiering.readOnly !== undefined) return TIERING_BYTES + 8 + stringSize(tiering.readOnly)
+  return TIERING_BYTES + (tiering.validate === undefined ? 0 : 8)
 }
 
 function writeTiering(target: Buffer, position: number, tiering: WireTiering | undefined): number {
   if (tiering === undefined) return position
   const afterTag = writeId64(target, position, TIERING_TAG)
   const end = writeLong(target, writeLong(target, afterTag, tiering.archiveAfter), tiering.keepLocal)
+  if (tiering.readOnly !== undefined)
+    return writeString(target, writeLong(target, end, tiering.validate ?? LONG_MIN), tiering.readOnly)
   return tiering.validate === undefined ? end : writeLong(target, end, tiering.validate)
 }
 
 function readTiering(reader: ByteReader): WireTiering | undefined {
   if (reader.left < TIERING_BYTES || reader.latin1(8) !== TIERING_TAG) return undefined
   const tiering = { archiveAfter: reader.long(), keepLocal: reader.long() }
-  return reader.left < 8 ? tiering : { ...tiering, validate: reader.long() }
+  if (reader.left < 8) return tiering
+  const validate = reader.long()
+  if (reader.left === 0) return { ...tiering, validate }
+  return { ...tiering, ...(validate !== LONG_MIN && { validate }), readOnly: reader.string() }
 }
 
 /**

@@ -10,6 +10,7 @@ export type MessageCode =
   | 'data-loss'
   | 'invalid-value'
   | 'invalid-batch'
+  | 'read-only'
 
 /** The range of a segment that is still readable. The segment may have been longer. */
 export interface IntactPart {
@@ -31,7 +32,7 @@ export function codedMessage(code: MessageCode, text: string, intact?: IntactPar
 /** Undefined if the message begins with no code. */
 export function parseCodedMessage(message: string): CodedMessage | undefined {
   const match =
-    /^(disk-full|memory-full|quota-exceeded|data-loss|invalid-value|invalid-batch)(?: (\d{1,15})-(\d{1,15}))?:\s*(.*)$/s.exec(
+    /^(disk-full|memory-full|quota-exceeded|data-loss|invalid-value|invalid-batch|read-only)(?: (\d{1,15})-(\d{1,15}))?:\s*(.*)$/s.exec(
       message,
     )
   if (match === null) return undefined

@@ -692,6 +692,52 @@ export const COMMANDS = {
     ],
   },
   'keep-alive': { id: 100, fields: [] },
+
+  // Millrace's own, for mirrors. See `SegmentCalls`.
+  'read-arrivals': {
+    id: 120,
+    fields: [
+      ['requestId', 'id64'],
+      ['segment', 'string'],
+      ['delegationToken', 'string'],
+      ['from', 'offset'],
+      ['to', 'offset'],
+    ],
+  },
+  'arrivals-read': {
+    id: 121,
+    fields: [
+      ['requestId', 'id64'],
+      ['offsets', 'longs'],
+      ['fromMs', 'longs'],
+      ['untilMs', 'longs'],
+    ],
+  },
+  'copy-segment': {
+    id: 122,
+    fields: [
+      ['requestId', 'id64'],
+      ['segment', 'string'],
+      ['delegationToken', 'string'],
+      ['offset', 'offset'],
+      /** The events before `offset`, if a shorter segment may skip to there. Otherwise -1. */
+      ['skippedEvents', 'offset'],
+      /** A transient segment with a large event, which is merged in place of `data`. Otherwise empty. */
+      ['parts', 'string'],
+      /** One item for each batch in `data`. A time of -1 means now. */
+      ['lengths', 'longs'],
+      ['eventCounts', 'longs'],
+      ['arrivedMs', 'longs'],
+      ['data', 'bytes'],
+    ],
+  },
+  'segment-copied': {
+    id: 123,
+    fields: [
+      ['requestId', 'id64'],
+      ['success', 'boolean'],
+    ],
+  },
 } as const
 
 export type CommandKind = keyof typeof COMMANDS
@@ -748,7 +794,7 @@ export function commandOf(kind: CommandKind): Command {
   return byKind.get(kind)!
 }
 
-/** Undefined if Pravega 0.13 has no command with this id. */
+/** Undefined if neither Pravega 0.13 nor Millrace has a command with this id. */
 export function commandById(id: number): Command | undefined {
   return byId.get(id)
 }

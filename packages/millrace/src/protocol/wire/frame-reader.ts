@@ -32,6 +32,7 @@ const BULK: readonly CommandKind[] = [
   'table-entries-read',
   'table-entries-delta-read',
   'storage-chunks-listed',
+  'copy-segment',
 ]
 
 /** The longest payload that is accepted for a command. */

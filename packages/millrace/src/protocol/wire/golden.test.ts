@@ -46,10 +46,13 @@ test('pravega.md 2: every command has the bytes that Java writes, and is read wi
   }
 })
 
-test('wire codec: the vectors cover all commands except those that occur only inside others', () => {
+test('wire codec: the vectors cover all commands except ours, and those that occur only inside others', () => {
   const missing = new Set(Object.keys(COMMANDS))
   for (const { kind } of vectors) missing.delete(kind)
-  deepStrictEqual([...missing], ['padding', 'append-block'])
+  deepStrictEqual(
+    [...missing],
+    ['padding', 'append-block', 'read-arrivals', 'arrivals-read', 'copy-segment', 'segment-copied'],
+  )
 })
 
 test('pravega.md 4, 5, 6: the blocks of Java writers yield the written events without the padding', () => {

@@ -56,6 +56,15 @@ export interface Truncate {
   readonly offset: number
 }
 
+/** Truncates all bytes, and continues at a later offset, where a mirror's source starts. */
+export interface Skip {
+  readonly kind: 'skip'
+  readonly segment: number
+  readonly offset: number
+  /** The number of events before the offset. */
+  readonly events: number
+}
+
 export interface Delete {
   readonly kind: 'delete'
   readonly segment: number
@@ -123,6 +132,7 @@ export type Operation =
   | Move
   | Archived
   | Evict
+  | Skip
 
 const MERGE_COPIED = 11
 
@@ -139,6 +149,7 @@ const CODES = {
   move: 10,
   archived: 12,
   evict: 13,
+  skip: 14,
 } as const satisfies Record<Operation['kind'], number>
 
 export function writeType(to: BinaryWriter, type: SegmentType): void {
@@ -184,6 +195,10 @@ export function writeOperation(to: BinaryWriter, operation: Operation): void {
     case 'evict':
       to.integer(operation.segment)
       return to.integer(operation.offset)
+    case 'skip':
+      to.integer(operation.segment)
+      to.integer(operation.offset)
+      return to.integer(operation.events)
     case 'delete':
       return to.integer(operation.segment)
     case 'merge':
@@ -254,6 +269,8 @@ export function readOperation(from: BinaryReader): Operation {
       }
     case CODES.evict:
       return { kind: 'evict', segment: from.integer(), offset: from.integer() }
+    case CODES.skip:
+      return { kind: 'skip', segment: from.integer(), offset: from.integer(), events: from.integer() }
     case CODES.delete:
       return { kind: 'delete', segment: from.integer() }
     case CODES.merge:

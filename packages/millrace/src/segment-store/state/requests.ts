@@ -7,6 +7,7 @@ import { ATTRIBUTES_PER_SEGMENT_MAX, RUNS_OF_SOURCE_MAX, TABLE_KEYS_MAX } from '
 import { type AttributeUpdate, sumOf, updated } from './attributes.ts'
 import type { Chunk } from './chunks.ts'
 import type { AttributeValue, Operation, SegmentType } from './operation.ts'
+import { sourceOfStream } from './read-only.ts'
 import { attributeOf, keyLengthOf, type Segment, writerOfMerge } from './segment.ts'
 import type { ContainerState } from './state.ts'
 import { type Table, versionFits } from './table.ts'
@@ -16,6 +17,8 @@ export type Refusal =
   | { readonly code: 'no-such-segment'; readonly segment: string }
   | { readonly code: 'exists'; readonly segment: string }
   | { readonly code: 'sealed'; readonly segment: string }
+  /** `source` is the site that the segment is copied from. */
+  | { readonly code: 'read-only'; readonly segment: string; readonly source: string }
   | { readonly code: 'truncated'; readonly segment: string; readonly startOffset: number }
   /** The writer has already appended an event with this number or a higher one. */
   | { readonly code: 'event-number'; readonly segment: string }
@@ -38,6 +41,8 @@ export interface AppendRequest {
   readonly data: readonly Buffer[]
   /** Bytes of `data`, at most `APPEND_BYTES_MAX`. */
   readonly length: number
+  /** Set if a mirror has copied the events: their arrival at its source, in store time. Only these pass `read-only`. */
+  readonly copiedMs?: number
 }
 
 /** Only the archiver makes these. */
@@ -62,6 +67,7 @@ export type Request =
   | { readonly kind: 'policy'; readonly name: string; readonly values: readonly AttributeValue[] }
   | { readonly kind: 'seal'; readonly name: string }
   | { readonly kind: 'truncate'; readonly name: string; readonly offset: number }
+  | { readonly kind: 'skip'; readonly name: string; readonly offset: number; readonly events: number }
   | {
       readonly kind: 'delete'
       readonly name: string
@@ -73,6 +79,8 @@ export type Request =
       readonly target: string
       readonly source: string
       readonly updates: readonly AttributeUpdate[]
+      /** Whether the server asks for it. Only then may the target be read-only. */
+      readonly isOwn?: boolean
     }
   | {
       readonly kind: 'table-put'
@@ -94,7 +102,7 @@ export type Outcome = { readonly operation: Operation } | { readonly refused: Re
 export function accept(state: ContainerState, request: Request, nowMs: number): Outcome {
   switch (request.kind) {
     case 'append':
-      return acceptAppend(request, nowMs)
+      return acceptAppend(state, request, nowMs)
     case 'create':
       if (state.find(request.name) !== undefined) return refuse({ code: 'exists', segment: request.name })
       return {
@@ -150,6 +158,8 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   if (source.startOffset > 0) return invalid(source, 'A truncated segment cannot be merged')
   if (source.chunks !== undefined) return invalid(source, 'An archived segment cannot be merged')
   if (target.sealed) return refuse({ code: 'sealed', segment: target.name })
+  const site = request.isOwn === true ? undefined : sourceOfStream(state, target)
+  if (site !== undefined) return refuse({ code: 'read-only', segment: target.name, source: site })
   if (source.runs.length > RUNS_OF_SOURCE_MAX)
     return invalid(source, `A segment with more than ${RUNS_OF_SOURCE_MAX} merged parts cannot be merged`)
   // Otherwise the transaction could never commit. Merging adds the source's runs and the gaps around them.
@@ -183,15 +193,19 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   }
 }
 
-function acceptAppend(request: AppendRequest, nowMs: number): Outcome {
-  const { segment, writerId, eventNumber, expectedOffset } = request
+function acceptAppend(state: ContainerState, request: AppendRequest, nowMs: number): Outcome {
+  const { segment, writerId, eventNumber, expectedOffset, copiedMs } = request
   const { name } = segment
   if (segment.deleted) return refuse({ code: 'no-such-segment', segment: name })
   if (segment.table !== undefined) return invalid(segment, 'The segment is a table')
   if (segment.sealed) return refuse({ code: 'sealed', segment: name })
-  // Check the event number first: the retry of a successful conditional append must be reported as a duplicate.
-  if (eventNumber <= (attributeOf(segment, writerId) ?? LONG_MIN))
-    return refuse({ code: 'event-number', segment: name })
+  if (copiedMs === undefined) {
+    // Check the event number first: the retry of a successful conditional append must be reported as a duplicate.
+    if (eventNumber <= (attributeOf(segment, writerId) ?? LONG_MIN))
+      return refuse({ code: 'event-number', segment: name })
+    const source = sourceOfStream(state, segment)
+    if (source !== undefined) return refuse({ code: 'read-only', segment: name, source })
+  }
   if (expectedOffset >= 0 && expectedOffset !== segment.length)
     return refuse({ code: 'wrong-offset', segment: name })
   return {
@@ -203,7 +217,8 @@ function acceptAppend(request: AppendRequest, nowMs: number): Outcome {
       writerId,
       eventNumber,
       eventCount: request.eventCount,
-      nowMs,
+      // A source whose clock is ahead must not move store time.
+      nowMs: copiedMs === undefined ? nowMs : Math.min(nowMs, Math.round(copiedMs)),
     },
   }
 }
@@ -235,6 +250,11 @@ function acceptFor(
       if (request.offset < segment.startOffset || request.offset > segment.length)
         return refuse({ code: 'truncated', segment: name, startOffset: segment.startOffset })
       return { operation: { kind: 'truncate', segment: id, offset: request.offset } }
+    case 'skip':
+      if (segment.table !== undefined) return invalid(segment, 'The segment is a table')
+      if (segment.sealed) return refuse({ code: 'sealed', segment: name })
+      if (request.offset <= segment.length) return refuse({ code: 'wrong-offset', segment: name })
+      return { operation: { kind: 'skip', segment: id, offset: request.offset, events: request.events } }
     case 'delete':
       // A client may have created a table under the name of a stream's segment. That must not block deleting the
       // stream.

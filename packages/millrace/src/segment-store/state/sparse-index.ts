@@ -62,20 +62,24 @@ export class SparseIndex {
     return this.#numbers.length / SIZE
   }
 
-  /** Records events arriving at the end of the segment. `segments` is the number of segments in the container. */
-  arrive(offset: number, events: number, nowMs: number, segments = 1): void {
+  /**
+   * Records events arriving at the end of the segment, from `nowMs` to `lastMs`. `segments` is the number of segments in
+   * the container.
+   */
+  arrive(offset: number, events: number, nowMs: number, segments = 1, lastMs: number = nowMs): void {
     const numbers = this.#numbers
     const last = numbers.length - SIZE
     const atMs = last < 0 ? nowMs : Math.max(nowMs, numbers[last + UNTIL]!)
+    const untilMs = Math.max(atMs, lastMs)
     if (
       last >= 0 &&
-      atMs - numbers[last + FROM]! < MS_MIN &&
+      untilMs - numbers[last + FROM]! < MS_MIN &&
       offset - numbers[last + OFFSET]! < BYTES_RECENT
     ) {
-      numbers[last + UNTIL] = atMs
+      numbers[last + UNTIL] = untilMs
       return
     }
-    numbers.push(offset, events, atMs, atMs)
+    numbers.push(offset, events, atMs, untilMs)
     const share = Math.max(RANGES_MIN, Math.floor(RANGES_PER_CONTAINER / segments))
     if (this.#count % Math.min(JOINED_EVERY, share) !== 0) return
     this.#join(offset, atMs, Math.min(RANGES_MAX, share))
@@ -107,6 +111,14 @@ export class SparseIndex {
   /** The range that contains this offset, or the last range. */
   at(offset: number): IndexedRange | undefined {
     return this.#range(this.#indexOf(OFFSET, offset))
+  }
+
+  /** The ranges with bytes between two offsets. */
+  between(from: number, to: number): IndexedRange[] {
+    const ranges: IndexedRange[] = []
+    for (let index = this.#indexOf(OFFSET, from); (this.#numbers[index * SIZE + OFFSET] ?? to) < to; index++)
+      ranges.push(this.#range(index)!)
+    return ranges
   }
 
   /**

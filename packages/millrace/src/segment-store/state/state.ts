@@ -10,7 +10,7 @@
  */
 import { unreachable } from '../../base/assert.ts'
 import { ChurnMap } from '../../base/churn-map.ts'
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { COPYING, EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
 import type { ExtentRange } from '../container/extent.ts'
@@ -239,6 +239,12 @@ export class ContainerState {
         drop(effects, segment, segment.chunks?.dropBefore(operation.offset))
         if (segment.chunks?.length === 0) segment.chunks = undefined
         return evict(effects, segment, operation.offset)
+      case 'skip':
+        this.#change(segment, { kind: 'truncate', segment: segment.id, offset: segment.length }, effects)
+        segment.length = segment.startOffset = segment.localFrom = operation.offset
+        segment.sparseIndex.restore([])
+        segment.attributes.set(EVENT_COUNT, operation.events)
+        return
       case 'archived':
         segment.chunks ??= new Chunks()
         drop(effects, segment, segment.chunks.add(operation.chunk))
@@ -294,9 +300,20 @@ export class ContainerState {
         target.runs.push(run)
         effects.linked++
       }
-    if (source.length > 0) {
-      target.sparseIndex.arrive(target.length, eventsIn(target.attributes), operation.nowMs, this.size)
-    }
+    const events = eventsIn(target.attributes)
+    // A transaction arrives when it is committed. Copied events keep the times that they have at their source.
+    if (source.writers.get(COPYING) !== undefined) {
+      const ranges = source.sparseIndex.between(0, source.length)
+      // No range may begin inside a large event.
+      for (const range of source.type === 'transient' ? ranges.slice(0, 1) : ranges)
+        target.sparseIndex.arrive(
+          target.length + range.offset,
+          events + range.events,
+          range.fromMs,
+          this.size,
+          range.untilMs,
+        )
+    } else if (source.length > 0) target.sparseIndex.arrive(target.length, events, operation.nowMs, this.size)
     target.length += source.length
     target.lastModifiedMs = operation.nowMs
     const writer = writerOfMerge(source, target, operation.values)

@@ -8,10 +8,12 @@ import { Fifo } from '../../base/queues.ts'
 import { cut, totalLength } from '../../base/received-bytes.ts'
 import { isTransactionSegment, userStreamOf } from '../../protocol/names.ts'
 import type { InvalidEvent, Validator } from '../../protocol/schemas.ts'
-import { ARCHIVE_AFTER, KEEP_LOCAL, VALIDATE } from '../../protocol/segment-attributes.ts'
+import { isOwnAttribute, VALIDATE } from '../../protocol/segment-attributes.ts'
+import { readOnlyText } from '../../protocol/segment-copy.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
 import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { poolingAdvice } from '../../protocol/wire/pooling-advice.ts'
+import { sourceOfStream } from '../state/read-only.ts'
 import { attributeOf, deletedSegment, type Segment } from '../state/segment.ts'
 import { APPEND_BYTES_MAX, CREATION_BYTES, OPERATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
@@ -142,7 +144,7 @@ export class Appends {
     const container = this.#connection.store.containerOf(name)
     if (this.#connection.refuseIfFailed(container, requestId, name)) return
     // A writer's id is also the id of an attribute, which the writer would control without the right to `update`.
-    if (writerId === ARCHIVE_AFTER || writerId === KEEP_LOCAL || writerId === VALIDATE)
+    if (isOwnAttribute(writerId))
       return this.#connection.reply(
         errorMessage(requestId, name, 'This writer id is reserved. Use a random UUID'),
       )
@@ -359,6 +361,9 @@ export class Appends {
     const connection = this.#connection
     // The container refuses these itself, and its answer sends the writer on to the successors.
     if (append.segment.sealed || append.segment.deleted) return session.append(append)
+    // The container would refuse it too, but in a way that Java's writers miss.
+    const readOnly = readOnlyRefusal(session.container, append.segment)
+    if (readOnly !== undefined) return void this.#refuse(session, append, readOnly, whileReadOnly(session))
     const diskSpace = diskSpaceFor(connection.store, append)
     const refusal = storageRefusal(connection, append, diskSpace)
     if (refusal !== undefined) {
@@ -457,4 +462,13 @@ function storageCheck(
 function whileValidated(segment: Segment, refusal: WriteRefusal): RefusalCheck {
   const before = segment.attributes.get(VALIDATE)
   return () => (segment.attributes.get(VALIDATE) === before ? refusal : undefined)
+}
+
+function readOnlyRefusal(container: WriterSession['container'], segment: Segment): WriteRefusal | undefined {
+  const source = sourceOfStream(container, segment)
+  return source === undefined ? undefined : { code: 'read-only', text: readOnlyText(source) }
+}
+
+function whileReadOnly({ container, segment }: WriterSession): RefusalCheck {
+  return () => readOnlyRefusal(container, segment)
 }

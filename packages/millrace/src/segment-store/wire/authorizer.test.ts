@@ -44,6 +44,11 @@ const EXAMPLES = {
   args: { continuationToken: Buffer.alloc(0), fromKey: Buffer.alloc(0), toKey: Buffer.alloc(0) },
   attributeUpdates: [],
   tiering: undefined,
+  parts: '',
+  lengths: [],
+  eventCounts: [],
+  arrivedMs: [],
+  data: Buffer.alloc(0),
 }
 
 /** A request of this kind that names the table; `fields` are added or replace others. */

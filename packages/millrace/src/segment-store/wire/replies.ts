@@ -1,4 +1,5 @@
 /** Replies to requests that were refused. */
+import { readOnlyText } from '../../protocol/segment-copy.ts'
 import { codedMessage, type IntactPart } from '../../protocol/wire/coded-message.ts'
 import { LONG_MIN, type AnyMessage, type Long } from '../../protocol/wire/commands.ts'
 import type { Refusal } from '../state/requests.ts'
@@ -23,6 +24,8 @@ export function refusalReply(refused: Refusal, requestId: string, offset: Long =
       return { ...reply, kind: 'segment-already-exists' }
     case 'sealed':
       return { ...reply, kind: 'segment-is-sealed' }
+    case 'read-only':
+      return codedReply(requestId, segment, { code: 'read-only', text: readOnlyText(refused.source) })
     case 'truncated':
       return { ...reply, kind: 'segment-is-truncated', startOffset: refused.startOffset }
     case 'table-offset':

@@ -17,9 +17,11 @@ import { UpdateType } from '../state/attributes.ts'
 import type { Container } from '../container/container.ts'
 import { answerOfIndex, answerOfTime } from '../state/segment-index.ts'
 import { attributeOf } from '../state/segment.ts'
+import { readOnlyValues } from '../state/read-only.ts'
 import type { Request } from '../state/requests.ts'
 import { ITEMS_MAX, RUNS_OF_BATCH_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
 import type { AttributeValue, SegmentType } from '../state/operation.ts'
+import { copy, readArrivals } from './copies.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
 import { policySegmentOf, validationOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -73,6 +75,10 @@ export function answerSegmentRequest(
       return merge(connection, container, message)
     case 'merge-segments-batch':
       return mergeBatch(connection, container, message)
+    case 'read-arrivals':
+      return readArrivals(container, message)
+    case 'copy-segment':
+      return copy(connection, container, message)
     default:
       return undefined
   }
@@ -140,7 +146,7 @@ function createTransient(
   const { requestId, parentSegment, writerId } = message
   const parent = container.find(parentSegment)
   if (parent === undefined) return missing(parentSegment, requestId)
-  if (validationOf(policySegmentOf(container, parent)) !== undefined)
+  if (!connection.isInside && validationOf(policySegmentOf(container, parent)) !== undefined)
     return errorMessage(
       requestId,
       parentSegment,
@@ -184,6 +190,7 @@ function policyOf(message: Message<'create-segment' | 'update-segment-policy'>):
           { id: ARCHIVE_AFTER, value: tiering.archiveAfter },
           { id: KEEP_LOCAL, value: tiering.keepLocal },
           { id: VALIDATE, value: tiering.validate ?? LONG_MIN },
+          ...readOnlyValues(tiering.readOnly),
         ]),
   ]
 }
@@ -252,7 +259,7 @@ function merge(
     value: update.newValue,
     expected: update.oldValue,
   }))
-  const outcome = container.submit({ kind: 'merge', target, source, updates })
+  const outcome = container.submit({ kind: 'merge', target, source, updates, isOwn: connection.isInside })
   if ('refused' in outcome) return refusalReply(outcome.refused, requestId)
   const newTargetWriteOffset = container.find(target)!.length
   return { kind: 'segments-merged', requestId, target, source, newTargetWriteOffset }
@@ -280,7 +287,13 @@ function mergeBatch(
   const merges: { source: string; newTargetWriteOffset: number }[] = []
   for (const source of sources) {
     if (container.find(source) !== undefined) {
-      const outcome = container.submit({ kind: 'merge', target, source, updates: [] })
+      const outcome = container.submit({
+        kind: 'merge',
+        target,
+        source,
+        updates: [],
+        isOwn: connection.isInside,
+      })
       if ('refused' in outcome) return refusalReply(outcome.refused, requestId)
     }
     merges.push({ source, newTargetWriteOffset: segment.length })

@@ -1,0 +1,66 @@
+/** Answers the two requests of a mirror: for arrival times at its source, and to store what it has read there. */
+import { COPYING } from '../../protocol/segment-attributes.ts'
+import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
+import type { Container } from '../container/container.ts'
+import type { Request } from '../state/requests.ts'
+import type { Segment } from '../state/segment.ts'
+import type { ClientConnection } from './client-connection.ts'
+import { codedReply, errorMessage, refusalReply } from './replies.ts'
+
+export function readArrivals(container: Container, message: Message<'read-arrivals'>): AnyMessage {
+  const { requestId, segment: name, from, to } = message
+  const segment = container.find(name)
+  if (segment === undefined) return refusalReply({ code: 'no-such-segment', segment: name }, requestId)
+  const ranges = segment.sparseIndex.between(from, to)
+  return {
+    kind: 'arrivals-read',
+    requestId,
+    offsets: ranges.map(({ offset }) => offset),
+    fromMs: ranges.map(({ fromMs }) => container.time.toWall(fromMs)),
+    untilMs: ranges.map(({ untilMs }) => container.time.toWall(untilMs)),
+  }
+}
+
+export function copy(
+  connection: ClientConnection,
+  container: Container,
+  message: Message<'copy-segment'>,
+): AnyMessage {
+  const { requestId, segment: name, offset, skippedEvents } = message
+  if (!connection.isInside) return errorMessage(requestId, name, 'Only the server can copy into a segment')
+  const segment = container.find(name)
+  if (segment === undefined) return refusalReply({ code: 'no-such-segment', segment: name }, requestId)
+  const skips = skippedEvents >= 0 && segment.length < offset
+  if (!skips && segment.length !== offset) return { kind: 'segment-copied', requestId, success: false }
+  const overQuota = message.data.length > 0 ? connection.tenants.refusalOf(name) : undefined
+  if (overQuota !== undefined) return codedReply(requestId, name, { code: 'quota-exceeded', text: overQuota })
+  const requests = requestsOf(container, segment, message)
+  if (skips) requests.unshift({ kind: 'skip', name, offset, events: skippedEvents })
+  for (const request of requests) {
+    const outcome = container.submit(request)
+    if ('refused' in outcome) return refusalReply(outcome.refused, requestId)
+  }
+  return { kind: 'segment-copied', requestId, success: true }
+}
+
+/** A crash may keep only the first few. Each ends with a whole event. */
+function requestsOf({ time }: Container, segment: Segment, message: Message<'copy-segment'>): Request[] {
+  const { parts, lengths, eventCounts, arrivedMs, data } = message
+  if (parts !== '') return [{ kind: 'merge', target: segment.name, source: parts, updates: [], isOwn: true }]
+  let end = 0
+  return lengths.map(Number).map((length, nth) => {
+    const wallMs = Number(arrivedMs[nth])
+    end += length
+    return {
+      kind: 'append',
+      segment,
+      writerId: COPYING,
+      eventNumber: 0,
+      eventCount: Number(eventCounts[nth]),
+      expectedOffset: -1,
+      data: [data.subarray(end - length, end)],
+      length,
+      copiedMs: wallMs < 0 ? Infinity : time.ofWall(wallMs),
+    }
+  })
+}
