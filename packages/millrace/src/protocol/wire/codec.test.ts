@@ -65,7 +65,12 @@ const ARBITRARIES: { readonly [T in FieldType]: fc.Arbitrary<FieldValues[T]> } =
   ),
   strings: list(text),
   longs: list(long),
-  tiering: fc.option(struct({ archiveAfter: long, keepLocal: long }), { nil: undefined }),
+  tiering: fc.oneof(
+    fc.constant(undefined),
+    struct({ archiveAfter: long, keepLocal: long }),
+    struct({ archiveAfter: long, keepLocal: long, readOnly: text }),
+    struct({ archiveAfter: long, keepLocal: long, validate: int32, readOnly: text }),
+  ),
   merges: list(struct({ source: text, newTargetWriteOffset: offset })),
   chunks: list(
     struct({

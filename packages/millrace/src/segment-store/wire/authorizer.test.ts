@@ -143,7 +143,7 @@ test('authorizer: each request needs a token for what it does with the stream', 
     const reader = /^(get|read)-/.test(kind) ? ['reader'] : []
     const produces = /^(get-|setup-append|create-transient|update-table|remove-table)/.test(kind)
     const lesser = [...(produces ? ['producer'] : []), ...(kind.startsWith('get-') ? ['observer'] : [])]
-    const writes = kind === 'create-segment' || kind === 'create-table-segment' ? [] : ['writer']
+    const writes = ['create-segment', 'create-table-segment', 'copy-segment'].includes(kind) ? [] : ['writer']
     deepStrictEqual(admitted, [...reader, ...writes, ...lesser], kind)
   }
   for (const sources of [['shop/returns/0.#epoch.0'], [segment, 'evil/orders/0.#epoch.0']]) {
