@@ -127,9 +127,13 @@ export interface SegmentCalls {
   deleteSegment(segment: string, options?: Wait): Promise<'deleted' | 'missing'>
   /**
    * Merges the sources one after the other, and resolves with the length of the target after each. A missing source is taken for
-   * one that was merged by an earlier attempt.
+   * one that was merged by an earlier attempt. With `expectedOffset`, which only the server may pass, there must be one
+   * source. It is merged only if the target has that length.
    */
-  mergeAll(merge: { target: string; sources: readonly string[] }, options?: Wait): Promise<readonly number[]>
+  mergeAll(
+    merge: { target: string; sources: readonly string[]; expectedOffset?: number },
+    options?: Wait,
+  ): Promise<readonly number[]>
   /** Undefined if it is not set. `attributeId` is sixteen latin1 characters, one for each byte. */
   attribute(segment: string, attributeId: string, options?: Wait): Promise<Long | undefined>
   /** Queries the segment's index. Undefined if nothing matches, or on a Pravega server, which has no index. */

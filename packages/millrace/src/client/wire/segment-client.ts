@@ -1,4 +1,5 @@
 /** Implements `SegmentCalls` over the protocol of the segment store, and retries the calls. */
+import { assert } from '../../base/assert.ts'
 import { type Address, type Host, NetworkError } from '../../base/host.ts'
 import { KeyedQueue } from '../../base/queues.ts'
 import { Backoff, orAborted } from '../../base/waiting.ts'
@@ -97,26 +98,8 @@ function copyCalls(parts: ConnectionParts): Pick<SegmentCalls, 'copy'> {
     )
   }
 
-  async function send(
-    segment: string,
-    { offset, batches, skip }: Copy,
-    wait: Wait,
-    from = '',
-  ): Promise<boolean> {
-    const request = {
-      kind: 'copy-segment',
-      segment,
-      delegationToken,
-      offset,
-      skippedEvents: skip?.events ?? -1,
-      parts: from,
-      lengths: batches.map(({ data }) => data.length),
-      eventCounts: batches.map(({ events }) => events),
-      arrivedMs: batches.map(({ arrivedMs }) => Math.round(arrivedMs ?? -1)),
-      data: batches.length === 1 ? batches[0]!.data : Buffer.concat(batches.map(({ data }) => data)),
-    } as const
-    return (await call(segment, request, ['segment-copied'], wait)).success
-  }
+  const send = async (segment: string, copy: Copy, wait: Wait, merged?: string): Promise<boolean> =>
+    (await call(segment, copyRequest(segment, copy, merged), ['segment-copied'], wait)).success
 
   /** Collects the batch in a transient segment, so that a crash cannot leave a part of an event. */
   async function sendLarge(parentSegment: string, copy: Copy, wait: Wait): Promise<boolean> {
@@ -168,6 +151,21 @@ function copyCalls(parts: ConnectionParts): Pick<SegmentCalls, 'copy'> {
       })
       return (await Promise.all(sent)).every(Boolean)
     },
+  }
+}
+
+function copyRequest(segment: string, { offset, batches, skip }: Copy, merged = ''): Request {
+  return {
+    kind: 'copy-segment',
+    segment,
+    delegationToken,
+    offset,
+    skippedEvents: skip?.events ?? -1,
+    parts: merged,
+    lengths: batches.map(({ data }) => data.length),
+    eventCounts: batches.map(({ events }) => events),
+    arrivedMs: batches.map(({ arrivedMs }) => Math.round(arrivedMs ?? -1)),
+    data: batches.length === 1 ? batches[0]!.data : Buffer.concat(batches.map(({ data }) => data)),
   }
 }
 
@@ -362,7 +360,13 @@ function lifecycleCalls(call: Call): LifecycleCalls {
       return reply.kind === 'segment-deleted' ? 'deleted' : 'missing'
     },
 
-    async mergeAll({ target, sources }, { signal } = {}) {
+    async mergeAll({ target, sources, expectedOffset }, { signal } = {}) {
+      if (expectedOffset !== undefined) {
+        assert(sources.length === 1, 'A conditional merge has one source')
+        const request = copyRequest(target, { offset: expectedOffset, batches: [] }, sources[0])
+        await call(target, request, ['segment-copied', 'no-such-segment'], { signal })
+        return [(await lifecycleCalls(call).segmentState(target, { signal })).writeOffset]
+      }
       const request = { kind: 'merge-segments-batch', target, sources, delegationToken } as const
       const { merges } = await call(target, request, ['segments-batch-merged'], { signal })
       return merges.map(({ newTargetWriteOffset }) => newTargetWriteOffset)

@@ -722,7 +722,7 @@ export const COMMANDS = {
       ['offset', 'offset'],
       /** The events before `offset`, if a shorter segment may skip to there. Otherwise -1. */
       ['skippedEvents', 'offset'],
-      /** A transient segment with a large event, which is merged in place of `data`. Otherwise empty. */
+      /** A segment with a large event or a staged round, which is merged in place of `data`. Otherwise empty. */
       ['parts', 'string'],
       /** One item for each batch in `data`. A time of -1 means now. */
       ['lengths', 'longs'],

@@ -67,7 +67,12 @@ test('copies: events keep their offsets, counts and times through a skip, stagin
     ok(!(await calls.copy(MIRROR, { offset: 800, batches: first, skip })), 'a repeated skip')
     await calls.createSegment(STAGED)
     ok(await calls.copy(STAGED, { offset: 0, batches: await read(2000, 4000) }))
-    deepStrictEqual(await calls.mergeAll({ target: MIRROR, sources: [STAGED] }), [4000])
+    const mergeAt = (expectedOffset: number): Promise<readonly number[]> =>
+      calls.mergeAll({ target: MIRROR, sources: [STAGED], expectedOffset })
+    deepStrictEqual(
+      [await mergeAt(1400), await mergeAt(2000), await mergeAt(2000), await mergeAt(4000)],
+      [[2000], [4000], [4000], [4000]],
+    )
 
     for (const how of ['crash', 'close', 'last']) {
       deepStrictEqual(await calls.segmentState(MIRROR), {

@@ -93,8 +93,8 @@ export function waitsForDiskSpace(
   kind: CommandKind,
   { bytes, from }: Requested,
 ): boolean {
-  // Copies have a connection of their own.
-  if (kind === 'copy-segment') return store.diskSpace(bytes) === 'wait'
+  // Copies with events have a connection of their own. Conditional merges share the controller's, and are small.
+  if (kind === 'copy-segment') return bytes > SMALL_CHANGE_BYTES_MAX && store.diskSpace(bytes) === 'wait'
   if (from === 'inside') return false
   const isBusy = store.inFlightBytes > UNCERTAIN_BYTES_MAX
   // Truncations are never refused. Checkpoints must keep up with them, or they would use up the reserve.
@@ -118,6 +118,7 @@ function weightOfRequest(
       // The controller creates no stream on a full disk. But it must finish a scale: until then the stream cannot be truncated.
       return from === 'inside' ? 'needed' : weightIn(segment, bytes)
     case 'copy-segment':
+      return message.data.length === 0 ? undefined : weightIn(segment, bytes)
     case 'create-transient-segment':
     case 'update-table-entries':
       return weightIn(segment, bytes)

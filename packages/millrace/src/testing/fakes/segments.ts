@@ -137,7 +137,13 @@ export class FakeSegments {
         run('deleteSegment', name, () =>
           this.segments.delete(name) || this.tables.delete(name) ? 'deleted' : 'missing',
         ),
-      mergeAll: ({ target, sources }) => run('mergeAll', target, () => this.#mergeAll(target, sources)),
+      mergeAll: ({ target, sources, expectedOffset }) =>
+        run('mergeAll', target, () => {
+          const { writeOffset } = this.#segment(target)
+          return (expectedOffset ?? writeOffset) === writeOffset
+            ? this.#mergeAll(target, sources)
+            : [writeOffset]
+        }),
       attribute: (name, id) => run('attribute', name, () => this.#attributes(name).get(id)),
       ask: (name, question) => run('ask', name, () => this.index(name, question)),
       updateAttribute: (name, { attributeId, value, expected }) =>
