@@ -48,6 +48,14 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'point, switch, list and delete second names for streams',
     load: async () => (await import('./commands/alias.ts')).aliasCommand,
   },
+  site: {
+    summary: 'add, list and remove the stores that this one can mirror',
+    load: async () => (await import('./commands/mirror.ts')).siteCommand,
+  },
+  mirror: {
+    summary: 'create, check, promote, rejoin and delete copies of streams from other sites',
+    load: async () => (await import('./commands/mirror.ts')).mirrorCommand,
+  },
   schema: {
     summary: "add, check, list and show the versions of a stream's schema",
     load: async () => (await import('./commands/schema.ts')).schemaCommand,

@@ -4,10 +4,19 @@ import { KeyedQueue } from '../base/queues.ts'
 import { sleep } from '../base/waiting.ts'
 import type { AliasInfo } from '../protocol/aliases.ts'
 import type { ControllerClient } from '../protocol/controller/service.ts'
+import type { MirrorStatus, SiteInfo } from '../protocol/mirrors.ts'
 import { parseSegmentName, segmentIdOf } from '../protocol/names.ts'
 import type { Report } from './diagnostics.ts'
 import { storeClosed } from './errors.ts'
 import { type Alias, aliasHandle, listAliases } from './metadata/alias.ts'
+import {
+  listMirrors,
+  listSites,
+  type Mirror,
+  mirrorHandle,
+  type Site,
+  siteHandle,
+} from './metadata/mirror.ts'
 import { parseStreamName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
 import { listStreams } from './metadata/listing.ts'
@@ -138,6 +147,32 @@ export interface Store extends Closeable {
    * @throws `invalid-argument` for an invalid name.
    */
   scope(name: string): Scope
+  /**
+   * Returns a handle to another store, from which this one can mirror streams. This does no I/O.
+   *
+   * @param name Up to 63 ASCII letters, digits and hyphens.
+   * @throws `invalid-argument` for an invalid name.
+   * @example
+   * ```ts
+   * await store.site('eu').add({ uri: 'tls://eu.example.org:9090', credentials: { token } })
+   * ```
+   */
+  site(name: string): Site
+  /** Lists the sites, sorted by name. It needs an administrator. */
+  sites(options?: Wait): Promise<readonly SiteInfo[]>
+  /**
+   * Returns a handle that manages a mirror: a read-only copy of a stream of another site. This does no I/O.
+   *
+   * @param name `scope/stream`, `scope/set`, or `scope/*` for all streams of a scope.
+   * @throws `invalid-argument` for an invalid name.
+   * @example
+   * ```ts
+   * await store.mirror('shop/orders').create({ from: 'eu' })
+   * ```
+   */
+  mirror(name: string): Mirror
+  /** Lists the mirrors on which the caller has a permission, with their state and lag, across all scopes by default. */
+  mirrors(options?: Omit<ListOptions, 'tag'>): Promise<readonly MirrorStatus[]>
   /**
    * Issues a token that lets a browser read or write one stream for a short time. It survives server restarts. It ends
    * early if this client's credentials expire, or if its user or API token is removed or loses the permission.
@@ -354,6 +389,25 @@ class StoreHandle implements Store {
   scope(name: string): Scope {
     this.#closing.signal.throwIfAborted()
     return scopeHandle(this.#context.controller, name)
+  }
+
+  site(name: string): Site {
+    this.#closing.signal.throwIfAborted()
+    return siteHandle(this.#context.controller, name)
+  }
+
+  sites(options: Wait = {}): Promise<readonly SiteInfo[]> {
+    return listSites(this.#context.controller, options)
+  }
+
+  mirror(name: string): Mirror {
+    this.#closing.signal.throwIfAborted()
+    return mirrorHandle(this.#context.controller, name)
+  }
+
+  async mirrors(options: Omit<ListOptions, 'tag'> = {}): Promise<readonly MirrorStatus[]> {
+    checkOptions('mirrors()', options, { scope: true, signal: true })
+    return listMirrors(this.#context.controller, { scope: options.scope }, options)
   }
 
   token(options: TokenOptions): Promise<string> {

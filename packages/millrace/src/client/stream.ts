@@ -58,6 +58,7 @@ import type { EventSink } from './write/event-sink.ts'
 import type { Source } from './write/segment-writer.ts'
 import { StreamWriter } from './write/stream-writer.ts'
 import { type Cut, type Cuts, StreamMetadata } from './metadata/metadata.ts'
+import { createAtSites } from './metadata/mirror.ts'
 import { laterStreams, resolve } from './metadata/resolve.ts'
 import type { Topology } from './metadata/topology.ts'
 import { watchTopology } from './scaling/watch.ts'
@@ -256,9 +257,12 @@ export interface Stream<T = Json> {
    * Creates the stream, and its scope if needed. Resolves with `true` if it was created and `false` if it existed.
    * After a server restart during the call, `false` can also mean that this call created it.
    *
-   * @param policy Replaces the handle's `create` option entirely. Defaults to that option.
+   * @param policy Replaces the handle's `create` option entirely. Defaults to that option. With `sites`, the name
+   *   becomes a set that every listed site writes to and reads: this site gets the stream `NAME.SITE` with the policy,
+   *   and mirrors those of the others. Call it at each site, as an administrator. The one name that is not among
+   *   {@link Store.sites} is this site's.
    */
-  create(policy?: StreamPolicy): Promise<boolean>
+  create(policy?: StreamPolicy & { readonly sites?: readonly string[] | undefined }): Promise<boolean>
   /**
    * Changes the fields that `policy` contains, and leaves the others alone. A new fixed number of segments scales the
    * stream.
@@ -611,8 +615,16 @@ export class StreamHandle<T> implements Stream<T> {
     return watchTopology({ host, closing, metadata: this.#metadata }, options)
   }
 
-  create(policy: StreamPolicy = this.#create === false ? {} : this.#create): Promise<boolean> {
+  create(
+    policy: Parameters<Stream<T>['create']>[0] = this.#create === false ? {} : this.#create,
+  ): Promise<boolean> {
     return this.#call(async () => {
+      if (policy?.sites !== undefined) {
+        const { sites, ...own } = policy
+        return createAtSites(this.#context.controller, this.#metadata.info, sites, (name) =>
+          new StreamHandle(this.#context, name, { key: null }).create(own),
+        )
+      }
       checkPolicy(policy)
       return this.#make(policy)
     })

@@ -30,7 +30,9 @@ import { addVerb, type VerbOptions } from './verbs.ts'
 
 const STREAM = '<stream>'
 
-interface Options extends VerbOptions, PolicyOptions {}
+interface Options extends VerbOptions, PolicyOptions {
+  readonly sites?: string
+}
 
 interface DescribeOptions extends VerbOptions {
   /** The number of epochs to show; true for the default number. */
@@ -86,6 +88,7 @@ export function streamCommand(terminal: Terminal): Command {
   )
   addPolicyOptions(addVerb(command, 'create', [STREAM], 'create a stream'))
     .option('--if-not-exists', 'succeed if the stream already exists, and leave it unchanged')
+    .option('--sites <names>', 'write and read the name at all these sites, such as eu,us; run it at each')
     .addHelpText('after', CREATE_HELP)
     .action((name: string, options: Options) => create(terminal, name, options))
   addVerb(command, 'list', ['[scope]'], 'list the streams in a scope, or in all scopes')
@@ -136,7 +139,10 @@ function fullName(name: string): string {
 async function create(terminal: Terminal, text: string, options: Options): Promise<void> {
   const { scope, name } = parseNewName('stream', text)
   const stream = scopedName(scope, name)
-  const policy = policyOf(options)
+  const policy = {
+    ...policyOf(options),
+    ...(options.sites !== undefined && { sites: options.sites.split(',') }),
+  }
   const created = await withStore(options, (store) => handle(store, stream).create(policy))
   if (!created && options.ifNotExists !== true)
     throw new CommandError(Exit.failed, `Stream ${stream} already exists`)
@@ -237,9 +243,10 @@ async function scale(terminal: Terminal, name: string, to: string, options: Opti
 }
 
 function showInfo(info: StreamInfo): string {
-  const { name, sealed, bytes, tiers, events, oldest, policy, topology } = info
+  const { name, sealed, mirror, bytes, tiers, events, oldest, policy, topology } = info
   const facts = [
     ['state', sealed ? 'sealed' : `open, epoch ${topology.epoch}`],
+    ...(mirror === undefined ? [] : [['mirror', `from ${mirror.site}, ${mirror.state}`]]),
     ['size', bytes < 1024 ? showBytes(bytes) : `${showBytes(bytes)} (${showCount(bytes, 'byte')})`],
     ...(tiers === undefined ? [] : [['tiers', showTiers(tiers)]]),
     ['events', showNumber(events)],

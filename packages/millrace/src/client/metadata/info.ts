@@ -1,6 +1,7 @@
 /** Describes a stream: its policy, segments, head, tail and size. */
 import { dateOf } from '../../base/date.ts'
 import { leastOf } from '../../base/extremes.ts'
+import type { MirrorStatus } from '../../protocol/mirrors.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { showCut, type StreamCut, tailOf } from '../read/cuts.ts'
 import { type Counted, countEvents, type Part } from './counts.ts'
@@ -23,6 +24,8 @@ export interface StreamInfo {
   readonly sealed: boolean
   /** The stream that a switch of an alias has continued it in, as `scope/stream`. Absent for any other stream. */
   readonly continuedIn?: string
+  /** Present while the stream is a read-only copy of a stream at another site. */
+  readonly mirror?: MirrorStatus
   /** The position before the oldest retained event. */
   readonly head: StreamCut
   /** The position after the newest event. */
@@ -99,10 +102,12 @@ async function describeOnce(
   const last =
     current.length === 0 ? [...between].toSorted((one, other) => Number(one - other)).at(-1) : undefined
   const [next] = last === undefined ? [] : await metadata.continuation(last, wait)
+  const mirror = config.isMirror === true ? await metadata.mirror(wait) : undefined
   return {
     name: metadata.stream,
     sealed: current.length === 0,
     ...(next && { continuedIn: metadata.ofSegment(next.name).stream }),
+    ...(mirror && { mirror }),
     head: showCut(metadata.info, head),
     tail: showCut(metadata.info, tail),
     bytes,

@@ -64,10 +64,10 @@ export async function* scopesOf(
   }
 }
 
-async function* namesIn(
-  { controller }: StoreContext,
+export async function* namesIn(
+  { controller }: Pick<StoreContext, 'controller'>,
   name: string,
-  { tag, signal }: Selection,
+  { tag, signal }: Partial<Selection>,
 ): AsyncGenerator<string> {
   let token = ''
   for (;;) {

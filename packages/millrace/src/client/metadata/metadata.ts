@@ -13,6 +13,7 @@ import {
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
+import type { MirrorStatus } from '../../protocol/mirrors.ts'
 import {
   parseScopedName,
   scopedName,
@@ -125,6 +126,10 @@ export class StreamMetadata {
       ;(this.#others ??= new Map()).set(stream, other)
     }
     return other
+  }
+
+  async mirror({ signal }: Wait): Promise<MirrorStatus | undefined> {
+    return (await this.#controller.listMirrors(this.info, { signal })).mirrors[0]
   }
 
   ofSegment(segment: string): StreamMetadata {

@@ -215,13 +215,14 @@ export function streamCalls(
     },
 
     async getStreamConfiguration({ scope, stream }) {
-      const { settings } = await streams.describe(await scopes.open(scope), { scope, stream })
+      const { settings, mirror } = await streams.describe(await scopes.open(scope), { scope, stream })
       const { tags, ...rest } = settings
       return {
         ...rest,
         streamInfo: { scope, stream },
         tags: { tag: tags },
         ...(hasArchive && { hasArchive }),
+        ...(mirror && { isMirror: true }),
       }
     },
 

@@ -12,6 +12,9 @@ import type { Transactions } from '../transaction/transactions.ts'
 /** Exists once the store has had a site. No ACL can grant access to it. */
 export const SITES_TABLE = '_system/_tables/sites'
 
+/** How many streams of a set or a scope are changed at the same time. */
+export const STREAMS_AT_ONCE = 8
+
 export interface SiteOptions {
   /** The public id of this store. */
   readonly storeId: string

@@ -1,9 +1,10 @@
 /** Loads the schema registry at its first call, so that a server without schemas loads none of it. */
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import { REGISTRY_CALLS } from '../../protocol/controller/admin.ts'
-import type { RegistryRpcName, RegistryService } from '../../protocol/controller/registry.ts'
+import type { RegistryRpcName, RegistryService, VersionInfo } from '../../protocol/controller/registry.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
 import type { ScopeTable } from '../stream/streams.ts'
+import type { FetchSchema } from './copy.ts'
 import { HEAD_KEY } from './head-key.ts'
 import type { Registry, RegistryParts } from './registry.ts'
 
@@ -11,6 +12,8 @@ export interface LazyRegistry {
   readonly calls: RegistryService
   /** For a scope that is being deleted. True if the registry was all that its table held. */
   removeIfAlone(open: ScopeTable): Promise<boolean>
+  /** See `copyVersions`. */
+  copy(open: ScopeTable, versions: readonly VersionInfo[], fetch: FetchSchema): Promise<VersionInfo[]>
 }
 
 export function lazyRegistry(parts: RegistryParts): LazyRegistry {
@@ -23,6 +26,7 @@ export function lazyRegistry(parts: RegistryParts): LazyRegistry {
   ])
   return {
     calls: Object.fromEntries(calls) as RegistryService,
+    copy: async (...call) => (await import('./copy.ts')).copyVersions((await load()).catalogs, ...call),
     async removeIfAlone(open) {
       const [head] =
         (await unlessMissing(parts.segments.readTable(open.table, [Buffer.from(HEAD_KEY)]))) ?? []

@@ -42,6 +42,8 @@ type Response<N extends RegistryRpcName> = ReturnType<RegistryService[N]>
 type Named = { readonly scope: string; readonly subject?: string | undefined }
 
 const PROBLEMS_MAX = 100
+/** Mirrors ask in every round. A catalog replaces its list of versions when it changes. */
+const TAGS = new WeakMap<readonly VersionInfo[], string>()
 
 export class Registry implements RegistryService {
   readonly catalogs: Catalogs
@@ -164,9 +166,14 @@ export class Registry implements RegistryService {
 
   async listSchemas(request: Request<'listSchemas'>, call?: CallContext): Response<'listSchemas'> {
     const view = await this.#read(request, call)
-    const versions = view.catalog.versions(request.subject)
+    const all = view.catalog.versions()
+    const tag = request.unlessTag === undefined ? undefined : (TAGS.get(all) ?? guidOf(all))
+    if (tag !== undefined) TAGS.set(all, tag)
+    const versions =
+      tag !== undefined && tag === request.unlessTag ? [] : view.catalog.versions(request.subject)
     return {
       versions: versions.filter((one) => (request.deleted === true || isLive(one)) && view.sees(one.subject)),
+      ...(tag === undefined ? {} : { tag }),
     }
   }
 

@@ -19,6 +19,7 @@ import { clusterRoutes } from './routes/cluster.ts'
 import { eventRoutes } from './routes/events.ts'
 import { groupRoutes } from './routes/groups.ts'
 import { historyRoutes } from './routes/history.ts'
+import { mirrorRoutes } from './routes/mirrors.ts'
 import { monitoringRoutes } from './routes/monitoring.ts'
 import { registryRoutes } from './routes/registry.ts'
 import { scopeRoutes } from './routes/scopes.ts'
@@ -36,6 +37,7 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   streamRoutes,
   aliasRoutes,
   setRoutes,
+  mirrorRoutes,
   historyRoutes,
   chunkRoutes,
   groupRoutes,

@@ -144,6 +144,8 @@ export interface StreamConfig {
   readonly tiering?: TieringPolicy | undefined
   /** Only in responses, and only from a Millrace server with an archive. */
   readonly hasArchive?: boolean | undefined
+  /** Ours, only in responses: set if the stream is a mirror. */
+  readonly isMirror?: boolean | undefined
   /** For each segment. An update without it keeps the stream's guarantee, and 0 removes it. */
   readonly guaranteedBytesPerSecond?: bigint | undefined
   /** A `Validation`. An update without it keeps the stream's setting. Responses omit `off`. */

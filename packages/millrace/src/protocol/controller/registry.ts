@@ -117,8 +117,8 @@ export interface RegistryService {
   findSchema(request: SchemaRequest & Deleted, call?: CallContext): Promise<SchemaVersion>
   /** Needs a right on a subject that has the schema, or that refers to it. */
   getSchema(request: SchemaQuery, call?: CallContext): Promise<SchemaDetails>
-  /** Sorted by subject and version. With `subject`, only its versions, and none if it does not exist. */
-  listSchemas(request: SettingsName & Deleted, call?: CallContext): Promise<{ readonly versions: readonly VersionInfo[] }>
+  /** Sorted by subject and version. With `subject`, only its versions, and none if it does not exist. With `unlessTag`, also returns the registry's tag, and no versions if the two are equal. */
+  listSchemas(request: SettingsName & Deleted & { readonly unlessTag?: string | undefined }, call?: CallContext): Promise<{ readonly versions: readonly VersionInfo[]; readonly tag?: string }>
   /** The versions of the stream's subject, with their texts and imports. */
   getStreamSchemas(request: StreamName & { readonly unlessTag?: string | undefined }, call?: CallContext): Promise<StreamSchemas>
   /** Deletes one version (-1 is the latest), or all. `permanent` needs a soft deletion first. */

@@ -42,6 +42,7 @@ type Parameter =
   | 'stream'
   | 'alias'
   | 'set'
+  | 'site'
   | 'group'
   | 'reader'
   | 'table'
@@ -57,6 +58,7 @@ const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   stream: NAME,
   alias: NAME,
   set: NAME,
+  site: NAME,
   group: NAME,
   reader: NAME,
   table: NAME,

@@ -13,6 +13,7 @@ import { type RouteContext, signalOf } from '../context.ts'
 import { object, response, type Schema } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
 import { groupsLosing } from './groups.ts'
+import { MIRROR_STATUS } from './mirrors.ts'
 import {
   arrayOf,
   BOOLEAN,
@@ -83,6 +84,10 @@ const INFO = object(
     name: TEXT,
     sealed: BOOLEAN,
     continuedIn: { ...TEXT, description: 'The stream that a switch of an alias has continued it in' },
+    mirror: {
+      ...MIRROR_STATUS,
+      description: 'Present while the stream is a read-only copy from another site',
+    },
     head: { ...TEXT, description: 'The position before the oldest retained event' },
     tail: { ...TEXT, description: 'The position after the newest event' },
     bytes: COUNT,
@@ -97,7 +102,7 @@ const INFO = object(
     policy: STORED_POLICY,
     topology: object(TOPOLOGY),
   },
-  ['continuedIn', 'tiers', 'oldest'],
+  ['continuedIn', 'mirror', 'tiers', 'oldest'],
 )
 const EPOCH = object(
   {
@@ -146,7 +151,13 @@ export function streamRoutes(app: FastifyInstance, { backend }: RouteContext): v
     {
       operationId: 'createStream',
       summary: 'Create a stream, and its scope if needed',
-      body: POLICY,
+      body: optional({
+        ...(POLICY['properties'] as Record<string, Schema>),
+        sites: {
+          ...arrayOf(TEXT),
+          description: 'Makes the name a set that all these sites write to and read',
+        },
+      }),
       response: createdOrNot('stream'),
     },
     async (request, reply) => {

@@ -572,6 +572,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional string validate = 1004;
    */
   validate?: string | undefined;
+
+  /**
+   * Ours, only in responses: set if the stream is a mirror.
+   *
+   * @generated from field: optional bool isMirror = 1005;
+   */
+  isMirror?: boolean | undefined;
 };
 
 /**

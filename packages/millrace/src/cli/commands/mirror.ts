@@ -1,0 +1,240 @@
+/** `millrace site` and `millrace mirror`: copies of streams from other sites. */
+import { readFileSync } from 'node:fs'
+import { Command, Option } from 'commander'
+import { textOfFile } from '../../base/text.ts'
+import type { Mirror } from '../../client/metadata/mirror.ts'
+import { parseControllerUri } from '../../client/wire/controller-uri.ts'
+import type { MirrorStatus, Promotion, Rejoining, SiteSettings } from '../../protocol/mirrors.ts'
+import { CommandError, Exit } from '../exit.ts'
+import { readSecret } from '../secrets.ts'
+import { withStore } from '../session.ts'
+import { showAgo, showBytes, showCount, showInLine, showSeconds, showTable } from '../show.ts'
+import type { Terminal } from '../terminal.ts'
+import { addVerb, type VerbOptions } from './verbs.ts'
+
+interface SiteOptions extends VerbOptions {
+  readonly caFile?: string
+  readonly tokenFile?: string
+  readonly user?: string
+  readonly passwordStdin?: boolean
+}
+
+interface Options extends VerbOptions {
+  readonly from?: string
+  readonly groups?: boolean
+  readonly wait?: boolean
+  readonly force?: boolean
+}
+
+const POLL_MS = 250
+
+const MIRROR_HELP = `
+A name is scope/stream, scope/set, or 'scope/*' for a whole scope. A set or a scope also takes in its later streams.
+
+Examples:
+  millrace site add eu tls://eu.example.org:9090 --token-file eu.token
+  millrace mirror create shop/orders --from eu --wait
+  millrace mirror promote shop/orders`
+
+export function siteCommand(terminal: Terminal): Command {
+  const command = new Command('site').description('add, list and remove the stores that this one can mirror')
+  addVerb(
+    command,
+    'add',
+    ['<site>', '<uri>'],
+    'add a Millrace or Pravega store, or replace its address and credentials',
+  )
+    .option('--ca-file <file>', "CA certificate (PEM) for verifying the site's tls:// address")
+    .addOption(
+      new Option('--token-file <file>', 'API token for the site').conflicts(['user', 'passwordStdin']),
+    )
+    .option('--user <name>', 'user at the site; prompts for the password')
+    .option('--password-stdin', "read that user's password from stdin")
+    .action(async (name: string, address: string, options: SiteOptions) => {
+      const { shown, credentials } = parseControllerUri(address)
+      const settings = {
+        uri: shown,
+        ca: options.caFile === undefined ? undefined : readText(options.caFile),
+        credentials: (await credentialsOf(terminal, options)) ?? credentials,
+      }
+      const site = await withStore(options, (store) => store.site(name).add(settings))
+      await terminal.result(options, site, `Added the site ${site.name} at ${site.uri}`)
+    })
+  addVerb(command, 'list', [], 'list the sites').action(async (options: Options) => {
+    const sites = await withStore(options, (store) => store.sites())
+    if (options.json === true) for (const site of sites) await terminal.json(site)
+    else if (sites.length > 0)
+      await terminal.line(
+        showTable([['SITE', 'ADDRESS', 'KIND'], ...sites.map((one) => [one.name, one.uri, one.kind])]),
+      )
+  })
+  addVerb(command, 'remove', ['<site>'], 'remove a site that no mirror uses').action(
+    async (site: string, options: Options) => {
+      if (!(await withStore(options, (store) => store.site(site).remove())))
+        throw new CommandError(Exit.notFound, `There is no site ${site}`)
+      await terminal.result(options, { site, removed: true }, `Removed the site ${site}`)
+    },
+  )
+  return command
+}
+
+async function credentialsOf(terminal: Terminal, options: SiteOptions): Promise<SiteSettings['credentials']> {
+  const { tokenFile, user, passwordStdin: fromInput } = options
+  if (tokenFile !== undefined) return { token: readText(tokenFile) }
+  if (user !== undefined)
+    return {
+      user,
+      password: await readSecret(terminal, { question: `Password of ${user} at the site: `, fromInput }),
+    }
+  if (fromInput === true) throw new CommandError(Exit.usage, '--password-stdin needs --user')
+  return undefined
+}
+
+function readText(path: string): string {
+  try {
+    return textOfFile(readFileSync(path))
+  } catch (error) {
+    throw new CommandError(Exit.usage, `Cannot read ${path}: ${(error as Error).message}`, { cause: error })
+  }
+}
+
+export function mirrorCommand(terminal: Terminal): Command {
+  const command = new Command('mirror')
+    .description('create, check, promote, rejoin and delete copies of streams from other sites')
+    .addHelpText('after', MIRROR_HELP)
+  const onMirror =
+    (run: (mirror: Mirror, options: Options) => Promise<void>) =>
+    (name: string, options: Options): Promise<void> =>
+      withStore(options, (store) => run(store.mirror(name), options))
+
+  addVerb(command, 'create', ['<name>'], 'start to copy a stream, a set or a scope from a site')
+    .requiredOption('--from <site>', 'the site that has the source')
+    .option('--no-groups', 'do not copy the positions of groups')
+    .option('--wait', 'wait until the first copy is complete')
+    .action(
+      onMirror(async (mirror, options) => {
+        const from = options.from!
+        const created = await mirror.create({ from, groups: options.groups })
+        if (options.wait === true) await withProgress(terminal, mirror, firstCopy(mirror))
+        const text = `${created ? 'Created the' : 'There already is a'} mirror ${mirror.name} from ${from}`
+        await terminal.result(options, { mirror: mirror.name, created }, text)
+      }),
+    )
+  addVerb(command, 'status', ['[name]'], 'show the state and the lag of mirrors').action(
+    async (name: string | undefined, options: Options) => {
+      const all = await withStore(options, (store) =>
+        name === undefined ? store.mirrors() : store.mirror(name).status(),
+      )
+      if (all.length === 0 && name !== undefined)
+        throw new CommandError(Exit.notFound, `There is no mirror ${name}`)
+      if (options.json === true) for (const status of all) await terminal.json(status)
+      else if (all.length > 0) await terminal.line(showStatuses(all))
+    },
+  )
+  addVerb(command, 'promote', ['<name>'], 'make a mirror writable, and its source read-only')
+    .option('--force', 'do not ask the source; the events that have not arrived will be missing')
+    .option('--yes', 'skip the confirmation prompt of --force')
+    .action(
+      onMirror(async (mirror, options) => {
+        const { force = false, yes = false } = options
+        if (force)
+          await terminal.confirm(`Promote ${mirror.name} without the events that have not arrived?`, yes)
+        for (const one of await withProgress(terminal, mirror, mirror.promote({ force })))
+          await terminal.result(options, one, showPromotion(one))
+      }),
+    )
+  addVerb(
+    command,
+    'rejoin',
+    ['<name>'],
+    'make the old source a mirror, after a forced promotion at another site',
+  )
+    .option('--from <site>', 'the site that was promoted')
+    .action(
+      onMirror(async (mirror, options) => {
+        for (const one of await withProgress(terminal, mirror, mirror.rejoin({ from: options.from })))
+          await terminal.result(options, one, showRejoining(one))
+      }),
+    )
+  addVerb(command, 'delete', ['<name>'], 'stop copying, and delete the local copies')
+    .option('--yes', 'skip the confirmation prompt')
+    .action(
+      onMirror(async (mirror, options) => {
+        await terminal.confirm(`Delete the mirror ${mirror.name} with all its events?`, options.yes === true)
+        const streams = await mirror.delete()
+        const text = `Deleted the mirror ${mirror.name} with ${showCount(streams.length, 'stream')}`
+        await terminal.result(options, { mirror: mirror.name, streams }, text)
+      }),
+    )
+  return command
+}
+
+async function firstCopy(mirror: Mirror): Promise<void> {
+  for (;;) {
+    const all = await mirror.status()
+    const stopped = all.find(({ state }) => state === 'stopped')
+    if (stopped)
+      throw new CommandError(Exit.failed, `The mirror ${stopped.name} has stopped: ${stopped.reason}`)
+    if (all.every(({ state }) => state === 'following')) return
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS))
+  }
+}
+
+/** On a terminal, shows what is left to copy until the work ends. */
+async function withProgress<T>(terminal: Terminal, mirror: Mirror, work: Promise<T>): Promise<T> {
+  if (!terminal.watched) return work
+  const ended = new AbortController()
+  const show = async (): Promise<void> => {
+    const all = await mirror.status({ signal: ended.signal })
+    const bytes = all.reduce((sum, { lagBytes = 0 }) => sum + lagBytes, 0)
+    const reason = all.find((status) => status.reason !== undefined)?.reason
+    if (!ended.signal.aborted)
+      terminal.progress(showInLine(reason ?? `${mirror.name}: ${showBytes(bytes)} left to copy`).slice(0, 79))
+  }
+  const timer = setInterval(() => void show().catch(() => undefined), POLL_MS)
+  try {
+    return await work
+  } finally {
+    ended.abort()
+    clearInterval(timer)
+    terminal.endProgress()
+  }
+}
+
+function showStatuses(all: readonly MirrorStatus[]): string {
+  const rows = all.map(({ name, site, state, lagBytes, lagMs, lastContactAgoMs }) => [
+    name,
+    site,
+    state,
+    lagBytes === undefined ? '-' : showBytes(lagBytes),
+    lagMs === undefined ? '-' : showSeconds(lagMs),
+    lastContactAgoMs === undefined ? 'none' : showAgo(lastContactAgoMs),
+  ])
+  const reasons = all.flatMap(({ name, reason }) => (reason === undefined ? [] : `${name}: ${reason}`))
+  const table = showTable([['STREAM', 'FROM', 'STATE', 'BEHIND', 'LAG', 'LAST CONTACT'], ...rows], {
+    right: [3, 4],
+  })
+  return [table, ...reasons].join('\n')
+}
+
+const OLD_SOURCE: Readonly<Record<Promotion['source'], string>> = {
+  mirror: 'The old source now mirrors it',
+  'read-only':
+    'The old source is read-only. To make it a mirror, add this site there and run `millrace mirror rejoin`',
+  sealed: 'The old source is sealed',
+  unchanged: 'Run `millrace mirror rejoin` at the old source when it is back',
+}
+
+function showPromotion({ name, term, source, missingBytes, missingMs }: Promotion): string {
+  const period = missingMs === undefined ? 'Recent events' : `Events of the last ${showSeconds(missingMs)}`
+  const amount = missingBytes ? `, at least ${showBytes(missingBytes)}` : ''
+  const missing = source === 'unchanged' ? `${period} may be missing${amount}. ` : ''
+  return `Promoted ${name} to term ${term}. ${missing}${OLD_SOURCE[source]}`
+}
+
+function showRejoining({ name, site, unreplicated }: Rejoining): string {
+  const rescued =
+    unreplicated &&
+    `. ${unreplicated.stream} has ${showCount(unreplicated.events, 'event')} that ${site} lacks`
+  return `${name} is now a mirror from ${site}${rescued ?? ''}`
+}

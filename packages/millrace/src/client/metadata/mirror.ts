@@ -1,0 +1,202 @@
+/** `store.site()`, `store.mirror()`, their lists, and streams that are written at several sites. */
+import type { ControllerService } from '../../protocol/controller/service.ts'
+import {
+  type MirrorName,
+  type MirrorStatus,
+  type Promotion,
+  type Rejoining,
+  type SiteInfo,
+  siteNameProblem,
+  type SiteSettings,
+} from '../../protocol/mirrors.ts'
+import { scopedName, type StreamName } from '../../protocol/names.ts'
+import { asMillraceError, invalidArgument, MillraceError } from '../errors.ts'
+import { checkOptions } from '../options.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import { parseStreamName } from './stream-name.ts'
+
+/** Another store, from which this one can mirror streams. Only administrators may manage sites. */
+export interface Site {
+  /** This store's name for the site. */
+  readonly name: string
+  /**
+   * Stores the site, once the server has connected to it. Call it again to replace the address or the credentials.
+   *
+   * @throws `unavailable` if the site does not answer, is not trusted, or refuses the credentials.
+   * @throws `conflict` if it is this store, or if the name or the store is already known as another site.
+   */
+  add(settings: SiteSettings, options?: Wait): Promise<SiteInfo>
+  /**
+   * Resolves with false if there was no such site.
+   *
+   * @throws `conflict` while a mirror uses the site.
+   */
+  remove(options?: Wait): Promise<boolean>
+}
+
+/**
+ * The read-only copy of a stream, a set or a scope of another site. This handle manages it. To read it, pass its name to
+ * {@link Store.stream}. For a set or a scope, each method applies to each stream.
+ *
+ * All methods but `status` need an administrator. All reject with `unsupported` on a Pravega server.
+ */
+export interface Mirror {
+  /** `scope/stream`, `scope/set` or `scope/*` */
+  readonly name: string
+  /**
+   * Starts to copy, and does not wait for the events. A set or a scope also takes in its later streams. Resolves with
+   * false if the mirror exists.
+   *
+   * @throws `conflict` if a local stream has the name.
+   * @throws `not-found` if the site is unknown, or does not have the name.
+   * @throws `unavailable` if the site does not answer.
+   */
+  create(options: MirrorOptions): Promise<boolean>
+  /** The state and lag of each mirrored stream, sorted by name. Empty if there is none. */
+  status(options?: Wait): Promise<readonly MirrorStatus[]>
+  /**
+   * Makes the mirror writable. It first makes the source read-only and copies the rest, so nothing is lost. With
+   * `force` it does not ask the source, and the events that have not arrived are missing.
+   *
+   * @throws `conflict` before the first copy is complete.
+   * @throws `unavailable` without `force`, if the source does not answer.
+   */
+  promote(options?: Wait & { readonly force?: boolean | undefined }): Promise<readonly Promotion[]>
+  /**
+   * Makes the old source a mirror, after a forced promotion at another site. Events that only the old source has move
+   * to the stream `NAME.unreplicated`. `from` names the promoted site. A set or a scope requires it.
+   */
+  rejoin(options?: Wait & { readonly from?: string | undefined }): Promise<readonly Rejoining[]>
+  /**
+   * Stops copying, and permanently deletes the local copies. The source is unchanged. Resolves with their names.
+   *
+   * @throws `not-found` if there is no such mirror.
+   */
+  delete(options?: Wait): Promise<readonly string[]>
+}
+
+/** Options of {@link Mirror.create}. */
+export interface MirrorOptions extends Wait {
+  /** The name of a site. */
+  readonly from: string
+  /** Also copies the positions of groups. Default: true. */
+  readonly groups?: boolean | undefined
+}
+
+async function called<T>(name: string, work: () => Promise<T>): Promise<T> {
+  try {
+    return await work()
+  } catch (error) {
+    throw asMillraceError(error, name)
+  }
+}
+
+function checkSite(name: string): string {
+  const problem = siteNameProblem(typeof name === 'string' ? name : '')
+  if (problem !== undefined) throw invalidArgument(problem)
+  return name
+}
+
+export function siteHandle(controller: ControllerService, site: string): Site {
+  return {
+    name: checkSite(site),
+    add: (settings, { signal } = {}) =>
+      called(site, () => {
+        checkOptions('a site', settings, { uri: true, ca: true, credentials: true })
+        return controller.addSite({ ...settings, site }, { signal })
+      }),
+    remove: ({ signal } = {}) =>
+      called(site, async () => (await controller.removeSite({ site }, { signal })).wasRemoved),
+  }
+}
+
+export function listSites(controller: ControllerService, { signal }: Wait): Promise<readonly SiteInfo[]> {
+  return called('any site', async () => (await controller.listSites({}, { signal })).sites)
+}
+
+export function listMirrors(
+  controller: ControllerService,
+  name: Partial<MirrorName> | { readonly scope: string | undefined },
+  { signal }: Wait,
+): Promise<readonly MirrorStatus[]> {
+  return called(
+    name.scope ?? 'any scope',
+    async () => (await controller.listMirrors(name, { signal })).mirrors,
+  )
+}
+
+export function mirrorHandle(controller: ControllerService, text: string): Mirror {
+  const isScope = typeof text === 'string' && text.endsWith('/*')
+  const parsed = parseStreamName(isScope ? text.replace(/\*$/, 'all') : text)
+  const target: MirrorName = isScope ? { scope: parsed.scope } : parsed
+  const name = scopedName(target.scope, target.stream ?? '*')
+  return {
+    name,
+    create: (options) =>
+      called(name, async () => {
+        checkOptions('create()', options, { from: true, groups: true, signal: true })
+        const { from, groups, signal } = options
+        return (await controller.createMirror({ ...target, from: checkSite(from), groups }, { signal }))
+          .created
+      }),
+    status: (options = {}) => listMirrors(controller, target, options),
+    promote: (options = {}) =>
+      called(name, async () => {
+        checkOptions('promote()', options, { force: true, signal: true })
+        const { force, signal } = options
+        return (await controller.promoteMirror({ ...target, force }, { signal })).streams
+      }),
+    rejoin: (options = {}) =>
+      called(name, async () => {
+        checkOptions('rejoin()', options, { from: true, signal: true })
+        const { from, signal } = options
+        return (await controller.rejoinMirror({ ...target, from }, { signal })).streams
+      }),
+    delete: ({ signal } = {}) =>
+      called(name, async () => (await controller.deleteMirror(target, { signal })).streams),
+  }
+}
+
+/**
+ * Creates this site's stream `NAME.SITE`, the set `NAME` that writes to it, and a mirror for each other site. No step
+ * needs another site, and each can be repeated. Resolves with false if all of them existed.
+ */
+export async function createAtSites(
+  controller: ControllerService,
+  { scope, stream: set }: StreamName,
+  sites: readonly string[],
+  createStream: (name: StreamName) => Promise<boolean>,
+): Promise<boolean> {
+  if (!Array.isArray(sites) || sites.length < 2 || new Set(sites.map(checkSite)).size < sites.length)
+    throw invalidArgument('`sites` must list two or more different sites, including this one')
+  const known = new Set((await listSites(controller, {})).map(({ name }) => name))
+  const unknown = sites.filter((site) => !known.has(site))
+  if (unknown.length !== 1)
+    throw invalidArgument(
+      unknown.length === 0
+        ? `${sites.join(', ')} are all other sites. Also list the name that they use for this one`
+        : `${unknown.join(', ')} are unknown sites, but only one can be this site. Add the others with \`millrace site add\``,
+    )
+  const prefix = `${set}.`
+  const own = parseStreamName(scopedName(scope, prefix + unknown[0]))
+  const isSet = (await controller.describeName({ scope, stream: set })).kind === 'set'
+  const existing = isSet ? await controller.describeSet({ scope, set }) : undefined
+  const isTaken = existing
+    ? existing.prefix !== prefix || existing.writesTo !== own.stream
+    : (await controller.checkStreamExists({ scope, stream: set })).exists
+  if (isTaken)
+    throw new MillraceError(
+      'conflict',
+      `${scope}/${set} exists, and is not a set that writes to ${own.stream}`,
+    )
+  const created = [await createStream(own)]
+  created.push(
+    (await controller.createSet({ scope, set, settings: { prefix, writesTo: own.stream } })).created,
+  )
+  for (const from of sites.filter((site) => known.has(site))) {
+    // Each site's groups read all members, so the positions of another site's groups do not apply.
+    const request = { scope, stream: prefix + from, from, groups: false, wait: true }
+    created.push((await controller.createMirror(request)).created)
+  }
+  return created.includes(true)
+}

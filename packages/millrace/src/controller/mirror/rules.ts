@@ -1,0 +1,194 @@
+/**
+ * A rule creates mirrors that cannot be created at once: for the later streams of a set or a scope, or for one stream
+ * whose source does not exist yet. Each rule polls its site. The mirrors that it creates are ordinary ones.
+ */
+import { inParallel, toArray } from '../../base/queues.ts'
+import { anyOf, orAborted, pause } from '../../base/waiting.ts'
+import { namesIn } from '../../client/metadata/listing.ts'
+import { parseRejection } from '../../protocol/controller/rejection.ts'
+import type { MirrorName, MirrorStatus } from '../../protocol/mirrors.ts'
+import { isInternalName, parseScopedName, scopedName } from '../../protocol/names.ts'
+import { RECORD_CACHE_BYTES } from '../limits.ts'
+import { plainCodec } from '../records/codec.ts'
+import { Records } from '../records/records.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import { type MirrorParts, SITES_TABLE, STREAMS_AT_ONCE } from './parts.ts'
+import type { Sites } from './sites.ts'
+
+export interface Rule extends ScopeTable, MirrorName {
+  /** A rule for one stream ends when its mirror exists. */
+  readonly kind: 'stream' | 'set' | 'scope'
+  readonly site: string
+  readonly groups: boolean
+}
+
+interface Running {
+  readonly rule: Rule
+  readonly ending: AbortController
+  done: Promise<void>
+  /** Why a mirror does not exist yet, by stream. `*` stands for the streams that could not be listed. */
+  waiting: ReadonlyMap<string, string>
+}
+
+interface Parts extends MirrorParts {
+  readonly sites: Sites
+  create(open: ScopeTable, stream: string, rule: Rule): Promise<unknown>
+}
+
+const KEY = { table: SITES_TABLE, key: 'rules' }
+const POLL_MS = 2000
+
+export class Rules {
+  readonly #with: Parts
+  readonly #records: Records<readonly Rule[]>
+  readonly #running = new Map<string, Running>()
+
+  constructor(parts: Parts) {
+    this.#with = parts
+    this.#records = new Records(
+      { segments: parts.segments, random: parts.host.random },
+      { codec: plainCodec('rules of mirrors'), cacheBytesMax: RECORD_CACHE_BYTES / 16 },
+    )
+  }
+
+  async all(): Promise<readonly Rule[]> {
+    return (await this.#records.get(KEY))?.record ?? []
+  }
+
+  async find(name: MirrorName): Promise<Rule | undefined> {
+    return (await this.all()).find((rule) => keyOf(rule) === keyOf(name))
+  }
+
+  /** Replaces a rule of the same name. */
+  async put(rule: Rule): Promise<void> {
+    await this.#stop(rule)
+    await this.#records.update(KEY, (all = []) => [...all.filter((one) => keyOf(one) !== keyOf(rule)), rule])
+    this.#start(rule)
+  }
+
+  /** Without `stream`, removes all rules of the scope. Afterwards they create nothing. False if there were none. */
+  async remove({ scope, stream }: MirrorName): Promise<boolean> {
+    const named = (await this.all()).filter(
+      (rule) => rule.scope === scope && (stream === undefined || rule.stream === stream),
+    )
+    for (const rule of named) {
+      await this.#forget(rule)
+      await this.#stop(rule)
+    }
+    return named.length > 0
+  }
+
+  /** The mirrors that do not exist yet. */
+  statuses(): MirrorStatus[] {
+    return [...this.#running.values()].flatMap(({ rule: { scope, site }, waiting }) =>
+      [...waiting].map(([stream, reason]) => ({
+        name: scopedName(scope, stream),
+        site,
+        state: 'waiting',
+        reason,
+      })),
+    )
+  }
+
+  /** The streams that the rule selects at its site. It leaves out the site's mirrors of streams that exist here. */
+  async selected(rule: Rule): Promise<string[]> {
+    const { sites, streams } = this.#with
+    const { scope, stream, site, kind } = rule
+    const isMillrace = (await sites.connect(site)).info.kind === 'millrace'
+    const [all, mirrors] = await sites.ask(site, (controller, signal) =>
+      Promise.all([
+        kind === 'set'
+          ? controller
+              .describeSet({ scope, set: stream! }, { signal })
+              .then((set) => set.streams.map(bareName))
+          : toArray(namesIn({ controller }, scope, { signal })),
+        isMillrace ? controller.listMirrors({ scope }, { signal }).then((found) => found.mirrors) : [],
+      ]),
+    )
+    const selected = new Set(all.filter((one) => !isInternalName(one) && !one.endsWith('.unreplicated')))
+    for (const one of mirrors.map(({ name }) => bareName(name)))
+      if (selected.has(one) && (await streams.peek(rule, one)) !== undefined) selected.delete(one)
+    return [...selected]
+  }
+
+  /** Creates the missing mirrors of these streams. Resolves with the reason for each that it could not create. */
+  async createMissing(
+    rule: Rule,
+    names: readonly string[],
+    signal?: AbortSignal,
+  ): Promise<Map<string, string>> {
+    const failed = new Map<string, string>()
+    await inParallel(names, STREAMS_AT_ONCE, async (stream) => {
+      const record = await this.#with.streams.peek(rule, stream)
+      // A stream with a term was promoted here.
+      if (record?.mirror !== undefined || record?.term !== undefined || signal?.aborted === true) return
+      await this.#with
+        .create(rule, stream, rule)
+        .catch((error: unknown) => failed.set(stream, reasonOf(error)))
+    })
+    return failed
+  }
+
+  async resume(): Promise<void> {
+    for (const rule of await this.all()) if (!this.#running.has(keyOf(rule))) this.#start(rule)
+  }
+
+  /** Call after `closing` has aborted. */
+  async close(): Promise<void> {
+    await Promise.all([...this.#running.values()].map(({ done }) => done))
+  }
+
+  #start(rule: Rule): void {
+    const waiting = new Map(
+      rule.kind === 'stream' ? [[rule.stream!, `Site ${rule.site} has not answered yet`]] : [],
+    )
+    const running: Running = { rule, ending: new AbortController(), done: Promise.resolve(), waiting }
+    this.#running.get(keyOf(rule))?.ending.abort()
+    this.#running.set(keyOf(rule), running)
+    running.done = this.#run(running).finally(() => {
+      if (this.#running.get(keyOf(rule)) === running) this.#running.delete(keyOf(rule))
+    })
+  }
+
+  async #stop(name: MirrorName): Promise<void> {
+    const running = this.#running.get(keyOf(name))
+    running?.ending.abort()
+    await running?.done
+  }
+
+  /** Never rejects. */
+  async #run(running: Running): Promise<void> {
+    const { host, scopes, closing } = this.#with
+    const { rule } = running
+    const signal = anyOf(running.ending.signal, closing)
+    while (!signal.aborted) {
+      try {
+        // A rule ends with its scope, and does not apply to a new scope of the same name.
+        if ((await scopes.open(rule.scope))?.table !== rule.table) return await this.#forget(rule)
+        const names = rule.kind === 'stream' ? [rule.stream!] : await orAborted(this.selected(rule), signal)
+        running.waiting = await this.createMissing(rule, names, signal)
+        if (rule.kind === 'stream' && running.waiting.size === 0 && !signal.aborted)
+          return await this.#forget(rule)
+      } catch (error) {
+        running.waiting = new Map([[rule.stream ?? '*', reasonOf(error)]])
+      }
+      await pause(host.clock, POLL_MS, signal, { weak: true })
+    }
+  }
+
+  #forget(rule: Rule): Promise<void> {
+    return this.#records.update(KEY, (all) => all?.filter((one) => keyOf(one) !== keyOf(rule)))
+  }
+}
+
+export function bareName(scoped: string): string {
+  return parseScopedName(scoped).name
+}
+
+export function reasonOf(error: unknown): string {
+  return parseRejection(error)?.text ?? (error as Error).message
+}
+
+function keyOf({ scope, stream = '*' }: MirrorName): string {
+  return scopedName(scope, stream)
+}

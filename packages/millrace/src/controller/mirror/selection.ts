@@ -1,0 +1,218 @@
+/** Answers the admin calls on the name of a stream, a set or a scope, by applying them to each stream. */
+import { mapInParallel, toArray } from '../../base/queues.ts'
+import { scopeResource, streamResource } from '../../protocol/access/resources.ts'
+import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import type { MirrorName, MirrorService, MirrorStatus, Promotion, Rejoining } from '../../protocol/mirrors.ts'
+import { isInternalName, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
+import { membersOf, setsOf } from '../sets/members.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import { type MirrorParts, STREAMS_AT_ONCE } from './parts.ts'
+import { reasonOf, type Rule, type Rules } from './rules.ts'
+import type { Sites } from './sites.ts'
+
+/** The operations on one stream. */
+interface Parts extends MirrorParts {
+  readonly sites: Sites
+  readonly rules: Rules
+  /** Of all mirrors, also the waiting ones. */
+  statuses(): readonly MirrorStatus[]
+  create(open: ScopeTable, stream: string, rule: Rule): Promise<'created' | 'exists'>
+  promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promotion>
+  rejoin(open: ScopeTable, stream: string, options: { from: string | undefined }): Promise<Rejoining>
+  delete(open: ScopeTable, stream: string): Promise<unknown>
+}
+
+type Calls = Pick<MirrorService, `${'create' | 'promote' | 'rejoin' | 'delete'}Mirror` | 'listMirrors'>
+
+export function selectionCalls(parts: Parts): Calls {
+  const { sites, rules, scopes, streams, names } = parts
+
+  /** The local streams that a name stands for. */
+  async function resolve(name: MirrorName): Promise<{ open: ScopeTable; kind: Rule['kind']; all: string[] }> {
+    const { scope, stream } = checked(name)
+    const open = await scopes.open(scope)
+    if (open === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
+    if (stream === undefined) {
+      const all = (await toArray(streams.everyName(open))).filter((one) => !isInternalName(one))
+      return { open, kind: 'scope', all: all.sort() }
+    }
+    const set = (await setsOf(names, open)).get(stream)
+    if (set === undefined) return { open, kind: 'stream', all: [stream] }
+    return { open, kind: 'set', all: (await membersOf(streams, open, set)).map((one) => one.stream) }
+  }
+
+  async function mirrorsAmong(open: ScopeTable, all: readonly string[]): Promise<string[]> {
+    const records = await mapInParallel(all, STREAMS_AT_ONCE, (stream) => streams.peek(open, stream))
+    return all.filter((_, at) => records[at]?.mirror !== undefined)
+  }
+
+  /** What the name stands for at the site. */
+  async function kindAt(site: string, { scope, stream }: MirrorName): Promise<Rule['kind']> {
+    if (stream === undefined) {
+      const { exists } = await sites.ask(site, (at, signal) => at.checkScopeExists({ scope }, { signal }))
+      if (exists) return 'scope'
+      throw rejection('not-found', `Site ${site} has no scope ${scope}`)
+    }
+    if ((await sites.connect(site)).info.kind === 'pravega') return 'stream'
+    const { kind } = await sites.ask(site, (at, signal) => at.describeName({ scope, stream }, { signal }))
+    if (kind !== 'alias') return kind
+    throw new ControllerError(
+      'invalid-argument',
+      `${scope}/${stream} is an alias at site ${site}. Mirror its streams instead`,
+    )
+  }
+
+  /** Gives the mirror a set of the same name and selection. Its limits are the source's own. */
+  async function copySet({ scope, stream, site }: Rule, isComplete: boolean): Promise<void> {
+    const name = { scope, set: stream! }
+    const { prefix, tags, writesTo } = await sites.ask(site, (at, signal) => at.describeSet(name, { signal }))
+    const { created } = await parts.service().createSet({ ...name, settings: { prefix, tags } })
+    if (created && isComplete) await parts.service().updateSet({ ...name, settings: { writesTo } })
+  }
+
+  return {
+    async createMirror({ from: site, groups, wait, ...name }) {
+      const { scope, stream } = checked(name)
+      await sites.connect(site)
+      const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name)
+      await scopes.create(scope)
+      const rule = { ...(await resolve({ scope })).open, stream, kind, site, groups: groups !== false }
+      if (kind === 'stream' && wait !== true)
+        return { created: (await parts.create(rule, stream!, rule)) === 'created' }
+      const before = await rules.find(rule)
+      if (before !== undefined && before.site !== site)
+        throw rejection('conflict', `${show(name)} is already mirrored from site ${before.site}`)
+      const selected = kind === 'stream' ? [stream!] : await rules.selected(rule)
+      for (const one of selected) {
+        const record = await streams.peek(rule, one)
+        if (record !== undefined && record.mirror?.site !== site)
+          throw rejection(
+            'conflict',
+            `Stream ${scope}/${one} exists here, and is no mirror of site ${site}. Delete it, or rejoin it`,
+          )
+        if (record !== undefined && kind === 'stream') return { created: false }
+      }
+      if (kind === 'set' && (await streams.peek(rule, stream!)) !== undefined)
+        throw rejection('conflict', `${show(name)} is a set at site ${site}, but a stream here`)
+      // The rule retries and reports the streams that fail.
+      const failed = kind === 'stream' ? undefined : await rules.createMissing(rule, selected)
+      if (kind === 'set') await copySet(rule, failed?.size === 0)
+      await rules.put(rule)
+      return { created: before === undefined }
+    },
+
+    async listMirrors({ scope, stream }, call) {
+      const open = scope === undefined || stream === undefined ? undefined : await scopes.open(scope)
+      const set = open && (await setsOf(names, open)).get(stream!)
+      const members = set && (await membersOf(streams, open, set)).map((one) => one.stream)
+      const mirrors = parts.statuses().filter((status) => {
+        const { scope: within, name } = parseScopedName(status.name)
+        // A member that does not exist yet has no tags.
+        const isAwaited =
+          status.state === 'waiting' && set?.prefix !== undefined && name.startsWith(set.prefix)
+        const isNamed =
+          stream === undefined || name === stream || members?.includes(name) === true || isAwaited
+        const resource = streamResource(within, name) ?? scopeResource(within)!
+        const isVisible = call?.identity === undefined || call.identity.permissionOn(resource) !== undefined
+        return (scope ?? within) === within && isNamed && isVisible
+      })
+      return { mirrors: mirrors.sort((one, other) => (one.name < other.name ? -1 : 1)) }
+    },
+
+    async promoteMirror({ force, ...name }) {
+      const rule = await rules.find(checked(name))
+      // A planned promotion must not leave behind a stream that the rule has not seen yet.
+      if (rule !== undefined && rule.kind !== 'stream' && force !== true) {
+        const [failed] = await rules.createMissing(rule, await rules.selected(rule))
+        if (failed !== undefined)
+          throw rejection('conflict', `${rule.scope}/${failed[0]} has no mirror yet: ${failed[1]}`)
+      }
+      const { open, kind, all } = await resolve(name)
+      const mirrors = kind === 'stream' ? all : await mirrorsAmong(open, all)
+      if (mirrors.length === 0 && rule === undefined) throw noMirror(name)
+      const promoted = await forEach(open, mirrors, (one) =>
+        parts.promote(open, one, { force: force === true }),
+      )
+      await rules.remove(name)
+      return { streams: promoted }
+    },
+
+    async rejoinMirror({ from, ...name }) {
+      const { open, kind, all } = await resolve(name)
+      const rejoin = (stream: string): Promise<Rejoining> => parts.rejoin(open, stream, { from })
+      if (kind === 'stream') return { streams: await forEach(open, all, rejoin) }
+      if (typeof from !== 'string')
+        throw new ControllerError(
+          'invalid-argument',
+          `To rejoin ${show(name)}, name the site that was promoted with \`from\``,
+        )
+      const rule = {
+        ...open,
+        stream: name.stream,
+        kind,
+        site: from,
+        groups: (await rules.find(name))?.groups ?? true,
+      }
+      const selected = new Set(await rules.selected(rule))
+      const rejoined = await forEach(
+        open,
+        all.filter((one) => selected.has(one)),
+        rejoin,
+      )
+      await rules.put(rule)
+      return { streams: rejoined }
+    },
+
+    async deleteMirror(name) {
+      const hadRule = await rules.remove(checked(name))
+      const { open, all } = await resolve(name)
+      const mirrors = await mirrorsAmong(open, all)
+      if (mirrors.length === 0 && !hadRule) throw noMirror(name)
+      await forEach(open, mirrors, (stream) => parts.delete(open, stream))
+      return { streams: mirrors.map((stream) => scopedName(open.scope, stream)) }
+    },
+  }
+}
+
+/** A failure does not keep the other streams from their turn. The error says how many succeeded. */
+async function forEach<T>(
+  { scope }: ScopeTable,
+  all: readonly string[],
+  work: (stream: string) => Promise<T>,
+): Promise<T[]> {
+  const failures: { stream: string; error: unknown }[] = []
+  const results = await mapInParallel(all, STREAMS_AT_ONCE, (stream) =>
+    work(stream).then(
+      (result) => [result],
+      (error: unknown) => (failures.push({ stream, error }), []),
+    ),
+  )
+  const [first] = failures
+  if (first === undefined) return results.flat() as T[]
+  const rejected = parseRejection(first.error)
+  if (all.length === 1 || rejected === undefined) throw first.error
+  throw rejection(
+    rejected.code,
+    `${failures.length} of ${all.length} streams failed, and the others are done. ${scope}/${first.stream}: ${reasonOf(first.error)}`,
+  )
+}
+
+/** The requests are untyped JSON. */
+function checked(name: MirrorName): MirrorName {
+  const { scope, stream = 'any' } = name
+  const problem =
+    typeof stream === 'string'
+      ? (userNameProblem('scope', scope) ?? userNameProblem('stream', stream))
+      : 'stream must be a string'
+  if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
+  return name
+}
+
+function show({ scope, stream = '*' }: MirrorName): string {
+  return scopedName(scope, stream)
+}
+
+function noMirror(name: MirrorName): Error {
+  return rejection('not-found', `There is no mirror ${show(name)}`)
+}

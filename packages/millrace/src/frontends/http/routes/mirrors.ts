@@ -1,0 +1,202 @@
+/** `/api/sites` and `/api/mirrors`. */
+import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { Mirror, MirrorOptions } from '../../../client/metadata/mirror.ts'
+import type { SiteSettings } from '../../../protocol/mirrors.ts'
+import { scopedName } from '../../../protocol/names.ts'
+import { object, response, type Schema, SCOPE } from '../openapi.ts'
+import { HttpError } from '../problems.ts'
+import {
+  arrayOf,
+  BOOLEAN,
+  COUNT,
+  createdOrNot,
+  ok,
+  optional,
+  type Params,
+  routesOf,
+  TEXT,
+} from './resources.ts'
+
+const MS = { type: 'number', minimum: 0 }
+const SITE = object(
+  { name: TEXT, uri: TEXT, kind: { ...TEXT, enum: ['millrace', 'pravega'] }, storeId: TEXT },
+  ['storeId'],
+)
+export const MIRROR_STATUS: Schema = object(
+  {
+    name: TEXT,
+    site: { ...TEXT, description: 'The site that it is copied from' },
+    state: { ...TEXT, enum: ['waiting', 'copying', 'following', 'failing', 'stopped'] },
+    reason: { ...TEXT, description: 'Why it is waiting, failing or stopped' },
+    term: COUNT,
+    lagBytes: { ...COUNT, description: 'What the source had at the last contact, and has not arrived' },
+    lagMs: { ...MS, description: 'The time since the mirror last had everything' },
+    lastContactAgoMs: MS,
+    copiedBytes: { ...COUNT, description: 'Since the controller started' },
+  },
+  ['reason', 'term', 'lagBytes', 'lagMs', 'lastContactAgoMs', 'copiedBytes'],
+)
+const STATUSES = ok('Sorted by name', { items: arrayOf(MIRROR_STATUS) })
+const PROMOTION = object(
+  {
+    name: TEXT,
+    term: COUNT,
+    source: {
+      ...TEXT,
+      enum: ['mirror', 'read-only', 'sealed', 'unchanged'],
+      description: 'What has become of the old source',
+    },
+    missingBytes: { ...COUNT, description: 'With `force`: at least this many bytes had not arrived' },
+    missingMs: {
+      ...MS,
+      description: 'With `force`: what the source stored in this last period may be missing',
+    },
+  },
+  ['missingBytes', 'missingMs'],
+)
+const REJOINING = object({ name: TEXT, site: TEXT, unreplicated: object({ stream: TEXT, events: COUNT }) }, [
+  'unreplicated',
+])
+
+export function mirrorRoutes(app: FastifyInstance): void {
+  const route = routesOf(app, 'mirrors')
+
+  route(
+    'GET /api/sites',
+    {
+      operationId: 'listSites',
+      summary: 'List sites',
+      response: ok('Sorted by name', { items: arrayOf(SITE) }),
+    },
+    async ({ session }) => ({ items: await session.store.sites() }),
+  )
+
+  route<SiteSettings>(
+    'PUT /api/sites/:site',
+    {
+      operationId: 'addSite',
+      summary: 'Add a site, or replace its address and credentials',
+      description: 'The server connects to the site first, and answers 503 if that fails.',
+      body: object(
+        {
+          uri: TEXT,
+          ca: { ...TEXT, description: 'CA certificates in PEM, for a `tls://` address' },
+          credentials: {
+            ...optional({ token: TEXT, user: TEXT, password: TEXT }),
+            description: 'A `token`, or `user` and `password`',
+          },
+        },
+        ['ca', 'credentials'],
+      ),
+      response: { 200: response('The site', SITE) },
+    },
+    ({ session, params, body }) => session.store.site(params.site).add(body),
+  )
+
+  route(
+    'DELETE /api/sites/:site',
+    {
+      operationId: 'removeSite',
+      summary: 'Remove a site that no mirror uses',
+      response: ok('Removed', { site: TEXT, removed: BOOLEAN }),
+    },
+    async ({ session, params: { site } }) => {
+      if (await session.store.site(site).remove()) return { site, removed: true }
+      throw new HttpError(404, `There is no site ${site}`, 'not-found')
+    },
+  )
+
+  route<undefined, { scope?: string }>(
+    'GET /api/mirrors',
+    {
+      operationId: 'listMirrors',
+      summary: 'List mirrors with their state and lag',
+      querystring: optional({ scope: SCOPE }),
+      response: STATUSES,
+    },
+    async ({ session, query: { scope } }) => ({ items: await session.store.mirrors({ scope }) }),
+  )
+
+  addMirrorRoutes(app, { path: '/api/mirrors/:scope/:stream', id: 'Mirror', what: 'a stream or a set' })
+  addMirrorRoutes(app, { path: '/api/mirrors/:scope', id: 'ScopeMirror', what: 'a scope' })
+}
+
+function addMirrorRoutes(
+  app: FastifyInstance,
+  { path, id, what }: { path: `/api/${string}`; id: string; what: string },
+): void {
+  const route = routesOf(app, 'mirrors')
+
+  route(
+    `GET ${path}`,
+    {
+      operationId: `describe${id}`,
+      summary: `Get the state and lag of the mirror of ${what}`,
+      response: STATUSES,
+    },
+    async (request) => ({ items: await mirrorOf(request).status() }),
+  )
+
+  route<MirrorOptions>(
+    `PUT ${path}`,
+    {
+      operationId: `create${id}`,
+      summary: `Mirror ${what} from a site`,
+      body: object(
+        {
+          from: TEXT,
+          groups: { ...BOOLEAN, description: 'Also copies the positions of groups. Default: true' },
+        },
+        ['groups'],
+      ),
+      response: createdOrNot('mirror'),
+    },
+    async (request, reply) => {
+      const mirror = mirrorOf(request)
+      const created = await mirror.create(request.body)
+      reply.code(created ? 201 : 200)
+      return { mirror: mirror.name, created }
+    },
+  )
+
+  route<{ force?: boolean }>(
+    `POST ${path}/promote`,
+    {
+      operationId: `promote${id}`,
+      summary: `Make the mirror of ${what} writable`,
+      body: optional({
+        force: {
+          ...BOOLEAN,
+          description: 'Does not ask the source. Events that have not arrived are missing',
+        },
+      }),
+      response: ok('Promoted', { streams: arrayOf(PROMOTION) }),
+    },
+    async (request) => ({ streams: await mirrorOf(request).promote(request.body) }),
+  )
+
+  route<{ from?: string }>(
+    `POST ${path}/rejoin`,
+    {
+      operationId: `rejoin${id}`,
+      summary: `Make ${what} a mirror, after a forced promotion at another site`,
+      body: optional({ from: { ...TEXT, description: 'The site that was promoted' } }),
+      response: ok('Rejoined', { streams: arrayOf(REJOINING) }),
+    },
+    async (request) => ({ streams: await mirrorOf(request).rejoin(request.body) }),
+  )
+
+  route(
+    `DELETE ${path}`,
+    {
+      operationId: `delete${id}`,
+      summary: `Stop copying ${what}, and delete the local copies`,
+      response: ok('Deleted', { streams: arrayOf(TEXT) }),
+    },
+    async (request) => ({ streams: await mirrorOf(request).delete() }),
+  )
+}
+
+function mirrorOf({ session, params }: FastifyRequest<{ Params: Params }>): Mirror {
+  return session.store.mirror(scopedName(params.scope, (params as Partial<Params>).stream ?? '*'))
+}
