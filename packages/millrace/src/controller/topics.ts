@@ -45,7 +45,7 @@ import {
 } from './stream/lifecycle.ts'
 import { areInSameContainer, bordersOf, cutAt, type Layout } from './stream/partitions.ts'
 import { refuse } from './stream/refusal.ts'
-import { firstAttributesOf } from './stream/segment-worker.ts'
+import { firstAttributesOf, segmentSettingsOf } from './stream/segment-worker.ts'
 import type { StreamSegment } from './stream/segment.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 
@@ -243,7 +243,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       })
       // Under the stream's lock, so that a deletion cannot miss it.
       await streams.hold(await scopeOf(key.scope), key.stream, (record) => {
-        const tiering = firstAttributesOf(checked(key, record).settings)
+        const tiering = firstAttributesOf(segmentSettingsOf(checked(key, record)))
         const name = partitionSegmentName(key, topic.partitions[partition]!.home, 'log')
         return segments.createSegment(name, { tiering })
       })

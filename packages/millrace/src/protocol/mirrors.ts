@@ -1,5 +1,6 @@
 /** Sites and mirrors, as the controller's calls, our client and HTTP describe them. */
 import type { CallContext } from './controller/call-context.ts'
+import type { MirrorSourceService } from './mirror-rounds.ts'
 
 /** How this store connects to another one. */
 export interface SiteSettings {
@@ -34,7 +35,7 @@ export interface MirrorStatus {
   readonly site: string
   /**
    * - `waiting`: the local stream does not exist yet. `reason` says why.
-   * - `copying`: the first copy is not complete.
+   * - `copying`: the first copy is not complete, or the controller has started and not caught up yet.
    * - `following`: new events are copied as they arrive.
    * - `failing`: the last attempt failed, and is repeated. `reason` says why.
    * - `stopped`: copying has ended, and needs an administrator. `reason` says why.
@@ -44,6 +45,8 @@ export interface MirrorStatus {
   readonly reason?: string | undefined
   /** Rises with each promotion. */
   readonly term?: number | undefined
+  /** Whether the copy ends between two commits of the source. False until the first copy is done. */
+  readonly isComplete?: boolean | undefined
   /** The bytes that the source had at the last contact, and that have not arrived. */
   readonly lagBytes?: number | undefined
   /** The time since the mirror last had everything that the source had. It grows while the source is unreachable. */
@@ -93,7 +96,7 @@ export interface MirrorRequest extends MirrorName {
 
 /** A call on a set or a scope applies to each of its mirrored streams. Lists are sorted by name. */
 /* biome-ignore format: one line an RPC */
-export interface MirrorService {
+export interface MirrorService extends MirrorSourceService {
   /** Lets a site recognize this store. */
   describeStore(request: object, call?: CallContext): Promise<{ readonly storeId: string }>
   /** Connects to the site first. Replaces the address and credentials of an existing site, if it is the same store. */

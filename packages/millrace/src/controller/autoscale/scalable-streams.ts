@@ -34,7 +34,7 @@ export interface LoadScale {
 
 export interface StreamDescription {
   readonly policy: ScalingPolicy
-  /** False once the stream is sealed or being deleted. */
+  /** False once the stream is sealed or being deleted, and while it is a mirror. */
   readonly isOpen: boolean
   /** Sorted by key; together they cover [0, 1] once. */
   readonly segments: readonly DescribedSegment[]
@@ -89,7 +89,7 @@ interface Controlled {
 
 /** `nowMs` is wall-clock time, as in the epochs of the record. */
 export function describeStream(
-  record: History & Pick<StreamRecord, 'state' | 'settings' | 'topic'>,
+  record: History & Pick<StreamRecord, 'state' | 'settings' | 'topic' | 'mirror'>,
   time: { readonly nowMs: number; readonly withinMs: number },
 ): StreamDescription {
   const ageOf = splitAges(record, time)
@@ -97,7 +97,8 @@ export function describeStream(
   return {
     policy: record.settings.scalingPolicy,
     // A roll is brief, and the stream stays in use during it.
-    isOpen: record.state.kind === 'active' || record.state.kind === 'rolling',
+    isOpen:
+      (record.state.kind === 'active' || record.state.kind === 'rolling') && record.mirror === undefined,
     segments: currentSegments(record).map((segment) => {
       const { id, low, high } = segment
       return { id, low, high, splitAgeMs: ageOf(segment), ...(borders.has(low) && { isHome: true }) }

@@ -20,6 +20,7 @@ import {
   KEEPS_SCALING,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
 import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { NEVER } from '../../protocol/segment-attributes.ts'
 import type { Aliases } from '../names/aliases.ts'
@@ -182,6 +183,7 @@ export function streamCalls(
       )
       if (outcome === 'done') return { status: DeleteStreamStatus.SUCCESS }
       if (outcome === 'missing') return { status: DeleteStreamStatus.STREAM_NOT_FOUND }
+      if (outcome.refused.code === 'is-mirror') throw rejection('read-only', outcome.refused.reason)
       const isOpen = outcome.refused.code === 'not-sealed'
       return { status: isOpen ? DeleteStreamStatus.STREAM_NOT_SEALED : DeleteStreamStatus.FAILURE }
     },
@@ -260,6 +262,7 @@ function updateStatus(outcome: StreamOutcome): UpdateOutcome {
   if (outcome === 'missing') return UpdateStreamStatus.STREAM_NOT_FOUND
   const { code, reason } = outcome.refused
   if (code === 'out-of-numbers') throw new ControllerError('out-of-range', reason)
+  if (code === 'is-mirror') throw rejection('read-only', reason)
   if (code === 'is-topic') throw new ControllerError('invalid-argument', reason)
   return code === 'sealed' ? UpdateStreamStatus.STREAM_SEALED : UpdateStreamStatus.FAILURE
 }
@@ -270,6 +273,8 @@ function refusedScale({ refused: { code, reason } }: Refused): ScaleResponse['st
     case 'wrong-segments':
     case 'below-minimum':
       return ScaleResponse.PRECONDITION_FAILED
+    case 'is-mirror':
+      throw rejection('read-only', reason)
     case 'is-topic':
     case 'too-many-segments':
       throw new ControllerError('invalid-argument', reason)

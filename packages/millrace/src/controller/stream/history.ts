@@ -102,7 +102,7 @@ export function rolledSegments(
   }
 }
 
-function withEpoch(
+export function withEpoch(
   history: History,
   next: Epoch & { seal: ReadonlySet<bigint>; segments: readonly StreamSegment[] },
 ): History {

@@ -18,6 +18,7 @@
  * merges the transactions into the duplicates and seals them. It then adds both epochs to the history and replaces the
  * current segments with their own duplicates. Readers and writers wait only for this short second phase.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { assert, unreachable } from '../../base/assert.ts'
 import type {
   CutMap,
@@ -29,7 +30,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
-import type { MirrorRecord } from './mirror.ts'
+import { type MirrorRecord, readOnlyReason, type StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { Subscriber } from './subscribers.ts'
@@ -217,6 +218,7 @@ export type StreamWork =
   | { readonly kind: 'continue-subscribers'; readonly to: Continuation }
   | { readonly kind: 'move-subscribers'; readonly subscribers: readonly Subscriber[] }
   | { readonly kind: 'delete-partition' | 'set-partition-tiering'; readonly home: number }
+  | { readonly kind: 'delete-staging'; readonly segment: string; readonly transaction: string }
   | { readonly kind: 'remove-pages'; readonly pages: readonly string[] }
   /** `nextNumber` is for the first segment of the next stream of this name. */
   | { readonly kind: 'put-tombstone'; readonly nextNumber: number }
@@ -290,6 +292,8 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
     case 'seal':
       return seal(record, event.continuedIn)
     case 'delete':
+      if (record.mirror !== undefined && record.state.kind !== 'sealed' && !event.force)
+        return refuse('is-mirror', readOnlyReason(record.mirror, 'is not sealed'))
       if (record.state.kind !== 'sealed' && !event.force)
         return refuse('not-sealed', 'Only a sealed stream can be deleted')
       return { record: { ...record, state: { kind: 'deleting' } } }
@@ -357,6 +361,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
         [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record) }],
         [{ kind: 'detach-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
         eachPartition('delete-partition', record),
+        ...(record.mirror?.staged ? [eachStaging(record.mirror.staged)] : []),
         each('delete-segment', [...everySegment(record)]),
       ]
     default:
@@ -371,6 +376,8 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
  */
 export function renumbered(record: StreamRecord, blocked: readonly SegmentWork[]): StreamRecord | undefined {
   if (record.state.kind !== 'creating' && record.state.kind !== 'scaling') return undefined
+  // The ids of a mirror are its source's.
+  if (record.mirror !== undefined) return undefined
   const ids = new Set(blocked.flatMap(({ kind, id }) => (kind === 'create-segment' ? [id] : [])))
   if (ids.size === 0) return undefined
   let number = nextSegmentNumber(record)
@@ -446,6 +453,10 @@ function each(
   return segments.map(({ id }) => ({ kind, id }))
 }
 
+function eachStaging({ id, parts }: StagedRound): readonly StreamWork[] {
+  return parts.map(({ segment }) => ({ kind: 'delete-staging', segment, transaction: id }))
+}
+
 function eachPartition(
   kind: 'delete-partition' | 'set-partition-tiering',
   { topic }: StreamRecord,
@@ -487,7 +498,11 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
     ...(validate && { validate }),
     ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
   }
-  if (event.keepsScaling === true) {
+  const changesScaling =
+    !event.keepsScaling && !isDeepStrictEqual(settings.scalingPolicy, record.settings.scalingPolicy)
+  if (record.mirror !== undefined && changesScaling)
+    return refuse('is-mirror', readOnlyReason(record.mirror, 'has the scaling policy of its source'))
+  if (event.keepsScaling === true || record.mirror !== undefined) {
     const { scalingPolicy } = record.settings
     return { record: { ...record, settings: { ...settings, scalingPolicy } } }
   }
@@ -511,6 +526,8 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
 function seal(record: StreamRecord, continuedIn: Continuation | undefined): StreamChange {
   if (record.state.kind === 'sealed')
     return continuedIn === undefined ? { record } : refuse('sealed', 'A sealed stream cannot be continued')
+  if (record.mirror !== undefined)
+    return refuse('is-mirror', readOnlyReason(record.mirror, 'cannot be sealed'))
   if (continuedIn !== undefined && continuedIn.number < nextSegmentNumber(record))
     return refuse('wrong-segments', 'The stream has scaled since its successors were created')
   return { record: { ...record, ...(continuedIn && { continuedIn }), state: { kind: 'sealing' } } }
@@ -518,6 +535,7 @@ function seal(record: StreamRecord, continuedIn: Continuation | undefined): Stre
 
 function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamChange {
   if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream cannot scale')
+  if (record.mirror !== undefined) return refuse('is-mirror', readOnlyReason(record.mirror, 'cannot scale'))
   const plan = planScale(record, event, record.settings.scalingPolicy.minNumSegments)
   if ('refused' in plan) return plan
   const { nowMs: startedAtMs, cause, detail } = event

@@ -1,6 +1,11 @@
 /** The part of a stream's record that makes it a mirror. `controller/mirror/` does the copying. */
 import type { RoundEpoch, RoundSegment } from '../../protocol/mirror-rounds.ts'
 
+/** Says why a mirror refuses a change. */
+export function readOnlyReason({ site }: MirrorRecord, refused: string): string {
+  return `The stream is a mirror of site ${site}, and ${refused}. Use the stream there, or \`millrace mirror promote\` or \`millrace mirror delete\``
+}
+
 export interface MirrorRecord {
   /** The name of the source's site. */
   readonly site: string
@@ -26,7 +31,12 @@ export interface StagedRound {
   /** The id of that transaction, in 32 hexadecimal digits. */
   readonly id: string
   /** `segment` is a full name, and the offsets are those in that segment. */
-  readonly parts: readonly { readonly segment: string; readonly from: number; readonly to: number }[]
+  readonly parts: readonly {
+    readonly segment: string
+    readonly from: number
+    readonly to: number
+    readonly isHidden?: boolean | undefined
+  }[]
   /** Set once all parts have arrived. From then on the round must be finished, and before that it can be dropped. */
   readonly filled?: {
     /** The epochs that the round adds, and the segments that they create. */

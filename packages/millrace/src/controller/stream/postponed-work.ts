@@ -54,11 +54,16 @@ export class PostponedWork {
     work: SegmentWork,
   ): Promise<void> {
     const key = keyOf({ scope, stream }, work)
-    const { rolloverSizeBytes, tiering, validate } = settings
+    const { rolloverSizeBytes, tiering, validate, readOnly } = settings
     const atMs = this.#clock.now()
     const postponed = {
       stream: { scope, stream },
-      settings: { rolloverSizeBytes, ...(tiering && { tiering }), ...(validate && { validate }) },
+      settings: {
+        rolloverSizeBytes,
+        ...(tiering && { tiering }),
+        ...(validate && { validate }),
+        ...(readOnly && { readOnly }),
+      },
       work,
       atMs,
     }

@@ -23,6 +23,8 @@ export type RefusalCode =
   | 'wrong-ranges'
   /** The change does not fit the partitions or the cleanup policy of a Kafka topic. */
   | 'is-topic'
+  /** Only the source of a mirror can change its segments. */
+  | 'is-mirror'
   | 'below-minimum'
   | 'too-many-segments'
   /** An automatic split does not fit the scope's quota, or the guarantees. */

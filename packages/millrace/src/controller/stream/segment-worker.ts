@@ -15,10 +15,18 @@ import { uuidOfHex } from '../../protocol/uuid.ts'
 import { VALIDATIONS } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long, type WireTiering } from '../../protocol/wire/commands.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
-import type { Merge, SegmentWork, StreamSettings } from './lifecycle.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
+import type { Merge, SegmentWork, StreamRecord, StreamSettings } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
 
-export type SegmentSettings = Pick<StreamSettings, 'rolloverSizeBytes' | 'tiering' | 'validate'>
+export type SegmentSettings = Pick<StreamSettings, 'rolloverSizeBytes' | 'tiering' | 'validate'> & {
+  /** The site that the stream is a mirror of. */
+  readonly readOnly?: string
+}
+
+export function segmentSettingsOf({ settings, mirror }: StreamRecord): SegmentSettings {
+  return mirror === undefined ? settings : { ...settings, readOnly: mirror.site }
+}
 
 export class SegmentWorker {
   readonly #segments: SegmentCalls
@@ -55,6 +63,10 @@ export class SegmentWorker {
       default:
         return unreachable(work)
     }
+  }
+
+  async deleteStaging(segment: string, transaction: string): Promise<void> {
+    await unlessCorrupt(this.#segments.deleteSegment(transactionSegmentName(segment, uuidOfHex(transaction))))
   }
 
   /** The order log goes first, because a broker creates a base only while that exists. */
@@ -169,17 +181,20 @@ export function segmentOptions({ rolloverSizeBytes: bytes }: Pick<StreamSettings
   return { rolloverBytes: bytes <= Number.MAX_SAFE_INTEGER ? Number(bytes) : bytes }
 }
 
-function attributesOf({ tiering, validate }: SegmentSettings): WireTiering {
+function attributesOf({ tiering, validate, readOnly }: SegmentSettings): WireTiering {
   return {
     archiveAfter: tiering?.archiveAfterMs ?? LONG_MIN,
     keepLocal: tiering?.keepLocalMs ?? LONG_MIN,
     ...(validate && { validate: VALIDATIONS.indexOf(validate) }),
+    ...(readOnly !== undefined && { readOnly }),
   }
 }
 
 /** Undefined if a new segment needs none. */
 export function firstAttributesOf(settings: SegmentSettings): WireTiering | undefined {
-  return (settings.tiering ?? settings.validate) && attributesOf(settings)
+  return (settings.tiering ?? settings.validate ?? settings.readOnly) === undefined
+    ? undefined
+    : attributesOf(settings)
 }
 
 /** A corrupt container must not block the change of the stream. */

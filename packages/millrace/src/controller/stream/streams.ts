@@ -48,7 +48,7 @@ import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from 
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
 import { type Reserve, type ScopeMemory, SegmentBudget, type Volume } from './segment-budget.ts'
-import { isUnmergeable, SegmentWorker } from './segment-worker.ts'
+import { isUnmergeable, segmentSettingsOf, SegmentWorker } from './segment-worker.ts'
 import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
 import { type Change, Workflow } from '../records/workflow.ts'
@@ -263,7 +263,7 @@ export class Streams {
     stream: string,
     settings: StreamSettings,
     /** `isPart` is true if the stream is part of a larger creation that has already reserved memory for it. */
-    { isPart = false, ...more }: { readonly isPart?: boolean } & Pick<StreamRecord, 'topic'> = {},
+    { isPart = false, ...more }: { readonly isPart?: boolean } & Partial<StreamRecord> = {},
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
       if (record !== undefined || (await this.#isNameTaken?.(scope, stream))) return { answer: 'exists' }
@@ -654,7 +654,8 @@ export class Streams {
     return blocked
   }
 
-  async #postpone(key: StreamKey, { settings }: StreamRecord, works: readonly SegmentWork[]): Promise<void> {
+  async #postpone(key: StreamKey, record: StreamRecord, works: readonly SegmentWork[]): Promise<void> {
+    const settings = segmentSettingsOf(record)
     await inParallel(works, CALL_CONCURRENCY, (work) => this.#postponed.add(key, settings, work))
   }
 
@@ -689,13 +690,15 @@ export class Streams {
       case 'delete-partition':
         return this.#segments.deletePartition(key, work.home)
       case 'set-partition-tiering':
-        return this.#segments.setPartitionTiering(key, record.settings, work.home)
+        return this.#segments.setPartitionTiering(key, segmentSettingsOf(record), work.home)
+      case 'delete-staging':
+        return this.#segments.deleteStaging(work.segment, work.transaction)
       case 'remove-pages':
         return this.#records.removePages(key, work.pages)
       case 'put-tombstone':
         return this.#tombstones.put(key, work.nextNumber)
       default:
-        await this.#segments.do(key, record.settings, work)
+        await this.#segments.do(key, segmentSettingsOf(record), work)
         if (work.kind === 'create-segment') this.#budget.recordCreated(idOf(key))
     }
   }

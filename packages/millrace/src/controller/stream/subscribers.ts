@@ -29,6 +29,9 @@ export interface Subscriber {
 /** The minimum position of all subscribers, per key. A subscriber that has never reported one has read nothing. */
 export type ReadByAll = Frontier | 'nothing' | 'no-subscribers'
 
+/** A mirror subscribes under this prefix and the id of its store. No group can have such a name. */
+export const MIRROR_SUBSCRIBER = '_system/mirror-'
+
 /** Wider cuts are slow to compare, so the event loop gets an iteration after each. */
 const SEGMENTS_PER_ITERATION = 100
 /** Capacity for a cut of this many segments was reserved when the group was created. */
@@ -257,7 +260,8 @@ export class StreamSubscribers {
     const subscribers = known ?? (await unlessCorrupt(this.#findAll()))
     if (subscribers === undefined) await this.#stale.add(to.#table)
     for (const subscriber of subscribers ?? []) {
-      await to.#orMarkStale(to.add(subscriber))
+      // A mirror is of one stream only.
+      if (isGroup(subscriber)) await to.#orMarkStale(to.add(subscriber))
       if (known !== undefined) await this.remove(subscriber.name)
     }
     // The entries were not removed individually, so they may still be cached.
@@ -271,7 +275,8 @@ export class StreamSubscribers {
   async copyTo(to: StreamSubscribers, cut: CutMap): Promise<void> {
     const subscribers = await this.#ifReliable(() => this.#withoutCuts())
     if (subscribers === undefined) await this.#stale.add(to.#table)
-    for (const subscriber of subscribers ?? []) await to.#orMarkStale(to.add({ ...subscriber, cut }))
+    for (const subscriber of subscribers?.filter(isGroup) ?? [])
+      await to.#orMarkStale(to.add({ ...subscriber, cut }))
   }
 
   async #orMarkStale(change: Promise<void>): Promise<void> {
@@ -294,6 +299,15 @@ export class StreamSubscribers {
       return 'refused' in next ? undefined : next
     })
     return outcome
+  }
+
+  /** Stores the position of a mirror, which may also move back. */
+  set(subscriber: Subscriber, requireCapacity: () => void): Promise<void> {
+    return this.#update(subscriber.name, (known) => {
+      const size = subscriber.cut?.size ?? 0
+      if (known === undefined || size > Math.max(known.cut?.size ?? 0, SEGMENTS_WITH_GROUP)) requireCapacity()
+      return subscriber
+    })
   }
 
   /** Migrates a subscriber that an earlier version stored in the stream record. */
@@ -319,6 +333,10 @@ export class StreamSubscribers {
   #keyOf(name: string): RecordKey {
     return { table: this.#table, key: name }
   }
+}
+
+function isGroup({ name }: Subscriber): boolean {
+  return !name.startsWith(MIRROR_SUBSCRIBER)
 }
 
 function tableOf({ table, key }: RecordKey, number: number | 'next'): string {

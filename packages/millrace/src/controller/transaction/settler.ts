@@ -40,6 +40,8 @@ interface Dependencies {
     transactions: readonly Transaction[],
     state: FinishedState,
   ) => Promise<void>
+  /** Called under the stream's lock, before transactions are merged. */
+  readonly onCommit: (stream: StreamTransactions) => void
   readonly onFailure: (failure: { rpc: 'commitTransaction' | 'abortTransaction'; error: unknown }) => void
 }
 
@@ -244,6 +246,8 @@ export class TransactionSettler {
       batch = next()
       if (batch === undefined) return undefined
       const { epoch, transactions } = batch
+      for (const transaction of transactions) transaction.isMerging = true
+      this.#with.onCommit(stream)
       const idsOf = (some: readonly Transaction[]): readonly string[] => some.map(({ id }) => uuidHex(id))
       return {
         epoch,

@@ -23,6 +23,8 @@ export interface Transaction extends Scheduled {
   readonly executionEndMs: number
   /** Loaded from the table, so an earlier process may have partly committed or aborted it. */
   readonly isResumed: boolean
+  /** Its commit has begun to merge. */
+  isMerging?: true
   /** The stream segments it may have written to. Undefined if it was opened by an earlier process. */
   readonly writtenTo: Set<bigint> | undefined
 }
@@ -69,6 +71,11 @@ export class StreamTransactions {
 
   get hasCommits(): boolean {
     return this.#commits.length > 0
+  }
+
+  /** Whether some segments may have the events of a transaction, and others not yet. */
+  get isInsideCommit(): boolean {
+    return [...this.#committing].some(({ isResumed, isMerging }) => isResumed || isMerging)
   }
 
   get hasBlocked(): boolean {

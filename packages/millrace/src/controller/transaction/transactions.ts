@@ -13,6 +13,7 @@ import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { Idempotency, UsedKey } from '../../protocol/controller/messages.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type RpcName } from '../../protocol/controller/service.ts'
 import {
   epochOfTransaction,
@@ -33,6 +34,7 @@ import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
 import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
 import { currentEpoch, currentSegments, findSegment, firstNumber, isInEpoch } from '../stream/history.ts'
 import type { StreamSegment } from '../stream/segment.ts'
+import { readOnlyReason } from '../stream/mirror.ts'
 import { firstAttributesOf, segmentOptions } from '../stream/segment-worker.ts'
 import type { ScopeMemory } from '../stream/segment-budget.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
@@ -112,6 +114,8 @@ export class Transactions {
   /** No lease expires before this time. */
   #graceUntilMs = Number.NEGATIVE_INFINITY
   readonly #byStream = new Map<string, StreamTransactions>()
+  /** By stream, only for those that mirrors copy. */
+  readonly #commitCounts = new Map<string, number>()
   /** Whether all unfinished transactions are in memory. */
   #isLoaded = false
   /** The error from the last failed `load`. */
@@ -130,6 +134,7 @@ export class Transactions {
     this.#deadlines = new Deadlines(clock, (due) => void this.#expire(due))
     this.#settler = new TransactionSettler({
       ...dependencies,
+      onCommit: ({ scope, name }) => this.noteCommit({ scope, stream: name }),
       finish: (stream, transactions, state) => this.#finish(stream, transactions, state),
     })
   }
@@ -170,6 +175,18 @@ export class Transactions {
     if (!this.#isLoaded) return 0
     const unfinished = this.#byStream.get(scopedName(scope, stream))?.unfinished.keys() ?? []
     return [...unfinished].reduce((first, id) => Math.min(first, epochOfTransaction(id)), Infinity)
+  }
+
+  /** A number that changes with each commit. Undefined inside one. Call it under the stream's lock. */
+  countCommits({ scope, stream }: { scope: string; stream: string }): number | undefined {
+    const name = scopedName(scope, stream)
+    if (!this.#commitCounts.has(name)) this.#commitCounts.set(name, 0)
+    return this.#byStream.get(name)?.isInsideCommit ? undefined : this.#commitCounts.get(name)
+  }
+
+  noteCommit({ scope, stream }: { scope: string; stream: string }): void {
+    const count = this.#commitCounts.get(scopedName(scope, stream))
+    if (count !== undefined) this.#commitCounts.set(scopedName(scope, stream), count + 1)
   }
 
   /** Resumes the pending work of the loaded transactions in the background. */
@@ -429,6 +446,8 @@ export class Transactions {
 
   #requireCanBegin(name: { scope: string; stream: string }, record: StreamRecord): void {
     const stream = this.#byStream.get(scopedName(name.scope, name.stream))
+    if (record.mirror !== undefined)
+      throw rejection('read-only', readOnlyReason(record.mirror, 'accepts no transactions'))
     // Not `failed-precondition`: clients would retry that for a minute.
     if (record.state.kind === 'sealed')
       throw new ControllerError(

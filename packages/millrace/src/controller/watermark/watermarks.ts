@@ -7,6 +7,8 @@ import { inParallel, mapInParallel } from '../../base/queues.ts'
 import { pause } from '../../base/waiting.ts'
 import { knownState, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import { readOnlyReason } from '../stream/mirror.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { markStreamOf, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
@@ -85,6 +87,8 @@ export class Watermarks {
     const { streams, findScope, memory, volume } = this.#with
     const open = await findScope(name.scope)
     const found = await streams.describe(open, name)
+    if (found.mirror !== undefined)
+      throw rejection('read-only', readOnlyReason(found.mirror, 'has no writers'))
     const table = await this.#load()
     const incarnation = { scope: name.scope, stream: name.stream, firstNumber: firstNumber(found) }
     // Include the previous position, because a note may omit segments.
@@ -214,7 +218,7 @@ export class Watermarks {
     const writers = [...stream.writers.values()]
     const record = open && (await streams.read(open, stream.stream))
     if (open === undefined || marks === undefined || marks.state.kind === 'sealed') return writers
-    if (record === undefined || firstNumber(record) !== stream.firstNumber) return writers
+    if (record === undefined || firstNumber(record) !== stream.firstNumber || record.mirror) return writers
     const segment = segmentNameOfId(stream.scope, markStreamOf(stream.stream), currentSegments(marks)[0]!.id)
     if (stream.log?.segment !== segment) stream.log = await MarkLog.open(segments, segment)
     const { last } = stream.log

@@ -219,6 +219,8 @@ export const CALL_RIGHTS: CallRights = {
   getSchemaSettings: schemas('describe'),
   updateSchemaSettings: schemas('update'),
   describeStore: authenticated,
+  getMirrorRound: stream('read'),
+  holdForMirror: stream('read'),
   // A mirror acts with the credentials of its site.
   addSite: administration,
   listSites: administration,

@@ -58,6 +58,8 @@ export const REGISTRY_CALLS: Readonly<Record<RegistryRpcName, AdminCall>> = {
 
 export const MIRROR_CALLS: Readonly<Record<MirrorRpcName, AdminCall>> = {
   describeStore: { names: [] },
+  getMirrorRound: { names: ['scope', 'stream'] },
+  holdForMirror: { names: ['scope', 'stream', 'holder'] },
   addSite: { names: ['site', 'uri'], changes: true },
   listSites: { names: [] },
   removeSite: { names: ['site'], changes: true },

@@ -8,6 +8,7 @@ const CODES = [
   'quota-exceeded',
   'no-capacity',
   'unavailable',
+  'read-only',
 ] as const
 
 export type RejectionCode = (typeof CODES)[number]

@@ -1,0 +1,133 @@
+/** The source's side of a mirror: it takes cuts between commits, and holds retention back. */
+import { hash } from 'node:crypto'
+import { mapInParallel } from '../../base/queues.ts'
+import { anyOf, pause } from '../../base/waiting.ts'
+import { unlessMissing } from '../../client/wire/segment-calls.ts'
+import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
+import { SEGMENTS_MAX } from '../../protocol/limits.ts'
+import type { HoldRequest, MirrorSourceService, Round, RoundRequest } from '../../protocol/mirror-rounds.ts'
+import { scopedName, segmentName, type StreamName } from '../../protocol/names.ts'
+import { randomUuid, uuidHex } from '../../protocol/uuid.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
+import { cutOf } from '../stream/cut.ts'
+import {
+  currentEpoch,
+  findEpoch,
+  firstKnownEpoch,
+  firstNumber,
+  segmentsBetweenEpochs,
+} from '../stream/history.ts'
+import { headOf, type StreamRecord } from '../stream/lifecycle.ts'
+import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
+import type { MirrorParts } from './parts.ts'
+
+const WAIT_MS = 1000
+const POLL_MS_FIRST = 5
+const POLL_MS_MAX = 200
+/** A longer history takes several rounds. A staged round must also fit into the mirror's record. */
+const EPOCHS_MAX = 256
+const CREATED_MAX = 2000
+
+export class Rounds {
+  readonly #with: MirrorParts
+  readonly #run: string
+
+  constructor(parts: MirrorParts) {
+    this.#with = parts
+    this.#run = uuidHex(randomUuid(parts.host.random))
+  }
+
+  readonly calls: MirrorSourceService = {
+    getMirrorRound: (request, call) => this.#next(request, call),
+    holdForMirror: (request) => this.#hold(request),
+  }
+
+  async #next(request: StreamName & RoundRequest, call?: CallContext): Promise<{ round?: Round }> {
+    const { scope, stream, sinceEpoch = 0, unless } = request
+    const { host, scopes, streams, closing } = this.#with
+    if (!Number.isSafeInteger(sinceEpoch))
+      throw new ControllerError('invalid-argument', '`sinceEpoch` must be an integer')
+    const signal = anyOf(closing, call?.signal)
+    const endMs = host.clock.monotonicMs() + WAIT_MS
+    for (let delayMs = POLL_MS_FIRST; ; delayMs = Math.min(2 * delayMs, POLL_MS_MAX)) {
+      const open = await scopes.open(scope)
+      // Commits, scales and truncations take the same lock.
+      const round =
+        open &&
+        (await streams.hold(
+          open,
+          stream,
+          async (record) => record && this.#take({ scope, stream }, record, sinceEpoch),
+        ))
+      if (round === undefined) return {}
+      const isLate = host.clock.monotonicMs() >= endMs || signal.aborted
+      if (round !== 'committing' && (isLate || round.digest !== unless)) return { round }
+      if (isLate)
+        throw new ControllerError('unavailable', `A commit to ${scopedName(scope, stream)} is unfinished`)
+      await pause(host.clock, delayMs, signal)
+    }
+  }
+
+  async #take(name: StreamName, record: StreamRecord, sinceEpoch: number): Promise<Round | 'committing'> {
+    const { segments, transactions } = this.#with
+    const current = currentEpoch(record)
+    const first = Math.min(Math.max(sinceEpoch, firstKnownEpoch(record)), current)
+    const bound = Math.min(current, first + EPOCHS_MAX)
+    const near = [...segmentsBetweenEpochs(record, { first, last: bound })].toSorted(
+      (a, b) => a.epoch - b.epoch,
+    )
+    const excess = near.filter(({ epoch }) => epoch > first)[CREATED_MAX]
+    const last = excess === undefined ? bound : Math.max(excess.epoch - 1, first + 1)
+    const epochs = Array.from({ length: last - first + 1 }, (_, i) => findEpoch(record, first + i)!)
+    const head = [...cutOf(headOf(record))].map(([id, offset]) => [String(id), offset] as const)
+    const listed = near.filter(({ epoch }) => epoch <= last)
+    const measured = await mapInParallel(
+      listed,
+      CALL_CONCURRENCY,
+      async ({ id: _, sealedIn, ...segment }) => {
+        const state = await unlessMissing(segments.segmentState(segmentName({ ...name, ...segment })))
+        if (state === undefined && sealedIn === undefined)
+          throw new ControllerError('data-loss', `Segment ${segmentName({ ...name, ...segment })} is missing`)
+        return { ...segment, ...(state && { bytes: { start: state.startOffset, end: state.writeOffset } }) }
+      },
+    )
+    const commits = transactions.countCommits(name)
+    if (commits === undefined || record.mirror?.staged?.filled !== undefined) return 'committing'
+    const { scalingPolicy, tags, validate } = record.settings
+    const round: Round = {
+      createdAtMs: record.createdAtMs,
+      firstNumber: firstNumber(record),
+      term: record.term,
+      epochs,
+      segments: measured,
+      head,
+      isSealed: record.state.kind === 'sealed' && last === current,
+      isPartial: last < current || record.mirror?.isComplete === false,
+      run: this.#run,
+      commits: `${this.#run}/${commits}`,
+      settings: { scalingPolicy, tags, validate },
+    }
+    return { ...round, digest: hash('sha256', JSON.stringify(round), 'base64') }
+  }
+
+  async #hold({ scope, stream, holder, cut }: HoldRequest): Promise<object> {
+    const { scopes, streams } = this.#with
+    const isEntry = (entry: unknown): boolean =>
+      Array.isArray(entry) && /^\d{1,19}$/.test(String(entry[0])) && Number.isSafeInteger(entry[1])
+    const isCut = Array.isArray(cut) && cut.length <= SEGMENTS_MAX && cut.every(isEntry)
+    if (!/^[\w-]{1,64}$/.test(holder) || !(isCut || cut === 'head' || cut === 'none'))
+      throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and a cut')
+    const open = await scopes.open(scope)
+    if (open === undefined) return {}
+    const name = MIRROR_SUBSCRIBER + holder
+    await streams.subscribers(open, { stream }, async (subscribers, exists) => {
+      if (!exists) return
+      if (cut === 'none') return subscribers.remove(name)
+      const held = cut === 'head' ? undefined : new Map(cut.map(([id, offset]) => [BigInt(id), offset]))
+      await subscribers.set({ name, groupId: holder, generation: 0n, cut: held }, () =>
+        streams.requireForCut(scope),
+      )
+    })
+    return {}
+  }
+}
