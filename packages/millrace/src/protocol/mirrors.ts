@@ -53,6 +53,8 @@ export interface MirrorStatus {
   readonly lagMs?: number | undefined
   /** The time since the source last answered. Absent if it has not answered since the controller started. */
   readonly lastContactAgoMs?: number | undefined
+  /** The bytes that have arrived since the controller started. */
+  readonly copiedBytes?: number | undefined
 }
 
 /** The result of promoting one stream. */

@@ -240,7 +240,7 @@ export class Copiers {
 }
 
 /** A mirror begins with the first epoch that its source knows. */
-function beginningOf(round: Round): History & Partial<StreamRecord> {
+export function beginningOf(round: Round): History & Partial<StreamRecord> {
   const { firstNumber, createdAtMs, term } = round
   const first = round.epochs[0]!
   const segments = round.segments.filter(({ epoch }) => epoch <= first.epoch).map(newSegment)
