@@ -1,52 +1,82 @@
 /** Assembles the parts of mirroring, and answers its admin calls. */
+import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { MirrorService } from '../../protocol/mirrors.ts'
+import type { MirrorService, MirrorStatus } from '../../protocol/mirrors.ts'
 import { Copiers } from './copiers.ts'
 import { millraceSource } from './millrace-source.ts'
 import type { MirrorParts } from './parts.ts'
 import { Rounds } from './rounds.ts'
+import { type Rule, Rules } from './rules.ts'
+import { schemaHooks } from './schemas.ts'
+import { selectionCalls } from './selection.ts'
 import { Sites } from './sites.ts'
 
 export class Mirroring {
   readonly sites: Sites
   readonly copiers: Copiers
   readonly calls: MirrorService
+  readonly #rules: Rules
+  #resumed: Promise<void> | undefined
 
   constructor(parts: MirrorParts) {
     const sites = (this.sites = new Sites(parts))
     const copiers = (this.copiers = new Copiers({
       ...parts,
       sites,
-      hooks: [],
+      hooks: [schemaHooks(parts, sites)],
       sourceOf: ({ context }, name) => millraceSource(context, name, parts.storeId),
     }))
+    const create = ({ scope, table, site, groups }: Rule, stream: string): Promise<'created' | 'exists'> =>
+      copiers.create({ scope, table }, stream, { site, groups })
+    const rules = (this.#rules = new Rules({ ...parts, sites, create }))
+    const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
       ...new Rounds(parts).calls,
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),
       listSites: async () => ({ sites: await sites.list() }),
-      removeSite: async ({ site }) => ({ wasRemoved: await sites.remove(site) }),
-      async createMirror({ scope, stream, from: site, groups = true }) {
-        await parts.scopes.create(scope)
-        const outcome = await copiers.create((await parts.scopes.open(scope))!, stream!, { site, groups })
-        return { created: outcome === 'created' }
+      removeSite: async ({ site }) => {
+        const user = (await mirrors()).find((one) => one.site === site)?.name
+        const scope = (await rules.all()).find((rule) => rule.site === site)?.scope
+        if (user === undefined && scope === undefined) return { wasRemoved: await sites.remove(site) }
+        const mirror = user === undefined ? `A mirror in scope ${scope}` : `The mirror ${user}`
+        throw rejection('conflict', `${mirror} uses site ${site}. Promote or delete it first`)
       },
-      listMirrors: async () => ({ mirrors: copiers.statuses() }),
-      promoteMirror: unsupported,
-      rejoinMirror: unsupported,
-      async deleteMirror({ scope, stream }) {
-        const open = await parts.scopes.open(scope)
-        return { streams: open && (await copiers.delete(open, stream!)) ? [`${scope}/${stream}`] : [] }
-      },
+      ...selectionCalls({
+        ...parts,
+        sites,
+        rules,
+        mirrors,
+        create,
+        promote: unsupported,
+        rejoin: unsupported,
+        delete: (open, stream) => copiers.delete(open, stream),
+      }),
     }
   }
 
-  async resume(): Promise<void> {
-    await this.copiers.resume()
+  /** Of all mirrors, also those that wait for their source. Sorted by name. */
+  statuses(): MirrorStatus[] {
+    const running = this.copiers.statuses()
+    const names = new Set(running.map(({ name }) => name))
+    const waiting = this.#rules.statuses().filter(({ name }) => !names.has(name))
+    return [...running, ...waiting].sort((one, other) => (one.name < other.name ? -1 : 1))
+  }
+
+  /** Continues the mirrors and rules of an earlier controller. After a failure, the next call tries again. */
+  resume(): Promise<void> {
+    return (this.#resumed ??= Promise.all([this.copiers.resume(), this.#rules.resume()]).then(
+      () => undefined,
+      (error: unknown) => {
+        this.#resumed = undefined
+        throw error
+      },
+    ))
   }
 
   /** Call after `closing` has aborted. */
   async close(): Promise<void> {
+    await this.#rules.close()
     await this.copiers.close()
     await this.sites.close()
   }

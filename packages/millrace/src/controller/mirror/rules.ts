@@ -32,7 +32,7 @@ interface Running {
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
-  create(open: ScopeTable, stream: string, rule: Rule): Promise<unknown>
+  create(rule: Rule, stream: string): Promise<unknown>
 }
 
 const KEY = { table: SITES_TABLE, key: 'rules' }
@@ -122,9 +122,7 @@ export class Rules {
       const record = await this.#with.streams.peek(rule, stream)
       // A stream with a term was promoted here.
       if (record?.mirror !== undefined || record?.term !== undefined || signal?.aborted === true) return
-      await this.#with
-        .create(rule, stream, rule)
-        .catch((error: unknown) => failed.set(stream, reasonOf(error)))
+      await this.#with.create(rule, stream).catch((error: unknown) => failed.set(stream, reasonOf(error)))
     })
     return failed
   }

@@ -15,9 +15,9 @@ import type { Sites } from './sites.ts'
 interface Parts extends MirrorParts {
   readonly sites: Sites
   readonly rules: Rules
-  /** Of all mirrors, also the waiting ones. */
-  statuses(): readonly MirrorStatus[]
-  create(open: ScopeTable, stream: string, rule: Rule): Promise<'created' | 'exists'>
+  /** Sorted by name. */
+  mirrors(): Promise<readonly MirrorStatus[]>
+  create(rule: Rule, stream: string): Promise<'created' | 'exists'>
   promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promotion>
   rejoin(open: ScopeTable, stream: string, options: { from: string | undefined }): Promise<Rejoining>
   delete(open: ScopeTable, stream: string): Promise<unknown>
@@ -77,9 +77,9 @@ export function selectionCalls(parts: Parts): Calls {
       await sites.connect(site)
       const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name)
       await scopes.create(scope)
-      const rule = { ...(await resolve({ scope })).open, stream, kind, site, groups: groups !== false }
+      const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: groups !== false }
       if (kind === 'stream' && wait !== true)
-        return { created: (await parts.create(rule, stream!, rule)) === 'created' }
+        return { created: (await parts.create(rule, stream!)) === 'created' }
       const before = await rules.find(rule)
       if (before !== undefined && before.site !== site)
         throw rejection('conflict', `${show(name)} is already mirrored from site ${before.site}`)
@@ -106,7 +106,7 @@ export function selectionCalls(parts: Parts): Calls {
       const open = scope === undefined || stream === undefined ? undefined : await scopes.open(scope)
       const set = open && (await setsOf(names, open)).get(stream!)
       const members = set && (await membersOf(streams, open, set)).map((one) => one.stream)
-      const mirrors = parts.statuses().filter((status) => {
+      const mirrors = (await parts.mirrors()).filter((status) => {
         const { scope: within, name } = parseScopedName(status.name)
         // A member that does not exist yet has no tags.
         const isAwaited =
@@ -117,7 +117,7 @@ export function selectionCalls(parts: Parts): Calls {
         const isVisible = call?.identity === undefined || call.identity.permissionOn(resource) !== undefined
         return (scope ?? within) === within && isNamed && isVisible
       })
-      return { mirrors: mirrors.sort((one, other) => (one.name < other.name ? -1 : 1)) }
+      return { mirrors }
     },
 
     async promoteMirror({ force, ...name }) {
