@@ -94,6 +94,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: KAFKA_PEERS,
     steps: [[KAFKA, '--cluster']],
   },
+  sites: {
+    about: "a migration from Pravega's server, fail-over and active-active, with Java clients and cut links",
+    peers: ['pravega-java', 'pravega-server'],
+    steps: [['interop/sites/run.ts']],
+  },
   rest: {
     about: "the same requests to the REST APIs of Pravega's server and of Millrace",
     peers: ['pravega-server'],

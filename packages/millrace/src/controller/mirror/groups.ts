@@ -5,7 +5,6 @@
  * Once a reader has joined at the mirror, the group is left alone, until the term has risen and readers have used the group
  * at the source. That is how a group continues after a fail-back.
  */
-import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../base/host.ts'
 import { inParallel, type KeyedQueue, mapInParallel } from '../../base/queues.ts'
 import { fromMessage, newGroupConfig, startOf, toMessage } from '../../client/group/state/configuration.ts'
@@ -13,7 +12,7 @@ import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { type SegmentCalls, unlessMissing, type Wait } from '../../client/wire/segment-calls.ts'
 import { GroupRetention } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
-import { shareKeys } from '../../protocol/key-range.ts'
+import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'
 import {
   groupOfStream,
   groupStreamOf,
@@ -23,7 +22,8 @@ import {
   type StreamName,
   streamOfSegment,
 } from '../../protocol/names.ts'
-import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
+import { encodeGroupChange } from '../../protocol/reader-group/group-changes.ts'
+import { encodeGroupConfig, type GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { CompactGroup } from '../../protocol/reader-group/group-updates.ts'
 import { showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
@@ -58,7 +58,11 @@ interface Group extends GroupSnapshot {
 }
 
 /** A group's position in one stream. */
-type Part = Pick<CompactGroup, 'unassigned' | 'future' | 'ranges'>
+interface Part {
+  readonly unassigned: Map<string, number>
+  readonly future: CompactGroup['future']
+  readonly ranges: Map<string, KeyRange | undefined>
+}
 
 export class GroupCopier {
   readonly #local: GroupTarget
@@ -135,7 +139,7 @@ export class GroupCopier {
     else {
       const wanted = { ...config, generation: local.config.generation }
       // Readers that are still online notice a new generation, as after a reset.
-      if (local.isUsed || !isDeepStrictEqual(wanted, local.config))
+      if (local.isUsed || !encodeGroupConfig(wanted).equals(encodeGroupConfig(local.config)))
         await controller.updateReaderGroup(toMessage(name, wanted))
     }
     local = await fetchGroup(this.#local, name, copy)
@@ -152,7 +156,7 @@ export class GroupCopier {
       endSegments: new Map([...source.state.endSegments].filter(([one]) => streams.has(streamOfSegment(one)))),
     }
     const isCurrent = !local.isUsed && local.copiedTerm === term
-    if (isCurrent && isDeepStrictEqual(local.state?.compact(), new GroupState(init).compact())) return true
+    if (isCurrent && local.state !== undefined && bytesOf(local.state.compact()).equals(bytesOf(init))) return true
     if (!(await writeGroup(segments, local, { init, term }))) return false
     await this.#release(name, local.config, unassigned)
     return true
@@ -250,16 +254,18 @@ function mayReplace(local: Group, source: Group, term: number): boolean {
   return local.state === undefined || (source.isUsed && (!local.isUsed || term > (local.copiedTerm ?? 0)))
 }
 
+function bytesOf(init: CompactGroup): Buffer {
+  return encodeGroupChange({ kind: 'init', init })
+}
+
 /** Where readers would continue if all of them failed now. */
-function partOf(state: GroupState, stream: string): { [K in keyof Part]: Map<string, ValueOf<Part[K]>> } {
+function partOf(state: GroupState, stream: string): Part {
   const unassigned = new Map(state.positions().get(stream))
   const waiting = [...state.future].filter(([segment]) => streamOfSegment(segment) === stream)
   const future = new Map(waiting.map(([segment, ids]) => [segment, [...ids]]))
   const ranges = new Map([...unassigned.keys(), ...future.keys()].map((one) => [one, state.rangeOf(one)]))
   return { unassigned, future, ranges }
 }
-
-type ValueOf<M> = M extends ReadonlyMap<string, infer V> ? V : never
 
 /** No call lists groups, but each has a stream for its state, and the listing of streams includes those. */
 async function listGroups(controller: ControllerService, scope: string, { signal }: Wait): Promise<string[]> {
