@@ -246,7 +246,9 @@ async function choosePorts(): Promise<Ports> {
 export async function untilWorking(
   ports: Pick<Ports, 'controllerRest'>,
   children: readonly Child[],
+  authorization?: string,
 ): Promise<void> {
+  const login = authorization === undefined ? {} : { authorization }
   const scopes = `http://${LOCAL}:${ports.controllerRest}/v1/scopes`
   const scopeName = 'probe'
   const deadline = performance.now() + START_MS_MAX
@@ -255,11 +257,11 @@ export async function untilWorking(
     if (dead !== undefined) throw dead.failure('has ended')
     const answer = await fetch(scopes, {
       method: 'POST',
-      headers: { 'content-type': 'application/json' },
+      headers: { 'content-type': 'application/json', ...login },
       body: JSON.stringify({ scopeName }),
     }).catch(() => undefined)
     if (answer?.status === 201 || answer?.status === 409) {
-      await fetch(`${scopes}/${scopeName}`, { method: 'DELETE' })
+      await fetch(`${scopes}/${scopeName}`, { method: 'DELETE', headers: login })
       return
     }
     await setTimeout(POLL_MS)

@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { jvm, settings, untilWorking } from '../../bench/servers/pravega.ts'
 import { LOCAL, writeLines } from '../../bench/servers/target.ts'
+import { basic, pravegaHash } from '../../packages/millrace/src/testing/harness/users.ts'
 import { Child } from '../child.ts'
 import { freePorts } from '../server.ts'
 
@@ -11,9 +12,9 @@ export interface Running {
   readonly http: string
 }
 
-/** Resolves when a scope can be created. */
-export async function startStandalone(directory: string): Promise<Running> {
-  const [controller = 0, controllerRest = 0, store = 0, storeRest = 0, zooKeeper = 0, admin = 0] =
+/** Resolves when a scope can be created. With `admin`, clients must log in. */
+export async function startStandalone(directory: string, admin?: { user: string; password: string }): Promise<Running> {
+  const [controller = 0, controllerRest = 0, store = 0, storeRest = 0, zooKeeper = 0, gateway = 0] =
     await freePorts(6)
   const options = settings({
     // The server does not start without this file, which may be empty.
@@ -22,11 +23,19 @@ export async function startStandalone(directory: string): Promise<Running> {
     'singlenode.controller.rest.port': controllerRest,
     'singlenode.segmentStore.port': store,
     'singlenode.zk.port': zooKeeper,
-    'singlenode.admin.gateway.port': admin,
-    'pravegaservice.admin.gateway.port': admin,
+    'singlenode.admin.gateway.port': gateway,
+    'pravegaservice.admin.gateway.port': gateway,
     'pravegaservice.rest.listener.port': storeRest,
     'pravegaservice.service.published.host.nameOrIp': LOCAL,
     'pravegaservice.service.listener.host.nameOrIp': LOCAL,
+    ...(admin && {
+      'singlenode.security.auth.enable': 'true',
+      'singlenode.security.auth.credentials.username': admin.user,
+      'singlenode.security.auth.credentials.pwd': admin.password,
+      'singlenode.security.auth.pwdAuthHandler.accountsDb.location': writeLines(join(directory, 'passwd'), [
+        `${admin.user}:${pravegaHash(admin.password)}:prn::*,READ_UPDATE;`,
+      ]),
+    }),
   })
   const args = jvm(directory, {
     options: ['-Xmx2g', '-XX:TieredStopAtLevel=1', ...options],
@@ -34,6 +43,6 @@ export async function startStandalone(directory: string): Promise<Running> {
     args: [],
   })
   const child = new Child({ name: 'Pravega', command: 'java', args, cwd: directory })
-  await untilWorking({ controllerRest }, [child])
+  await untilWorking({ controllerRest }, [child], admin && basic(admin.user, admin.password))
   return { child, controller: `tcp://${LOCAL}:${controller}`, http: `http://${LOCAL}:${controllerRest}` }
 }

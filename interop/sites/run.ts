@@ -10,7 +10,7 @@ import { needJava } from '../java.ts'
 import { sizedStream } from '../numbered.ts'
 import { startStandalone } from '../rest/standalone.ts'
 import { withDirectory } from '../server.ts'
-import { assertInOrder, nameOf, readAll, Scene, STREAM, until, untilFollowing } from './scene.ts'
+import { assertInOrder, groupsOf, nameOf, readAll, Scene, STREAM, until, untilFollowing } from './scene.ts'
 
 const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   'fail-back: a Java group continues at each site after a planned promotion': failBack,
@@ -70,9 +70,9 @@ async function migration(scene: Scene): Promise<void> {
   await scene.commit(other, () => orders.scale(4))
   const read = await other.events('read', 'shop', 'team', 'before', 1500)
   const copy = sizedStream(millrace.store, STREAM)
-  await until('the groups are copied', async () => (await Array.fromAsync(copy.groups())).length === 2)
+  await until('the groups are copied', async () => (await groupsOf(millrace.store)).length === 2)
   const holds = async (): Promise<number> =>
-    (await Array.fromAsync(old.groups('shop'))).filter(({ name }) => name.includes('mirror-')).length
+    (await groupsOf(old)).filter((name) => name.startsWith('mirror-')).length
   await until("the mirror holds Pravega's retention back", async () => (await holds()) === 1)
   await millrace.kill()
   await millrace.start()
@@ -83,7 +83,7 @@ async function migration(scene: Scene): Promise<void> {
   console.log(`     the promotion took ${Math.round(performance.now() - began)} ms`)
   assert.equal(promotion?.source, 'sealed')
   await assert.rejects(writing, /sealed/i)
-  assert.equal(await holds(), 0)
+  await until('the hold has ended', async () => (await holds()) === 0)
   const pointers = async (stream: typeof orders): Promise<string[]> =>
     (await Array.fromAsync(stream.read({ until: 'tail' }), (event) => String(event.pointer))).toSorted()
   assert.deepEqual(await pointers(copy), await pointers(orders))

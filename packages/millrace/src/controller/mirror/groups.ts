@@ -5,7 +5,6 @@
  * Once a reader has joined at the mirror, the group is left alone, until the term has risen and readers have used the group
  * at the source. That is how a group continues after a fail-back.
  */
-import type { Clock } from '../../base/host.ts'
 import { inParallel, type KeyedQueue, mapInParallel } from '../../base/queues.ts'
 import { fromMessage, newGroupConfig, startOf, toMessage } from '../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
@@ -31,15 +30,12 @@ import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import { emptyState } from '../sets/group-log.ts'
 import { type GroupSnapshot, readGroup, writeGroup } from './group-log.ts'
 
-const INTERVAL_MS = 5000
-
-export interface Side {
+interface Side {
   readonly controller: ControllerService
   readonly segments: SegmentCalls
 }
 
 export interface GroupTarget extends Side {
-  readonly clock: Clock
   readonly queue: KeyedQueue
   /** The term of a local `scope/stream` that is a mirror or was promoted. Undefined for all others. */
   termOf(stream: string): Promise<number | undefined>
@@ -69,14 +65,17 @@ export class GroupCopier {
   readonly #metadata: StreamMetadata
   /** Positions that were ahead of the data. Under load, fresh ones always are, so these are tried first. */
   readonly #waiting = new Map<string, Group>()
-  #dueMs = 0
 
   constructor(local: GroupTarget, name: StreamName) {
     this.#local = local
     this.#metadata = new StreamMetadata(local.controller, name)
   }
 
-  /** Asks the source at most every 5 s, unless the copy is final. A group that fails does not hold up the others. */
+  get isWaiting(): boolean {
+    return this.#waiting.size > 0
+  }
+
+  /** A group that fails does not hold up the others. */
   async copy(copy: GroupCopy): Promise<void> {
     const { source, groups, isFinal = false } = copy
     const { scope } = this.#metadata.info
@@ -84,9 +83,6 @@ export class GroupCopier {
       this.#waiting.delete(name)
       if (!isFinal) await this.#store(name, group, copy)
     }
-    const nowMs = this.#local.clock.monotonicMs()
-    if (nowMs < this.#dueMs && !isFinal) return
-    this.#dueMs = nowMs + INTERVAL_MS
     const names = groups === true ? await listGroups(source.controller, scope, copy) : groups
     const failures: unknown[] = []
     await inParallel([...names], CALL_CONCURRENCY, async (given) => {

@@ -20,7 +20,7 @@ import {
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { Round, RoundEpoch, RoundRequest } from '../../protocol/mirror-rounds.ts'
 import { scopedName, splitSegmentId, type StreamName } from '../../protocol/names.ts'
-import { randomUuid } from '../../protocol/uuid.ts'
+import { randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { cutOf, frontierOf } from '../stream/cut.ts'
 import { type MirrorSource, SourceLost } from './source.ts'
@@ -34,7 +34,18 @@ export interface PravegaSite {
   readonly segments: SegmentCalls
 }
 
-export class PravegaSource implements MirrorSource {
+const sources = new WeakMap<PravegaSite, Map<string, PravegaSource>>()
+
+/** A source remembers what rarely changes, so a connection has one for each stream. `holder` is this store's id. */
+export function pravegaSourceOf(site: PravegaSite, name: StreamName, holder: string): MirrorSource {
+  const known = sources.get(site) ?? new Map<string, PravegaSource>()
+  const key = scopedName(name.scope, name.stream)
+  const source = known.get(key) ?? new PravegaSource(site, name, holder)
+  sources.set(site, known.set(key, source))
+  return source
+}
+
+class PravegaSource implements MirrorSource {
   readonly segments: SegmentCalls
   readonly #host: Host
   readonly #controller: ControllerService
@@ -45,7 +56,6 @@ export class PravegaSource implements MirrorSource {
   #config: StreamConfig | undefined
   #head: { readonly listed: string; readonly cut: CutMap } | undefined
 
-  /** `holder` is the id of the mirror's store. */
   constructor({ host, controller, segments }: PravegaSite, name: StreamName, holder: string) {
     this.segments = segments
     this.#host = host
@@ -64,25 +74,31 @@ export class PravegaSource implements MirrorSource {
       }
     } catch (error) {
       if (!isNotFound(error)) throw error
-      throw new SourceLost('deleted', `Pravega has no stream ${this.#metadata.stream}.`)
+      throw new SourceLost('deleted', 'was deleted')
     }
   }
 
   async hold(cut: CutMap | 'head' | 'none', { signal }: Wait): Promise<void> {
     const { info, stream } = this.#metadata
-    const { retentionPolicy } = (this.#config = await this.#metadata.config({ signal }))
-    if ((retentionPolicy?.retentionType ?? RetentionType.UNKNOWN) === RetentionType.UNKNOWN) return
+    if (cut !== 'none') {
+      const { retentionPolicy } = (this.#config = await this.#metadata.config({ signal }))
+      if ((retentionPolicy?.retentionType ?? RetentionType.UNKNOWN) === RetentionType.UNKNOWN) return
+    }
     const subscriber = scopedName(info.scope, this.#group)
+    const group = { scope: info.scope, readerGroup: this.#group, readerGroupId: showUuid(UUID_ZERO), generation: 0n }
+    if (cut === 'none') {
+      this.#subscription = undefined
+      const { config } = await this.#controller.getReaderGroupConfig(group, { signal })
+      if (config?.readerGroupName === this.#group)
+        await this.#controller.deleteReaderGroup({ ...group, readerGroupId: config.readerGroupId }, { signal })
+      return
+    }
     const wanted = newGroupConfig(stream, { keeps: 'unreleased' }, randomUuid(this.#host.random))
     // If the group exists, the response has its id.
     this.#subscription ??= (await this.#controller.createReaderGroup(toMessage(subscriber, wanted), { signal })).config
     if (this.#subscription === undefined) throw new Error(`Pravega did not create the reader group ${subscriber}`)
     const { readerGroupId, generation } = this.#subscription
-    if (cut === 'none') {
-      this.#subscription = undefined
-      const group = { scope: info.scope, readerGroup: this.#group, readerGroupId, generation }
-      await this.#controller.deleteReaderGroup(group, { signal })
-    } else if (cut !== 'head') {
+    if (cut !== 'head') {
       const request = { subscriber, readerGroupId, generation, streamCut: { streamInfo: info, cut } }
       await this.#controller.updateSubscriberStreamCut(request, { signal })
     }
@@ -107,7 +123,7 @@ export class PravegaSource implements MirrorSource {
     for (let epoch = from; epoch <= last && epochs.length < EPOCHS_PER_ROUND; epoch++) {
       const found = epoch === last ? current : await metadata.ofEpoch(epoch, wait).catch(noneIfNotFound)
       if (found.length === 0) break
-      epochs.push({ epoch, startedAtMs: this.#host.clock.nowMs(), cause: causeOf(epoch, found, all) })
+      epochs.push({ epoch, startedAtMs: this.#host.clock.now(), cause: causeOf(epoch, found, all) })
       for (const segment of found) all.set(segment.id, segment)
     }
     const segments = await mapInParallel([...all.values()], CALL_CONCURRENCY, async ({ id, name, low, high }) => {
@@ -115,14 +131,14 @@ export class PravegaSource implements MirrorSource {
       const bytes = state && { start: state.startOffset, end: state.writeOffset }
       return { ...splitSegmentId(id), low, high, bytes }
     })
+    const isPartial = epochs.length === EPOCHS_PER_ROUND
     return {
       firstNumber: first.reduce((least, { id }) => Math.min(least, splitSegmentId(id).number), Infinity),
       epochs,
       segments,
       head: [...(await this.#withoutWaiting(head, wait))].map(([id, offset]) => [String(id), offset]),
-      // A promotion seals the source, and the mirror must stay open.
-      isSealed: false,
-      isPartial: epochs.length === EPOCHS_PER_ROUND,
+      isSealed: current.length === 0 && !isPartial,
+      isPartial,
       settings: { scalingPolicy, tags: tags?.tag ?? [] },
     }
   }
