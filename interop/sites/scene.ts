@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
+import { contextOf } from '../../packages/millrace/src/client/store.ts'
+import { listGroups } from '../../packages/millrace/src/controller/mirror/groups.ts'
 import { startJava } from '../java.ts'
 import { type NumberedEvent, sizedStream } from '../numbered.ts'
 import { Peer } from '../peer.ts'
@@ -141,6 +143,11 @@ export async function readAll(store: Store, name = STREAM): Promise<NumberedEven
   const events: NumberedEvent[] = []
   for await (const { value } of sizedStream(store, name).read({ until: 'tail' })) events.push(value)
   return events
+}
+
+/** The names of the reader groups in the scope `shop`, on either server. */
+export async function groupsOf(store: Store): Promise<string[]> {
+  return listGroups(contextOf(store).controller, 'shop', {})
 }
 
 export async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {

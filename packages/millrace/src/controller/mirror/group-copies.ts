@@ -1,6 +1,7 @@
 /** Runs the copying of reader groups for each mirror: periodically, and a last time at a planned promotion. */
 import { anyOf, orAborted } from '../../base/waiting.ts'
-import { parseScopedName } from '../../protocol/names.ts'
+import { parseScopedName, scopedName } from '../../protocol/names.ts'
+import { membersOf, setsOf } from '../sets/members.ts'
 import type { CopierHooks, CopyContext } from './copier.ts'
 import { GroupCopier, type GroupTarget } from './groups.ts'
 import type { MirrorParts } from './parts.ts'
@@ -40,7 +41,7 @@ export class GroupCopies implements CopierHooks {
   }
 
   #target(): GroupTarget {
-    const { scopes, streams, segments, queue, service } = this.#with
+    const { scopes, streams, names, segments, queue, service } = this.#with
     return {
       controller: service(),
       segments,
@@ -50,6 +51,12 @@ export class GroupCopies implements CopierHooks {
         const open = await scopes.open(scope)
         const record = open && (await streams.peek(open, name))
         return record?.term ?? (record?.mirror && 0)
+      },
+      async membersOf(set) {
+        const { scope, name } = parseScopedName(set)
+        const open = await scopes.open(scope)
+        const found = open && (await setsOf(names, open)).get(name)
+        return open && found && (await membersOf(streams, open, found)).map(({ stream }) => scopedName(scope, stream))
       },
     }
   }

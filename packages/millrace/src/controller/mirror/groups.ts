@@ -39,6 +39,8 @@ export interface GroupTarget extends Side {
   readonly queue: KeyedQueue
   /** The term of a local `scope/stream` that is a mirror or was promoted. Undefined for all others. */
   termOf(stream: string): Promise<number | undefined>
+  /** The members of a local `scope/set`, as `scope/stream`. Undefined if there is no such set. */
+  membersOf(set: string): Promise<readonly string[] | undefined>
 }
 
 export interface GroupCopy extends Wait {
@@ -166,11 +168,10 @@ export class GroupCopier {
     const names = new Set<string>()
     const terms = new Map<string, number>()
     for (const name of config.startingStreamCuts.keys()) {
-      const metadata = this.#metadata.of(name)
-      const found = await unlessNotFound(this.#local.controller.describeName(metadata.info))
-      if (found?.kind !== 'set') continue
+      const members = await this.#local.membersOf(name)
+      if (members === undefined) continue
       names.add(name)
-      for (const member of (await metadata.heads()).keys())
+      for (const member of members)
         terms.set(member, (await this.#local.termOf(member)) ?? 0)
     }
     for (const stream of [...config.startingStreamCuts.keys(), ...state.positions().keys()]) {
@@ -264,7 +265,7 @@ function partOf(state: GroupState, stream: string): Part {
 }
 
 /** No call lists groups, but each has a stream for its state, and the listing of streams includes those. */
-async function listGroups(controller: ControllerService, scope: string, { signal }: Wait): Promise<string[]> {
+export async function listGroups(controller: ControllerService, scope: string, { signal }: Wait): Promise<string[]> {
   const groups: string[] = []
   let continuationToken = { token: '' }
   for (;;) {
