@@ -23,7 +23,12 @@ export interface LinkProxy {
   close(): Promise<void>
 }
 
-export async function startProxy({ target = 0, roundTripMs = 0, host = '127.0.0.1', port = 0 } = {}): Promise<LinkProxy> {
+export async function startProxy({
+  target = 0,
+  roundTripMs = 0,
+  host = '127.0.0.1',
+  port = 0,
+} = {}): Promise<LinkProxy> {
   /** Each socket, with the function that passes on what it has received. */
   const sockets = new Map<Socket, () => void>()
   let state: 'up' | 'reset' | 'silent' = 'up'

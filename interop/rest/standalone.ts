@@ -13,7 +13,10 @@ export interface Running {
 }
 
 /** Resolves when a scope can be created. With `admin`, clients must log in. */
-export async function startStandalone(directory: string, admin?: { user: string; password: string }): Promise<Running> {
+export async function startStandalone(
+  directory: string,
+  admin?: { user: string; password: string },
+): Promise<Running> {
   const [controller = 0, controllerRest = 0, store = 0, storeRest = 0, zooKeeper = 0, gateway = 0] =
     await freePorts(6)
   const options = settings({

@@ -43,7 +43,10 @@ async function failBack(scene: Scene): Promise<void> {
 
 async function migration(scene: Scene): Promise<void> {
   const credentials = { user: 'mover', password: 'secret' }
-  const [pravega, millrace] = await Promise.all([startStandalone(scene.directory, credentials), scene.site('new')])
+  const [pravega, millrace] = await Promise.all([
+    startStandalone(scene.directory, credentials),
+    scene.site('new'),
+  ])
   await using _ = { [Symbol.asyncDispose]: () => pravega.child.kill() }
   await using old = await connect(pravega.controller, { credentials })
   const start = () => scene.java(pravega.controller, 'mover:secret')
@@ -174,7 +177,10 @@ async function activeActive(scene: Scene): Promise<void> {
     heal()
   }
   assert.equal(scene.acked.size, total)
-  for (const events of [...(await reading), ...(await Promise.all(sites.map(({ store }) => readAll(store))))]) {
+  for (const events of [
+    ...(await reading),
+    ...(await Promise.all(sites.map(({ store }) => readAll(store)))),
+  ]) {
     scene.assertOnce(events)
     assertInOrder(events)
   }
@@ -182,7 +188,9 @@ async function activeActive(scene: Scene): Promise<void> {
 
 endOnSignals()
 const wanted = process.argv.slice(2)
-const chosen = Object.entries(CASES).filter(([name]) => wanted.length === 0 || wanted.some((one) => name.includes(one)))
+const chosen = Object.entries(CASES).filter(
+  ([name]) => wanted.length === 0 || wanted.some((one) => name.includes(one)),
+)
 assert.notEqual(chosen.length, 0, `No case has such a name. The cases:\n${Object.keys(CASES).join('\n')}`)
 await needJava()
 for (const [name, run] of chosen) {

@@ -71,7 +71,9 @@ export class Scene implements AsyncDisposable {
 
   /** Cuts both directions. Returns a function that restores them. */
   cut(one: Site, other: Site, how: 'reset' | 'silent'): () => void {
-    const proxies = [`${one.name} ${other.name}`, `${other.name} ${one.name}`].flatMap((key) => this.#links.get(key)!)
+    const proxies = [`${one.name} ${other.name}`, `${other.name} ${one.name}`].flatMap(
+      (key) => this.#links.get(key)!,
+    )
     for (const proxy of proxies) proxy.cut(how)
     return () => proxies.forEach((proxy) => proxy.heal())
   }
@@ -117,7 +119,11 @@ export class Scene implements AsyncDisposable {
   assertOnce(events: readonly NumberedEvent[]): void {
     const names = new Set(events.map(nameOf))
     assert.equal(events.length - names.size, 0, 'events that occur twice')
-    assert.deepEqual([...this.acked.difference(names)].slice(0, 10), [], 'acknowledged events that are missing')
+    assert.deepEqual(
+      [...this.acked.difference(names)].slice(0, 10),
+      [],
+      'acknowledged events that are missing',
+    )
   }
 
   [Symbol.asyncDispose](): Promise<void> {

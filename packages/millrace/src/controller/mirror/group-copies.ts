@@ -22,7 +22,10 @@ export class GroupCopies implements CopierHooks {
   }
 
   /** With `isFinal`, the source must accept no more writes, and the mirror must have all its events. */
-  async copy({ name, record, connection, signal }: CopyContext, { isFinal }: { isFinal: boolean }): Promise<void> {
+  async copy(
+    { name, record, connection, signal }: CopyContext,
+    { isFinal }: { isFinal: boolean },
+  ): Promise<void> {
     const { groups, site } = record.mirror
     if (groups === false) return
     const key = `${site} ${name.scope}/${name.stream} ${record.term}`
@@ -30,7 +33,9 @@ export class GroupCopies implements CopierHooks {
     this.#waiting.delete(key)
     const late = new AbortController()
     const reason = `The reader groups of site ${site} were not copied within ${COPY_MS_MAX / 1000} s`
-    const timer = this.#with.host.clock.setTimer(COPY_MS_MAX, () => late.abort(new Error(reason)), { weak: true })
+    const timer = this.#with.host.clock.setTimer(COPY_MS_MAX, () => late.abort(new Error(reason)), {
+      weak: true,
+    })
     const limit = anyOf(signal, late.signal)
     try {
       await orAborted(copier.copy({ source: connection.context, groups, isFinal, signal: limit }), limit)
@@ -56,7 +61,11 @@ export class GroupCopies implements CopierHooks {
         const { scope, name } = parseScopedName(set)
         const open = await scopes.open(scope)
         const found = open && (await setsOf(names, open)).get(name)
-        return open && found && (await membersOf(streams, open, found)).map(({ stream }) => scopedName(scope, stream))
+        return (
+          open &&
+          found &&
+          (await membersOf(streams, open, found)).map(({ stream }) => scopedName(scope, stream))
+        )
       },
     }
   }

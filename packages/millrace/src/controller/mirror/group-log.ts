@@ -67,6 +67,7 @@ export async function writeGroup(
   // In this order, a crash in between never makes the group look used.
   await set(COPIED_AT, end, copiedAt)
   if (copiedTerm !== term) await set(COPIED_TERM, term, copiedTerm)
-  if ((await set(MARK, end, mark)) && mark !== undefined) await segments.truncateSegment(segment, Number(mark))
+  if ((await set(MARK, end, mark)) && mark !== undefined)
+    await segments.truncateSegment(segment, Number(mark))
   return true
 }

@@ -103,7 +103,8 @@ export class GroupCopier {
   #store(name: string, source: Group, copy: GroupCopy): Promise<void> {
     // The mirrors of a group's streams take turns.
     return this.#local.queue.run(`copy group ${name}`, async () => {
-      for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) if (await this.#try(name, source, copy)) return
+      for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++)
+        if (await this.#try(name, source, copy)) return
     })
   }
 
@@ -151,10 +152,13 @@ export class GroupCopier {
       lastRead: unassigned,
       future: new Map(parts.flatMap((part) => [...part.future])),
       ranges: new Map(parts.flatMap((part) => [...part.ranges])),
-      endSegments: new Map([...source.state.endSegments].filter(([one]) => streams.has(streamOfSegment(one)))),
+      endSegments: new Map(
+        [...source.state.endSegments].filter(([one]) => streams.has(streamOfSegment(one))),
+      ),
     }
     const isCurrent = !local.isUsed && local.copiedTerm === term
-    if (isCurrent && local.state !== undefined && bytesOf(local.state.compact()).equals(bytesOf(init))) return true
+    if (isCurrent && local.state !== undefined && bytesOf(local.state.compact()).equals(bytesOf(init)))
+      return true
     if (!(await writeGroup(segments, local, { init, term }))) return false
     await this.#release(name, local.config, unassigned)
     return true
@@ -171,8 +175,7 @@ export class GroupCopier {
       const members = await this.#local.membersOf(name)
       if (members === undefined) continue
       names.add(name)
-      for (const member of members)
-        terms.set(member, (await this.#local.termOf(member)) ?? 0)
+      for (const member of members) terms.set(member, (await this.#local.termOf(member)) ?? 0)
     }
     for (const stream of [...config.startingStreamCuts.keys(), ...state.positions().keys()]) {
       const term = terms.has(stream) ? undefined : await this.#local.termOf(stream)
@@ -265,7 +268,11 @@ function partOf(state: GroupState, stream: string): Part {
 }
 
 /** No call lists groups, but each has a stream for its state, and the listing of streams includes those. */
-export async function listGroups(controller: ControllerService, scope: string, { signal }: Wait): Promise<string[]> {
+export async function listGroups(
+  controller: ControllerService,
+  scope: string,
+  { signal }: Wait,
+): Promise<string[]> {
   const groups: string[] = []
   let continuationToken = { token: '' }
   for (;;) {
@@ -277,11 +284,18 @@ export async function listGroups(controller: ControllerService, scope: string, {
   }
 }
 
-async function fetchGroup({ controller, segments }: Side, name: string, { signal }: Wait): Promise<Group | undefined> {
+async function fetchGroup(
+  { controller, segments }: Side,
+  name: string,
+  { signal }: Wait,
+): Promise<Group | undefined> {
   const info = infoOf(name, { groupId: UUID_ZERO, generation: 0 })
   const message = (await unlessNotFound(controller.getReaderGroupConfig(info, { signal })))?.config
   if (message === undefined || message.readerGroupName === '') return undefined
-  const metadata = new StreamMetadata(controller, { scope: info.scope, stream: groupStreamOf(info.readerGroup) })
+  const metadata = new StreamMetadata(controller, {
+    scope: info.scope,
+    stream: groupStreamOf(info.readerGroup),
+  })
   const [segment] = await metadata.current({ signal })
   return segment && { ...(await readGroup(segments, segment.name, { signal })), config: fromMessage(message) }
 }

@@ -61,7 +61,10 @@ class PravegaSource implements MirrorSource {
     this.#host = host
     this.#controller = controller
     this.#metadata = new StreamMetadata(controller, name)
-    this.#group = `mirror-${holder.replaceAll(/[^a-z0-9]/gi, '').slice(0, 12)}-${name.stream}`.slice(0, GROUP_NAME_MAX)
+    this.#group = `mirror-${holder.replaceAll(/[^a-z0-9]/gi, '').slice(0, 12)}-${name.stream}`.slice(
+      0,
+      GROUP_NAME_MAX,
+    )
   }
 
   async round({ sinceEpoch = 0 }: RoundRequest, wait: Wait): Promise<Round> {
@@ -85,18 +88,29 @@ class PravegaSource implements MirrorSource {
       if ((retentionPolicy?.retentionType ?? RetentionType.UNKNOWN) === RetentionType.UNKNOWN) return
     }
     const subscriber = scopedName(info.scope, this.#group)
-    const group = { scope: info.scope, readerGroup: this.#group, readerGroupId: showUuid(UUID_ZERO), generation: 0n }
+    const group = {
+      scope: info.scope,
+      readerGroup: this.#group,
+      readerGroupId: showUuid(UUID_ZERO),
+      generation: 0n,
+    }
     if (cut === 'none') {
       this.#subscription = undefined
       const { config } = await this.#controller.getReaderGroupConfig(group, { signal })
       if (config?.readerGroupName === this.#group)
-        await this.#controller.deleteReaderGroup({ ...group, readerGroupId: config.readerGroupId }, { signal })
+        await this.#controller.deleteReaderGroup(
+          { ...group, readerGroupId: config.readerGroupId },
+          { signal },
+        )
       return
     }
     const wanted = newGroupConfig(stream, { keeps: 'unreleased' }, randomUuid(this.#host.random))
     // If the group exists, the response has its id.
-    this.#subscription ??= (await this.#controller.createReaderGroup(toMessage(subscriber, wanted), { signal })).config
-    if (this.#subscription === undefined) throw new Error(`Pravega did not create the reader group ${subscriber}`)
+    this.#subscription ??= (
+      await this.#controller.createReaderGroup(toMessage(subscriber, wanted), { signal })
+    ).config
+    if (this.#subscription === undefined)
+      throw new Error(`Pravega did not create the reader group ${subscriber}`)
     const { readerGroupId, generation } = this.#subscription
     if (cut !== 'head') {
       const request = { subscriber, readerGroupId, generation, streamCut: { streamInfo: info, cut } }
@@ -126,11 +140,15 @@ class PravegaSource implements MirrorSource {
       epochs.push({ epoch, startedAtMs: this.#host.clock.now(), cause: causeOf(epoch, found, all) })
       for (const segment of found) all.set(segment.id, segment)
     }
-    const segments = await mapInParallel([...all.values()], CALL_CONCURRENCY, async ({ id, name, low, high }) => {
-      const state = await unlessMissing(this.segments.segmentState(name, wait))
-      const bytes = state && { start: state.startOffset, end: state.writeOffset }
-      return { ...splitSegmentId(id), low, high, bytes }
-    })
+    const segments = await mapInParallel(
+      [...all.values()],
+      CALL_CONCURRENCY,
+      async ({ id, name, low, high }) => {
+        const state = await unlessMissing(this.segments.segmentState(name, wait))
+        const bytes = state && { start: state.startOffset, end: state.writeOffset }
+        return { ...splitSegmentId(id), low, high, bytes }
+      },
+    )
     const isPartial = epochs.length === EPOCHS_PER_ROUND
     return {
       firstNumber: first.reduce((least, { id }) => Math.min(least, splitSegmentId(id).number), Infinity),
@@ -149,9 +167,15 @@ class PravegaSource implements MirrorSource {
     if (this.#head?.listed === show(head)) return this.#head.cut
     const last = newestEpoch([...head.keys()].map((id) => ({ id })))
     const numbers = Array.from({ length: last + 1 }, (_, epoch) => epoch)
-    const lists = await mapInParallel(numbers, CALL_CONCURRENCY, (epoch) => this.#metadata.ofEpoch(epoch, wait))
+    const lists = await mapInParallel(numbers, CALL_CONCURRENCY, (epoch) =>
+      this.#metadata.ofEpoch(epoch, wait),
+    )
     const segments = lists.flatMap((list, epoch) =>
-      list.map((one) => ({ ...one, ...splitSegmentId(one.id), sealedIn: epoch < last ? epoch + 1 : undefined })),
+      list.map((one) => ({
+        ...one,
+        ...splitSegmentId(one.id),
+        sealedIn: epoch < last ? epoch + 1 : undefined,
+      })),
     )
     const history = {
       forgotten: undefined,
@@ -160,14 +184,19 @@ class PravegaSource implements MirrorSource {
       epochs: numbers.map((epoch) => ({ epoch, startedAtMs: 0, cause: 'manual' as const })),
     }
     const frontier = frontierOf(history, head)
-    if ('refused' in frontier) throw new Error(`Pravega's head of ${this.#metadata.stream} is not a valid cut`)
+    if ('refused' in frontier)
+      throw new Error(`Pravega's head of ${this.#metadata.stream} is not a valid cut`)
     this.#head = { listed: show(head), cut: cutOf(frontier) }
     return this.#head.cut
   }
 }
 
 /** Pravega does not say why an epoch began. Only a rolling commit uses a segment's number again. */
-function causeOf(epoch: number, segments: readonly Segment[], earlier: ReadonlyMap<bigint, Segment>): RoundEpoch['cause'] {
+function causeOf(
+  epoch: number,
+  segments: readonly Segment[],
+  earlier: ReadonlyMap<bigint, Segment>,
+): RoundEpoch['cause'] {
   const highest = (ids: Iterable<bigint>): number =>
     [...ids].reduce((most, id) => Math.max(most, splitSegmentId(id).number), -1)
   if (epoch === 0) return 'created'
