@@ -90,8 +90,8 @@ export interface MirrorName {
 export interface MirrorRequest extends MirrorName {
   /** The name of a site. */
   readonly from: string
-  /** Also copies the positions of groups. Default: true. */
-  readonly groups?: boolean | undefined
+  /** Also copies the positions of all groups, or of those named as `group` or `scope/group`. Default: true. */
+  readonly groups?: boolean | readonly string[] | undefined
   /** Accepts a source that is unreachable or has no such stream yet. The name must then be a stream's. */
   readonly wait?: boolean | undefined
 }

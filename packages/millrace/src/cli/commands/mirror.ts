@@ -21,7 +21,7 @@ interface SiteOptions extends VerbOptions {
 
 interface Options extends VerbOptions {
   readonly from?: string
-  readonly groups?: boolean
+  readonly groups?: boolean | string[]
   readonly wait?: boolean
   readonly force?: boolean
 }
@@ -109,6 +109,7 @@ export function mirrorCommand(terminal: Terminal): Command {
 
   addVerb(command, 'create', ['<name>'], 'start to copy a stream, a set or a scope from a site')
     .requiredOption('--from <site>', 'the site that has the source')
+    .option('--groups <names>', 'copy only the positions of these groups, separated by commas', (text) => text.split(','))
     .option('--no-groups', 'do not copy the positions of groups')
     .option('--wait', 'wait until the first copy is complete')
     .action(

@@ -79,8 +79,8 @@ export interface Mirror {
 export interface MirrorOptions extends Wait {
   /** The name of a site. */
   readonly from: string
-  /** Also copies the positions of groups. Default: true. */
-  readonly groups?: boolean | undefined
+  /** Also copies the positions of all groups, or of those named as `group` or `scope/group`. Default: true. */
+  readonly groups?: boolean | readonly string[] | undefined
 }
 
 async function called<T>(name: string, work: () => Promise<T>): Promise<T> {

@@ -36,10 +36,7 @@ async function write(site: SimSite, values: readonly number[], name = NAME): Pro
 async function take(site: SimSite, count: number, group = 'team'): Promise<number[]> {
   const values: number[] = []
   await using reader = streamAt(site).group(group).reader()
-  for await (const event of reader) {
-    event.done()
-    if (values.push(event.value) === count) break
-  }
+  for await (const { value } of reader) if (values.push(value) === count) break
   return values
 }
 
@@ -90,7 +87,7 @@ test(
       ...startingAt([NAME, 'shop/returns', 'shop/local'], undefined),
     }
     await eu.controller.createReaderGroup(toMessage('shop/team', config))
-    await take(eu, 7)
+    await streamAt(eu).group('team').reset('tail')
     await take(eu, 1, 'other')
     await rejects(us.store.mirror(NAME).create({ from: 'eu', groups: ['a b'] }), { code: 'invalid-argument' })
     for (const name of [NAME, 'shop/returns'])

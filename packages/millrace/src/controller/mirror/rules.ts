@@ -19,7 +19,7 @@ export interface Rule extends ScopeTable, MirrorName {
   /** A rule for one stream ends when its mirror exists. */
   readonly kind: 'stream' | 'set' | 'scope'
   readonly site: string
-  readonly groups: boolean
+  readonly groups: boolean | readonly string[]
 }
 
 interface Running {
