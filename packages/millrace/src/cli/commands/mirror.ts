@@ -109,7 +109,9 @@ export function mirrorCommand(terminal: Terminal): Command {
 
   addVerb(command, 'create', ['<name>'], 'start to copy a stream, a set or a scope from a site')
     .requiredOption('--from <site>', 'the site that has the source')
-    .option('--groups <names>', 'copy only the positions of these groups, separated by commas', (text) => text.split(','))
+    .option('--groups <names>', 'copy only the positions of these groups, separated by commas', (text) =>
+      text.split(','),
+    )
     .option('--no-groups', 'do not copy the positions of groups')
     .option('--wait', 'wait until the first copy is complete')
     .action(

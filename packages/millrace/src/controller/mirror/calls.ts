@@ -3,8 +3,10 @@ import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { MirrorService, MirrorStatus } from '../../protocol/mirrors.ts'
 import { Copiers } from './copiers.ts'
+import { GroupCopies } from './group-copies.ts'
 import { millraceSource } from './millrace-source.ts'
 import type { MirrorParts } from './parts.ts'
+import { pravegaSourceOf } from './pravega-source.ts'
 import { Rounds } from './rounds.ts'
 import { type Rule, Rules } from './rules.ts'
 import { schemaHooks } from './schemas.ts'
@@ -20,11 +22,13 @@ export class Mirroring {
 
   constructor(parts: MirrorParts) {
     const sites = (this.sites = new Sites(parts))
+    const groupCopies = new GroupCopies(parts)
     const copiers = (this.copiers = new Copiers({
       ...parts,
       sites,
-      hooks: [schemaHooks(parts, sites)],
-      sourceOf: ({ context }, name) => millraceSource(context, name, parts.storeId),
+      hooks: [schemaHooks(parts, sites), groupCopies],
+      sourceOf: ({ info, context }, name) =>
+        (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, parts.storeId),
     }))
     const create = ({ scope, table, site, groups }: Rule, stream: string): Promise<'created' | 'exists'> =>
       copiers.create({ scope, table }, stream, { site, groups })

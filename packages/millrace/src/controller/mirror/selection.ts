@@ -11,6 +11,9 @@ import { type MirrorParts, STREAMS_AT_ONCE } from './parts.ts'
 import { reasonOf, type Rule, type Rules } from './rules.ts'
 import type { Sites } from './sites.ts'
 
+const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?[A-Za-z0-9.-]{1,255}$/
+const GROUPS_MAX = 100
+
 /** The operations on one stream. */
 interface Parts extends MirrorParts {
   readonly sites: Sites
@@ -77,7 +80,7 @@ export function selectionCalls(parts: Parts): Calls {
       await sites.connect(site)
       const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name)
       await scopes.create(scope)
-      const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: groups !== false }
+      const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: checkGroups(groups) }
       if (kind === 'stream' && wait !== true)
         return { created: (await parts.create(rule, stream!)) === 'created' }
       const before = await rules.find(rule)
@@ -215,4 +218,14 @@ function show({ scope, stream = '*' }: MirrorName): string {
 
 function noMirror(name: MirrorName): Error {
   return rejection('not-found', `There is no mirror ${show(name)}`)
+}
+
+function checkGroups(groups: unknown = true): boolean | readonly string[] {
+  if (typeof groups === 'boolean') return groups
+  const isName = (name: unknown): name is string => typeof name === 'string' && GROUP_NAME.test(name)
+  if (Array.isArray(groups) && groups.length <= GROUPS_MAX && groups.every(isName)) return groups
+  throw new ControllerError(
+    'invalid-argument',
+    `\`groups\` is true, false, or up to ${GROUPS_MAX} names as group or scope/group`,
+  )
 }

@@ -145,7 +145,10 @@ function addMirrorRoutes(
       body: object(
         {
           from: TEXT,
-          groups: { ...BOOLEAN, description: 'Also copies the positions of groups. Default: true' },
+          groups: {
+            anyOf: [BOOLEAN, { type: 'array', items: { type: 'string' } }],
+            description: 'Also copies the positions of all groups, or of the named ones. Default: true',
+          },
         },
         ['groups'],
       ),
