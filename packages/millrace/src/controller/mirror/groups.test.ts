@@ -33,6 +33,7 @@ async function write(site: SimSite, values: readonly number[], name = NAME): Pro
   for (const value of values) await streamAt(site, name).write(value)
 }
 
+/** The last event is not completed, so the next reader gets it again. */
 async function take(site: SimSite, count: number, group = 'team'): Promise<number[]> {
   const values: number[] = []
   await using reader = streamAt(site).group(group).reader()
@@ -44,14 +45,14 @@ test(
   'mirrored groups: a position follows through a scale, until the group has a reader at the mirror',
   withSites(async (eu, us, { world }) => {
     await us.store.mirror(NAME).create({ from: 'eu' })
-    await take(eu, 1)
+    await take(eu, 2)
     await world.sleep(COPIED_MS)
     await streamAt(eu).scale(3)
     await write(eu, [4, 5, 6, 7, 8])
-    await take(eu, 4)
+    await take(eu, 5)
     await world.sleep(COPIED_MS)
-    deepStrictEqual(await take(us, 1), [5])
-    await take(eu, 3)
+    deepStrictEqual(await take(us, 2), [5, 6])
+    await take(eu, 4)
     await world.sleep(COPIED_MS)
     deepStrictEqual(await take(us, 1), [6])
   }),
@@ -69,7 +70,7 @@ test(
         [eu, us],
       ] as const
     ).entries()) {
-      deepStrictEqual(await take(from, 1), [nth])
+      deepStrictEqual(await take(from, 2), [nth, nth + 1])
       await sites.until(async () => (await to.store.mirror(NAME).status())[0]?.state === 'following')
       await to.store.mirror(NAME).promote()
     }
