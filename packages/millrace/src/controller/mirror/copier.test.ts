@@ -101,7 +101,7 @@ test('mirror: follows splits, merges, a rolled commit and the seal, with the sam
   }))
 
 test('mirror: refuses writes, scales, seals and transactions, but has its own retention', () =>
-  withPair(1, async ({ source, copy, create, caughtUp }) => {
+  withPair(1, async ({ us, source, copy, create, caughtUp }) => {
     await source.writeAll(values('a'))
     await create()
     await caughtUp()
@@ -113,6 +113,7 @@ test('mirror: refuses writes, scales, seals and transactions, but has its own re
       () => copy.transaction(),
     ]
     for (const change of changes) await rejects(change, { code: 'read-only', message: /eu/ })
+    await rejects(us.store.alias('shop/other').point('shop/orders'), { code: 'read-only' })
     await copy.truncate('tail')
     await source.write('b')
     for await (const { value } of copy.read()) return strictEqual(value, 'b')
@@ -139,7 +140,7 @@ test('mirror: takes no name that is in use, and holds retention back until it is
     strictEqual((await subscribersOf(eu)).length, 1)
     await us.controller.deleteMirror(NAME)
     await sites.until(async () => (await subscribersOf(eu)).length === 0)
-    await rejects(copy.info(), { code: 'not-found' })
+    await rejects(copy.info(), { code: 'stream-not-found' })
   }))
 
 test('mirror: begins where a forgotten history does, and skips what the source truncates first', () =>

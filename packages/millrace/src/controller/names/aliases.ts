@@ -246,6 +246,8 @@ export class Aliases {
     if (record === undefined) throw rejection('not-found', `Stream ${name} does not exist`)
     if (record.state.kind === 'sealed')
       throw rejection('stream-sealed', `Stream ${name} is sealed, and cannot be the target of an alias`)
+    if (record.mirror !== undefined)
+      throw rejection('read-only', `Stream ${name} is a mirror, and cannot be the target of an alias`)
     if (record.settings.tags.includes(STATE_TAG))
       throw new ControllerError('invalid-argument', `${name} is a shared state, which cannot have an alias`)
   }
