@@ -8,7 +8,7 @@ import { isInternalName, parseScopedName, scopedName, userNameProblem } from '..
 import { membersOf, setsOf } from '../sets/members.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { type MirrorParts, STREAMS_AT_ONCE } from './parts.ts'
-import { reasonOf, type Rule, type Rules } from './rules.ts'
+import { bareName, reasonOf, type Rule, type Rules } from './rules.ts'
 import type { Sites } from './sites.ts'
 
 const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?[A-Za-z0-9.-]{1,255}$/
@@ -74,7 +74,7 @@ export function selectionCalls(parts: Parts): Calls {
     if (created && isComplete) await parts.service().updateSet({ ...name, settings: { writesTo } })
   }
 
-  return {
+  const calls: Calls = {
     async createMirror({ from: site, groups, wait, ...name }) {
       const { scope, stream } = checked(name)
       await sites.connect(site)
@@ -168,7 +168,10 @@ export function selectionCalls(parts: Parts): Calls {
     },
 
     async deleteMirror(name) {
-      const hadRule = await rules.remove(checked(name))
+      let hadRule = await rules.remove(checked(name))
+      // A member of a set that waits for its source has a rule of its own.
+      for (const { name: member, state } of (await calls.listMirrors(name)).mirrors)
+        if (state === 'waiting' && (await rules.remove({ ...name, stream: bareName(member) }))) hadRule = true
       const { open, all } = await resolve(name)
       const mirrors = await mirrorsAmong(open, all)
       if (mirrors.length === 0 && !hadRule) throw noMirror(name)
@@ -176,6 +179,7 @@ export function selectionCalls(parts: Parts): Calls {
       return { streams: mirrors.map((stream) => scopedName(open.scope, stream)) }
     },
   }
+  return calls
 }
 
 /** A failure does not keep the other streams from their turn. The error says how many succeeded. */

@@ -25,7 +25,7 @@ const SITE = object(
 export const MIRROR_STATUS: Schema = object(
   {
     name: TEXT,
-    site: { ...TEXT, description: 'The site that it is copied from' },
+    site: { ...TEXT, description: 'The site of its source' },
     state: { ...TEXT, enum: ['waiting', 'copying', 'following', 'failing', 'stopped'] },
     reason: { ...TEXT, description: 'Why it is waiting, failing or stopped' },
     term: COUNT,
