@@ -293,6 +293,8 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'open', name: 'open() to the first value read, packed', bar: 60 },
   { part: 'verify', name: 'time of verify to that of cat, from the disk', bar: 2 },
   { part: 'verify', name: 'time of verify to that of cat, from the page cache', bar: 2 },
+  { part: 'gateway', name: 'rate of nfs-cat of .events to that of read', bar: 0.5, better: 'more' },
+  { part: 'gateway', name: 'rate of nfs-cat of .jsonl to that of read', bar: 0.5, better: 'more' },
   { part: 'P12', name: 'ready with a log of 1 GiB', bar: 5000 },
   { part: 'crash', name: 'kill -9 under load until acks flow again', bar: 2000 },
   { part: 'memory', name: 'resident above --memory, P4 with 50 stalled readers', bar: 190 },

@@ -33,6 +33,7 @@ const PARTS = [
   'start',
   'open',
   'verify',
+  'gateway',
   'idle',
   'memory',
   'crash',

@@ -1,5 +1,5 @@
 /** Installs the programs that tests run against: by package name, without root, into a directory that git ignores. */
-import { spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, join, relative } from 'node:path'
 import { Child } from './child.ts'
@@ -45,6 +45,20 @@ export async function needProgram(name: string, sources: Sources): Promise<strin
     }
   }
   throw new Error(`Cannot install ${name}. Put it on the PATH, or fix one of these:\n${failures.join('\n')}`)
+}
+
+/** Unpacks Debian packages, with the dependencies that this system lacks. Returns their root directory. */
+export async function needDebianTree(name: string, packages: readonly string[]): Promise<string> {
+  const home = join(INSTALLED, name)
+  const stamp = join(home, 'installed.json')
+  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === JSON.stringify(packages)) return home
+  console.log(`installing ${name} with apt-get`)
+  const simulate = [...aptOptions(), 'install', '--simulate', '--no-install-recommends', ...packages]
+  const lacking = execFileSync('apt-get', simulate, { encoding: 'utf8' }).match(/(?<=^Inst )\S+/gm) ?? []
+  rmSync(home, { recursive: true, force: true })
+  await unpackDebian([...new Set([...packages, ...lacking])], home)
+  writeFileSync(stamp, JSON.stringify(packages))
+  return home
 }
 
 /** Installs the `requirements.txt` of a directory into its `target/venv`, unless that is up to date. */

@@ -10,10 +10,15 @@ import { freePorts } from '../interop/server.ts'
 import { ROOT } from './jobs.ts'
 import { blocksOf, PAGES } from './snippets.ts'
 
-/** Runs `serve` in the background, after stopping the previous server. */
+/** Runs `serve` in the background, after stopping the previous server. So does `gateway`, once. */
 const SHELL = `set -euo pipefail
 npx() {
   [ "$1" = millrace ] && shift
+  if [ "$1" = gateway ]; then
+    node "$MILLRACE" "$@" --json > gateway-ready & gateway=$!
+    until grep -qs '"ready"' gateway-ready; do kill -0 $gateway; sleep 0.1; done
+    return
+  fi
   if [ "$1" != serve ]; then node "$MILLRACE" "$@"; return; fi
   stop
   rm -f ready
@@ -21,7 +26,7 @@ npx() {
   until grep -qs '"ready"' ready; do kill -0 $server; sleep 0.1; done
 }
 stop() { [ -z "\${server-}" ] || { kill $server; wait $server || true; }; }
-trap stop EXIT
+trap '[ -z "\${gateway-}" ] || kill $gateway; stop' EXIT
 `
 
 for (const page of PAGES) {
@@ -30,7 +35,7 @@ for (const page of PAGES) {
   test(`docs: the commands in ${page} succeed, except those marked as refused`, async (t) => {
     const cwd = mkdtempSync(join(tmpdir(), 'millrace-guide-'))
     t.after(() => rmSync(cwd, { recursive: true }))
-    const [port, httpPort, kafkaPort] = await freePorts(3)
+    const [port, httpPort, kafkaPort, nfsPort, webhdfsPort] = await freePorts(5)
     const env = {
       ...process.env,
       MILLRACE: join(ROOT, 'packages/millrace/bin/millrace.js'),
@@ -45,6 +50,8 @@ for (const page of PAGES) {
         .replaceAll(':9090', `:${port}`)
         .replaceAll(/\b(10080|8080)\b/g, String(httpPort))
         .replaceAll(/\b9092\b/g, String(kafkaPort))
+        .replaceAll(/\b2049\b/g, String(nfsPort))
+        .replaceAll(/\b9870\b/g, String(webhdfsPort))
         .replace(/^(.*\S) +# refused.*$/gm, 'if $1; then echo "allowed: $1"; exit 1; fi')
     const shell = promisify(execFile)('bash', ['-c', script], { cwd, env, timeout: 300_000 })
     const outcome = await shell.catch((error: { stdout: string; stderr: string }) => error)

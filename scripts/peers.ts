@@ -6,6 +6,7 @@ import { fetchPravega } from '../bench/servers/pravega.ts'
 import { endOnSignals } from '../interop/child.ts'
 import { needNetworkTools } from '../interop/cluster/network.ts'
 import { needEngines } from '../interop/connectors.ts'
+import { needHdfsPython, needLibnfs, needLinux } from '../interop/gateway/peers.ts'
 import { needHadoop } from '../interop/hadoop/cluster.ts'
 import { needS3a } from '../interop/hadoop/jobs.ts'
 import { needSchemathesis } from '../interop/http/schemathesis.ts'
@@ -35,12 +36,15 @@ export type PeerName =
   | 'engines'
   | 'hadoop-s3a'
   | 'hadoop'
+  | 'hdfs-python'
   | 'kafka-connect'
   | 'kafka-go'
   | 'kafka-java'
   | 'kafka-node'
   | 'kafka-python'
   | 'kcat'
+  | 'libnfs'
+  | 'linux'
   | 'minio'
   | 'nftables'
   | 'rclone'
@@ -62,12 +66,15 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   engines: { needs: 'JDK 17, Maven', install: needEngines },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
+  'hdfs-python': { needs: 'Python 3.10 or newer', install: needHdfsPython },
   'kafka-connect': { needs: 'JDK 17 or newer, Maven', install: needKafkaConnect },
   'kafka-go': { needs: 'Go 1.26 or newer', install: needFranzGo },
   'kafka-java': { needs: 'JDK 17 or newer, Maven', install: needKafkaJava },
   'kafka-node': { needs: 'npm', install: needKafkaNode },
   'kafka-python': { needs: 'Python 3.10 or newer', install: needKafkaPython },
   kcat: { needs: 'micromamba, or kcat on the PATH', install: needKcat },
+  libnfs: { needs: 'apt-get', install: needLibnfs },
+  linux: { needs: 'apt-get on x86-64, for QEMU and a kernel', install: needLinux },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
   rclone: { needs: 'micromamba', install: needRclone },

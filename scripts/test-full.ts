@@ -150,6 +150,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['hadoop', 'hadoop-s3a', 'minio'],
     steps: [['interop/hadoop/run.ts']],
   },
+  gateway: {
+    about: "millrace gateway with libnfs, Linux's NFS client under QEMU, hadoop fs and fsspec",
+    peers: ['libnfs', 'linux', 'hadoop', 'hdfs-python'],
+    steps: [['interop/gateway/run.ts']],
+  },
   web: {
     about: 'millrace/web and EventSource in Chromium, through crashes and expiring tokens',
     peers: ['chromium'],

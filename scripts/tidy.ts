@@ -35,7 +35,8 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'kafka',
     'schemas',
   ],
-  cli: ['base', 'protocol', 'access', 'client', 'server', ''],
+  gateway: ['base', 'protocol', 'client'],
+  cli: ['base', 'protocol', 'access', 'client', 'gateway', 'server', ''],
   testing: [
     'base',
     'admission',
@@ -78,7 +79,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/testing\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
-/** Passwords, tokens and the GUIDs of schemas need it, and nothing in it depends on the machine. */
+/** Passwords, tokens, file handles and the GUIDs of schemas need it, and nothing in it depends on the machine. */
 const CRYPTO = 'node:crypto'
 const NODE_FILES =
   /\/base\/node\/|\/flow-socket\.ts$|\/(grpc|http)\/|\/(node-|grpc)[a-z-]*\.ts$|\.test\.ts$|^packages\/millrace\/(bin\/|src\/(server|cli|testing)\/|src\/open\.ts)|^packages\/(?!millrace\/)|^(scripts|bench|interop|examples)\//
@@ -116,7 +117,7 @@ function layerOf(path: string): string {
 function importProblem(file: string, specifier: string): string | undefined {
   if (specifier.startsWith('node:')) {
     if (NODE_ANYWHERE.test(specifier) || NODE_FILES.test(file)) return undefined
-    if (specifier === CRYPTO && /\/src\/(access|controller\/registry)\//.test(file)) return undefined
+    if (specifier === CRYPTO && /\/src\/(access|gateway|controller\/registry)\//.test(file)) return undefined
     return `imports ${specifier}, which only hosts and entry points may do`
   }
   if (!specifier.startsWith('.')) {

@@ -10,6 +10,7 @@ import { measureConnectors } from './connectors.ts'
 import { measureConsole } from './console.ts'
 import { measureCrash } from './crash.ts'
 import { measureElasticity } from './elastic.ts'
+import { measureGateway } from './gateway.ts'
 import { measureGroups } from './groups.ts'
 import { measureHttp } from './http.ts'
 import { measureIdle } from './idle.ts'
@@ -53,6 +54,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   start: measureStart,
   open: measureOpening,
   verify: measureVerify,
+  gateway: measureGateway,
   idle: measureIdle,
   memory: measureMemory,
 }

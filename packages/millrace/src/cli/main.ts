@@ -19,7 +19,7 @@ export async function main(args: readonly string[]): Promise<number> {
       stdout: fstatSync(process.stdout.fd).isFile() ? fileOutput(process.stdout.fd) : process.stdout,
       stderr: process.stderr,
     },
-    handleSignals({ isServer: args[0] === 'serve' }),
+    handleSignals({ isServer: args[0] === 'serve' || args[0] === 'gateway' }),
   )
   process.once('uncaughtException', (error) => {
     terminal.note(explain(error).message)

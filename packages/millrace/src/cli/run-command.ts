@@ -32,6 +32,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'show streams and groups by rate and lag, live',
     load: async () => (await import('./commands/top/top.ts')).topCommand,
   },
+  gateway: {
+    summary: 'serve streams as read-only files over NFS and WebHDFS',
+    load: async () => (await import('./commands/gateway.ts')).gatewayCommand,
+  },
   stream: {
     summary: 'create, list, describe, seal and delete streams',
     load: async () => (await import('./commands/stream.ts')).streamCommand,

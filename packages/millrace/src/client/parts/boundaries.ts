@@ -45,6 +45,26 @@ export async function findBoundaries(
   })
 }
 
+/**
+ * Resolves with the first event boundary at or after `target`, which lies between the boundary `from` and the segment's
+ * end. Undefined if corruption or truncation stopped the search.
+ */
+export async function boundaryAt(
+  { segments, ...connections }: ConnectionParts & { readonly segments: Pick<SegmentCalls, 'ask'> },
+  { segment, from, target }: { readonly segment: string; readonly from: number; readonly target: number },
+  wait: Wait,
+): Promise<number | undefined> {
+  if (from >= target) return from
+  const indexed = (await boundaryBefore(segments, { segment, target }, wait)) ?? 0
+  const found: number[] = []
+  await follow(
+    connections,
+    new Map([[{ segment, from: Math.max(from, indexed), targets: [target] }, found]]),
+    wait,
+  )
+  return found[0]
+}
+
 async function searchesIn(
   segments: Pick<SegmentCalls, 'ask'>,
   { segment, from, until, splits }: SegmentToSplit,

@@ -1,0 +1,147 @@
+/** The gateway's calls to the server, with one client's rights. Each has a timeout, and rejects with a `FileError`. */
+import { LruCache } from '../base/lru.ts'
+import { Mutex } from '../base/mutex.ts'
+import { namesIn, scopesOf } from '../client/metadata/listing.ts'
+import { StreamMetadata } from '../client/metadata/metadata.ts'
+import { boundaryAt } from '../client/parts/boundaries.ts'
+import { contextOf, type Store } from '../client/store.ts'
+import { openPool, type StoreContext } from '../client/store-context.ts'
+import { isSegmentError, knownState, unlessMissing, type Wait } from '../client/wire/segment-calls.ts'
+import type { StorePool } from '../client/wire/store-pool.ts'
+import { type StreamName, scopedName } from '../protocol/names.ts'
+import { asFileError, FileError } from './errors.ts'
+
+/** How long lists, lengths and refusals are reused. */
+export const FRESH_MS = 1000
+const FRESH_MAX = 10_000
+/** Below the 60 s after which Linux and Hadoop give up a request. */
+const TIMEOUT_MS = 30_000
+
+/** The retained bytes of a segment. */
+export interface Extent {
+  readonly from: number
+  readonly until: number
+  /** Its container is corrupt, so the segment may have been longer. */
+  readonly isCorrupt: boolean
+}
+
+export class Source {
+  readonly #context: StoreContext
+  readonly #pool: StorePool
+  readonly #fresh = new LruCache<string, { atMs: number; result: Promise<unknown> }>(FRESH_MAX)
+  /** A search buffers whole events, so only one runs at a time. */
+  readonly #searching = new Mutex()
+
+  constructor(store: Store) {
+    this.#context = contextOf(store)
+    this.#pool = openPool(this.#context)
+  }
+
+  nowMs(): number {
+    return this.#context.host.clock.now()
+  }
+
+  /** The streams of a scope, or without one the scopes. Sorted. */
+  names(scope?: string): Promise<readonly string[]> {
+    return this.#recent(scope ?? '/', async (wait) => {
+      const context = this.#context
+      const all =
+        scope === undefined
+          ? scopesOf(context, wait)
+          : namesIn(context, scope, { scope, tag: undefined, ...wait })
+      const names: string[] = []
+      for await (const name of all) names.push(name)
+      return names.toSorted()
+    })
+  }
+
+  /** The ids of a stream's retained segments in ascending order, each with the offset of the stream's head in it. */
+  segments(name: StreamName): Promise<ReadonlyMap<bigint, number>> {
+    return this.#recent(scopedName(name.scope, name.stream), (wait) => {
+      const metadata = new StreamMetadata(this.#context.controller, name)
+      return metadata.ofOneHistory(async () => {
+        const head = (await metadata.heads(wait)).get(metadata.stream)
+        if (head === undefined)
+          throw new FileError(
+            'not-found',
+            `${metadata.stream} is an alias or a set. Use the name of a stream`,
+          )
+        const ids = [...(await metadata.between(head, new Map(), wait))]
+        return new Map(ids.toSorted((a, b) => (a < b ? -1 : 1)).map((id) => [id, head.get(id) ?? 0]))
+      }, wait)
+    })
+  }
+
+  /** Undefined if the segment was deleted. */
+  extent(segment: string): Promise<Extent | undefined> {
+    return this.#recent(segment, async (wait) => {
+      const state = await unlessMissing(knownState(this.#context.segments, segment, wait))
+      return state && { from: state.startOffset, until: state.writeOffset, isCorrupt: state.isCorrupt }
+    })
+  }
+
+  /** A time by which the byte at this offset had arrived, or 0 if the server does not know. */
+  arrivedMs(segment: string, offset: number): Promise<number> {
+    return this.#call(segment, async (wait) => {
+      try {
+        return (await this.#context.segments.ask(segment, { about: 'arrived', value: offset }, wait)) ?? 0
+      } catch (error) {
+        if (isSegmentError(error, 'data-loss') || isSegmentError(error, 'no-such-segment')) return 0
+        throw error
+      }
+    })
+  }
+
+  /** See `boundaryAt`. */
+  boundary(segment: string, from: number, target: number): Promise<number | undefined> {
+    const { host, locations, segments } = this.#context
+    const parts = { host, locations, segments, pool: this.#pool }
+    return this.#call(segment, (wait) =>
+      this.#searching.run(() => boundaryAt(parts, { segment, from, target }, wait)),
+    )
+  }
+
+  /** Resolves with exactly these bytes. */
+  read(segment: string, from: number, until: number): Promise<Buffer> {
+    return this.#call(segment, async (wait) => {
+      const pieces: Buffer[] = []
+      for (let offset = from; offset < until; ) {
+        const piece = await this.#context.segments.readSegment(
+          segment,
+          { offset, bytes: until - offset },
+          wait,
+        )
+        if (piece.length === 0) throw new FileError('io', `${segment} ends at ${offset}, before ${until}`)
+        pieces.push(piece.subarray(0, until - offset))
+        offset += piece.length
+      }
+      return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
+    })
+  }
+
+  /** The names of scopes, streams and segments differ in their number of slashes, so they share one cache. */
+  #recent<T>(name: string, call: (wait: Wait) => Promise<T>): Promise<T> {
+    const atMs = this.#context.host.clock.monotonicMs()
+    const known = this.#fresh.get(name)
+    if (known !== undefined && atMs - known.atMs < FRESH_MS) return known.result as Promise<T>
+    const result = this.#call(name, call)
+    this.#fresh.set(name, { atMs, result })
+    return result
+  }
+
+  async #call<T>(about: string, call: (wait: Wait) => Promise<T>): Promise<T> {
+    const late = new AbortController()
+    const timer = this.#context.host.clock.setTimer(TIMEOUT_MS, () =>
+      late.abort(
+        new FileError('unavailable', `The server did not respond for ${about} within ${TIMEOUT_MS / 1000} s`),
+      ),
+    )
+    try {
+      return await call({ signal: late.signal })
+    } catch (error) {
+      throw asFileError(error, about)
+    } finally {
+      timer.cancel()
+    }
+  }
+}

@@ -1,0 +1,137 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { codecs } from '../client/codecs.ts'
+import type { Store } from '../client/store.ts'
+import type { Stream } from '../client/stream.ts'
+import { corruptText } from '../testing/failures/corrupt-text.ts'
+import { type SecuredServer, securedServer } from '../testing/harness/secured-server.ts'
+import { simulate } from '../testing/sim/simulate.ts'
+import type { World } from '../testing/sim/world.ts'
+import { BLOCK_BYTES } from './blocks.ts'
+import { FRESH_MS } from './source.ts'
+import { Caches, type Entry, Tree } from './tree.ts'
+
+const USERS = { ada: 'prn::*,READ_UPDATE', bob: 'prn::/scope:shop/stream:other,READ' }
+const [RAW, LINES] = [
+  ['shop', 'orders'],
+  ['_jsonl', 'shop', 'orders'],
+]
+
+interface Scene {
+  readonly world: World
+  readonly server: SecuredServer
+  readonly store: Store
+  readonly orders: Stream<string>
+}
+
+function withOrders(scenario: (scene: Scene) => Promise<void>): () => Promise<void> {
+  return async () =>
+    void (await simulate(1, async (world) => {
+      world.network.conditions.rechunkChance = 0
+      const server = await securedServer(world, USERS)
+      const store = server.connect('ada')
+      const orders = store.stream('shop/orders', { key: () => 'key', codec: codecs.text })
+      await scenario({ world, server, store, orders })
+      await server.close()
+    }))
+}
+
+async function filesIn(tree: Tree, path: readonly string[]): Promise<Entry[]> {
+  const files: Entry[] = []
+  for await (const file of tree.list(await tree.stat(path))) files.push(file)
+  return files
+}
+
+async function textOf(tree: Tree, { content, bytes }: Entry, offset = 0, count = bytes): Promise<string> {
+  return Buffer.concat(await tree.read(content!, offset, count)).toString()
+}
+
+const linesOf = (texts: readonly string[]): string => texts.map((text) => `${text}       \n`).join('')
+const numbered = (from: number, count: number): string[] =>
+  Array.from({ length: count }, (_, nth) => String(from + nth).padEnd(292, '.'))
+const placesOf = (files: readonly Entry[]): string[] =>
+  files.map(({ path, bytes }) => `${path.at(-1)!.replaceAll(/\b0+(?=\d)/g, '')} ${bytes}`)
+
+test(
+  'gateway: files end at event boundaries, grow, and keep their names through a scale and a truncation',
+  withOrders(async ({ world, store, orders }) => {
+    const tree = new Tree(store, new Caches(1024))
+    await orders.writeAll(numbered(0, 5))
+    deepStrictEqual(placesOf(await filesIn(tree, RAW)), ['0-0-0.events 1200', '0-0-1200.events 300'])
+    const { tail } = await orders.info()
+    await orders.writeAll([...numbered(5, 1), 'x'.repeat(2992), ...numbered(6, 1)])
+    await orders.scale(2)
+    await orders.writeAll(numbered(7, 1))
+    await world.sleep(FRESH_MS)
+    const files = await filesIn(tree, LINES)
+    deepStrictEqual(placesOf(files).slice(0, 3), [
+      '0-0-0.jsonl 1200',
+      '0-0-1200.jsonl 3600',
+      '0-0-4800.jsonl 300',
+    ])
+    const texts = await Promise.all(files.map((file) => textOf(tree, file)))
+    strictEqual(texts.join(''), linesOf([...numbered(0, 6), 'x'.repeat(2992), ...numbered(6, 2)]))
+    const restarted = new Tree(store, new Caches(1024))
+    for (const file of files.toReversed())
+      deepStrictEqual((await restarted.stat(file.path)).content, file.content)
+    const inside = [...LINES, '0000000000-0000000000-0000000000001500.jsonl']
+    await rejects(tree.stat(inside), { code: 'not-found' })
+
+    await orders.truncate(tail)
+    await world.sleep(FRESH_MS)
+    deepStrictEqual(placesOf(await filesIn(tree, LINES)), [
+      '0-0-1500.jsonl 3300',
+      ...placesOf(files.slice(2)),
+    ])
+    await rejects(tree.stat(files[1]!.path), { code: 'not-found' })
+  }),
+)
+
+test(
+  'gateway: each event is one line, wherever a block ends and wherever a read starts',
+  withOrders(async ({ store, orders }) => {
+    // Blocks end inside a line end, at an event boundary, and inside a header.
+    const large = [-5, -11 - 8, -8 - 3].map((more) => 'x'.repeat(BLOCK_BYTES + more))
+    const texts = [large[0]!, '', large[1]!, large[2]!, '{\r\n "a": 1\n}', 'ten bytes.']
+    await orders.writeAll(texts)
+    const expected = linesOf(texts.map((text) => text.replaceAll(/[\r\n]/g, ' ')))
+    for (const offset of [0, BLOCK_BYTES, 2 * BLOCK_BYTES - 1, 3 * BLOCK_BYTES + 1]) {
+      const tree = new Tree(store, new Caches())
+      const [file] = await filesIn(tree, LINES)
+      ok((await textOf(tree, file!, offset)) === expected.slice(offset), `from ${offset}`)
+    }
+  }),
+)
+
+test(
+  "gateway: a caller gets nothing from another caller's cache, and nothing after a revocation",
+  withOrders(async ({ world, server, store, orders }) => {
+    await orders.write('secret')
+    const caches = new Caches()
+    const [ada, bob] = [new Tree(store, caches), new Tree(server.connect('bob'), caches)]
+    const [file] = await filesIn(ada, LINES)
+    strictEqual(await textOf(ada, file!), linesOf(['secret']))
+    await rejects(bob.stat(file!.path), { code: 'denied' })
+    await rejects(textOf(bob, file!), { code: 'denied' })
+    server.grant('ada', USERS.bob)
+    await world.sleep(FRESH_MS)
+    await rejects(ada.stat(file!.path), { code: 'denied' })
+  }),
+)
+
+test('gateway: a stopped server makes reads fail for a retry, and corruption is an I/O error', async () => {
+  await simulate(1, async (world) => {
+    const before = await securedServer(world, USERS)
+    const orders = before.connect('ada').stream('shop/orders', { key: null, codec: codecs.text })
+    for (const text of ['first', 'to be damaged', 'last']) await orders.write(text)
+    await before.server.close()
+    await rejects(new Tree(before.connect('ada'), new Caches()).stat(RAW), { code: 'unavailable' })
+    await before.close()
+    await corruptText(world.node('server'), 'to be damaged')
+    const server = await securedServer(world, USERS)
+    const tree = new Tree(server.connect('ada'), new Caches())
+    for (const path of [RAW, LINES])
+      await rejects(textOf(tree, (await filesIn(tree, path))[0]!), { code: 'io' })
+    await server.close()
+  })
+})

@@ -1,0 +1,201 @@
+/**
+ * The read-only tree that both protocols serve: `/SCOPE/STREAM/EPOCH-NUMBER-OFFSET.events`, and the same below `/_jsonl`
+ * as `.jsonl`.
+ *
+ * A file holds the events that start between two multiples of the file size in one segment. So its name and its bytes
+ * depend only on the segment: they are the same after a restart, at every gateway and at every site.
+ */
+import { LruCache } from '../base/lru.ts'
+import type { Store } from '../client/store.ts'
+import { INT32_MAX } from '../protocol/limits.ts'
+import {
+  type StreamName,
+  segmentIdOf,
+  segmentNameOfId,
+  splitSegmentId,
+  userNameProblem,
+} from '../protocol/names.ts'
+import { Blocks, type Content } from './blocks.ts'
+import { FileError } from './errors.ts'
+import { type Extent, Source } from './source.ts'
+
+/** No scope has an underscore in its name. */
+export const JSONL = '_jsonl'
+export const FILE_BYTES: number = 64 * 1024 * 1024
+const KNOWN_MAX = 200_000
+const FILE_NAME = /^(\d{10})-(\d{10})-(\d{16})\.(events|jsonl)$/
+
+/** The names from the root to a file or a directory. */
+export type Path = readonly string[]
+
+export interface Entry {
+  readonly path: Path
+  readonly bytes: number
+  readonly modifiedMs: number
+  /** Undefined for a directory. */
+  readonly content?: Content
+}
+
+/** What the trees of all callers share, so that memory does not grow with their number. */
+export class Caches {
+  readonly fileBytes: number
+  readonly blocks: Blocks = new Blocks()
+  /** The boundaries and times of files, which never change. */
+  readonly known: LruCache<string, number> = new LruCache(KNOWN_MAX)
+
+  constructor(fileBytes: number = FILE_BYTES) {
+    this.fileBytes = fileBytes
+  }
+}
+
+/** A retained segment, in the directory of its stream. */
+interface Segment extends Extent {
+  readonly directory: Path
+  readonly id: bigint
+  readonly name: string
+}
+
+/** Shows what one client may read. All calls reject with a `FileError`. */
+export class Tree {
+  readonly #source: Source
+  readonly #caches: Caches
+
+  constructor(store: Store, caches: Caches) {
+    this.#source = new Source(store)
+    this.#caches = caches
+  }
+
+  async stat(path: Path): Promise<Entry> {
+    const entry = await this.#find(path)
+    if (entry === undefined) throw new FileError('not-found', `${showPath(path)} does not exist`)
+    return entry
+  }
+
+  /** Yields the entries of a directory, sorted by name. */
+  async *list({ path }: Entry): AsyncGenerator<Entry> {
+    const [scope, stream] = namesOf(path)
+    if (scope === undefined || stream === undefined) {
+      const names = (await this.#source.names(scope)).filter(isShown)
+      for (const name of path.length === 0 ? [...names, JSONL].toSorted() : names)
+        yield this.#directory([...path, name])
+      return
+    }
+    for (const id of (await this.#source.segments({ scope, stream })).keys()) {
+      const segment = await this.#segment(path, { scope, stream }, id)
+      if (segment === undefined) continue
+      for (let from = segment.from; from < endOf(segment); ) {
+        const file = await this.#file(segment, from)
+        yield file
+        from += file.bytes
+      }
+    }
+  }
+
+  /** Resolves with `bytes` bytes of a file, or with fewer at its end. The buffers never change. */
+  read(content: Content, offset: number, bytes: number): Promise<Buffer[]> {
+    return this.#caches.blocks.read(this.#source, content, offset, bytes)
+  }
+
+  async #find(path: Path): Promise<Entry | undefined> {
+    const [scope, stream, name, ...more] = namesOf(path)
+    if (scope === undefined) return this.#directory(path)
+    if (!isShown(scope) || more.length > 0) return undefined
+    if (stream === undefined)
+      return (await this.#source.names()).includes(scope) ? this.#directory(path) : undefined
+    if (!isShown(stream)) return undefined
+    if (name === undefined) return this.#source.segments({ scope, stream }).then(() => this.#directory(path))
+    const place = parseFileName(path)
+    const segment = place && (await this.#segment(path.slice(0, -1), { scope, stream }, place.id))
+    if (place === undefined || segment === undefined) return undefined
+    const { from } = place
+    if (from < segment.from || from >= endOf(segment)) return undefined
+    const isStart = from === segment.from || from === (await this.#boundary(segment, this.#indexOf(from)))
+    return isStart ? this.#file(segment, from) : undefined
+  }
+
+  /** A directory always looks modified, because NFS clients list it again only then. */
+  #directory(path: Path): Entry {
+    return { path, bytes: 0, modifiedMs: Math.floor(this.#source.nowMs() / 1000) * 1000 }
+  }
+
+  async #segment(directory: Path, stream: StreamName, id: bigint): Promise<Segment | undefined> {
+    const head = (await this.#source.segments(stream)).get(id)
+    const name = segmentNameOfId(stream.scope, stream.stream, id)
+    const extent = head === undefined ? undefined : await this.#source.extent(name)
+    return extent && { ...extent, from: Math.max(extent.from, head ?? 0), directory, id, name }
+  }
+
+  async #file(segment: Segment, from: number): Promise<Entry> {
+    const { directory, id, name } = segment
+    let until: number | undefined
+    // Corruption can hide a boundary. The file then extends to the next one, and a read of it reports the corruption.
+    for (let index = this.#indexOf(from) + 1; until === undefined; index++)
+      until = await this.#boundary(segment, index)
+    const key = `${name} time ${until}`
+    const modifiedMs = this.#caches.known.get(key) ?? (await this.#source.arrivedMs(name, until - 1))
+    this.#caches.known.set(key, modifiedMs)
+    const content = { segment: name, from, until, isLines: directory[0] === JSONL }
+    return { path: filePath(directory, { id, from }), bytes: until - from, modifiedMs, content }
+  }
+
+  #indexOf(offset: number): number {
+    return Math.floor(offset / this.#caches.fileBytes)
+  }
+
+  /** The first event boundary at or after a multiple of the file size, or the segment's end. */
+  async #boundary(segment: Segment, index: number): Promise<number | undefined> {
+    const { known, fileBytes } = this.#caches
+    const target = index * fileBytes
+    if (target <= segment.from) return segment.from
+    if (target >= segment.until) return endOf(segment)
+    const key = `${segment.name} ${index}`
+    // Pravega has no index, so there the search starts at the previous boundary.
+    const from = Math.max(segment.from, known.get(`${segment.name} ${index - 1}`) ?? 0)
+    const boundary = known.get(key) ?? (await this.#source.boundary(segment.name, from, target))
+    if (boundary === undefined) return undefined
+    known.set(key, boundary)
+    return Math.min(boundary, segment.until)
+  }
+}
+
+/** One byte past the readable part of a corrupt segment, so that its reader runs into the corruption. */
+function endOf({ until, isCorrupt }: Extent): number {
+  return isCorrupt ? until + 1 : until
+}
+
+function isShown(name: string): boolean {
+  return name !== '.' && name !== '..' && userNameProblem('scope', name) === undefined
+}
+
+/** The scope, the stream and the file, as far as the path has them. */
+export function namesOf(path: Path): Path {
+  return path[0] === JSONL ? path.slice(1) : path
+}
+
+export function showPath(path: Path): string {
+  return `/${path.join('/')}`
+}
+
+/** A segment, and the offset in it at which a file starts. */
+export interface Place {
+  readonly id: bigint
+  readonly from: number
+}
+
+/** The numbers have fixed widths, so that names sort as events of one key do. */
+export function filePath(directory: Path, { id, from }: Place): Path {
+  const { epoch, number } = splitSegmentId(id)
+  const pad = (value: number, width: number): string => String(value).padStart(width, '0')
+  return [...directory, `${pad(epoch, 10)}-${pad(number, 10)}-${pad(from, 16)}.${extensionOf(directory)}`]
+}
+
+export function parseFileName(path: Path): Place | undefined {
+  const match = FILE_NAME.exec(path.at(-1) ?? '')
+  if (match?.[4] !== extensionOf(path)) return undefined
+  const [epoch, number, from] = [Number(match[1]), Number(match[2]), Number(match[3])]
+  return Math.max(epoch, number) > INT32_MAX ? undefined : { id: segmentIdOf({ number, epoch }), from }
+}
+
+function extensionOf(path: Path): string {
+  return path[0] === JSONL ? 'jsonl' : 'events'
+}
