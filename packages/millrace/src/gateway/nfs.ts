@@ -8,7 +8,8 @@ import { CALL_BYTES_MAX, listenRpc, type Program, type Result, type RpcOptions }
 import type { Entry, Tree } from './tree.ts'
 import { sizeOf, type Xdr, XdrError, type XdrReader } from './xdr.ts'
 
-export const [NFS, MOUNT] = [100_003, 100_005]
+export const NFS = 100_003
+export const MOUNT = 100_005
 
 export const Status = {
   ok: 0,

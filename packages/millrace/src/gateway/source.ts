@@ -45,10 +45,7 @@ export class Source {
   names(scope?: string): Promise<readonly string[]> {
     return this.#recent(scope ?? '/', async (wait) => {
       const context = this.#context
-      const all =
-        scope === undefined
-          ? scopesOf(context, wait)
-          : namesIn(context, scope, { scope, tag: undefined, ...wait })
+      const all = scope === undefined ? scopesOf(context, wait) : namesIn(context, scope, wait)
       const names: string[] = []
       for await (const name of all) names.push(name)
       return names.toSorted()
