@@ -1,5 +1,6 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { deferred } from '../../base/deferred.ts'
 import type { Disk } from '../../base/host.ts'
 import { toArray } from '../../base/queues.ts'
 import { contextOf } from '../../client/store.ts'
@@ -201,7 +202,7 @@ test('mirror: never has half a transaction, through crashes and changes of contr
           await transaction.commit()
           if (i === 3) await eu.crash()
           // Kills the mirror at some write of its round, and keeps it from asking for the rest.
-          const killed = Promise.withResolvers<void>()
+          const killed = deferred<void>()
           const disarm = world.node('us').disk.whenWriting(1 + world.random.integer(8), killed.resolve)
           await Promise.race([killed.promise, world.sleep(500)])
           disarm()

@@ -1,5 +1,5 @@
 /** Copies one stream in rounds, checks that the source is still the same stream, and knows how far behind it is. */
-import { isDeepStrictEqual } from 'node:util'
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { inParallel } from '../../base/queues.ts'
 import { anyOf, Backoff, orAborted, pause } from '../../base/waiting.ts'
@@ -47,6 +47,12 @@ export interface CopierParts extends MirrorParts {
   ): Promise<Pick<CopyContext, 'connection' | 'source'> & { budget: ByteBudget }>
   /** Called when the stream turns out not to be a mirror any more, or the mirror has stopped. */
   onEnd(copier: Copier): void
+}
+
+interface RoundOptions {
+  readonly signal?: AbortSignal
+  /** Lets the source wait for news. */
+  readonly waits?: boolean
 }
 
 const RETRIES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
@@ -142,7 +148,7 @@ export class Copier {
   }
 
   /** Copies what the source has now. Rejects with `SourceLost` after it has recorded the stop. */
-  async round({ signal = this.#with.closing, waits = false } = {}): Promise<Round> {
+  async round({ signal = this.#with.closing, waits = false }: RoundOptions = {}): Promise<Round> {
     const attempt = new AbortController()
     try {
       const round = await this.#round(anyOf(signal, attempt.signal), waits)
@@ -244,7 +250,9 @@ export class Copier {
     for (const { segment, from } of events) progress.set(segment, Math.max(from, lengths.get(segment) ?? 0))
     const added = {
       epochs: round.epochs.slice(1),
-      segments: round.segments.filter(({ epoch }) => epoch > sinceEpoch).map(({ bytes: _, ...rest }) => rest),
+      segments: round.segments
+        .filter(({ epoch }) => epoch > sinceEpoch)
+        .map(({ number, epoch, low, high }) => ({ number, epoch, low, high })),
     }
     const mayCommit = round.commits !== undefined && round.commits !== this.#last?.commits
     if (mayCommit && this.#record.mirror.isComplete && (await replica.missing(parts)).length > 0) {

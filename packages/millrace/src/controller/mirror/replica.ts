@@ -98,7 +98,10 @@ export class Replica {
     const { segments, host } = this.#with
     const parts = await this.missing(wanted)
     const id = uuidHex(randomUuid(host.random))
-    const staged = { id, parts: parts.map(({ weigh: _, ...part }) => part) }
+    const staged = {
+      id,
+      parts: parts.map(({ segment, from, to, isHidden }) => ({ segment, from, to, isHidden })),
+    }
     // The record names the staging segments before they exist, so that a crash leaks none.
     await this.#replaceStaged(undefined, staged)
     await inParallel(parts, TRANSFERS_MAX, async (part) => {

@@ -1,11 +1,11 @@
 /** The source's side of a mirror: it takes cuts between commits, and holds retention back. */
-import { hash } from 'node:crypto'
 import { mapInParallel } from '../../base/queues.ts'
 import { anyOf, pause } from '../../base/waiting.ts'
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import { SEGMENTS_MAX } from '../../protocol/limits.ts'
 import type { HoldRequest, MirrorSourceService, Round, RoundRequest } from '../../protocol/mirror-rounds.ts'
+import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { scopedName, segmentName, type StreamName } from '../../protocol/names.ts'
 import { randomUuid, uuidHex } from '../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
@@ -84,7 +84,8 @@ export class Rounds {
     const measured = await mapInParallel(
       listed,
       CALL_CONCURRENCY,
-      async ({ id: _, sealedIn, ...segment }) => {
+      async ({ number, epoch, low, high, sealedIn }) => {
+        const segment = { number, epoch, low, high }
         const state = await unlessMissing(segments.segmentState(segmentName({ ...name, ...segment })))
         if (state === undefined && sealedIn === undefined)
           throw new ControllerError('data-loss', `Segment ${segmentName({ ...name, ...segment })} is missing`)
@@ -107,7 +108,7 @@ export class Rounds {
       commits: `${this.#run}/${commits}`,
       settings: { scalingPolicy, tags, validate },
     }
-    return { ...round, digest: hash('sha256', JSON.stringify(round), 'base64') }
+    return { ...round, digest: Object.values(murmur3OfText(JSON.stringify(round), 0)).join() }
   }
 
   async #hold({ scope, stream, holder, cut }: HoldRequest): Promise<object> {

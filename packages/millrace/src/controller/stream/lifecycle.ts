@@ -18,7 +18,7 @@
  * merges the transactions into the duplicates and seals them. It then adds both epochs to the history and replaces the
  * current segments with their own duplicates. Readers and writers wait only for this short second phase.
  */
-import { isDeepStrictEqual } from 'node:util'
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import { assert, unreachable } from '../../base/assert.ts'
 import type {
   CutMap,
