@@ -26,6 +26,7 @@ const PARTS = [
   'scale-out',
   'tenants',
   'schemas',
+  'mirrors',
   'http',
   'kafka',
   'connectors',

@@ -16,6 +16,7 @@ import { measureHttp } from './http.ts'
 import { measureIdle } from './idle.ts'
 import { measureKafka } from './kafka.ts'
 import { measureMemory } from './memory.ts'
+import { measureMirrors } from './mirrors.ts'
 import { measureOpening } from './opening.ts'
 import { measureRestart } from './restart.ts'
 import { measureRetention } from './retention.ts'
@@ -46,6 +47,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   'scale-out': measureScaleOut,
   tenants: measureTenants,
   schemas: measureSchemas,
+  mirrors: measureMirrors,
   http: measureHttp,
   kafka: measureKafka,
   connectors: measureConnectors,

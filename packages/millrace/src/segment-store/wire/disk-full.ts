@@ -10,6 +10,9 @@ import { segmentsOf } from '../../protocol/access/rights.ts'
 /** With no more than this in flight, small changes do not wait for the next log file. They fit into the smallest reserve, 4 MiB. */
 const UNCERTAIN_BYTES_MAX = 4 * SMALL_CHANGE_BYTES_MAX
 
+/** More than a request with two names takes. */
+const MERGE_REQUEST_BYTES = 4096
+
 /**
  * The priority of a change on a full disk. The controller's writes are `needed`, because truncating, sealing and deleting
  * depend on them. `small` changes are accepted while they leave space for those.
@@ -94,7 +97,7 @@ export function waitsForDiskSpace(
   { bytes, from }: Requested,
 ): boolean {
   // Copies with events have a connection of their own. Conditional merges share the controller's, and are small.
-  if (kind === 'copy-segment') return bytes > SMALL_CHANGE_BYTES_MAX && store.diskSpace(bytes) === 'wait'
+  if (kind === 'copy-segment') return bytes > MERGE_REQUEST_BYTES && store.diskSpace(bytes) === 'wait'
   if (from === 'inside') return false
   const isBusy = store.inFlightBytes > UNCERTAIN_BYTES_MAX
   // Truncations are never refused. Checkpoints must keep up with them, or they would use up the reserve.
