@@ -1,0 +1,54 @@
+import { match, strictEqual } from 'node:assert/strict'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { nodeHost } from '../../base/node/host.ts'
+import { createStore } from '../../client/store.ts'
+import { startServer } from '../../server/server.ts'
+import { AUTHORITY, serverCertificate } from '../../testing/harness/certificates.ts'
+import { inDirectory, withServer } from '../../testing/harness/command-line.ts'
+
+test(
+  'site and mirror commands: copy a stream from a TLS site, and delete it',
+  withServer((run) =>
+    inDirectory(async (directory) => {
+      const [loopback, certificate] = [{ host: '127.0.0.1', port: 0 }, serverCertificate()]
+      const listen = { controller: loopback, segmentStore: loopback, tls: () => certificate }
+      const source = await startServer({
+        host: nodeHost(),
+        data: join(directory, 'eu'),
+        containers: 2,
+        listen,
+      })
+      try {
+        await using store = createStore({ host: source.host, controller: source.connectController() })
+        await store.stream('shop/orders', { key: null }).write(1)
+        const [uri, ca] = [`tls://127.0.0.1:${source.controllerAddress!.port}`, join(directory, 'ca.pem')]
+        await writeFile(ca, AUTHORITY.cert)
+        match((await run(['site', 'add', 'eu', uri])).stderr, /^Site eu at tls:.*certificate/)
+        strictEqual((await run(['site', 'add', 'eu', uri, '--ca-file', ca])).status, 0)
+        match((await run(['site', 'list'])).stdout, /^eu +tls:\S+ +millrace$/m)
+
+        const mirror = (verb: string, ...args: string[]) => run(['mirror', verb, 'shop/orders', ...args])
+        strictEqual((await mirror('status')).status, 4)
+        strictEqual(
+          (await mirror('create', '--from', 'eu', '--wait')).stdout,
+          'Created the mirror shop/orders from eu\n',
+        )
+        strictEqual((await run(['read', 'shop/orders'])).stdout, '1\n')
+        match((await mirror('status')).stdout, /^shop\/orders +eu +following +0 bytes/m)
+        match((await run(['stream', 'describe', 'shop/orders'])).stdout, /mirror +from eu, following/)
+        strictEqual((await mirror('promote', '--force')).status, 2)
+        strictEqual((await mirror('delete', '--yes')).status, 0)
+
+        strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us,ap'])).status, 2)
+        strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us'])).status, 0)
+        match((await run(['mirror', 'status'])).stdout, /^web\/clicks.eu +eu +waiting/m)
+        strictEqual((await run(['mirror', 'delete', 'web/clicks', '--yes'])).status, 0)
+        strictEqual((await run(['site', 'remove', 'eu'])).status, 0)
+      } finally {
+        await source.close()
+      }
+    }),
+  ),
+)
