@@ -63,6 +63,7 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
   'not-found': new MillraceError('not-found', 'There is no scope shop'),
   'stream-not-found': streamNotFound(S),
   'stream-sealed': streamSealed(S),
+  'read-only': fromSegment('read-only', 'The stream is a mirror'),
   conflict: new MillraceError('conflict', 'The segment has grown'),
   'segment-not-open': segmentNotOpen(S, '1.#epoch.0'),
   'not-retained': fromSegment('truncated', `${SEGMENT} starts at 100`),
@@ -116,6 +117,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   'not-found': [false, 'There is no scope shop'],
   'stream-not-found': [false, 'Stream shop/orders does not exist'],
   'stream-sealed': [false, 'Stream shop/orders is sealed and accepts no more events'],
+  'read-only': [false, 'The stream is a mirror'],
   conflict: [false, 'The segment has grown'],
   'segment-not-open': [
     false,
