@@ -28,6 +28,11 @@ export async function startProxy({
   roundTripMs = 0,
   host = '127.0.0.1',
   port = 0,
+}: {
+  target?: number
+  roundTripMs?: number
+  host?: string
+  port?: number
 } = {}): Promise<LinkProxy> {
   /** Each socket, with the function that passes on what it has received. */
   const sockets = new Map<Socket, () => void>()
