@@ -31,6 +31,10 @@ export interface Round {
   /** The lowest segment number that the stream has had. */
   readonly firstNumber: number
   readonly term?: number | undefined
+  readonly forks?: readonly Fork[] | undefined
+  readonly isMirror?: boolean | undefined
+  /** The id of the store that the source has stepped down for. */
+  readonly successor?: string | undefined
   /** Consecutive, from `sinceEpoch`, or from the first one that the source still knows if that is later. */
   readonly epochs: readonly RoundEpoch[]
   /** The segments that were open in any of these epochs. */
@@ -70,6 +74,23 @@ export interface HoldRequest extends StreamName {
 export interface MirrorSourceService {
   /** Takes a cut between commits. Without `round`, there is no such stream. */
   getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round }>
+  /** Makes the source a mirror of its successor. Idempotent. `isReversed` is false if that is none of its sites. */
+  stepDown(request: StepDownRequest, call?: CallContext): Promise<{ readonly refusal?: string; readonly isReversed?: boolean }>
   /** Subscribes a mirror to the stream, moves its position, or removes it. */
   holdForMirror(request: HoldRequest, call?: CallContext): Promise<object>
+}
+
+/** Where a forced promotion left the old source: the last shared epoch, and its segment ids with their lengths. */
+export interface Fork {
+  readonly id: string
+  readonly epoch: number
+  readonly lengths: Round['head']
+}
+
+export interface StepDownRequest extends StreamName {
+  /** The id of the store that takes over. */
+  readonly successor: string
+  /** One more than the source's. */
+  readonly term: number
+  readonly groups: boolean
 }

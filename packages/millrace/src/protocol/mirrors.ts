@@ -124,3 +124,6 @@ export function siteNameProblem(name: string): string | undefined {
     ? undefined
     : 'The name of a site has 1 to 63 ASCII letters, digits and hyphens'
 }
+
+/** Ends the name of the stream in which `rejoin` saves events. */
+export const UNREPLICATED_SUFFIX = '.unreplicated'

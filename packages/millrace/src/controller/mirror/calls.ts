@@ -1,8 +1,8 @@
 /** Assembles the parts of mirroring, and answers its admin calls. */
 import { rejection } from '../../protocol/controller/rejection.ts'
-import { ControllerError } from '../../protocol/controller/service.ts'
 import type { MirrorService, MirrorStatus } from '../../protocol/mirrors.ts'
 import { Copiers } from './copiers.ts'
+import { Failover } from './failover.ts'
 import { GroupCopies } from './group-copies.ts'
 import { millraceSource } from './millrace-source.ts'
 import type { MirrorParts } from './parts.ts'
@@ -23,10 +23,16 @@ export class Mirroring {
   constructor(parts: MirrorParts) {
     const sites = (this.sites = new Sites(parts))
     const groupCopies = new GroupCopies(parts)
-    const copiers = (this.copiers = new Copiers({
+    const failover: Failover = new Failover({
       ...parts,
       sites,
-      hooks: [schemaHooks(parts, sites), groupCopies],
+      copiers: () => copiers,
+      beforePromotion: async (copier) => groupCopies.copy(await copier.context(), { isFinal: true }),
+    })
+    const copiers: Copiers = (this.copiers = new Copiers({
+      ...parts,
+      sites,
+      hooks: [failover, schemaHooks(parts, sites), groupCopies],
       sourceOf: ({ info, context }, name) =>
         (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, parts.storeId),
     }))
@@ -36,6 +42,7 @@ export class Mirroring {
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
       ...new Rounds(parts).calls,
+      stepDown: (request) => failover.stepDown(request),
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),
       listSites: async () => ({ sites: await sites.list() }),
@@ -52,8 +59,8 @@ export class Mirroring {
         rules,
         mirrors,
         create,
-        promote: unsupported,
-        rejoin: unsupported,
+        promote: (...call) => failover.promote(...call),
+        rejoin: (...call) => failover.rejoin(...call),
         delete: (open, stream) => copiers.delete(open, stream),
       }),
     }
@@ -84,8 +91,4 @@ export class Mirroring {
     await this.copiers.close()
     await this.sites.close()
   }
-}
-
-async function unsupported(): Promise<never> {
-  throw new ControllerError('unimplemented', 'This server does not copy streams')
 }

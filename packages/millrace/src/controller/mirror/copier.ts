@@ -285,7 +285,9 @@ export class Copier {
         ...record,
         ...(round.term !== undefined && { term: round.term }),
         ...(!isSamePolicy && { settings: { ...record.settings, scalingPolicy } }),
-        ...(round.isSealed && record.state.kind === 'active' && { state: { kind: 'sealing' } as const }),
+        ...(round.isSealed &&
+          !record.mirror.isMigrating &&
+          record.state.kind === 'active' && { state: { kind: 'sealing' } as const }),
         mirror: { ...record.mirror, isComplete: true },
       }
       return isDeepStrictEqual(next, record) ? record : next
@@ -312,6 +314,8 @@ export class Copier {
       (round.createdAtMs ?? record.createdAtMs) !== record.createdAtMs
     )
       throw new SourceLost('recreated', 'was deleted and created again')
+    if (round.isMirror && (round.term ?? 0) < (record.term ?? 0))
+      throw new Error(`Site ${this.site} has not taken over yet`)
     if (first.epoch > epoch.epoch)
       throw new SourceLost('forgotten', `was truncated so far that it no longer knows epoch ${epoch.epoch}`)
     if (first.epoch < epoch.epoch) throw restored(`it has no epoch ${epoch.epoch}`)

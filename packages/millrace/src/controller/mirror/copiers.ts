@@ -248,6 +248,7 @@ export function beginningOf(round: Round): History & Partial<StreamRecord> {
   return {
     ...(createdAtMs !== undefined && { createdAtMs }),
     ...(term !== undefined && { term }),
+    ...(round.forks && { forks: round.forks }),
     forgotten: isWhole ? undefined : { before: first.epoch, firstNumber },
     past: [],
     segments: segments.toSorted((one, other) => (one.id < other.id ? -1 : 1)),

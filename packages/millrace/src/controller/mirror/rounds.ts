@@ -37,7 +37,7 @@ export class Rounds {
     this.#run = uuidHex(randomUuid(parts.host.random))
   }
 
-  readonly calls: MirrorSourceService = {
+  readonly calls: Omit<MirrorSourceService, 'stepDown'> = {
     getMirrorRound: (request, call) => this.#next(request, call),
     holdForMirror: (request) => this.#hold(request),
   }
@@ -99,6 +99,9 @@ export class Rounds {
       createdAtMs: record.createdAtMs,
       firstNumber: firstNumber(record),
       term: record.term,
+      forks: record.forks,
+      isMirror: record.mirror !== undefined,
+      successor: record.mirror?.successor,
       epochs,
       segments: measured,
       head,

@@ -27,6 +27,7 @@ import type {
   TieringPolicy,
 } from '../../protocol/controller/messages.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
+import type { Fork } from '../../protocol/mirror-rounds.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
@@ -129,9 +130,11 @@ export interface StreamRecord extends History {
   /** The latest switch to this stream, and its first epoch. It was only begun unless that stream's `continuedIn` agrees. */
   readonly continues?: { readonly stream: string; readonly epoch: number }
   /** Present while the stream is a read-only copy of a stream at another site. */
-  readonly mirror?: MirrorRecord
+  readonly mirror?: MirrorRecord | undefined
   /** Rises with each promotion of a mirror. Absent for 0. */
   readonly term?: number
+  /** The forced promotions that led to this stream. */
+  readonly forks?: readonly Fork[] | undefined
 }
 
 /** The epoch of another stream of the scope whose segments succeed the last ones of a stream. */
@@ -146,6 +149,7 @@ export interface Continuation {
 export type StreamEnd = (
   | { readonly kind: 'seal'; readonly continuedIn?: Continuation }
   | { readonly kind: 'delete'; readonly force: true }
+  | Extract<StreamUpdate, { kind: 'change' }>
 ) &
   IncarnationGuard
 
@@ -363,6 +367,9 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
         eachPartition('delete-partition', record),
         ...(record.mirror?.staged ? [eachStaging(record.mirror.staged)] : []),
         each('delete-segment', [...everySegment(record)]),
+        ...(record.mirror?.restart
+          ? [[{ kind: 'remove-pages', pages: record.past.map(({ id }) => id) } as const]]
+          : []),
       ]
     default:
       return unreachable(state)
@@ -417,10 +424,18 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
     case 'sealing':
       return { ...record, state: { kind: 'sealed' } }
     case 'deleting':
-      return undefined
+      return restarted(record)
     default:
       return unreachable(state)
   }
+}
+
+/** A stream that rejoins its source continues as an empty mirror with the same settings. */
+function restarted({ mirror, settings, hasMark, createdAtMs }: StreamRecord): StreamRecord | undefined {
+  if (mirror?.restart === undefined) return undefined
+  const { site, groups } = mirror
+  const empty = newStream({ settings, hasMark, firstNumber: 0, nowMs: createdAtMs })
+  return { ...empty, ...mirror.restart, mirror: { site, groups, isComplete: false } }
 }
 
 /** A sealed stream keeps what it has, as in Pravega. One that a switch sealed is still the start of a live stream. */

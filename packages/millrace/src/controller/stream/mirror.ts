@@ -17,11 +17,18 @@ export interface MirrorRecord {
   readonly hasGap?: boolean | undefined
   /** Set when copying has ended for good. */
   readonly stop?: MirrorStop | undefined
+  /** The id of the store that this stream has stepped down for, until that has taken over. */
+  readonly successor?: string | undefined
+  /** The source is sealed for a promotion, so the mirror stays open. */
+  readonly isMigrating?: boolean | undefined
+  readonly rescue?: Rescue | undefined
+  /** The fields with which the stream begins anew once it is deleted. */
+  readonly restart?: object | undefined
   readonly staged?: StagedRound | undefined
 }
 
 export interface MirrorStop {
-  readonly code: 'deleted' | 'recreated' | 'restored' | 'corrupt' | 'forgotten'
+  readonly code: 'deleted' | 'recreated' | 'restored' | 'corrupt' | 'forgotten' | 'forked' | 'promoting'
   /** What happened at the source, as a sentence. */
   readonly reason: string
 }
@@ -43,4 +50,10 @@ export interface StagedRound {
     readonly epochs: readonly RoundEpoch[]
     readonly segments: readonly RoundSegment[]
   }
+}
+
+/** Events beyond a fork that are staged for the segment `target`. */
+export interface Rescue {
+  readonly target: string
+  readonly events: number
 }

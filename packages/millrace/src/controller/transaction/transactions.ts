@@ -394,7 +394,7 @@ export class Transactions {
 
   async #endStream(scope: ScopeTable, streamName: string, event: StreamEnd): Promise<StreamOutcome> {
     // Sealing without knowing the transactions could strand an acknowledged commit.
-    if (!this.#isLoaded && event.kind === 'seal' && this.#loadFailure !== undefined) throw this.#loadFailure
+    if (!this.#isLoaded && event.kind !== 'delete' && this.#loadFailure !== undefined) throw this.#loadFailure
     const stream = this.#ofStream({ scope: scope.scope, stream: streamName })
     stream.openScope = scope
     stream.isEnding = true

@@ -220,6 +220,7 @@ export const CALL_RIGHTS: CallRights = {
   updateSchemaSettings: schemas('update'),
   describeStore: authenticated,
   getMirrorRound: stream('read'),
+  stepDown: stream('update'),
   holdForMirror: stream('read'),
   // A mirror acts with the credentials of its site.
   addSite: administration,

@@ -59,6 +59,7 @@ export const REGISTRY_CALLS: Readonly<Record<RegistryRpcName, AdminCall>> = {
 export const MIRROR_CALLS: Readonly<Record<MirrorRpcName, AdminCall>> = {
   describeStore: { names: [] },
   getMirrorRound: { names: ['scope', 'stream'] },
+  stepDown: { names: ['scope', 'stream', 'successor'], changes: true },
   holdForMirror: { names: ['scope', 'stream', 'holder'] },
   addSite: { names: ['site', 'uri'], changes: true },
   listSites: { names: [] },

@@ -1,0 +1,295 @@
+/**
+ * Moves a stream's source to another site. One write decides a planned promotion: the source names its successor and
+ * becomes a mirror. The successor takes over after the first full round that says so, even without a caller.
+ */
+import { rejection } from '../../protocol/controller/rejection.ts'
+import type { Round, StepDownRequest } from '../../protocol/mirror-rounds.ts'
+import { type Promotion, type Rejoining, UNREPLICATED_SUFFIX } from '../../protocol/mirrors.ts'
+import { scopedName, segmentNameOfId } from '../../protocol/names.ts'
+import {
+  currentEpoch,
+  currentSegments,
+  firstNumber,
+  nextSegmentNumber,
+  segmentsOfEpoch,
+} from '../stream/history.ts'
+import { changeStream, type StreamRecord, withAttributesPending } from '../stream/lifecycle.ts'
+import type { MirrorRecord } from '../stream/mirror.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import type { Copier, CopierHooks } from './copier.ts'
+import { beginningOf, type Copiers } from './copiers.ts'
+import { divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
+import type { MirrorParts } from './parts.ts'
+import { pravegaSourceOf } from './pravega-source.ts'
+import type { Sites } from './sites.ts'
+import { SourceLost } from './source.ts'
+
+interface Parts extends MirrorParts {
+  readonly sites: Sites
+  readonly copiers: () => Copiers
+  /** Runs after the last round of a planned promotion. */
+  beforePromotion(copier: Copier): Promise<void>
+}
+
+/** A forced promotion skips at least this many segment numbers, which the old source may still use. */
+const NUMBERS_SKIPPED = 2 ** 20
+
+export class Failover implements CopierHooks {
+  readonly #with: Parts
+
+  constructor(parts: Parts) {
+    this.#with = parts
+  }
+
+  readonly beforeRound: NonNullable<CopierHooks['beforeRound']> = async ({ open, name, record }, round) => {
+    if (await divergence(this.#with, { open, stream: name.stream }, { record, round }))
+      throw new SourceLost(
+        'forked',
+        'has continued without some of these events. Run `millrace mirror rejoin`',
+      )
+    const isReplaced =
+      record.mirror.successor !== undefined && (!round.isMirror || round.term !== record.term)
+    if (!isReplaced && forksOnlyIn(round, record).length === 0) return
+    await this.#change(open, name.stream, (now) => ({
+      ...now,
+      forks: round.forks,
+      mirror: now.mirror && { ...now.mirror, successor: undefined },
+    }))
+  }
+
+  readonly afterRound: NonNullable<CopierHooks['afterRound']> = async ({ open, name, record }, round) => {
+    if (!this.#isHandedOver(record.mirror, round)) return
+    // Not awaited, because it halts the caller. After a failure, the next round gets here again.
+    this.#with
+      .copiers()
+      .paused(open, name.stream, async (copier) => {
+        const now = await copier?.replica.record()
+        if (copier && now?.term === round.term && !now?.mirror.stop) await this.#takeOver(copier, round)
+      })
+      .catch(() => undefined)
+  }
+
+  /** Repeating it after a success changes nothing. */
+  promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promotion> {
+    const name = scopedName(open.scope, stream)
+    return this.#with.copiers().paused(open, stream, async (copier) => {
+      if (copier === undefined) {
+        const term = (await this.#with.streams.read(open, stream))?.term
+        if (term === undefined) throw rejection('not-found', `There is no mirror ${name}`)
+        return { name, term, source: 'unchanged' }
+      }
+      const { mirror } = await copier.replica.record()
+      if (!mirror.isComplete)
+        throw rejection('conflict', `The first copy of ${name} is not complete. Promote it once it is`)
+      return { name, ...(await (force ? this.#force(copier) : this.#handOver(copier))) }
+    })
+  }
+
+  /** At the source: finishes commits, aborts open transactions, and becomes a mirror of the caller. */
+  async stepDown({
+    scope,
+    stream,
+    successor,
+    term,
+    groups,
+  }: StepDownRequest): Promise<{ refusal?: string; isReversed?: boolean }> {
+    const { scopes, streams, sites } = this.#with
+    const open = await scopes.open(scope)
+    if (open === undefined) return { refusal: 'it was deleted' }
+    const known = await sites.nameOf(successor)
+    const reason = `The stream has moved to the store ${successor}. Add that as a site, and run \`millrace mirror rejoin --from SITE\``
+    const mirror = { site: known ?? 'unknown', groups: groups === true, isComplete: true, successor }
+    return this.#with.copiers().paused(open, stream, async () => {
+      const record = await streams.read(open, stream)
+      if (record === undefined) return { refusal: 'it was deleted' }
+      if (record.mirror?.successor !== successor || record.term !== term) {
+        if (record.mirror !== undefined) return { refusal: 'it is a mirror itself' }
+        if ((record.term ?? 0) + 1 !== term) return { refusal: `its term is ${record.term ?? 0}` }
+        await this.#demote(open, stream, {
+          term,
+          mirror: known ? mirror : { ...mirror, stop: { code: 'forked', reason } },
+        })
+      }
+      return { isReversed: known !== undefined }
+    })
+  }
+
+  /** Makes the stream a mirror of a site. Events that the site lacks are saved before anything is deleted. */
+  rejoin(open: ScopeTable, stream: string, { from }: { from: string | undefined }): Promise<Rejoining> {
+    const { streams, sites } = this.#with
+    const name = scopedName(open.scope, stream)
+    return this.#with.copiers().paused(open, stream, async () => {
+      const read = (): Promise<StreamRecord> => streams.describe(open, { scope: open.scope, stream })
+      const before = await read()
+      const all = await sites.list()
+      const site = from ?? before.mirror?.site ?? (all.length === 1 ? all[0]!.name : undefined)
+      if (site === undefined)
+        throw rejection('conflict', `To rejoin ${name}, name the promoted site with \`from\``)
+      const { round } = await sites.ask(site, (calls, signal) =>
+        calls.getMirrorRound({ scope: open.scope, stream }, { signal }),
+      )
+      if (round?.createdAtMs !== before.createdAtMs || round.firstNumber !== firstNumber(before))
+        throw rejection('conflict', `Site ${site} has no copy of this stream ${name}`)
+      if (before.mirror?.stop?.code === 'promoting') throw rejection('conflict', before.mirror.stop.reason)
+      if (
+        (round.term ?? 0) < (before.term ?? 0) ||
+        (!before.mirror && forksOnlyIn(round, before).length === 0)
+      )
+        throw rejection('conflict', `${name} at site ${site} was not promoted in place of this stream`)
+      const mirror = { groups: true, isComplete: true, ...before.mirror, site, stop: undefined }
+      const stop = {
+        code: 'forked',
+        reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
+      } as const
+      await this.#demote(open, stream, { mirror: { ...mirror, stop } })
+      const record = await read()
+      const ranges = await divergence(this.#with, { open, stream }, { record, round })
+      let { rescue } = mirror
+      if (ranges === undefined && rescue === undefined) {
+        await this.#change(open, stream, (now) =>
+          withAttributesPending({ ...now, forks: round.forks, mirror }),
+        )
+        return { name, site }
+      }
+      while (
+        rescue === undefined
+          ? ranges !== undefined && ranges.length > 0
+          : !(await finishRescue(this.#with, rescue))
+      ) {
+        await this.#change(open, stream, (now) => ({
+          ...now,
+          mirror: { ...mirror, stop, rescue: undefined },
+        }))
+        const staged = await stageRescue(this.#with, { open, stream }, ranges ?? [])
+        await this.#change(open, stream, (now) => ({ ...now, mirror: { ...mirror, stop, rescue: staged } }))
+        rescue = staged
+      }
+      // The name is never free, or a writer would create a new stream under it.
+      const restart = beginningOf(round)
+      await this.#change(open, stream, (now) => ({
+        ...now,
+        state: { kind: 'deleting' },
+        mirror: { ...mirror, restart },
+      }))
+      return {
+        name,
+        site,
+        unreplicated: rescue && { stream: name + UNREPLICATED_SUFFIX, events: rescue.events },
+      }
+    })
+  }
+
+  async #handOver(copier: Copier): Promise<Omit<Promotion, 'name'>> {
+    const { sites, storeId, closing } = this.#with
+    const { replica, site } = copier
+    const copy = (): Promise<Round> =>
+      copier.round().catch(() => {
+        closing.throwIfAborted()
+        const { state, reason } = copier.status()
+        throw rejection(
+          state === 'stopped' ? 'conflict' : 'unavailable',
+          `Cannot copy the rest from site ${site}: ${reason}`,
+        )
+      })
+    // Catching up first keeps the time without a writable site short.
+    let round = await copy()
+    const { connection, record } = await copier.context()
+    let source: Promotion['source'] = 'sealed'
+    if (connection.info.kind === 'pravega') {
+      await replica.update({ isMigrating: true })
+      await sites.ask(site, (_, signal) =>
+        pravegaSourceOf(connection.context, replica.name, storeId).seal({ signal }),
+      )
+    } else {
+      const term = (round.term ?? 0) + (round.successor === storeId ? 0 : 1)
+      const request = { ...replica.name, successor: storeId, term, groups: record.mirror.groups !== false }
+      const { refusal, isReversed } = await sites.ask(site, (calls, signal) =>
+        calls.stepDown(request, { signal }),
+      )
+      if (refusal !== undefined)
+        throw rejection('conflict', `The stream at site ${site} cannot step down: ${refusal}`)
+      source = isReversed ? 'mirror' : 'read-only'
+    }
+    do round = await copy()
+    while (round.isPartial)
+    if (!this.#isHandedOver((await replica.record()).mirror, round))
+      throw rejection('conflict', `The stream at site ${site} has been promoted again meanwhile`)
+    return { term: await this.#takeOver(copier, round), source }
+  }
+
+  #isHandedOver(mirror: MirrorRecord, round: Round): boolean {
+    return !round.isPartial && (mirror.isMigrating ? round.isSealed : round.successor === this.#with.storeId)
+  }
+
+  async #takeOver(copier: Copier, { term = 1 }: Round): Promise<number> {
+    await this.#with.beforePromotion(copier)
+    await copier.replica.change(({ mirror: _, ...record }) => withAttributesPending({ ...record, term }))
+    return term
+  }
+
+  /** The segments are sealed in one write and become writable in another, so that none grows beyond the fork. */
+  async #force(copier: Copier): Promise<Omit<Promotion, 'name'>> {
+    const { host, segments, streams } = this.#with
+    const { replica } = copier
+    const { lagBytes: missingBytes, lagMs, lastContactAgoMs } = copier.status()
+    const reason = 'The promotion is unfinished. Run `millrace mirror promote --force` again'
+    await replica.change((now) => {
+      const { mirror, ...record } = now
+      if (mirror.stop?.code === 'promoting' || record.state.kind === 'sealed') return now
+      const open = currentSegments(record)
+      const scaled = changeStream(record, {
+        kind: 'scale',
+        seal: open.map(({ id }) => id),
+        into: open.map(({ low, high }) => ({ low, high })),
+        leastNumber: nextSegmentNumber(record) + NUMBERS_SKIPPED + host.random.integer(NUMBERS_SKIPPED),
+        nowMs: host.clock.now(),
+        cause: 'manual',
+        detail: 'forced promotion',
+      })
+      if ('refused' in scaled) throw rejection('conflict', `Cannot open a new epoch: ${scaled.refused}`)
+      return { ...scaled.record, mirror: { ...mirror, stop: { code: 'promoting', reason } } }
+    })
+    const record = await replica.record()
+    const { scope, stream } = replica.name
+    const epoch = currentEpoch(record) - (record.state.kind === 'sealed' ? 0 : 1)
+    const last = await streams.ask(replica.open, stream, {
+      record,
+      question: (known) => segmentsOfEpoch(known, epoch) ?? [],
+    })
+    const lengths = await Promise.all(
+      last.map(
+        async ({ id }) =>
+          [
+            String(id),
+            (await segments.segmentState(segmentNameOfId(scope, stream, id))).writeOffset,
+          ] as const,
+      ),
+    )
+    const term = (record.term ?? 0) + 1
+    const forks = [...(record.forks ?? []), { id: host.random.bytes(8).toString('hex'), epoch, lengths }]
+    await replica.change(({ mirror: _, ...now }) => withAttributesPending({ ...now, term, forks }))
+    const missingMs = lastContactAgoMs === undefined ? undefined : Math.max(lagMs ?? 0, lastContactAgoMs)
+    return { term, source: 'unchanged', missingBytes, missingMs }
+  }
+
+  async #demote(
+    open: ScopeTable,
+    stream: string,
+    fields: Pick<StreamRecord, 'term' | 'mirror'>,
+  ): Promise<void> {
+    const to = (record: StreamRecord): { record: StreamRecord } => ({
+      record: withAttributesPending({ ...record, ...fields }),
+    })
+    if ((await this.#with.transactions.endStream(open, stream, { kind: 'change', to })) !== 'done')
+      throw deleted(open, stream)
+  }
+
+  async #change(open: ScopeTable, stream: string, to: (record: StreamRecord) => StreamRecord): Promise<void> {
+    const event = { kind: 'change', to: (record: StreamRecord) => ({ record: to(record) }) } as const
+    if ((await this.#with.streams.apply(open, stream, event)) !== 'done') throw deleted(open, stream)
+  }
+}
+
+function deleted({ scope }: ScopeTable, stream: string): Error {
+  return rejection('not-found', `Stream ${scopedName(scope, stream)} was deleted`)
+}

@@ -1,0 +1,136 @@
+/**
+ * A forced promotion forks a stream: the new source and the old one continue from the same events with different ones.
+ * This module finds what lies beyond a fork, and saves it in the stream `<name>.unreplicated`.
+ */
+import { unlessMissing } from '../../client/wire/segment-calls.ts'
+import { ScaleType } from '../../protocol/controller/messages.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import type { Fork, Round } from '../../protocol/mirror-rounds.ts'
+import { UNREPLICATED_SUFFIX } from '../../protocol/mirrors.ts'
+import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
+import { batchesOf, wholeEventBytes } from '../../protocol/segment-copy.ts'
+import { UUID_ZERO } from '../../protocol/uuid.ts'
+import { currentEpoch, currentSegments, segmentsBetweenEpochs } from '../stream/history.ts'
+import type { StreamRecord, StreamSettings } from '../stream/lifecycle.ts'
+import type { Rescue } from '../stream/mirror.ts'
+import { isUnmergeable } from '../stream/segment-worker.ts'
+import type { ScopeTable } from '../stream/streams.ts'
+import type { MirrorParts } from './parts.ts'
+
+type Parts = Pick<MirrorParts, 'segments' | 'streams'>
+
+export interface LocalStream {
+  readonly open: ScopeTable
+  readonly stream: string
+}
+
+interface Range {
+  readonly segment: string
+  readonly from: number
+  readonly to: number
+}
+
+const READ_BYTES = 1024 * 1024
+
+/** Events are stored without their keys, so only a single segment keeps the order of each key. */
+const UNREPLICATED: StreamSettings = {
+  scalingPolicy: {
+    scaleType: ScaleType.FIXED_NUM_SEGMENTS,
+    targetRate: 0,
+    scaleFactor: 0,
+    minNumSegments: 1,
+  },
+  retentionPolicy: undefined,
+  tags: [],
+  timestampAggregationTimeout: 0n,
+  rolloverSizeBytes: 0n,
+}
+
+/** The forks that `one` has passed and `other` has not. */
+export function forksOnlyIn(one: Pick<Round, 'forks'>, other: Pick<Round, 'forks'>): readonly Fork[] {
+  return (one.forks ?? []).filter(({ id }) => other.forks?.some((fork) => fork.id === id) !== true)
+}
+
+/**
+ * The local events that the source does not share, in the order of each key. Undefined if the stream can continue as a
+ * copy of the source. Empty if it cannot, because it has other epochs.
+ */
+export async function divergence(
+  { segments, streams }: Parts,
+  { open, stream }: LocalStream,
+  { record, round }: { readonly record: StreamRecord; readonly round: Round },
+): Promise<readonly Range[] | undefined> {
+  const forks = [...forksOnlyIn(round, record), ...forksOnlyIn(record, round)]
+  if (forks.length === 0) return undefined
+  const first = Math.min(...forks.map(({ epoch }) => epoch))
+  const last = currentEpoch(record)
+  const cuts = forks.map(({ epoch, lengths }) => ({ epoch, lengths: new Map(lengths) }))
+  const question = (known: StreamRecord) => [...segmentsBetweenEpochs(known, { first, last })]
+  const candidates = await streams.ask(open, stream, { record, question })
+  const ranges: Range[] = []
+  for (const { id, epoch } of candidates.toSorted((one, other) => Number(one.id - other.id))) {
+    const shared = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? Infinity)))
+    const segment = segmentNameOfId(open.scope, stream, id)
+    const state = await unlessMissing(segments.segmentState(segment))
+    const from = Math.max(Math.min(...shared), state?.startOffset ?? 0)
+    if (state !== undefined && from < state.writeOffset) ranges.push({ segment, from, to: state.writeOffset })
+  }
+  return ranges.length > 0 || last > first || record.state.kind === 'sealed' ? ranges : undefined
+}
+
+/** Collects the events in a transaction segment of `<name>.unreplicated`. Nobody can read them before `finishRescue`. */
+export async function stageRescue(
+  { segments, streams }: Parts,
+  { open, stream }: LocalStream,
+  ranges: readonly Range[],
+): Promise<Rescue> {
+  const name = stream + UNREPLICATED_SUFFIX
+  await streams.create(open, name, UNREPLICATED)
+  const record = await streams.read(open, name)
+  if (record?.state.kind !== 'active' || record.mirror !== undefined)
+    throw rejection(
+      'conflict',
+      `The events that only this site has belong in ${open.scope}/${name}, which accepts no writes. Delete it, and rejoin again`,
+    )
+  const target = segmentNameOfId(open.scope, name, currentSegments(record)[0]!.id)
+  const staging = stagingOf(target)
+  await segments.deleteSegment(staging)
+  await segments.createSegment(staging)
+  let [offset, events] = [0, 0]
+  for (const { segment, from, to } of ranges) {
+    let data = Buffer.alloc(0)
+    for (let at = from; at < to; ) {
+      const read = await segments.readSegment(segment, { offset: at, bytes: Math.min(READ_BYTES, to - at) })
+      at += read.length
+      data = Buffer.concat([data, read])
+      const bytes = wholeEventBytes(data)
+      // An event that is incomplete at the end of a segment was written as raw bytes. It is not an event to rescue.
+      if (bytes === 0) continue
+      const batches = batchesOf(data.subarray(0, bytes), offset, [])
+      if (!(await segments.copy(staging, { offset, batches })))
+        throw rejection('unavailable', `Copying to ${open.scope}/${name} was interrupted. Rejoin again`)
+      offset += bytes
+      events += batches.reduce((sum, batch) => sum + batch.events, 0)
+      data = data.subarray(bytes)
+    }
+  }
+  return { target, events }
+}
+
+/** Idempotent. Resolves with false if the target was sealed since, so that the events must be staged again. */
+export async function finishRescue({ segments }: Parts, { target }: Rescue): Promise<boolean> {
+  const staging = stagingOf(target)
+  if ((await unlessMissing(segments.segmentState(staging))) === undefined) return true
+  try {
+    await segments.mergeAll({ target, sources: [staging] })
+    return true
+  } catch (error) {
+    if (!isUnmergeable(error)) throw error
+    return false
+  }
+}
+
+/** The same for every attempt, so that a crash leaves no segment behind. No real transaction has this id. */
+function stagingOf(target: string): string {
+  return transactionSegmentName(target, UUID_ZERO)
+}
