@@ -1,4 +1,4 @@
-import { match, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -9,7 +9,7 @@ import { AUTHORITY, serverCertificate } from '../../testing/harness/certificates
 import { inDirectory, withServer } from '../../testing/harness/command-line.ts'
 
 test(
-  'site and mirror commands: copy a stream from a TLS site, and delete it',
+  'site and mirror commands: copy a stream from a TLS site, and promote it',
   withServer((run) =>
     inDirectory(async (directory) => {
       const [loopback, certificate] = [{ host: '127.0.0.1', port: 0 }, serverCertificate()]
@@ -39,7 +39,11 @@ test(
         match((await mirror('status')).stdout, /^shop\/orders +eu +following +0 bytes/m)
         match((await run(['stream', 'describe', 'shop/orders'])).stdout, /mirror +from eu, following/)
         strictEqual((await mirror('promote', '--force')).status, 2)
-        strictEqual((await mirror('delete', '--yes')).status, 0)
+        deepStrictEqual(JSON.parse((await mirror('promote', '--json')).stdout), {
+          name: 'shop/orders',
+          term: 1,
+          source: 'read-only',
+        })
 
         strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us,ap'])).status, 2)
         strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us'])).status, 0)

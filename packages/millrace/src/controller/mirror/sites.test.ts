@@ -85,7 +85,7 @@ test('sites: credentials are checked and never returned, and only administrators
   })
 })
 
-test('mirrors of a scope: take in later streams, also after a fail-over', () =>
+test('mirrors of a scope: take in later streams, also after a fail-over, and are promoted together', () =>
   withSites({ cluster: 'us' }, async (sites) => {
     const [eu, us] = [sites.at('eu'), sites.at('us')]
     await write(eu.store, 'shop/a', 'tea')
@@ -98,6 +98,32 @@ test('mirrors of a scope: take in later streams, also after a fail-over', () =>
     await sites.until(async () => (await states(us.store, 'shop/*')).startsWith('shop/* waiting'))
     sites.heal()
     await sites.until(async () => (await states(us.store, 'shop/*')) === 'shop/a following, shop/b following')
+    deepStrictEqual(
+      (await mirror.promote()).map(({ name }) => name),
+      ['shop/a', 'shop/b'],
+    )
+    await write(us.store, 'shop/b', 'milk')
+    await sites.until(async () => (await read(eu.store, 'shop/b')).join() === 'coffee,milk')
+    deepStrictEqual(await mirror.status(), [])
+  }))
+
+test('mirrors of a scope: rejoin makes each stream of the old source a mirror', () =>
+  withSites({}, async (sites) => {
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    for (const name of ['shop/a', 'shop/b']) await write(eu.store, name, 'tea')
+    await us.store.mirror('shop/*').create({ from: 'eu' })
+    await sites.until(async () => (await states(us.store, 'shop/*')) === 'shop/a following, shop/b following')
+    sites.cut('eu', 'us')
+    await write(eu.store, 'shop/b', 'late')
+    await us.store.mirror('shop/*').promote({ force: true })
+    sites.heal()
+    const rejoined = await eu.store.mirror('shop/*').rejoin({ from: 'us' })
+    deepStrictEqual(
+      rejoined.map(({ unreplicated }) => unreplicated?.events),
+      [undefined, 1],
+    )
+    await write(us.store, 'shop/c', 'milk')
+    await sites.until(async () => (await states(eu.store, 'shop/c')) === 'shop/c following')
   }))
 
 test('mirrors of a set: have its members only, are read by its name, and end with their deletion', () =>
