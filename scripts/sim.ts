@@ -18,6 +18,7 @@ import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-rest
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
 import { playKafka } from '../packages/millrace/src/testing/kafka/scenario.ts'
 import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
+import { mirrors } from '../packages/millrace/src/testing/mirrors/mirrors.ts'
 import { positions } from '../packages/millrace/src/testing/streams/positions.ts'
 import { retention } from '../packages/millrace/src/testing/streams/retention.ts'
 import { slowTruncation } from '../packages/millrace/src/testing/volumes/slow-truncation.ts'
@@ -46,6 +47,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   'kafka-cluster-switch': async (world) => (await playKafka(world, 'cluster', { switches: true })).switches,
   'kafka-switch': async (world) => (await playKafka(world, 'server', { switches: true })).switches,
   late: lateAnswers,
+  mirrors,
   positions,
   retention,
   switches,

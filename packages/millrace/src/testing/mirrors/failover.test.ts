@@ -2,7 +2,9 @@ import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith } from '../harness/client.ts'
 import { simulate } from '../sim/simulate.ts'
-import { SimSites } from './sim-sites.ts'
+import { sized, slowTest } from '../size.ts'
+import { collect, mirrors } from './mirrors.ts'
+import { type SimSite, SimSites } from './sim-sites.ts'
 
 const NAME = 'shop/orders'
 
@@ -13,7 +15,7 @@ test('failover: a planned promotion loses nothing, and rejoin saves what a force
     const write = (site: typeof eu, value: number) =>
       site.store.stream<number>(NAME, { key: String }).write(value)
     const read = async (site: typeof eu, name = NAME): Promise<string> => {
-      const events = await Array.fromAsync(
+      const events = await collect(
         site.store.stream<number>(name, { key: String }).read({ from: 'head', until: 'tail' }),
       )
       return events
@@ -47,4 +49,24 @@ test('failover: a planned promotion loses nothing, and rejoin saves what a force
     deepStrictEqual(await read(us), '1,2,3,5,6')
     await sites.close()
   })
+})
+
+test('simulation: through promotions and crashes, each event is in the stream or is rescued, once', async () => {
+  for (let seed = 2; seed < sized(4, 20); seed++)
+    await simulate(seed, mirrors, { command: 'npm run sim -- mirrors' })
+})
+
+slowTest('simulation: detects a rejoin that drops the rescued events', async () => {
+  const afterRejoin = (site: SimSite): Promise<void> =>
+    site.store
+      .stream(`${NAME}.unreplicated`, { key: null })
+      .delete()
+      .catch(() => undefined)
+  await rejects(async () => {
+    for (let seed = 2; seed < 10; seed++) await simulate(seed, (world) => mirrors(world, { afterRejoin }))
+  }, /is lost/)
+})
+
+slowTest('simulation: a cluster is a site through promotions', async () => {
+  await simulate(2, (world) => mirrors(world, { cluster: 'us' }))
 })
