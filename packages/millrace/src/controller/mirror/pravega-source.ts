@@ -37,7 +37,11 @@ export interface PravegaSite {
 const sources = new WeakMap<PravegaSite, Map<string, PravegaSource>>()
 
 /** A source remembers what rarely changes, so a connection has one for each stream. `holder` is this store's id. */
-export function pravegaSourceOf(site: PravegaSite, name: StreamName, holder: string): MirrorSource {
+export function pravegaSourceOf(
+  site: PravegaSite,
+  name: StreamName,
+  holder: string,
+): MirrorSource & { seal(wait: Wait): Promise<void> } {
   const known = sources.get(site) ?? new Map<string, PravegaSource>()
   const key = scopedName(name.scope, name.stream)
   const source = known.get(key) ?? new PravegaSource(site, name, holder)
