@@ -223,7 +223,7 @@ export class Failover implements CopierHooks {
 
   async #takeOver(copier: Copier, { term = 1 }: Round): Promise<number> {
     await this.#with.beforePromotion(copier)
-    await copier.replica.change(({ mirror: _, ...record }) => withAttributesPending({ ...record, term }))
+    await copier.replica.change((record) => withAttributesPending({ ...record, mirror: undefined, term }))
     return term
   }
 
@@ -267,7 +267,7 @@ export class Failover implements CopierHooks {
     )
     const term = (record.term ?? 0) + 1
     const forks = [...(record.forks ?? []), { id: host.random.bytes(8).toString('hex'), epoch, lengths }]
-    await replica.change(({ mirror: _, ...now }) => withAttributesPending({ ...now, term, forks }))
+    await replica.change((now) => withAttributesPending({ ...now, mirror: undefined, term, forks }))
     const missingMs = lastContactAgoMs === undefined ? undefined : Math.max(lagMs ?? 0, lastContactAgoMs)
     return { term, source: 'unchanged', missingBytes, missingMs }
   }
