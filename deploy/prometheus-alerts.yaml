@@ -137,6 +137,27 @@ groups:
         annotations:
           summary: The node {{ $labels.instance }} has other users than its peers. Run "millrace cluster status", and copy one users file to all nodes.
 
+  # Only the controller's node reports mirrors. Without the instance, an alert continues when the controller moves.
+  - name: millrace-mirrors
+    rules:
+      - alert: MillraceMirrorStopped
+        expr: max without (instance) (millrace_mirror_stopped) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: The mirror {{ $labels.scope }}/{{ $labels.stream }} has stopped, and will not continue by itself. Run "millrace mirror status" for the reason.
+      - alert: MillraceMirrorStalled
+        expr: max without (instance) (millrace_mirror_stalled) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The mirror {{ $labels.scope }}/{{ $labels.stream }} copies nothing from {{ $labels.site }}. Run "millrace mirror status", and check that site, the link and the credentials.
+      - alert: MillraceMirrorLagging
+        expr: max without (instance) (millrace_mirror_lag_seconds unless millrace_mirror_stalled + millrace_mirror_stopped > 0) > 60
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The mirror {{ $labels.scope }}/{{ $labels.stream }} is {{ $value | humanizeDuration }} behind {{ $labels.site }}. Check the bandwidth between the sites.
+
   - name: millrace-load
     rules:
       - alert: MillraceGroupLagging
