@@ -16,6 +16,7 @@ import { freePorts, ServerProcess, withDirectory } from '../server.ts'
 import { type Browser, launchChromium } from '../web/chromium.ts'
 import { LONG, type Scene, SHORT } from './cases.ts'
 import { DATA } from './data-cases.ts'
+import { MIRRORS } from './mirror-cases.ts'
 import { SCHEMAS } from './schema-cases.ts'
 import { takeScreenshots } from './screenshots.ts'
 import { Tab } from './tab.ts'
@@ -29,7 +30,7 @@ const { values, positionals } = parseArgs({
 })
 const cases = Object.entries({
   ...SHORT,
-  ...(values.short !== true && { ...LONG, ...DATA, ...TENANTS, ...SCHEMAS }),
+  ...(values.short !== true && { ...LONG, ...DATA, ...TENANTS, ...SCHEMAS, ...MIRRORS }),
 }).filter(([name]) => positionals.length === 0 || positionals.some((start) => name.startsWith(start)))
 if (cases.length === 0) throw new Error(`No case starts with ${positionals.join(' or ')}`)
 

@@ -96,6 +96,11 @@ async function checkServer(
   await load()
   await store.stream('shop/orders', { key: null }).update({ tiering: { archiveAfterMs: 1000 } })
   for (let attempt = 0; attempt < 25; attempt++) await scrape('not-a-token', 401)
+  const source = new ServerProcess({ data: join(directory, 'source') })
+  await using eu = await connect(await source.ready)
+  await eu.stream('depot/parcels', { key: null }).write('parcel')
+  await store.site('eu').add({ uri: await source.ready })
+  await store.mirror('depot/parcels').create({ from: 'eu' })
   const expressions = await eventually(async () => {
     await load()
     return checkDashboard(prometheus)
@@ -119,6 +124,8 @@ async function checkServer(
   await load()
   await store.close()
   await server.stop()
+  await eu.close()
+  await source.stop()
   for (const { name, values } of receivers) {
     await eventually(async () => strictEqual((await values()).get(WRITTEN), written))
     console.log(`ok   ${name} got the events that were written just before the shutdown`)

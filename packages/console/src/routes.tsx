@@ -1,5 +1,6 @@
 import type { ReactNode } from 'react'
 import { ClusterPage } from './pages/cluster.tsx'
+import { MirrorsPage } from './pages/mirrors/mirrors.tsx'
 import { OverviewPage } from './pages/overview.tsx'
 import { StreamsPage } from './pages/streams.tsx'
 import { TenantsPage } from './pages/tenants.tsx'
@@ -35,6 +36,7 @@ export const SECTIONS: readonly Section[] = [
   { path: 'groups', label: 'Groups', icon: 'groups', page: groupsPage },
   { path: 'tables', label: 'Tables', icon: 'tables', page: tablesPage },
   { path: 'schemas', label: 'Schemas', icon: 'schemas', page: schemasPage },
+  { path: 'mirrors', label: 'Mirrors', icon: 'mirrors', page: () => <MirrorsPage /> },
   { path: 'tenants', label: 'Tenants', icon: 'tenants', page: () => <TenantsPage /> },
   { path: 'cluster', label: 'Cluster', icon: 'cluster', page: () => <ClusterPage /> },
 ]

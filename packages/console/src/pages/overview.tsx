@@ -97,11 +97,16 @@ const BUSIEST = STREAM_COLUMNS.filter(({ label }) =>
 
 const LAGGING = GROUP_COLUMNS.filter(({ label }) => !['Stream', 'Readers'].includes(label))
 
-function ProblemNotice({ problem: { severity, summary, remedy, node, group } }: { problem: Problem }) {
+function ProblemNotice({
+  problem: { severity, summary, remedy, node, group, mirror },
+}: {
+  problem: Problem
+}) {
   return (
     <Notice tone={severity === 'critical' ? 'bad' : 'warning'} title={summary}>
       {remedy.split('`').map((part, index) => (index % 2 === 0 ? part : <code key={index}>{part}</code>))}{' '}
       {group && <a href={groupHref(group)}>Open the group</a>}
+      {mirror && <a href="#/mirrors">Open the mirrors</a>}
       {node && <a href="#/cluster">Open the cluster</a>}
     </Notice>
   )

@@ -21,6 +21,7 @@ import {
 } from '../protocol/controller/service.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth } from '../protocol/segment-load.ts'
+import type { MirrorStatus } from '../protocol/mirrors.ts'
 import type { ScopeUsage, TenantDemand, TenantRules } from '../protocol/tenants.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
@@ -130,6 +131,10 @@ export class ClusterController {
 
   tenants(): readonly ScopeUsage[] {
     return this.#active?.controller.tenants() ?? []
+  }
+
+  mirrors(): readonly MirrorStatus[] {
+    return this.#active?.controller.mirrors() ?? []
   }
 
   async createTransactionSegment(segment: string): Promise<void> {

@@ -65,6 +65,8 @@ export interface Problem {
   readonly node?: string | undefined
   /** The group that has the problem. */
   readonly group?: Pick<GroupActivity, 'type' | 'name'> | undefined
+  /** The mirror that has the problem, as `scope/stream`. */
+  readonly mirror?: string | undefined
 }
 
 /** Per second, over the last 2 seconds. */

@@ -6,6 +6,7 @@ import type { ControllerStats } from '../controller/controller.ts'
 import type { GroupReplicas } from '../controller/group/replicas.ts'
 import type { Broker } from '../kafka/broker.ts'
 import type { ControllerClient, ControllerService } from '../protocol/controller/service.ts'
+import type { MirrorStatus } from '../protocol/mirrors.ts'
 import type { ScopeUsage } from '../protocol/tenants.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ConnectionStats } from '../segment-store/wire/segment-server.ts'
@@ -42,6 +43,8 @@ export interface Server extends Measures {
   stats(): ServerStats
   /** The scopes that have settings, with their recent usage. In a cluster, only the controller's node has any. */
   tenants(): readonly ScopeUsage[]
+  /** The state of every mirror. In a cluster, only the controller's node has any. */
+  mirrors(): readonly MirrorStatus[]
   /** Creates a client that reaches the controller inside the process. */
   connectController(): ControllerClient
   /** The controller itself, for queries. Do not modify its replies: they are not copied. */

@@ -463,6 +463,7 @@ async function start(options: ServerOptions): Promise<Server> {
       controller: {
         stats: () => control.stats(),
         tenants: () => control.tenants(),
+        mirrors: () => control.mirrors(),
         service: own?.controller.service ?? forLocal,
       },
       groupReplicas,
@@ -584,7 +585,7 @@ function serverOf(parts: {
   admission: AdmissionControl
   node: ClusterNode | undefined
   segmentServer: SegmentServer
-  controller: Pick<Controller, 'stats' | 'tenants'> & { service: ControllerService }
+  controller: Pick<Controller, 'stats' | 'tenants' | 'mirrors'> & { service: ControllerService }
   groupReplicas: GroupReplicas
   measures: Measures
   requiresLogin: () => boolean
@@ -621,6 +622,7 @@ function serverOf(parts: {
     },
     stats: () => ({ ...segmentServer.stats(), ...controller.stats() }),
     tenants: () => controller.tenants(),
+    mirrors: () => controller.mirrors(),
     connectController: () => connectLocalController(host, CONTROLLER_ADDRESS),
     controller: controller.service,
     groupReplicas: parts.groupReplicas,

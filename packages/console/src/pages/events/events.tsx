@@ -116,7 +116,7 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
               <Button onClick={isRunning ? stop : start}>{isRunning ? 'Pause' : 'Resume'}</Button>
             )}
             {!isTail && isRunning && filter !== '' && <Button onClick={stop}>Stop</Button>}
-            {may.write && !stream.sealed && (
+            {may.write && !stream.sealed && !stream.mirror && (
               <Opener label={`Write ${topic ? 'a record' : 'an event'}`}>
                 {(close) => <WriteDialog stream={name} topic={topicPath} onClose={close} />}
               </Opener>

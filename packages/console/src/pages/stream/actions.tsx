@@ -1,7 +1,7 @@
 /** The dialogs that change a stream, each with a preview of its effect. */
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
-import { useActivity, useGet } from '../../api/hooks.ts'
+import { useActivity, useGet, useMay } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
 import type { KeyRange, StreamInfo, TopicInfo, TruncatePreview } from '../../api/types.ts'
 import {
@@ -17,6 +17,7 @@ import {
   TimeInput,
   useSettled,
 } from '../../ui/index.ts'
+import { Promote } from '../mirrors/dialogs.tsx'
 import { describePolicy, usePolicyForm } from './policy.tsx'
 
 interface Props {
@@ -26,7 +27,11 @@ interface Props {
 
 /** `onOpen` loads the stream again, so that a preview starts from its current state. */
 export function StreamActions({ stream, onOpen }: { stream: StreamInfo; onOpen(): void }) {
-  const dialogs = stream.sealed ? { Edit, Truncate, Delete } : { Edit, Scale, Truncate, Seal, Delete }
+  const isAdministrator = useMay('*').update
+  const dialogs =
+    stream.sealed || stream.mirror
+      ? { ...(stream.mirror && isAdministrator && { Promote: PromoteStream }), Edit, Truncate, Delete }
+      : { Edit, Scale, Truncate, Seal, Delete }
   return Object.entries(dialogs).map(([label, Content]) => (
     <Opener key={label} label={label} onOpen={onOpen}>
       {(close) => <Content stream={stream} onClose={close} />}
@@ -38,8 +43,14 @@ export function StreamActions({ stream, onOpen }: { stream: StreamInfo; onOpen()
 const change = (verb: string, method: string, name: string, action = '', json?: unknown) =>
   call(method, `streams/${name}${action}`, { json }).then(() => `${verb} ${name}`)
 
+const PromoteStream = ({ stream, onClose }: Props) => <Promote mirror={stream.mirror!} onClose={onClose} />
+
 function Edit({ stream, onClose }: Props) {
-  const { fields, changed, changes } = usePolicyForm(stream.policy, stream.tiers !== undefined)
+  const { fields, changed, changes } = usePolicyForm(
+    stream.policy,
+    stream.tiers !== undefined,
+    !stream.mirror,
+  )
   const [before, after] = [describePolicy(stream.policy), describePolicy({ ...stream.policy, ...changes })]
   const [openedMs] = useState(Date.now)
   const { ageMs, bytes = Infinity } = changes.retention ?? {}

@@ -50,7 +50,7 @@ export function describePolicy({ scaling = {}, retention, tiering = {}, tags, gu
 }
 
 /** The fields of a policy, and the parts of it that the user has changed. */
-export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean) {
+export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canScale = true) {
   const [edits, setEdits] = useState<StreamPolicy>({})
   const edit = (part: StreamPolicy) => setEdits({ ...edits, ...part })
   const policy = { ...initial, ...edits }
@@ -73,29 +73,31 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean) {
   const isNever = tiering?.archiveAfterMs === 'never'
   const fields = (
     <>
-      <div className="fields">
-        <Field label="Scaling">
-          <select
-            value={mode}
-            onChange={({ target }) =>
-              edit({ scaling: { [target.value]: SCALINGS[target.value as Mode].usual } })
-            }
-          >
-            {modes.map((one) => (
-              <option key={one} value={one}>
-                {SCALINGS[one].label}
-              </option>
-            ))}
-          </select>
-        </Field>
-        <Amount
-          key={mode}
-          label={SCALINGS[mode].amount}
-          units={mode === 'bytesPerSecond' ? RATES : undefined}
-          value={scaling[mode]}
-          onChange={(value) => edit({ scaling: { ...scaling, [mode]: value } })}
-        />
-      </div>
+      {canScale && (
+        <div className="fields">
+          <Field label="Scaling">
+            <select
+              value={mode}
+              onChange={({ target }) =>
+                edit({ scaling: { [target.value]: SCALINGS[target.value as Mode].usual } })
+              }
+            >
+              {modes.map((one) => (
+                <option key={one} value={one}>
+                  {SCALINGS[one].label}
+                </option>
+              ))}
+            </select>
+          </Field>
+          <Amount
+            key={mode}
+            label={SCALINGS[mode].amount}
+            units={mode === 'bytesPerSecond' ? RATES : undefined}
+            value={scaling[mode]}
+            onChange={(value) => edit({ scaling: { ...scaling, [mode]: value } })}
+          />
+        </div>
+      )}
       <div className="fields">
         <Amount
           label="Keep events for"

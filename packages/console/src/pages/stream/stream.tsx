@@ -16,6 +16,7 @@ import {
   StreamLink,
   Tabs,
 } from '../../ui/index.ts'
+import { MirrorCard, MirrorNotice, MirrorState } from '../mirrors/status.tsx'
 import { StreamActions } from './actions.tsx'
 import { describePolicy } from './policy.tsx'
 import { Segments } from './segments.tsx'
@@ -24,8 +25,10 @@ import './stream.css'
 
 export function StreamPage({ name, tab }: { name: string; tab?: string }) {
   // The server visits every retained segment for it, so a long history is polled less often.
-  const everyMs = (latest?: StreamInfo) => Math.min(10_000 + 500 * (latest?.topology.epoch ?? 0), 60_000)
+  const everyMs = (latest?: StreamInfo) =>
+    Math.min((latest?.mirror ? 2000 : 10_000) + 500 * (latest?.topology.epoch ?? 0), 60_000)
   const info = useGet<StreamInfo>(`streams/${name}`, {}, { everyMs })
+  const mirror = info.data?.mirror
   const may = useMay(name)
   const Content = TABS.find(({ path }) => path === tab)?.Content ?? Summary
   const tabs = [{ label: 'Overview', path: undefined }, ...TABS.filter(({ needs }) => may[needs])]
@@ -33,7 +36,13 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
     <Page
       title={name}
       parent={{ label: 'Streams', href: '#/streams' }}
-      badges={info.data?.sealed && <Badge>Sealed</Badge>}
+      badges={
+        <>
+          {info.data?.sealed && <Badge>Sealed</Badge>}
+          {mirror && <Badge>Mirror of {mirror.site}</Badge>}
+          {mirror && <MirrorState mirror={mirror} />}
+        </>
+      }
       actions={
         may.update && info.data && <StreamActions stream={info.data} onOpen={() => void info.refetch()} />
       }
@@ -45,6 +54,7 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
               tabs={tabs.map(({ label, path }) => ({ label, href: streamHref(name, path) }))}
               current={streamHref(name, tab)}
             />
+            {mirror && <MirrorNotice mirror={mirror} />}
             {stream.continuedIn && (
               <Notice
                 title={
@@ -104,16 +114,19 @@ function Summary({ stream }: { stream: StreamInfo }) {
         <Stat
           label="Open segments"
           value={format.count(live?.segments ?? stream.topology.segments.length)}
-          note={policy.scaling?.segments ? 'Fixed' : 'Scales with the load'}
+          note={
+            stream.mirror ? 'Follows the source' : policy.scaling?.segments ? 'Fixed' : 'Scales with the load'
+          }
         />
         <Stat label="Stored" value={format.bytes(bytes)} note={format.plural(events, 'event')} />
       </Stats>
+      {stream.mirror && <MirrorCard mirror={stream.mirror} />}
       <Segments stream={stream} />
       <div className="columns">
         <Card title="Policy">
           <Facts
             of={{
-              Scaling: text.scaling,
+              Scaling: stream.mirror ? 'Follows the source' : text.scaling,
               Retention: text.retention,
               Guarantee: text.guarantee,
               Tiering: tiers && text.tiering,

@@ -12,10 +12,11 @@ import type {
   Totals,
 } from '../../protocol/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
-import { problemOfGroup } from './problems.ts'
+import { bySeverity, problemOfGroup } from './problems.ts'
 
 const RECENT_MAX = 30
-const GROUP_PROBLEMS_MAX = 5
+/** For groups, and for mirrors. */
+const PROBLEMS_MAX = 5
 const STREAM_KEYS = {
   written: 'writtenEvents',
   read: 'readEvents',
@@ -45,6 +46,7 @@ export class Listing {
   readonly #clock: Clock
   readonly #streams = new Map<string, StreamRow>()
   readonly #groups = new Map<string, GroupRow>()
+  #mirrorProblems: readonly Problem[] = []
   /** The `recent` of all streams without recent writes. */
   #zeros: readonly number[] = []
   /** Lists by viewer and order. A poll then only takes its page. */
@@ -69,6 +71,7 @@ export class Listing {
         recent: extended(before && before.#groups.get(key)?.recent, group.lag),
       })
     }
+    listing.#mirrorProblems = shares.flatMap((share) => share.mirrorProblems ?? []).toSorted(bySeverity)
     Object.assign(listing.counts, { streams: listing.#streams.size, groups: listing.#groups.size })
     return listing
   }
@@ -77,7 +80,7 @@ export class Listing {
     this.#clock = clock
   }
 
-  /** Without `viewer`, everything is visible. The problems are those of groups, whatever the filters. */
+  /** Without `viewer`, everything is visible. The problems are those of mirrors and groups, whatever the filters. */
   async select(
     query: ActivityQuery,
     viewer: Viewer | undefined,
@@ -120,9 +123,10 @@ export class Listing {
         matches(row) && (stream === undefined || (row.streams.includes(stream) && maySeeStream(stream))),
     )
     return {
-      problems: groups
-        .flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#behindMs(row)) ?? [])
-        .slice(0, GROUP_PROBLEMS_MAX),
+      problems: [
+        this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
+        groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#behindMs(row)) ?? []),
+      ].flatMap((some) => some.slice(0, PROBLEMS_MAX)),
       streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },
       groups: {
         total: someGroups.length,

@@ -14,7 +14,7 @@ import { GroupLags } from '../monitoring/group-lags.ts'
 import { scan } from '../monitoring/survey.ts'
 import { VolumeWatch } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
-import { problemsOfServer } from './problems.ts'
+import { problemOfMirror, problemsOfServer } from './problems.ts'
 
 export const TICK_MS = 2000
 const SAMPLES_MAX = 150
@@ -49,6 +49,8 @@ export interface Lists {
   /** By segment, and only those with traffic. */
   readonly rates: readonly (Throughput & Pick<StreamActivity, 'name'>)[]
   readonly groups: readonly OwnGroup[]
+  /** They are not among the vitals, because whoever sees a mirror must see its problem. */
+  readonly mirrorProblems?: readonly Problem[]
   readonly costMs: number
 }
 
@@ -183,7 +185,8 @@ export class OwnActivity {
         }
       },
     ).concat(kafkaGroups)
-    return { sizes, rates, groups, costMs: costMs + groups.length * GROUP_MS }
+    const mirrorProblems = this.#server.mirrors().flatMap((mirror) => problemOfMirror(mirror) ?? [])
+    return { sizes, rates, groups, mirrorProblems, costMs: costMs + groups.length * GROUP_MS }
   }
 
   /** A server that has not loaded its broker has no consumers. */

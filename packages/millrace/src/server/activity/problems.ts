@@ -1,5 +1,7 @@
 /** The conditions of deploy/prometheus-alerts.yaml that a server can see by itself. */
 import type { GroupActivity, Problem } from '../../protocol/activity.ts'
+import { healthOf } from '../../protocol/mirror-health.ts'
+import type { MirrorStatus } from '../../protocol/mirrors.ts'
 import { expiryOf } from '../monitoring/sources.ts'
 import { showVolume, type Volume } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
@@ -105,6 +107,25 @@ export function problemOfGroup(
           : 'Check its readers, or add more.',
       )
   return { ...problem, group: { type, name } }
+}
+
+export function problemOfMirror(mirror: MirrorStatus): Problem | undefined {
+  const { name, site, lagMs = 0, lastContactAgoMs } = mirror
+  const health = healthOf(mirror)
+  if (health === 'healthy') return undefined
+  const silence = lastContactAgoMs === undefined ? 'yet' : `for ${showSpan(lastContactAgoMs)}`
+  const reason = mirror.reason?.replace(/\.$/, '') ?? `${site} has not answered ${silence}`
+  // biome-ignore format: one problem per line
+  const problems = {
+    stopped: critical('mirror-stopped', `The mirror ${name} has stopped: ${reason}.`, 'Promote it by force to keep its events, or delete it and create it again.'),
+    stalled: critical('mirror-stalled', `The mirror ${name} is stalled: ${reason}.`, `Check the site ${site}, the link to it, and its credentials.`),
+    lagging: warning('mirror-lagging', `The mirror ${name} is ${showSpan(lagMs)} behind ${site}.`, 'Check the bandwidth between the sites.'),
+  }
+  return { ...problems[health], mirror: name }
+}
+
+export function bySeverity(one: Problem, other: Problem): number {
+  return one.severity.localeCompare(other.severity)
 }
 
 function showSpan(ms: number): string {

@@ -7,7 +7,7 @@ import type { Activity, ActivityQuery, Sample } from '../../protocol/activity.ts
 import type { Server } from '../running.ts'
 import { Listing, type Viewer } from './listing.ts'
 import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'
-import { problemOfCluster } from './problems.ts'
+import { bySeverity, problemOfCluster } from './problems.ts'
 
 /** The share of a core that the lists may take. The requests themselves and garbage collection take about as much again. */
 const CPU_SHARE = 0.004
@@ -68,7 +68,7 @@ export class ActivityService {
     return {
       timeMs,
       intervalMs: this.#lists.intervalMs,
-      problems: [...(vitals?.problems ?? []), ...problems],
+      problems: [...(vitals?.problems ?? []), ...problems].toSorted(bySeverity),
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
@@ -103,7 +103,7 @@ export class ActivityService {
     const completeMs = Math.min(...shares.map(({ history }) => history.at(-1)?.timeMs ?? Infinity))
     const samples = shares.flatMap(({ history }) => history.filter(({ timeMs }) => timeMs <= completeMs))
     return {
-      problems: problems.toSorted((one, other) => one.severity.localeCompare(other.severity)),
+      problems,
       history: Array.from(Map.groupBy(samples, ({ timeMs }) => timeMs).values(), (some) =>
         some.reduce(added),
       ).toSorted((one, other) => one.timeMs - other.timeMs),

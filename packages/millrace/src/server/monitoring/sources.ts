@@ -3,6 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import type { AdmissionControl } from '../../admission/control.ts'
 import type { KafkaFigures } from '../../kafka/figures.ts'
 import { visitInSlices } from '../../base/slices.ts'
+import type { MirrorStatus } from '../../protocol/mirrors.ts'
 import { parentSegmentName, parseScopedName, userStreamOf } from '../../protocol/names.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import type { ArchiveStats } from '../../segment-store/archive/archive.ts'
@@ -33,6 +34,7 @@ export interface Sources {
   readonly groups: readonly Labeled<GroupFigures>[]
   readonly readers: readonly Labeled<ReaderFigures>[]
   readonly writers: readonly Labeled<Readonly<WriterCounts>>[]
+  readonly mirrors: readonly Labeled<MirrorStatus>[]
   readonly routes: readonly RouteCounts[]
   /** Undefined until the broker is loaded. */
   readonly kafka: KafkaFigures | undefined
@@ -73,6 +75,7 @@ export async function sourcesOf(parts: {
     groups,
     readers,
     writers,
+    mirrors: server.mirrors().map((mirror) => [[mirror.site, ...labelsOf(mirror.name)], mirror]),
     routes: parts.requests.all(),
     kafka: await kafkaFiguresOf(server),
   }

@@ -5,6 +5,7 @@
 import { totalBytesOf } from '../../admission/budget.ts'
 import { VERSION } from '../../base/version.ts'
 import { SOFT_LIMITS } from '../../controller/tenant/settings.ts'
+import { healthOf } from '../../protocol/mirror-health.ts'
 import type { Labeled, Metric } from './series.ts'
 import type { HistogramValue, Sample } from './snapshot.ts'
 import type { Sources } from './sources.ts'
@@ -58,6 +59,7 @@ const SOFT_LIMIT = per(['scope', 'limit'], (s) =>
     }),
   ),
 )
+const MIRROR = per(['site', 'scope', 'stream'], (s) => s.mirrors)
 const ARCHIVE = per([], ({ archive }) => (archive === undefined ? [] : [[[], archive]]))
 const TIERED_STREAM = per(['scope', 'stream'], (s) => (s.archive === undefined ? [] : s.streams))
 const OPERATION = per(['operation'], ({ server }) =>
@@ -200,6 +202,14 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     histogram('dependency_request_duration_seconds', DEPENDENCY, 'Time for one attempt of a request for the journal, a checkpoint or the roster', (d) => d.durations),
     counter('dependency_request_errors_total', DEPENDENCY, 'Attempts that failed', (d) => d.errors),
     counter('dependency_transferred_bytes_total', DEPENDENCY, 'Bytes written and read', (d) => d.bytes),
+  ],
+  Mirrors: [
+    gauge('mirror_stopped', MIRROR, "1 if copying has ended, and needs an administrator; only the controller's node reports mirrors", (m) => Number(healthOf(m) === 'stopped')),
+    gauge('mirror_stalled', MIRROR, '1 while attempts to copy fail, or the source has not answered for 15 s', (m) => Number(healthOf(m) === 'stalled')),
+    gauge('mirror_lag_bytes', MIRROR, 'Bytes that the source had at the last contact, and that have not arrived', (m) => m.lagBytes),
+    gauge('mirror_lag_seconds', MIRROR, 'Time since the mirror last had everything that the source had; it grows without contact', (m) => seconds(m.lagMs)),
+    gauge('mirror_silence_seconds', MIRROR, 'Time since the source last answered; absent if it has not answered this controller', (m) => seconds(m.lastContactAgoMs)),
+    counter('mirror_copied_bytes_total', MIRROR, 'Bytes copied from the source, including event headers', (m) => m.copiedBytes),
   ],
   'Memory and connections': [
     gauge('resident_bytes', SERVER, 'Resident memory of the process', () => process.memoryUsage.rss()),

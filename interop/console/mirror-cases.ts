@@ -1,0 +1,117 @@
+/** The case of the pages for sites and mirrors. */
+import { deepStrictEqual, equal, match } from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { connect } from 'millrace'
+import { freePorts, MILLRACE, ServerProcess } from '../server.ts'
+import type { Scene } from './cases.ts'
+import type { Tab } from './tab.ts'
+
+const NAME = 'depot/parcels'
+const CONFIRMED = { [`Type ${NAME}`]: NAME }
+
+/** A server without users, which can come back at the same address. */
+async function startSite(data: string) {
+  const [controllerPort, segmentStorePort, httpPort] = (await freePorts(3)) as [number, number, number]
+  const start = (): ServerProcess =>
+    new ServerProcess({ data, controllerPort, segmentStorePort, args: ['--http-port', `${httpPort}`] })
+  let server = start()
+  const uri = await server.ready
+  return {
+    uri,
+    url: `http://127.0.0.1:${httpPort}`,
+    async write(name: string, count: number): Promise<void> {
+      await using store = await connect(uri)
+      await store.stream(name, { key: null }).writeAll(Array.from({ length: count }, (_, n) => n))
+    },
+    kill: () => server.child.kill(),
+    restart: () => (server = start()).ready,
+    [Symbol.asyncDispose]: async () => void (await server.child.kill()),
+  }
+}
+
+async function addSite(tab: Tab, name: string, uri: string): Promise<void> {
+  await tab.go('mirrors', 'No mirrors', 'No sites')
+  await tab.click('Add site')
+  await tab.fill({ Name: name, Address: uri })
+  await tab.audit('add-site')
+  await tab.submit('Add')
+  await tab.see(uri)
+}
+
+const count = (tab: Tab, name: string): Promise<number> =>
+  tab.page.getByRole('button', { name, exact: true }).count()
+
+export const MIRRORS: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
+  async 'mirrors: one follows, stalls, fails over and back, stops, and is deleted'({ directory, open }) {
+    await using eu = await startSite(join(directory, 'eu'))
+    await using us = await startSite(join(directory, 'us'))
+    await eu.write(NAME, 30)
+    const tab = await open(us.url)
+    await addSite(tab, 'eu', eu.uri)
+    await tab.click('Create mirror')
+    await tab.fill({ Name: NAME })
+    await tab.audit('create-mirror')
+    await tab.submit('Create')
+    await tab.see('Following')
+    await tab.audit('mirrors')
+    await tab.click(NAME, 'link')
+    await tab.see('Mirror of eu', 'Lag in bytes', '30 events', 'Promote')
+    deepStrictEqual([await count(tab, 'Scale'), await count(tab, 'Seal')], [0, 0])
+    await tab.audit('mirror')
+    await tab.click('Events', 'link')
+    await tab.see('Live')
+    equal(await count(tab, 'Write an event'), 0)
+
+    await eu.kill()
+    await tab.see('This mirror is stalled')
+    await tab.go('', `The mirror ${NAME} is stalled`)
+    const top = execFileSync(process.execPath, [MILLRACE, 'top', '--once', '--server', us.uri])
+    match(String(top), /critical: The mirror depot\/parcels is stalled/)
+    await tab.click('Open the mirrors', 'link')
+    await tab.see('Last contact', 'Stalled')
+    await tab.audit('mirrors-stalled')
+    await tab.click('Promote')
+    await tab.page.getByText('Forced').click()
+    await tab.see('will be missing here')
+    await tab.fill(CONFIRMED)
+    await tab.audit('force')
+    await tab.submit('Force promotion')
+    await tab.see('No mirrors')
+    await us.write(NAME, 5)
+
+    await eu.restart()
+    await eu.write(NAME, 2)
+    const other = await open(eu.url)
+    await addSite(other, 'us', us.uri)
+    await other.click('Rejoin a stream')
+    await other.fill({ Stream: NAME })
+    await other.audit('rejoin')
+    await other.submit('Rejoin')
+    await other.see(`${NAME}.unreplicated has 2 events`, 'Following')
+    await other.click(NAME, 'link')
+    await other.see('Mirror of us', '35 events')
+    await other.click('Promote')
+    await other.fill(CONFIRMED)
+    await other.submit('Promote')
+    await other.page.getByRole('button', { name: 'Seal' }).waitFor()
+    await tab.see('Following')
+
+    await other.click('Delete')
+    await other.fill(CONFIRMED)
+    await other.submit('Delete')
+    await other.close()
+    await tab.see('Stopped')
+    await tab.audit('mirrors-stopped')
+    await tab.go('', `The mirror ${NAME} has stopped`)
+    await tab.go('mirrors', 'Last contact')
+    await tab.click('Delete')
+    await tab.fill(CONFIRMED)
+    await tab.submit('Delete')
+    await tab.see('No mirrors')
+    await tab.click('Remove')
+    await tab.submit('Remove')
+    await tab.see('No sites')
+    await tab.close()
+  },
+}

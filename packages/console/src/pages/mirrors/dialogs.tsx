@@ -1,0 +1,199 @@
+/** The dialogs that change mirrors and sites. */
+import { useState } from 'react'
+import { call } from '../../api/http.ts'
+import type { MirrorStatus, Rejoining, SiteInfo } from '../../api/types.ts'
+import { ActionDialog, Choice, Facts, Field, format, Notice } from '../../ui/index.ts'
+import { bytesBehind, lastContact } from './status.tsx'
+
+interface Props {
+  mirror: MirrorStatus
+  onClose(): void
+}
+
+export function Promote({ mirror, onClose }: Props) {
+  const { name, site } = mirror
+  const [mode, setMode] = useState<'planned' | 'forced'>('planned')
+  const force = mode === 'forced'
+  const planned = (
+    <p>
+      The stream at <b>{site}</b> stops accepting writes. This site copies the rest, and then accepts writes.
+      No event is lost. A source in Pravega is sealed for good.
+    </p>
+  )
+  const forced = (
+    <>
+      <Notice tone="bad" title="Events that have not arrived will be missing here.">
+        {site} is not asked, and may go on accepting writes. Stop its writers. When it is back, rejoin the
+        stream there to rescue the missing events.
+      </Notice>
+      <Facts
+        of={{
+          'Lag in time': mirror.lagMs === undefined ? 'Unknown' : format.duration(mirror.lagMs),
+          'Lag in bytes': bytesBehind(mirror),
+          'Last contact': lastContact(mirror),
+        }}
+      />
+    </>
+  )
+  return (
+    <ActionDialog
+      title={`Promote ${name}`}
+      action={force ? 'Force promotion' : 'Promote'}
+      danger={force}
+      confirm={name}
+      run={() => call('POST', `mirrors/${name}/promote`, { json: { force } }).then(() => `Promoted ${name}`)}
+      onClose={onClose}
+      preview={force ? forced : planned}
+    >
+      <Choice
+        label="Kind of promotion"
+        options={{ planned: 'Planned', forced: 'Forced' }}
+        value={mode}
+        onChange={setMode}
+      />
+    </ActionDialog>
+  )
+}
+
+export function DeleteMirror({ mirror: { name, site }, onClose }: Props) {
+  return (
+    <ActionDialog
+      title={`Delete ${name}`}
+      action="Delete"
+      danger
+      confirm={name}
+      run={() => call('DELETE', `mirrors/${name}`).then(() => `Deleted ${name}`)}
+      onClose={onClose}
+      preview={<p>Deletes the copy at this site for good. The stream at {site} does not change.</p>}
+    />
+  )
+}
+
+function useText(label: string, hint?: string, { type = 'text', required = true } = {}) {
+  const [text, setText] = useState('')
+  const field = (
+    <Field label={label} hint={hint}>
+      <input
+        {...{ type, required }}
+        autoComplete="off"
+        spellCheck={false}
+        value={text}
+        onChange={({ target }) => setText(target.value)}
+      />
+    </Field>
+  )
+  return [text.trim(), field] as const
+}
+
+interface SourceProps {
+  sites: readonly SiteInfo[]
+  onClose(): void
+}
+
+function useSource(sites: readonly SiteInfo[]) {
+  const [from, setFrom] = useState(sites[0]!.name)
+  const field = (
+    <Field label="Source">
+      <select value={from} onChange={({ target }) => setFrom(target.value)}>
+        {sites.map(({ name }) => (
+          <option key={name}>{name}</option>
+        ))}
+      </select>
+    </Field>
+  )
+  return [from, field] as const
+}
+
+export function CreateMirror({ sites, onClose }: SourceProps) {
+  const [name, nameField] = useText('Name', 'A stream or a set as scope/name, or a whole scope')
+  const [from, fromField] = useSource(sites)
+  const [groups, setGroups] = useState(true)
+  return (
+    <ActionDialog
+      title="Create a mirror"
+      action="Create"
+      run={() => call('PUT', `mirrors/${name}`, { json: { from, groups } }).then(() => `Mirroring ${name}`)}
+      onClose={onClose}
+      preview={<p>This site keeps a read-only copy, with the same name and offsets as at {from}.</p>}
+    >
+      {nameField}
+      {fromField}
+      <label className="row">
+        <input type="checkbox" checked={groups} onChange={({ target }) => setGroups(target.checked)} />
+        Copy the positions of groups
+      </label>
+    </ActionDialog>
+  )
+}
+
+export function Rejoin({ sites, onClose }: SourceProps) {
+  const [name, nameField] = useText('Stream', 'As scope/stream')
+  const [from, fromField] = useSource(sites)
+  const run = async () => {
+    const { streams } = await call<{ streams: Rejoining[] }>('POST', `mirrors/${name}/rejoin`, {
+      json: { from },
+    })
+    const rescued = streams.flatMap(({ unreplicated }) => unreplicated ?? [])
+    const notes = rescued.map(({ stream, events }) => `${stream} has ${format.plural(events, 'event')}`)
+    return [`Rejoined ${name}`, ...notes].join('. ')
+  }
+  return (
+    <ActionDialog
+      title="Rejoin a stream"
+      action="Rejoin"
+      danger
+      run={run}
+      onClose={onClose}
+      preview={
+        <p>
+          Use this after a forced promotion at {from}. The stream here stops accepting writes, and becomes a
+          mirror. Events that only this site has move to <b>{name || 'NAME'}.unreplicated</b>.
+        </p>
+      }
+    >
+      {nameField}
+      {fromField}
+    </ActionDialog>
+  )
+}
+
+export function AddSite({ onClose }: { onClose(): void }) {
+  const [name, nameField] = useText('Name', 'For example, eu. An existing site gets the new settings.')
+  const [uri, uriField] = useText('Address', 'For example, tls://eu.example.org:9090')
+  const secret = { type: 'password', required: false }
+  const [token, tokenField] = useText(
+    'Token',
+    'Needed if the site has users. It is never shown again.',
+    secret,
+  )
+  const [ca, setCa] = useState('')
+  const json = { uri, ...(token && { credentials: { token } }), ...(ca && { ca }) }
+  return (
+    <ActionDialog
+      title="Add a site"
+      action="Add"
+      run={() => call('PUT', `sites/${name}`, { json }).then(() => `Added ${name}`)}
+      onClose={onClose}
+    >
+      {nameField}
+      {uriField}
+      {tokenField}
+      <Field label="CA certificate" hint="In PEM. Needed if the site has a private CA.">
+        <textarea rows={2} value={ca} onChange={({ target }) => setCa(target.value)} />
+      </Field>
+    </ActionDialog>
+  )
+}
+
+export function RemoveSite({ name, onClose }: { name: string; onClose(): void }) {
+  return (
+    <ActionDialog
+      title={`Remove ${name}`}
+      action="Remove"
+      danger
+      run={() => call('DELETE', `sites/${name}`).then(() => `Removed ${name}`)}
+      onClose={onClose}
+      preview={<p>Forgets the site's address and credentials. This fails while a mirror uses the site.</p>}
+    />
+  )
+}
