@@ -22,6 +22,7 @@ import {
 } from '../protocol/controller/service.ts'
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { MirrorStatus } from '../protocol/mirrors.ts'
 import type { ScopeUsage } from '../protocol/tenants.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams } from './autoscale/remembered-streams.ts'
@@ -174,6 +175,8 @@ export interface Controller {
   stats(): ControllerStats
   /** The scopes that have settings, with their usage as of the last check. */
   tenants(): readonly ScopeUsage[]
+  /** The state of every mirror, from memory. */
+  mirrors(): readonly MirrorStatus[]
   /**
    * Resumes the work of the previous controller, which the first call would otherwise trigger. Retries until the store
    * is reachable. Resolves when the work has started or the controller is closed. Never rejects.
@@ -387,6 +390,7 @@ export function createController(options: ControllerOptions): Controller {
       ...transactions.stats(),
     }),
     tenants: () => tenants.all(),
+    mirrors: () => mirrors.loaded?.statuses() ?? [],
     start,
     catchUp,
     topics: (async (name, request) => {

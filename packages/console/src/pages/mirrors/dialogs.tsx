@@ -62,7 +62,7 @@ export function DeleteMirror({ mirror: { name, site }, onClose }: Props) {
       action="Delete"
       danger
       confirm={name}
-      run={() => call('DELETE', `mirrors/${name}`).then(() => `Deleted ${name}`)}
+      run={() => call('DELETE', `mirrors/${name.replace('/*', '')}`).then(() => `Deleted ${name}`)}
       onClose={onClose}
       preview={<p>Deletes the copy at this site for good. The stream at {site} does not change.</p>}
     />

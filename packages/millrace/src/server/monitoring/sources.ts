@@ -75,7 +75,7 @@ export async function sourcesOf(parts: {
     groups,
     readers,
     writers,
-    mirrors: server.mirrors().map((mirror) => [[mirror.site, ...labelsOf(mirror.name)], mirror]),
+    mirrors: server.mirrors().map((mirror) => [[mirror.site, ...mirror.name.split('/')], mirror]),
     routes: parts.requests.all(),
     kafka: await kafkaFiguresOf(server),
   }
