@@ -1,11 +1,11 @@
 /** The JSON of the HTTP API. */
-import type { MirrorStatus } from '../../../millrace/src/protocol/mirrors.ts'
+import type { MirrorStatus } from '../../../millrace/src/protocol/mirror-health.ts'
 
 export type * from '../../../millrace/src/protocol/activity.ts'
 export type * from '../../../millrace/src/protocol/aliases.ts'
 export type * from '../../../millrace/src/protocol/cluster-status.ts'
 export { healthOf } from '../../../millrace/src/protocol/mirror-health.ts'
-export type * from '../../../millrace/src/protocol/mirrors.ts'
+export type * from '../../../millrace/src/protocol/mirror-health.ts'
 export type * from '../../../millrace/src/protocol/resource-views.ts'
 export type * from '../../../millrace/src/protocol/sets.ts'
 export type * from '../../../millrace/src/protocol/stream-history.ts'

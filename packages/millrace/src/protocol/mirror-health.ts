@@ -1,5 +1,56 @@
-/** Judges a mirror. The metrics, the list of problems and the console share this, so that they agree. */
-import type { MirrorStatus } from './mirrors.ts'
+/** What the console, the metrics and the list of problems know of mirrors. It imports nothing, so a browser can use it. */
+
+/** A site, without its credentials. */
+export interface SiteInfo {
+  /** This store's name for the site. */
+  readonly name: string
+  /** Its address. */
+  readonly uri: string
+  /** The software that answered when the site was added. */
+  readonly kind: 'millrace' | 'pravega'
+  /** The id of its store. Pravega has none. */
+  readonly storeId?: string | undefined
+}
+
+/** The state of one mirrored stream. */
+export interface MirrorStatus {
+  /** `scope/stream` */
+  readonly name: string
+  /** The site that it is copied from. */
+  readonly site: string
+  /**
+   * - `waiting`: the local stream does not exist yet. `reason` says why.
+   * - `copying`: the first copy is not complete, or the controller has started and not caught up yet.
+   * - `following`: new events are copied as they arrive.
+   * - `failing`: the last attempt failed, and is repeated. `reason` says why.
+   * - `stopped`: copying has ended, and needs an administrator. `reason` says why.
+   */
+  readonly state: 'waiting' | 'copying' | 'following' | 'failing' | 'stopped'
+  /** Why the mirror is waiting, failing or stopped. */
+  readonly reason?: string | undefined
+  /** Rises with each promotion. */
+  readonly term?: number | undefined
+  /** Whether the copy ends between two commits of the source. False until the first copy is done. */
+  readonly isComplete?: boolean | undefined
+  /** The bytes that the source had at the last contact, and that have not arrived. */
+  readonly lagBytes?: number | undefined
+  /** The time since the mirror last had everything that the source had. It grows while the source is unreachable. */
+  readonly lagMs?: number | undefined
+  /** The time since the source last answered. Absent if it has not answered since the controller started. */
+  readonly lastContactAgoMs?: number | undefined
+  /** The bytes that have arrived since the controller started. */
+  readonly copiedBytes?: number | undefined
+}
+
+/** The result of rejoining one stream. */
+export interface Rejoining {
+  /** `scope/stream` */
+  readonly name: string
+  /** The site that it is now copied from. */
+  readonly site: string
+  /** The stream that holds the events that only this site had, if there were any. */
+  readonly unreplicated?: { readonly stream: string; readonly events: number } | undefined
+}
 
 /** The source of an idle mirror answers far more often. */
 const SILENCE_MS_MAX = 15_000
