@@ -12,6 +12,7 @@ import { deployClustersOn } from '../deployment.ts'
 import { aliasCases } from './aliases.ts'
 import { clientCases } from './client-cases.ts'
 import { faultCases } from './faults.ts'
+import { mirrorCases } from './mirrors.ts'
 import { mixedCases } from './mixed.ts'
 import { quotaCases } from './quotas.ts'
 import { validationCases } from './validation.ts'
@@ -31,6 +32,7 @@ const cases = [
   ...securityCases,
   ...faultCases,
   ...aliasCases,
+  ...mirrorCases,
   ...quotaCases,
   ...validationCases,
 ].filter(({ needsCluster }) => values.cluster || needsCluster !== true)

@@ -280,7 +280,8 @@ class StoreHandle implements Store {
     const controller = retryingController({ host, controller: parts.controller, closing })
     const tokens = parts.hasCredentials === true ? new Tokens(host.clock, controller) : undefined
     const locations = new Locations(async (segment, { signal }) => {
-      const { scope, stream, number, epoch } = parseSegmentName(segment)
+      // A mirror also reads Kafka's order logs. Each is named after a segment, and is in its container.
+      const { scope, stream, number, epoch } = parseSegmentName(segment.replace(/#kafka\.\w+$/, ''))
       const segmentId = segmentIdOf({ number, epoch })
       const { endpoint, port, storeId } = await controller.getURI(
         { streamInfo: { scope, stream }, segmentId },

@@ -632,7 +632,11 @@ function assemble(
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
   const shared = { scopes, streams, transactions, registry }
   const mirrors = lazyMirrors({
-    ...(options.sites ?? { storeId: '', transport: 'grpc' }),
+    ...(options.sites ?? {
+      storeId: '',
+      transport: 'grpc',
+      topics: () => Promise.reject(new Error('There is no broker')),
+    }),
     ...shared,
     host,
     segments,

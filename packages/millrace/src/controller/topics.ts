@@ -43,7 +43,7 @@ import {
   type StreamRecord,
   withAttributesPending,
 } from './stream/lifecycle.ts'
-import { areInSameContainer, bordersOf, cutAt, type Layout } from './stream/partitions.ts'
+import { areInSameContainer, bordersOf, cutAt, type Layout, type TopicRecord } from './stream/partitions.ts'
 import { refuse } from './stream/refusal.ts'
 import { firstAttributesOf, segmentSettingsOf } from './stream/segment-worker.ts'
 import type { StreamSegment } from './stream/segment.ts'
@@ -230,7 +230,18 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       }),
 
     async open({ partition, ...key }) {
+      let awaits: TopicRecord['awaits']
       const { topic } = await change(key, (before) => {
+        // Only the source can assign offsets, so the mirror's next round asks it to open the topic.
+        if (before.mirror !== undefined) {
+          awaits = before.topic?.layout === undefined ? (before.topic?.awaits ?? 'source') : undefined
+          const isKnown = awaits === undefined || awaits === before.topic?.awaits
+          return {
+            record: isKnown
+              ? before
+              : { ...before, topic: { configs: {}, ...before.topic, awaits: 'source' } },
+          }
+        }
         const record = withLayout(key, before)
         const { layout } = record.topic
         const { low, home } = partitionOf(layout.partitions, partition)
@@ -241,6 +252,16 @@ export function topicCalls(parts: TopicParts): TopicCalls {
           ? { record }
           : rescaled(record, [first], bordersOf(layout))
       })
+      if (awaits === 'source')
+        throw new ControllerError(
+          'unavailable',
+          `The site ${topic.mirrorOf} has not opened the topic ${topic.name} yet`,
+        )
+      if (awaits === 'promotion')
+        throw new ControllerError(
+          'unimplemented',
+          `${topic.name} is a mirror of Pravega, so it has no offsets. Promote it first`,
+        )
       // Under the stream's lock, so that a deletion cannot miss it.
       await streams.hold(await scopeOf(key.scope), key.stream, (record) => {
         const tiering = firstAttributesOf(segmentSettingsOf(checked(key, record)))
@@ -341,7 +362,7 @@ function partitionOf(partitions: readonly PartitionRange[], index: number): Part
   return partition
 }
 
-function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
+export function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
   return {
     scope,
     stream,
@@ -351,6 +372,9 @@ function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
     ...(record.topic?.continues && { continues: record.topic.continues }),
+    ...(record.mirror && { mirrorOf: record.mirror.site }),
+    ...(record.term !== undefined && { term: record.term }),
+    ...(record.topic?.forcedTerm !== undefined && { forcedTerm: record.topic.forcedTerm }),
   }
 }
 

@@ -13,6 +13,7 @@ import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'
 import type { MemberDescription } from './groups/membership.ts'
 import type { Commit } from './groups/offsets.ts'
 import { Subscriptions } from './groups/subscriptions.ts'
+import { type MirrorCalls, Mirrors } from './mirrors.ts'
 import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
@@ -56,7 +57,7 @@ interface GroupName {
 }
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
-export interface BrokerCalls extends RecordCalls, SwitchCalls {
+export interface BrokerCalls extends RecordCalls, SwitchCalls, MirrorCalls {
   /** See `TransactionCoordinator.join`. */
   joinTransaction(
     request: Transactional &
@@ -64,7 +65,6 @@ export interface BrokerCalls extends RecordCalls, SwitchCalls {
   ): Promise<{ number: number }>
   endInPartition(request: PartitionName & { marker: Marker }): Promise<object>
   endInGroup(request: GroupName & { marker: Marker }): Promise<object>
-  endOffset(request: PartitionName): Promise<{ offset: number }>
   listGroups(request: { scope: string; container: number }): Promise<{ groups: GroupSummary[] }>
   describeGroup(request: GroupName): Promise<Omit<GroupDescription, 'offsets'> & { commits: Commit[] }>
   deleteGroup(request: GroupName): Promise<object>
@@ -86,6 +86,7 @@ export class Broker {
   readonly topics: Topics
   readonly partitions: Partitions
   readonly aliases: Aliases = new Aliases(this)
+  readonly mirrors: Mirrors = new Mirrors(this)
   readonly groups: Shards<GroupCoordinator>
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
@@ -97,7 +98,11 @@ export class Broker {
   constructor(site: Site) {
     const { host, store } = site
     this.site = site
-    this.partitions = new Partitions(site, this.#closing.signal)
+    this.partitions = new Partitions(
+      site,
+      this.#closing.signal,
+      (opened) => void this.mirrors.endInherited(opened),
+    )
     this.topics = this.partitions.topics
     const parts = { host, time: store.time, topics: this.topics }
     this.groups = new Shards(site, 'groups', (shard) => new GroupCoordinator(shard, parts))
@@ -225,6 +230,7 @@ export class Broker {
   readonly #calls: BrokerCalls = {
     ...recordCalls(this),
     ...this.aliases.calls,
+    ...this.mirrors.calls,
 
     joinTransaction: async (request) => ({
       number: await this.transactions.of(request.scope, request.id).join(request, request),

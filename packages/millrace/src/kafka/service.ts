@@ -15,7 +15,7 @@ import type {
   TopicName,
   TopicService,
 } from '../protocol/kafka/service.ts'
-import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
+import { mirrorProblem, streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import type { KafkaReset, OpenTransaction } from '../protocol/resource-views.ts'
 import type { KafkaSettings } from './apis/call.ts'
 import { collision } from './apis/metadata.ts'
@@ -99,6 +99,8 @@ class Service implements TopicService {
     const refusal = broker.site.tenants.refusalOf(name.scope)
     if (refusal !== undefined) throw new MillraceError('quota-exceeded', refusal)
     const topic = found ?? (await this.#create(name))
+    const mirrorOf = topic.mirrorOf && (await broker.topics.current(name.scope, name.topic))?.mirrorOf
+    if (mirrorOf !== undefined) throw new MillraceError('read-only', mirrorProblem(name.topic, mirrorOf))
     const count = topic.partitions.length
     if (highest >= count) throw unknownTopic(`${name.topic}-${highest}`)
 

@@ -1,5 +1,6 @@
 /** What a mirror asks its source. A round tells the mirror how far to copy. All of it is plain JSON. */
 import type { CallContext } from './controller/call-context.ts'
+import type { GroupOffsets, TopicRound } from './kafka/mirrors.ts'
 import type { KeyRange } from './key-range.ts'
 import type { StreamName } from './names.ts'
 
@@ -51,6 +52,8 @@ export interface Round {
   readonly commits?: string | undefined
   /** Changes with any other field. Without it, the mirror pauses between rounds that bring nothing. */
   readonly digest?: string | undefined
+  /** Present if Kafka's clients have used the stream, and the round is not partial. */
+  readonly topic?: TopicRound | undefined
   /** What a new mirror takes over. The scaling policy applies once it is promoted. */
   readonly settings: {
     readonly scalingPolicy: {
@@ -76,6 +79,8 @@ export interface MirrorSourceService {
   getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round }>
   /** Makes the source a mirror of its successor. Idempotent. `isReversed` is false if that is none of its sites. */
   stepDown(request: StepDownRequest, call?: CallContext): Promise<{ readonly refusal?: string; readonly isReversed?: boolean }>
+  /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read. */
+  getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[] }>
   /** Subscribes a mirror to the stream, moves its position, or removes it. */
   holdForMirror(request: HoldRequest, call?: CallContext): Promise<object>
 }

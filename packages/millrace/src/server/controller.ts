@@ -79,6 +79,7 @@ export function startController(parts: {
   store: SegmentStore
   site: ControllerSite
   onEvent: (event: ServerEvent) => void
+  topics: NonNullable<ControllerOptions['sites']>['topics']
 }): Controller {
   const { settings, host, store, onEvent } = parts
   const { loads, growth, format, ...site } = parts.site
@@ -90,7 +91,7 @@ export function startController(parts: {
     time: store.time,
     hasArchive: store.archive !== undefined,
     isUpgraded: () => format() >= NAMES_VERSION,
-    sites: { storeId: store.publicId, transport: settings.listen?.transport ?? 'grpc' },
+    sites: { storeId: store.publicId, transport: settings.listen?.transport ?? 'grpc', topics: parts.topics },
     history: settings.history,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},

@@ -315,7 +315,8 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(() => segments.close())
     secret.resolve(tokenSecret({ segments, random: host.random }, { isShared: node !== undefined }))
     const create = (site: ControllerSite): ServedController => {
-      const controller = startController({ settings: options, host, store, site, onEvent })
+      const topics = async (): Promise<Broker['mirrors']> => (await loadBroker()).mirrors
+      const controller = startController({ settings: options, host, store, site, onEvent, topics })
       const watched = watchDeletions(controller.unresolved, (resource) =>
         onEvent({ kind: 'deleted', resource }),
       )

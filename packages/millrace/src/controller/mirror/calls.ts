@@ -12,6 +12,7 @@ import { type Rule, Rules } from './rules.ts'
 import { schemaHooks } from './schemas.ts'
 import { selectionCalls } from './selection.ts'
 import { Sites } from './sites.ts'
+import { TopicCopies } from './topics.ts'
 
 export class Mirroring {
   readonly sites: Sites
@@ -32,7 +33,7 @@ export class Mirroring {
     const copiers: Copiers = (this.copiers = new Copiers({
       ...parts,
       sites,
-      hooks: [failover, schemaHooks(parts, sites), groupCopies],
+      hooks: [failover, schemaHooks(parts, sites), groupCopies, new TopicCopies(parts)],
       sourceOf: ({ info, context }, name) =>
         (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, parts.storeId),
     }))

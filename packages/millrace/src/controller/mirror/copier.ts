@@ -26,6 +26,8 @@ export interface CopyContext {
   readonly connection: SiteConnection
   readonly source: MirrorSource
   readonly record: MirroredRecord
+  readonly replica: Replica
+  readonly budget: ByteBudget
   readonly signal: AbortSignal
 }
 
@@ -141,10 +143,17 @@ export class Copier {
     this.#loops = undefined
   }
 
-  async context(signal: AbortSignal = this.#with.closing): Promise<CopyContext & { budget: ByteBudget }> {
+  async context(signal: AbortSignal = this.#with.closing): Promise<CopyContext> {
     const { open, name } = this.replica
     const record = await this.replica.record()
-    return { open, name, record, signal, ...(await this.#with.connect(record.mirror.site, name)) }
+    return {
+      open,
+      name,
+      record,
+      signal,
+      replica: this.replica,
+      ...(await this.#with.connect(record.mirror.site, name)),
+    }
   }
 
   /** Copies what the source has now. Rejects with `SourceLost` after it has recorded the stop. */

@@ -23,6 +23,7 @@ import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './pravega-source.ts'
 import type { Sites } from './sites.ts'
 import { SourceLost } from './source.ts'
+import { SourceTopics, TopicCopies, withTopicPromoted } from './topics.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
@@ -105,6 +106,7 @@ export class Failover implements CopierHooks {
       if (record.mirror?.successor !== successor || record.term !== term) {
         if (record.mirror !== undefined) return { refusal: 'it is a mirror itself' }
         if ((record.term ?? 0) + 1 !== term) return { refusal: `its term is ${record.term ?? 0}` }
+        await new SourceTopics(this.#with).endTransactions({ scope, stream })
         await this.#demote(open, stream, {
           term,
           mirror: known ? mirror : { ...mirror, stop: { code: 'forked', reason } },
@@ -223,7 +225,10 @@ export class Failover implements CopierHooks {
 
   async #takeOver(copier: Copier, { term = 1 }: Round): Promise<number> {
     await this.#with.beforePromotion(copier)
-    await copier.replica.change((record) => withAttributesPending({ ...record, mirror: undefined, term }))
+    await new TopicCopies(this.#with).periodic(await copier.context())
+    await copier.replica.change((record) =>
+      withAttributesPending(withTopicPromoted({ ...record, mirror: undefined, term }, { isForced: false })),
+    )
     return term
   }
 
@@ -267,7 +272,11 @@ export class Failover implements CopierHooks {
     )
     const term = (record.term ?? 0) + 1
     const forks = [...(record.forks ?? []), { id: host.random.bytes(8).toString('hex'), epoch, lengths }]
-    await replica.change((now) => withAttributesPending({ ...now, mirror: undefined, term, forks }))
+    await replica.change((now) =>
+      withAttributesPending(withTopicPromoted({ ...now, mirror: undefined, term, forks }, { isForced: true })),
+    )
+    // The promotion is decided, and a partition that fails to open here opens with its first request.
+    await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
     const missingMs = lastContactAgoMs === undefined ? undefined : Math.max(lagMs ?? 0, lastContactAgoMs)
     return { term, source: 'unchanged', missingBytes, missingMs }
   }

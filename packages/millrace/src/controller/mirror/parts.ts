@@ -3,6 +3,7 @@ import type { Host } from '../../base/host.ts'
 import type { KeyedQueue } from '../../base/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
+import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
 import type { Names } from '../names/names.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
 import type { Scopes } from '../scopes.ts'
@@ -20,6 +21,8 @@ export interface SiteOptions {
   readonly storeId: string
   /** The protocol on the controller ports of other sites. Simulations use `local`. */
   readonly transport: 'grpc' | 'local'
+  /** Loads this node's Kafka broker. */
+  readonly topics: () => Promise<MirroredTopics>
 }
 
 export interface MirrorParts extends SiteOptions {

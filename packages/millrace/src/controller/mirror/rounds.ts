@@ -20,6 +20,7 @@ import {
 import { headOf, type StreamRecord } from '../stream/lifecycle.ts'
 import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
 import type { MirrorParts } from './parts.ts'
+import { SourceTopics } from './topics.ts'
 
 const WAIT_MS = 1000
 const POLL_MS_FIRST = 5
@@ -29,16 +30,19 @@ const EPOCHS_MAX = 256
 const CREATED_MAX = 2000
 
 export class Rounds {
+  readonly topics: SourceTopics
   readonly #with: MirrorParts
   readonly #run: string
 
   constructor(parts: MirrorParts) {
     this.#with = parts
+    this.topics = new SourceTopics(parts)
     this.#run = uuidHex(randomUuid(parts.host.random))
   }
 
   readonly calls: Omit<MirrorSourceService, 'stepDown'> = {
     getMirrorRound: (request, call) => this.#next(request, call),
+    getTopicOffsets: ({ scope, stream }, call) => this.topics.offsets({ scope, stream }, call),
     holdForMirror: (request) => this.#hold(request),
   }
 
@@ -51,6 +55,7 @@ export class Rounds {
     const endMs = host.clock.monotonicMs() + WAIT_MS
     for (let delayMs = POLL_MS_FIRST; ; delayMs = Math.min(2 * delayMs, POLL_MS_MAX)) {
       const open = await scopes.open(scope)
+      await this.topics.open({ scope, stream })
       // Commits, scales and truncations take the same lock.
       const round =
         open &&
@@ -81,15 +86,25 @@ export class Rounds {
     const epochs = Array.from({ length: last - first + 1 }, (_, i) => findEpoch(record, first + i)!)
     const head = [...cutOf(headOf(record))].map(([id, offset]) => [String(id), offset] as const)
     const listed = near.filter(({ epoch }) => epoch <= last)
+    const isPartial = last < current || record.mirror?.isComplete === false
+    const topic = isPartial ? undefined : await this.topics.cut(name, record)
+    if (topic === 'retry') return 'committing'
+    // A value must not arrive without its entry, or a promotion would take it for another protocol's event.
+    const homes = new Map(topic?.cuts.map(({ home }) => [home?.id, home?.length]))
     const measured = await mapInParallel(
       listed,
       CALL_CONCURRENCY,
-      async ({ number, epoch, low, high, sealedIn }) => {
+      async ({ id, number, epoch, low, high, sealedIn }) => {
         const segment = { number, epoch, low, high }
         const state = await unlessMissing(segments.segmentState(segmentName({ ...name, ...segment })))
         if (state === undefined && sealedIn === undefined)
           throw new ControllerError('data-loss', `Segment ${segmentName({ ...name, ...segment })} is missing`)
-        return { ...segment, ...(state && { bytes: { start: state.startOffset, end: state.writeOffset } }) }
+        return {
+          ...segment,
+          ...(state && {
+            bytes: { start: state.startOffset, end: homes.get(String(id)) ?? state.writeOffset },
+          }),
+        }
       },
     )
     const commits = transactions.countCommits(name)
@@ -106,9 +121,10 @@ export class Rounds {
       segments: measured,
       head,
       isSealed: record.state.kind === 'sealed' && last === current,
-      isPartial: last < current || record.mirror?.isComplete === false,
+      isPartial,
+      topic,
       run: this.#run,
-      commits: `${this.#run}/${commits}`,
+      commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
       settings: { scalingPolicy, tags, validate },
     }
     return { ...round, digest: Object.values(murmur3OfText(JSON.stringify(round), 0)).join() }

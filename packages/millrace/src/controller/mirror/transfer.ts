@@ -66,7 +66,7 @@ export async function transfer(route: Route, part: Part, staging?: string): Prom
       if (offset < rawUntil) {
         const data = pending.subarray(0, rawUntil - offset)
         const arrivedMs = arrivals.findLast((arrival) => arrival.offset <= offset)?.untilMs
-        write([{ data, events: isRawStart ? 1 : 0, arrivedMs }], data.length)
+        write([{ data, events: isRawStart ? (part.weigh?.(pending, 0) ?? 1) : 0, arrivedMs }], data.length)
         isRawStart = false
         continue
       }
@@ -78,7 +78,8 @@ export async function transfer(route: Route, part: Part, staging?: string): Prom
       const hasHeader = pending.length >= HEADER_BYTES
       const end = offset + HEADER_BYTES + (hasHeader ? pending.readUInt32BE(4) : 0)
       const isEvent = end <= to && (!hasHeader || pending.readUInt32BE(0) === 0)
-      if (isEvent && end - offset <= EVENT_BYTES_MAX) break
+      // `weigh` reads the event's first bytes.
+      if (isEvent && (end - offset <= EVENT_BYTES_MAX || pending.length < 1024)) break
       if (isEvent && staging === undefined) return end
       rawUntil = isEvent ? end : to
       isRawStart = true

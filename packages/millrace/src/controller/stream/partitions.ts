@@ -16,6 +16,12 @@ export interface TopicRecord {
   /** Absent until a partition is first opened. */
   readonly layout?: Layout
   readonly continues?: Continuation
+  /** At a mirror without a layout, once a client has asked for it: what must happen before it has one. */
+  readonly awaits?: 'source' | 'promotion'
+  /** The term that the last forced promotion began. Each partition then skips the offsets of lost records. */
+  readonly forcedTerm?: number | undefined
+  /** When the mirror began to copy the topic. A group that has begun here since then is this site's own. */
+  readonly mirroredSinceMs?: number
 }
 
 export interface Layout {

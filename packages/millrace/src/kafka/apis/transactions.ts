@@ -1,6 +1,7 @@
 /** The APIs of producers towards their transaction coordinator. */
 import { scopeResource } from '../../protocol/access/resources.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { mirrorProblem } from '../../protocol/kafka/topics.ts'
 import { groupResource } from '../groups/names.ts'
 import { unknownTopic, withTimeout } from '../site.ts'
 import {
@@ -47,9 +48,12 @@ export const TRANSACTION_APIS: Handlers = {
         await call.requireOnTopic('write', topic)
         let found = await call.broker.topics.find(call.scope, topic, partition)
         // The markers must go to the stream that gets the records.
-        if (found?.alias !== undefined) found = await call.broker.topics.current(call.scope, topic)
+        if ((found?.alias ?? found?.mirrorOf) !== undefined)
+          found = await call.broker.topics.current(call.scope, topic)
         if (found?.partitions[partition] === undefined) throw unknownTopic(topic)
         call.requireOnStream('write', found.stream)
+        if (found.mirrorOf !== undefined)
+          throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(topic, found.mirrorOf))
         participant.topic = found.alias?.topic ?? topic
         codes.push(Code.NONE)
       } catch (error) {

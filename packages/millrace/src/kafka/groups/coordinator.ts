@@ -5,6 +5,7 @@
 import type { Host } from '../../base/host.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { GroupOffsets } from '../../protocol/kafka/mirrors.ts'
 import type { StoreTime } from '../../segment-store/store-time.ts'
 import type { Marker } from '../partition/partition.ts'
 import type { Shard } from '../shards.ts'
@@ -55,7 +56,7 @@ export interface GroupParts {
 }
 
 /** `atMs` is the store time of the last change. For an empty group, that is when its last member left. */
-type GroupRecord = (ClassicRecord | ConsumerRecord) & { readonly atMs: number }
+type GroupRecord = (ClassicRecord | ConsumerRecord) & { readonly atMs: number; readonly joinedMs?: number }
 type Kind = 'group' | 'member' | 'offset'
 type Protocol<M> = new (parts: MembershipParts<object, object>) => M
 
@@ -63,6 +64,8 @@ interface Group {
   membership: Membership
   readonly offsets: Offsets
   atMs: number
+  /** The wall-clock time at which a member last joined the empty group, or 0. */
+  joinedMs: number
 }
 
 /** The methods reject with `KafkaError`. They settle only when all that they have changed or seen is durable. */
@@ -94,6 +97,7 @@ export class GroupCoordinator {
         membership,
         offsets: this.#offsetsOf(id, recordsOf('offset')),
         atMs: record?.atMs ?? 0,
+        joinedMs: record?.joinedMs ?? 0,
       })
     }
   }
@@ -160,6 +164,32 @@ export class GroupCoordinator {
       this.#shard.requireCapacity({ grows: !commits.every((commit) => group.offsets.has(commit)) })
       this.#groups.set(id, group)
       group.offsets.commit(commits, this.#parts.time.now(), transaction)
+    })
+  }
+
+  /** The offsets that groups have committed in one topic. */
+  committedIn(topicId: string): Promise<GroupOffsets[]> {
+    return this.#durably(() =>
+      Array.from(this.#groups, ([group, { offsets }]) => ({
+        group,
+        offsets: offsets
+          .all()
+          .filter((record) => record.topicId === topicId && record.transaction === undefined)
+          .map(({ partition, offset, metadata }) => ({ partition, offset, metadata })),
+      })).filter(({ offsets }) => offsets.length > 0),
+    )
+  }
+
+  /** Stores the offsets that the group has at a mirror's source. See `MirroredTopics.copyOffsets`. */
+  copy(id: string, commits: readonly Commit[], sinceMs: number): Promise<void> {
+    return this.#durably(() => {
+      const group = this.#groups.get(id) ?? this.#newGroup(id)
+      if (group.joinedMs > sinceMs || group.membership.summary().memberCount > 0) return
+      const changed = commits.filter((commit) => !group.offsets.hasSame(commit))
+      if (changed.length === 0) return
+      this.#shard.requireCapacity({ grows: !changed.every((commit) => group.offsets.has(commit)) })
+      this.#groups.set(id, group)
+      group.offsets.commit(changed, this.#parts.time.now())
     })
   }
 
@@ -269,6 +299,7 @@ export class GroupCoordinator {
       )
     const membership =
       group.membership instanceof protocol ? group.membership : new protocol(this.#partsOf(id))
+    if (memberCount === 0) group.joinedMs = this.#parts.host.clock.now()
     const joined = join(membership)
     group.membership = membership
     this.#groups.set(id, group)
@@ -293,6 +324,7 @@ export class GroupCoordinator {
       membership: new ClassicGroup(this.#partsOf(id)),
       offsets: this.#offsetsOf(id, []),
       atMs: this.#parts.time.now(),
+      joinedMs: 0,
     }
   }
 
@@ -317,8 +349,9 @@ export class GroupCoordinator {
     const save: MembershipParts<object, object>['save'] = (record, members) => {
       const atMs = time.now()
       if (this.#groups.has(id)) this.#existing(id).atMs = atMs
+      const joinedMs = this.#groups.get(id)?.joinedMs ?? host.clock.now()
       this.#shard.write([
-        entryOf(id, 'group', '', { ...record, atMs }),
+        entryOf(id, 'group', '', { ...record, atMs, joinedMs }),
         ...members.map(([memberId, member]) => entryOf(id, 'member', memberId, member)),
       ])
     }

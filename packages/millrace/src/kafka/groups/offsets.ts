@@ -50,6 +50,11 @@ export class Offsets {
     return this.#committed.has(keyOf(commit))
   }
 
+  hasSame(commit: Commit): boolean {
+    const { topicId, offset, metadata } = this.#committed.get(keyOf(commit)) ?? {}
+    return topicId === commit.topicId && offset === commit.offset && metadata === commit.metadata
+  }
+
   commit(commits: readonly Commit[], atMs: number, transaction?: Transaction): void {
     const order = ++this.#order
     this.#change(

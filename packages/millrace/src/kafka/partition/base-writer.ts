@@ -3,6 +3,7 @@
  * consumer's position reaches the end even if the last records are gone.
  */
 import { encodeBatch, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
+import { BASE_ID_ATTRIBUTE } from '../../protocol/kafka/mirrors.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL } from '../../protocol/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { type EntryLog, Kind } from './entries.ts'
@@ -16,6 +17,7 @@ const IN_FLIGHT_BYTES_MAX = 4 * 1024 * 1024
 export class BaseWriter {
   readonly entries: EntryLog
   /** See `Base`. */
+  readonly id: number
   tombstoneMs: number | undefined
   readonly #log: OrderLog
   /** The offset at which the next batch begins. */
@@ -31,6 +33,9 @@ export class BaseWriter {
     const attributes = [...log.entries.segment.attributes]
       .filter(([id]) => id === ARCHIVE_AFTER || id === KEEP_LOCAL)
       .map(([id, value]) => ({ id, value }))
+    // Each compaction ends with a snapshot, so no two bases get the same position.
+    this.id = log.position
+    attributes.push({ id: BASE_ID_ATTRIBUTE, value: this.id })
     // An interrupted compaction leaves it behind.
     container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
     container.submit({ kind: 'create', name, type: 'stream', attributes })
@@ -68,10 +73,13 @@ export class BaseWriter {
 
   /** Writes batches for all offsets before `until`. */
   async flush(until: number): Promise<void> {
-    const { container, site } = this.#log
+    const { container, site, state } = this.#log
     while (this.#offset < until) {
       const { records, atMs, mark } = this.#batch
-      const [offset, count] = [this.#offset, Math.min(until - this.#offset, BATCH_OFFSETS_MAX)]
+      const offset = this.#offset
+      const end = Math.min(until, offset + BATCH_OFFSETS_MAX)
+      // A consumer would get an error after a batch that ends inside a gap.
+      const count = (state.gapAround(end) ?? end) - offset
       const body = encodeBatch(records, { baseOffset: offset, count })
       this.#batch = { records: [], bytes: 0, atMs: 0, mark: 0 }
       this.#offset += count

@@ -6,7 +6,7 @@ import { Mutex } from '../../base/mutex.ts'
 import { nextLoopIteration } from '../../base/waiting.ts'
 import { decodeRecords, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
 import { BaseWriter } from './base-writer.ts'
-import { batchBytesOf, type Entry, type EntryLog, Kind } from './entries.ts'
+import { batchBytesOf, type Entry, type EntryLog, Kind, TruncatedError } from './entries.ts'
 import type { Limits } from './limits.ts'
 import type { OrderLog } from './order-log.ts'
 import { readBatches, retainedRecords } from './reader.ts'
@@ -14,6 +14,8 @@ import { readBatches, retainedRecords } from './reader.ts'
 /** The memory for the keys of one compaction. More keys take several. */
 const KEYS_BYTES_MAX = 32 * 1024 * 1024
 const KEY_BYTES = 80
+/** A mirror that takes no cut for this long is not waited for. */
+const MIRROR_MS = 10_000
 const READ_BYTES = 1024 * 1024
 
 interface Cut {
@@ -41,7 +43,13 @@ export class Cleaner {
 
   /** Moves the log start to the offset, and as far as retention and the stream's head demand. Resolves when that is durable. */
   trim(offset = 0): Promise<void> {
-    return this.#turns.run(() => this.#trim(offset))
+    return this.#turns.run(async () => {
+      if (offset > 0) this.#log.requireWritable()
+      await this.#trim(offset).catch((error: unknown) => {
+        // The controller truncates a copy too.
+        if (!this.#log.isCopy || !(error instanceof TruncatedError)) throw error
+      })
+    })
   }
 
   /** Call periodically. */
@@ -50,6 +58,7 @@ export class Cleaner {
     log.state.expire((atMs) => log.container.time.ageOf(atMs))
     log.chargeProducers()
     await this.trim()
+    if (log.isCopy) return
     const { compaction } = log.limits
     const mayCompact = compaction !== undefined && !log.site.store.isDiskFull
     if (mayCompact && (await this.#turns.run(() => this.#isDue(compaction)))) await this.#compact(compaction)
@@ -166,14 +175,24 @@ export class Cleaner {
     return cut
   }
 
-  /** The snapshot comes first, because the entries before it are needed until it is stored. */
+  /** The snapshot comes first, because the entries before it are needed until it is stored. A copy keeps its last snapshot. */
   async #cut(cuts: readonly Cut[], obsoleteBase?: string): Promise<void> {
     const log = this.#log
     const { container, state } = log
+    if (log.isCopy) {
+      const { name, offset } = cuts.at(-1)!
+      container.submit({ kind: 'truncate', name, offset: Math.min(offset, log.snapshotAt ?? 0) })
+      return log.durable()
+    }
     for (const { removed } of cuts)
       for (const [segment, offset] of removed) state.removed.set(segment, offset)
     log.snapshot()
-    for (const { name, offset } of cuts) container.submit({ kind: 'truncate', name, offset })
+    // A mirror that has to skip entries cannot serve the partition for a moment. The next cut removes what stays.
+    const [mirrored] = log.cuts.filter(({ atMs }) => log.site.host.clock.monotonicMs() - atMs < MIRROR_MS)
+    for (const { name, offset } of cuts) {
+      const limit = name === log.entries.segment.name ? mirrored?.position : undefined
+      container.submit({ kind: 'truncate', name, offset: Math.min(offset, limit ?? offset) })
+    }
     if (obsoleteBase !== undefined)
       container.submit({ kind: 'delete', name: obsoleteBase, type: 'stream', mustBeEmpty: false })
     await log.durable()
@@ -274,7 +293,7 @@ export class Cleaner {
     await this.#turns.run(async () => {
       const cut = await this.#cutBefore(log.entries, to)
       const old = log.base?.segment.name
-      state.base = { slot, to, size, tombstoneMs: writer.tombstoneMs }
+      state.base = { slot, id: writer.id, to, size, tombstoneMs: writer.tombstoneMs }
       log.base = writer.entries
       await this.#cut([cut], old)
     })

@@ -1,7 +1,9 @@
 /** The entries of an order log, and a segment of them. See docs/formats/kafka.md. */
 import { firstIndexWhere } from '../../base/binary-search.ts'
+import { countOfEntry, offsetOfEntry } from '../../protocol/kafka/mirrors.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../../segment-store/container/container.ts'
+import type { ReadRequest } from '../../segment-store/container/reader.ts'
 import type { AppendRequest } from '../../segment-store/state/requests.ts'
 import { attributeOf, type Segment } from '../../segment-store/state/segment.ts'
 
@@ -28,6 +30,8 @@ export const Kind = {
   carried: 10,
   /** The body is an `Inheritance`. */
   inherited: 11,
+  /** A promotion has begun the term `mark`. After a forced one, it takes the offsets that lost records may have. */
+  promoted: 12,
 } as const
 
 export interface Entry {
@@ -121,6 +125,36 @@ export async function readLocal(
   return bytes
 }
 
+/** Resolves once the segment has a durable byte at `offset()`, or will never have one, or the signal aborts. */
+export async function untilLocalByte(
+  container: Container,
+  segment: Segment,
+  offset: () => number,
+  signal: AbortSignal,
+): Promise<void> {
+  const request: ReadRequest = {
+    segment,
+    // A producer's append moves the offset, and so does not end the wait.
+    get offset() {
+      return offset()
+    },
+    isCancelled: () => signal.aborted,
+    capacity: () => 1,
+    capacityGrown: async () => undefined,
+  }
+  const wake = (): void => request.wake?.()
+  signal.addEventListener('abort', wake)
+  try {
+    while (segment.durableLength <= offset() && !segment.durablySealed && !signal.aborted) {
+      const read = await container.read(request)
+      if ('refused' in read) return
+      read.release()
+    }
+  } finally {
+    signal.removeEventListener('abort', wake)
+  }
+}
+
 /** The event count of each append is the number of its offsets, so the segment's own index finds an offset. */
 export class EntryLog {
   readonly segment: Segment
@@ -196,8 +230,8 @@ export class EntryLog {
       entries.push({
         kind: (input[at + 8]! & 0x7f) as Entry['kind'],
         isAhead: input[at + 8]! >= 0x80,
-        offset: input.readUIntBE(at + 9, 6),
-        count: input.readUInt32BE(at + 15),
+        offset: offsetOfEntry(input, at),
+        count: countOfEntry(input, at),
         size: input.readDoubleBE(at + 19),
         timestampMax: input.readDoubleBE(at + 27),
         atMs: input.readUIntBE(at + 35, 6),

@@ -58,6 +58,7 @@ export class Follower {
   /** Resolves when the events that were durable at the call have offsets: all, or those of the home and its predecessors. */
   async catchUp(which: 'all' | 'home', signal?: AbortSignal): Promise<void> {
     const log = this.#log
+    if (log.isCopy) return orAborted(log.replay.run(), signal)
     const { low } = log.range
     for (let hasEnded = true; hasEnded; ) {
       const segments = this.#segments.filter((segment) => which === 'all' || segment.low === low)
@@ -77,6 +78,7 @@ export class Follower {
 
   async #refresh(): Promise<void> {
     const log = this.#log
+    if (log.isCopy) return
     const { state, topic, index: partition } = log
     const { scope, stream, id } = topic
     const listing = await log.site

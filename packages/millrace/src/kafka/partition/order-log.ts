@@ -1,17 +1,26 @@
 /** A partition's order log, which assigns its offsets, with the state that follows from it. */
+import { CoalescedRuns } from '../../base/queues.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
-import { type PartitionRange, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
+import { BASE_ID_ATTRIBUTE, SNAPSHOT_ATTRIBUTE as SNAPSHOT } from '../../protocol/kafka/mirrors.ts'
+import {
+  mirrorProblem,
+  type PartitionRange,
+  partitionSegmentName,
+  type Topic,
+} from '../../protocol/kafka/topics.ts'
 import type { Container } from '../../segment-store/container/container.ts'
+import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
+import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import { Changes, type Site, unknownTopic, untilDurable } from '../site.ts'
-import { type Entry, EntryLog, Kind, NO_BYTES } from './entries.ts'
+import { type Entry, EntryLog, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import { Source } from './source.ts'
-import { PartitionState } from './state.ts'
+import { type Base, PartitionState } from './state.ts'
 
-/** The attribute with the position of the last snapshot. */
-const SNAPSHOT = 'millrace-snapsht'
+/** The offsets that a forced promotion skips. They fit into one batch. */
+const GAP_OFFSETS = 2 ** 30
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
 /** The heap that a producer's state takes, and an aborted transaction. */
@@ -43,6 +52,14 @@ export class OrderLog {
   limits: Limits
   /** Undefined until the first compaction. */
   base: EntryLog | undefined
+  /** Whether it is a mirror's copy. The controller then writes it, and this only reads it. */
+  readonly isCopy: boolean
+  /** Applies the entries that the controller has copied. */
+  readonly replay: CoalescedRuns<void> = new CoalescedRuns(() => this.#replay())
+  /** Where the entries end that `state` has. */
+  position = 0
+  /** The last cuts that mirrors have taken. A mirror that keeps up has the entries before the older one. */
+  cuts: { readonly position: number; readonly atMs: number }[] = []
   readonly #closing = new AbortController()
   #snapshotDueAt = SNAPSHOT_EVERY_BYTES
   #chargedBytes = 0
@@ -52,17 +69,36 @@ export class OrderLog {
     const log = new OrderLog(site, topic, index)
     const { state, entries } = log
     await log.durable()
-    const from = Number(entries.segment.attributes.get(SNAPSHOT) ?? 0)
-    let part = entries.segment.attributes.has(SNAPSHOT) ? 0 : -1
+    const { startOffset } = entries.segment
+    const { snapshotAt = -1 } = log
+    // A mirror that has skipped what its source had truncated lacks a snapshot until it has caught up.
+    const hasSnapshot = snapshotAt >= startOffset
+    if (log.isCopy && !hasSnapshot && startOffset > 0) throw beingCopied(log.name)
+    const from = Math.max(snapshotAt, startOffset)
+    let part = hasSnapshot ? 0 : -1
+    log.position = from
+    if (!hasSnapshot && startOffset > 0)
+      state.start =
+        state.end =
+        state.copiedTo =
+          answerOfIndex(entries.segment, { about: 'offset', value: startOffset }, log.container.time) ?? 0
     for await (const page of entries.pages(from))
       for (const entry of page) {
         // A later snapshot was not complete when the log was last written.
         part = entry.kind === Kind.snapshot && entry.mark === part ? part + 1 : -1
         if (part > 0) state.restore(entry.body)
         else state.apply(entry)
+        log.position = entry.end
       }
     log.#snapshotDueAt = from + SNAPSHOT_EVERY_BYTES
-    log.base = state.base && log.openBase(state.base.slot)
+    if (log.isCopy || topic.term !== undefined) await log.#fitToCopy()
+    else log.base = state.base && log.openBase(state.base.slot)
+    if (log.isCopy) void log.#followCopy()
+    else if ((topic.term ?? 0) > state.promoted.term) {
+      const count = (topic.forcedTerm ?? 0) > state.promoted.term ? GAP_OFFSETS : 0
+      log.append({ kind: Kind.promoted, mark: topic.term!, count })
+      await log.durable()
+    }
     Object.assign(log.visible, { end: state.end, stable: state.stable })
     return log
   }
@@ -80,6 +116,21 @@ export class OrderLog {
     const segment = this.container.find(name)
     if (segment === undefined) throw this.#failure()
     this.entries = new EntryLog(this.container, segment)
+    this.isCopy = readOnlySourceOf(segment) !== undefined
+  }
+
+  /** The position of the last complete snapshot. */
+  get snapshotAt(): number | undefined {
+    const position = this.entries.segment.attributes.get(SNAPSHOT)
+    return position === undefined ? undefined : Number(position)
+  }
+
+  /** Throws POLICY_VIOLATION at a mirror, which is final for Kafka's clients. */
+  requireWritable(): void {
+    if (!this.isCopy) return
+    if (this.isOver) throw this.signal.reason
+    const site = readOnlySourceOf(this.entries.segment)!
+    throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(this.topic.name, site))
   }
 
   /** For messages. */
@@ -87,9 +138,15 @@ export class OrderLog {
     return `${this.topic.name}-${this.index}`
   }
 
-  /** Whether the log is closed. It closes here if it was deleted or its container has failed. */
+  /** Whether the log is closed. It closes here if it was deleted, its container has failed, or the source has changed. */
   get isOver(): boolean {
-    if (this.container.failure !== undefined || this.entries.segment.deleted) this.close(this.#failure())
+    const { segment } = this.entries
+    if (this.container.failure !== undefined || segment.deleted) this.close(this.#failure())
+    const isCurrent = this.isCopy
+      ? segment.startOffset <= this.position && this.base?.segment.deleted !== true
+      : segment.length === this.position
+    if (!isCurrent || this.isCopy !== (readOnlySourceOf(segment) !== undefined))
+      this.close(beingCopied(this.name))
     return this.signal.aborted
   }
 
@@ -128,6 +185,7 @@ export class OrderLog {
     }
     const request = entries.requestFor(entry)
     this.#requireAccepted(container.submitTogether(events === undefined ? [request] : [events, request]))
+    this.position = entries.segment.length
     state.apply(entry)
     if (entry.count > 0) this.#showWhenDurable()
     this.chargeProducers()
@@ -177,6 +235,70 @@ export class OrderLog {
     this.changes.notify()
   }
 
+  /** The source's snapshot knows neither this site's retention, nor whether its base has arrived. */
+  async #fitToCopy(): Promise<void> {
+    const { state, entries } = this
+    const { startOffset, durableLength } = entries.segment
+    this.base = state.base && this.#copyOf(state.base)
+    if (this.base === undefined && state.base !== undefined) {
+      if (this.isCopy) throw beingCopied(this.name)
+      state.start = Math.max(state.start, state.base.to)
+      state.base = undefined
+    }
+    const [first] = 0 < startOffset && startOffset < durableLength ? await entries.read(startOffset, 0) : []
+    if (first !== undefined && first.offset > (state.base?.to ?? 0))
+      state.start = Math.max(state.start, first.offset)
+  }
+
+  #copyOf({ slot, id = 0 }: Base): EntryLog | undefined {
+    const segment = this.container.find(this.nameOf(`base${slot}`))
+    return segment && Number(segment.attributes.get(BASE_ID_ATTRIBUTE) ?? 0) === id
+      ? this.openBase(slot)
+      : undefined
+  }
+
+  async #followCopy(): Promise<void> {
+    try {
+      while (!this.isOver) {
+        await this.replay.run()
+        await untilLocalByte(this.container, this.entries.segment, () => this.position, this.signal)
+      }
+    } catch (error) {
+      this.report('following', error)
+      this.close(beingCopied(this.name))
+    }
+  }
+
+  async #replay(): Promise<void> {
+    const { state, entries } = this
+    try {
+      for await (const page of entries.pages(this.position)) {
+        for (const entry of page) {
+          state.apply(entry)
+          if (entry.kind === Kind.snapshot && entry.mark === 0) this.#followCleaner(entry.body)
+          this.position = entry.end
+        }
+        Object.assign(this.visible, { end: state.end, stable: state.stable })
+        this.chargeProducers()
+        this.changes.notify()
+      }
+    } catch (error) {
+      if (!(error instanceof TruncatedError)) throw error
+      this.close(beingCopied(this.name))
+      throw this.signal.reason
+    }
+  }
+
+  /** Only a snapshot tells what the source's cleaner has done. */
+  #followCleaner(part: Buffer): void {
+    const { state } = this
+    const source = new PartitionState()
+    source.restore(part)
+    state.start = Math.max(state.start, source.start)
+    const base = source.base?.id !== state.base?.id && source.base && this.#copyOf(source.base)
+    if (base) [state.base, this.base] = [source.base, base]
+  }
+
   #showWhenDurable(): void {
     const { end, stable } = this.state
     this.container.whenDurable({
@@ -206,4 +328,11 @@ export class OrderLog {
       failure.message,
     )
   }
+}
+
+function beingCopied(name: string): KafkaError {
+  return new KafkaError(
+    Code.NOT_LEADER_OR_FOLLOWER,
+    `The mirror of ${name} is catching up or changing sides. Retry`,
+  )
 }

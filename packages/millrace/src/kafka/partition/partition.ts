@@ -16,6 +16,7 @@ import {
   type SplitBatch,
 } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
 import { Changes } from '../site.ts'
@@ -31,6 +32,8 @@ import type { Producer } from './state.ts'
 const COPY_BYTES = 4 * 1024 * 1024
 /** Waits for the log's next file, or for a scale to finish. */
 const POLL_MS = 5
+/** Limits `holdMarkers`, because the controller may fail before it takes its cut. */
+const HOLD_MS = 1000
 
 /**
  * Admission control sees only a request's bytes, and those can decompress to 30,000 times as many. So the partitions of a broker
@@ -90,6 +93,9 @@ export class Partition {
   readonly #waiting = new Set<{ readonly producerId: number; readonly ended: number[] }>()
   readonly #namesUsed = new WeakMap<Producer, string>()
   readonly #decompressed: Decompressed
+  /** By token, until when markers wait for a mirror's cut. */
+  readonly #holds = new Map<number, number>()
+  #refusesTransactionsUntilMs = -Infinity
 
   constructor(log: OrderLog, decompressed: Decompressed) {
     this.log = log
@@ -102,6 +108,7 @@ export class Partition {
   async append(batch: Buffer, options: AppendOptions): Promise<Appended> {
     const { log } = this
     const { signal, join, name = log.topic.name } = options
+    log.requireWritable()
     if (batch.length > log.limits.batchBytesMax)
       throw new KafkaError(
         Code.MESSAGE_TOO_LARGE,
@@ -135,10 +142,10 @@ export class Partition {
             Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             'The request has no transactional id',
           )
+        const open = log.state.open.get(producerId)
         const isSame = log.state.producers.get(producerId)?.epoch === producerEpoch
-        number =
-          (isSame ? log.state.open.get(producerId)?.number : undefined) ??
-          (await orAborted(join(header), signal))
+        const hasJoined = isSame && open !== undefined && open.firstOffset >= log.state.promoted.offset
+        number = hasJoined ? open.number : await orAborted(join(header), signal)
       }
       if (log.limits.hasEvents && !this.follower.isLevel) await this.follower.catchUp('home', signal)
       if (tenants.isActive) turn = await tenants.turn(log.entries.segment.name, batch.length, signal)
@@ -182,6 +189,9 @@ export class Partition {
   async end(marker: Marker): Promise<void> {
     const { log } = this
     const { producerId, number } = marker
+    while (this.#isHeld()) await sleep(log.site.host.clock, POLL_MS, log.signal)
+    // The site that is now the source ends the transaction.
+    if (log.isCopy) return
     for (const waiting of this.#waiting) if (waiting.producerId === producerId) waiting.ended.push(number)
     if (log.state.open.get(producerId)?.number === number) {
       const body = encodeMarker({ ...marker, timestamp: log.site.host.clock.now() })
@@ -201,6 +211,43 @@ export class Partition {
     for (let obstacle; (obstacle = this.#obstacleToCopy(batch)) !== undefined; ) await obstacle
     // The next stream carries it over instead.
     if (!this.follower.isSealed) this.#appendWithEvents({ kind: Kind.carried, mark: end }, splitBatch(batch))
+  }
+
+  holdMarkers(token: number): void {
+    this.#holds.set(token, this.log.site.host.clock.monotonicMs() + HOLD_MS)
+  }
+
+  /** Ends the hold of `holdMarkers`. Rejects if that has expired. */
+  async cut(token: number): Promise<PartitionCut> {
+    const { log } = this
+    const { state, entries, base } = log
+    const { home } = this.follower
+    if (!this.#isHeld() || !this.#holds.delete(token))
+      throw new KafkaError(Code.REQUEST_TIMED_OUT, `The cut of ${log.name} has taken too long`)
+    log.cuts = [...log.cuts.slice(-1), { position: log.position, atMs: log.site.host.clock.monotonicMs() }]
+    const cut: PartitionCut = {
+      log: { from: entries.segment.startOffset, to: log.position },
+      snapshot: log.snapshotAt === undefined || log.snapshotAt < log.position ? log.snapshotAt : undefined,
+      base: base && {
+        slot: state.base!.slot,
+        id: state.base!.id ?? 0,
+        from: base.segment.startOffset,
+        to: base.segment.length,
+      },
+      home: home && { id: String(home.id), length: home.segment.length },
+    }
+    await log.durable()
+    return cut
+  }
+
+  refuseTransactions(ms: number): void {
+    this.#refusesTransactionsUntilMs = this.log.site.host.clock.monotonicMs() + ms
+  }
+
+  #isHeld(): boolean {
+    for (const [token, untilMs] of this.#holds)
+      if (untilMs < this.log.site.host.clock.monotonicMs()) this.#holds.delete(token)
+    return this.#holds.size > 0
   }
 
   /** A producer counts its batches for each name. Those for a second name would be taken for duplicates, and be lost. */
@@ -223,6 +270,8 @@ export class Partition {
     const { log, follower } = this
     const { state, site } = log
     if (follower.isSealed) throw new KafkaError(Code.POLICY_VIOLATION, `The stream of ${log.name} is sealed`)
+    if (isTransactional && site.host.clock.monotonicMs() < this.#refusesTransactionsUntilMs)
+      throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${log.name} is moving to another site`)
     const space = site.store.diskSpace(2 * bytes)
     if (space === 'wait') return sleep(site.host.clock, POLL_MS, signal)
     if (space !== 'open')
@@ -299,6 +348,7 @@ export class Partition {
   async #copy(): Promise<void> {
     const { log, follower } = this
     const { state } = log
+    if (log.isCopy) return
     await log.durable()
     for (const until = Math.min(log.visible.stable, state.heldTo); state.copiedTo < until; ) {
       const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }

@@ -1,5 +1,6 @@
 /** The partitions that this node leads. Once opened, a partition stays open and follows its stream. */
 import { orAborted, sleep } from '../../base/waiting.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
 import type { Container } from '../../segment-store/container/container.ts'
@@ -35,7 +36,10 @@ export class Partitions {
   readonly #unopened = new Set<string>()
   readonly #decompressed = new Decompressed()
 
-  constructor(site: Site, closing: AbortSignal) {
+  readonly #onOpened: (partition: Partition) => void
+
+  constructor(site: Site, closing: AbortSignal, onOpened: (partition: Partition) => void) {
+    this.#onOpened = onOpened
     this.#site = site
     this.#closing = closing
     this.topics = new Topics(site, (topic) => {
@@ -132,6 +136,8 @@ export class Partitions {
     const { topic } = await site
       .topics('open', { scope, stream, id, partition: index })
       .catch((error: unknown) => {
+        if (error instanceof ControllerError && error.code === 'unimplemented')
+          throw new KafkaError(Code.POLICY_VIOLATION, error.message)
         throw isGone(error) ? unknownTopic(`${topicName}-${index}`) : error
       })
     await this.#untilServed(topic, index)
@@ -153,6 +159,7 @@ export class Partitions {
     open.partitions.set(index, partition)
     partition.traffic = open.traffic
     partition.copy().catch((error: unknown) => log.report('copying', error))
+    this.#onOpened(partition)
     return partition
   }
 

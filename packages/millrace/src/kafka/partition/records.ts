@@ -172,6 +172,11 @@ export async function readStable(broker: Broker, view: View, range: Range): Prom
     if (read !== undefined) return read
     throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} begins at offset ${view.start}`)
   }
+  if (view.isLost(from))
+    throw new KafkaError(
+      Code.OFFSET_OUT_OF_RANGE,
+      `${log.name} has lost offset ${from} in a forced promotion`,
+    )
   if (from > state.end + shift)
     throw new KafkaError(Code.INVALID_REQUEST, `${log.name} ends at offset ${state.end + shift}`)
   const read = await readBatches(log, {

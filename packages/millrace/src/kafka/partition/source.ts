@@ -4,10 +4,9 @@ import { isSegmentError, type SegmentState, unlessMissing } from '../../client/w
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
 import type { Container } from '../../segment-store/container/container.ts'
-import type { ReadRequest } from '../../segment-store/container/reader.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import type { Site } from '../site.ts'
-import { readLocal, TruncatedError } from './entries.ts'
+import { readLocal, TruncatedError, untilLocalByte } from './entries.ts'
 
 /** A node with too many waiting reads answers at once. */
 const POLL_MS = 100
@@ -53,28 +52,7 @@ export class Source {
       return
     }
     const segment = container.find(name)
-    if (segment === undefined) return
-    const request: ReadRequest = {
-      segment,
-      // A producer's append moves the offset, and so does not end the wait.
-      get offset() {
-        return offset()
-      },
-      isCancelled: () => signal.aborted,
-      capacity: () => 1,
-      capacityGrown: async () => undefined,
-    }
-    const wake = (): void => request.wake?.()
-    signal.addEventListener('abort', wake)
-    try {
-      while (segment.durableLength <= offset() && !segment.durablySealed && !signal.aborted) {
-        const read = await container.read(request)
-        if ('refused' in read) return
-        read.release()
-      }
-    } finally {
-      signal.removeEventListener('abort', wake)
-    }
+    if (segment !== undefined) await untilLocalByte(container, segment, offset, signal)
   }
 
   /** The bytes must have been durable. Undefined if the first of them is truncated. */

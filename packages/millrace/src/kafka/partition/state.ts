@@ -20,6 +20,8 @@ export interface Producer {
   atMs: number
   /** The last ones, oldest first. */
   batches: StoredBatch[]
+  /** The number of its last transaction that has committed here. */
+  committed?: number
 }
 
 type StoredBatch = readonly [sequence: number, count: number, offset: number, timestamp: number]
@@ -43,6 +45,8 @@ export interface Cursor {
 /** The compacted records before the offset `to`. */
 export interface Base {
   readonly slot: 0 | 1
+  /** See `BASE_ID_ATTRIBUTE`. Earlier releases wrote none. */
+  readonly id?: number
   readonly to: number
   /** The order log's `size` at `to`. */
   readonly size: number
@@ -88,6 +92,10 @@ export class PartitionState {
   finished: Map<bigint, true> = new Map()
   epoch = 0
   switched: Switched | undefined
+  /** The term of the last promotion, and the offset at which it began. */
+  promoted: { readonly term: number; readonly offset: number } = { term: 0, offset: 0 }
+  /** The offsets that forced promotions have skipped. */
+  gaps: (readonly [from: number, to: number])[] = []
 
   // The cleaner changes `start` and the following without an entry, and then writes a snapshot.
   base: Base | undefined
@@ -112,6 +120,8 @@ export class PartitionState {
     if (this.copiedTo >= this.heldTo) this.copiedTo = this.end
     if (kind === Kind.split || kind === Kind.whole || kind === Kind.held) this.#applyBatch(entry)
     if (kind === Kind.switched) this.switched = { epoch: entry.mark, offset, carriedTo: 0 }
+    if (kind === Kind.promoted) this.promoted = { term: entry.mark, offset }
+    if (kind === Kind.promoted && count > 0) this.gaps.push([offset, this.end])
     if (kind === Kind.carried) this.switched!.carriedTo = entry.mark
     if (kind === Kind.inherited) this.#inherit(JSON.parse(entry.body.toString()) as Inheritance)
     if (kind === Kind.finished) {
@@ -126,6 +136,16 @@ export class PartitionState {
       else if (last?.[1] === from) last[1] += length
       else cursor.own.push([from, from + length])
     }
+  }
+
+  /** The open transactions that began before the last promotion. No coordinator at this site knows them. */
+  inherited(): [producerId: number, transaction: OpenTransaction][] {
+    return [...this.open].filter(([, { firstOffset }]) => firstOffset < this.promoted.offset)
+  }
+
+  /** The start of the gap that the offset is inside of. Only a consumer that has read lost records has such an offset. */
+  gapAround(offset: number): number | undefined {
+    return this.gaps.find(([from, to]) => from < offset && offset < to)?.[0]
   }
 
   cursorOf(segment: bigint): Cursor {
@@ -237,7 +257,10 @@ export class PartitionState {
     const open = this.open.get(producerId)
     if (header.isControl) {
       this.open.delete(producerId)
-      if (!isCommitMarker(body)) this.aborted.push([producerId, open!.firstOffset, offset, this.stable])
+      // A mirror may lack the start of the transaction. See `OrderLog.load`.
+      if (open === undefined) return
+      if (isCommitMarker(body)) producer.committed = open.number
+      else this.aborted.push([producerId, open.firstOffset, offset, this.stable])
       return
     }
     if (producer.batches.push([header.baseSequence, count, offset, header.maxTimestamp]) > BATCHES_KEPT)

@@ -221,6 +221,7 @@ export const CALL_RIGHTS: CallRights = {
   describeStore: authenticated,
   getMirrorRound: stream('read'),
   stepDown: stream('update'),
+  getTopicOffsets: stream('read'),
   holdForMirror: stream('read'),
   // A mirror acts with the credentials of its site.
   addSite: administration,
@@ -362,9 +363,9 @@ export function segmentsOf(message: AnyMessage): readonly string[] {
   return 'source' in message && 'target' in message ? [message.target, message.source] : []
 }
 
-/** Transaction and large-event segments have the rights of the segment that they will be merged into. */
+/** Transaction and large-event segments have the rights of the segment that they will be merged into, and order logs those of their stream. */
 const SEGMENT =
-  /^([^/]+)\/([^/]+)\/[^/#]+(?:#epoch\.\d+)?(?:#transaction\.[0-9a-f]{32})?(?:#transient\.[0-9a-f]{32}\.[0-9a-f]{32})?$/
+  /^([^/]+)\/([^/]+)\/[^/#]+(?:#epoch\.\d+)?(?:#kafka\.\w+)?(?:#transaction\.[0-9a-f]{32})?(?:#transient\.[0-9a-f]{32}\.[0-9a-f]{32})?$/
 
 /**
  * Pravega's schema registry creates these with a token for the stream that their name suggests. Its other tables have

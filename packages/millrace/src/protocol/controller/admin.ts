@@ -60,6 +60,7 @@ export const MIRROR_CALLS: Readonly<Record<MirrorRpcName, AdminCall>> = {
   describeStore: { names: [] },
   getMirrorRound: { names: ['scope', 'stream'] },
   stepDown: { names: ['scope', 'stream', 'successor'], changes: true },
+  getTopicOffsets: { names: ['scope', 'stream'] },
   holdForMirror: { names: ['scope', 'stream', 'holder'] },
   addSite: { names: ['site', 'uri'], changes: true },
   listSites: { names: [] },

@@ -59,6 +59,11 @@ export interface Topic extends StreamName {
   /** The configs that differ from the defaults. `retention.ms` is the stream's retention policy. */
   readonly configs: Readonly<Record<string, string>>
   readonly continues?: Continuation
+  /** The site from which the stream is mirrored. */
+  readonly mirrorOf?: string
+  /** The stream's term, once it has been promoted, and the term that the last forced promotion began. */
+  readonly term?: number
+  readonly forcedTerm?: number
   /** Set if `name` and `id` are those of an alias. The other fields then are those of its current stream. */
   readonly alias?: {
     /** The name of that stream's own topic. */
@@ -129,6 +134,11 @@ export type TopicCall = <N extends keyof TopicCalls>(
   name: N,
   request: Parameters<TopicCalls[N]>[0],
 ) => ReturnType<TopicCalls[N]>
+
+/** The refusal of a change to a mirror. */
+export function mirrorProblem(topic: string, site: string): string {
+  return `${topic} is a read-only mirror. Use its source, the site ${site}, or promote the mirror`
+}
 
 export function isCompacted(configs: Topic['configs']): boolean {
   return configs['cleanup.policy']?.includes('compact') === true

@@ -8,7 +8,7 @@ import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/cl
 import { accountOf, isConcerned } from '../../protocol/access/identity.ts'
 import { EVERYTHING, includes, type Right } from '../../protocol/access/resources.ts'
 import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
-import { isBrokerSegment } from '../../protocol/kafka/topics.ts'
+import { isBrokerSegment, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 
@@ -91,7 +91,9 @@ export class Authorizer {
       return refusal(REFUSED, 'The system scope belongs to the server')
     }
     const hidden = segmentsOf(message).find(isBrokerSegment)
-    if (hidden !== undefined) {
+    // A mirror copies order logs. They hold what Kafka's consumers get with the same right.
+    const isRead = ['read-segment', 'read-arrivals', 'get-segment-attribute'].includes(message.kind)
+    if (hidden !== undefined && !(isRead && parsePartitionSegment(hidden) !== undefined)) {
       onAudit?.({ ...callerOf(this.#proof), call: message.kind, resource: hidden, outcome: 'refused' })
       return refusal(REFUSED, "Segments with '#kafka.' in their name belong to the server")
     }

@@ -3,7 +3,7 @@ import { scopeResource } from '../../../protocol/access/resources.ts'
 import { DeleteStreamStatus } from '../../../protocol/controller/messages.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import { type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import { mirrorProblem, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import { unknownTopic } from '../../site.ts'
 import type { Call, Handlers } from '../call.ts'
@@ -81,7 +81,8 @@ export const TOPIC_APIS: Handlers = {
 
   async CreatePartitions({ topics, validateOnly }, call) {
     const results = await outcomesOf(call, topics, nameOf, async ({ name, count, assignments }) => {
-      const { scope, stream, id, partitions } = await currentTopic(call, 'update', name)
+      const { scope, stream, id, partitions, mirrorOf } = await currentTopic(call, 'update', name)
+      if (mirrorOf !== undefined) throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(name, mirrorOf))
       if (count <= partitions.length)
         throw new KafkaError(
           Code.INVALID_PARTITIONS,

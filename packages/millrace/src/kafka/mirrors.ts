@@ -1,0 +1,201 @@
+/** The broker's part in mirrors: cuts and offsets for the controller, and the transactions that a promotion leaves open. */
+import { mapInParallel } from '../base/queues.ts'
+import { Backoff, sleep } from '../base/waiting.ts'
+import { Code, KafkaError } from '../protocol/kafka/errors.ts'
+import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kafka/mirrors.ts'
+import type { Topic } from '../protocol/kafka/topics.ts'
+import type { GroupCoordinator } from './groups/coordinator.ts'
+import { groupResource } from './groups/names.ts'
+import type { Commit } from './groups/offsets.ts'
+import type { Partition } from './partition/partition.ts'
+import type { PartitionName, Partitions } from './partition/partitions.ts'
+import type { Shards } from './shards.ts'
+import { type Site, withTimeout } from './site.ts'
+
+const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
+/** How long a cut waits for offsets. The first use of a long stream can take much longer. */
+const NUMBERING = { ms: 1000, code: Code.REQUEST_TIMED_OUT }
+const RETRY = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
+const POLL_MS = 20
+const CALLS_AT_ONCE = 32
+
+export interface MirrorCalls {
+  endOffset(request: PartitionName): Promise<{ offset: number }>
+  openForMirror(request: PartitionName): Promise<object>
+  /** Markers wait until `cutPartition` is called with the same token, but for at most a second. */
+  holdMarkers(request: PartitionName & { token: number }): Promise<object>
+  cutPartition(request: PartitionName & { token: number }): Promise<PartitionCut>
+  endTransactions(request: PartitionName): Promise<object>
+  /** For each producer, the number of its last transaction that has committed in the partition, or -1. */
+  lastCommits(request: PartitionName & { producers: readonly number[] }): Promise<{ numbers: number[] }>
+  committedOffsets(request: { scope: string; container: number; topicId: string }): Promise<{
+    groups: GroupOffsets[]
+  }>
+  copyOffsets(request: { scope: string; id: string; commits: Commit[]; sinceMs: number }): Promise<object>
+}
+
+interface Broker {
+  readonly site: Site
+  readonly partitions: Partitions
+  readonly groups: Shards<GroupCoordinator>
+  call<N extends keyof MirrorCalls>(
+    container: number,
+    name: N,
+    request: Parameters<MirrorCalls[N]>[0],
+  ): Promise<Awaited<ReturnType<MirrorCalls[N]>>>
+  abortTransactionsIn(scope: string, topic: string): Promise<void>
+}
+
+export class Mirrors implements MirroredTopics {
+  readonly #broker: Broker
+
+  constructor(broker: Broker) {
+    this.#broker = broker
+  }
+
+  async open(topic: Topic): Promise<void> {
+    await this.#atLeaders(topic, (leader, name) => this.#broker.call(leader, 'openForMirror', name))
+  }
+
+  /** A marker is written after all records of its transaction. So no marker may be written while the partitions are cut. */
+  async cut(topic: Topic): Promise<PartitionCut[]> {
+    const broker = this.#broker
+    const token = broker.site.host.random.integer(2 ** 31)
+    await this.#atLeaders(topic, (leader, name) => broker.call(leader, 'holdMarkers', { ...name, token }))
+    return this.#atLeaders(topic, (leader, name) => broker.call(leader, 'cutPartition', { ...name, token }))
+  }
+
+  async endTransactions(topic: Topic): Promise<void> {
+    await this.#atLeaders(topic, (leader, name) => this.#broker.call(leader, 'endTransactions', name))
+  }
+
+  async committedOffsets({ scope, id: topicId }: Topic): ReturnType<MirroredTopics['committedOffsets']> {
+    const lists = await Promise.all(
+      Array.from(this.#broker.groups.containersOf(scope), (container) =>
+        this.#broker.call(container, 'committedOffsets', { scope, container, topicId }),
+      ),
+    )
+    return lists
+      .flatMap(({ groups }) => groups)
+      .map((one) => ({ ...one, resource: groupResource(scope, one.group)! }))
+  }
+
+  async copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number): Promise<void> {
+    const broker = this.#broker
+    const { scope, name, id: topicId } = topic
+    const ends = await this.#atLeaders(topic, (leader, partition) =>
+      broker.call(leader, 'endOffset', partition),
+    )
+    await mapInParallel(groups, CALLS_AT_ONCE, ({ group: id, offsets }) => {
+      const commits = offsets
+        .filter(({ partition }) => partition < ends.length)
+        .map((one) => ({
+          ...one,
+          offset: Math.min(one.offset, ends[one.partition]!.offset),
+          topic: name,
+          topicId,
+          leaderEpoch: -1,
+        }))
+      return broker.call(broker.groups.containerOf(scope, id), 'copyOffsets', { scope, id, commits, sinceMs })
+    })
+  }
+
+  /**
+   * Ends the transactions whose coordinator is at the former source. One that has committed in another partition commits here
+   * too, and any other is aborted. Never rejects.
+   */
+  async endInherited(partition: Partition): Promise<void> {
+    const { log } = partition
+    const { state } = log
+    const backoff = new Backoff(log.site.host, RETRY)
+    for (let open; !log.isCopy && !log.isOver && (open = state.inherited()).length > 0; )
+      try {
+        const producers = open.map(([producerId]) => producerId)
+        const others = await this.#atLeaders(log.topic, (leader, name) =>
+          this.#broker.call(leader, 'lastCommits', { ...name, producers }),
+        )
+        for (const [nth, [producerId, { number }]] of open.entries()) {
+          const commits = others.some(({ numbers }) => numbers[nth] === number)
+          const producerEpoch = state.producers.get(producerId)!.epoch
+          await partition.end({ producerId, producerEpoch, number, commits })
+        }
+      } catch (error) {
+        log.report('ending transactions in', error)
+        await backoff.wait(log.signal).catch(() => undefined)
+      }
+  }
+
+  readonly calls: Omit<MirrorCalls, 'endOffset'> = {
+    openForMirror: (name) =>
+      this.#using(name, async ({ follower, log }) => {
+        // The cut has fewer entries if this fails, and the next round has the others.
+        await withTimeout(log.site.host.clock, NUMBERING, (signal) => follower.catchUp('all', signal)).catch(
+          () => undefined,
+        )
+        return {}
+      }),
+
+    holdMarkers: async (request) => {
+      this.#opened(request).holdMarkers(request.token)
+      return {}
+    },
+
+    cutPartition: (request) => this.#opened(request).cut(request.token),
+
+    endTransactions: (name) =>
+      this.#using(name, async (partition, signal) => {
+        const { log } = partition
+        partition.refuseTransactions(READY.ms)
+        while (!log.isCopy && log.state.open.size > 0) {
+          await this.#broker.abortTransactionsIn(name.scope, name.topic)
+          await sleep(log.site.host.clock, POLL_MS, signal)
+        }
+        await partition.copy()
+        return {}
+      }),
+
+    lastCommits: (request) =>
+      this.#using(request, async ({ log }) => {
+        const numbers = request.producers.map((id) => log.state.producers.get(id)?.committed ?? -1)
+        await log.durable()
+        return { numbers }
+      }),
+
+    committedOffsets: async ({ scope, container, topicId }) => {
+      const coordinators = this.#broker.groups.within(scope, container)
+      return { groups: (await Promise.all(coordinators.map((own) => own.committedIn(topicId)))).flat() }
+    },
+
+    copyOffsets: async ({ scope, id, commits, sinceMs }) => {
+      await this.#broker.groups.of(scope, id).copy(id, commits, sinceMs)
+      return {}
+    },
+  }
+
+  #atLeaders<T>(topic: Topic, call: (leader: number, name: PartitionName) => Promise<T>): Promise<T[]> {
+    return Promise.all(
+      topic.partitions.map((_, partition) =>
+        call(this.#broker.partitions.containerOf(topic, partition).id, {
+          scope: topic.scope,
+          topic: topic.name,
+          partition,
+        }),
+      ),
+    )
+  }
+
+  #using<T>(
+    name: PartitionName,
+    work: (partition: Partition, signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    return withTimeout(this.#broker.site.host.clock, READY, async (signal) =>
+      work(await this.#broker.partitions.open(name, signal), signal),
+    )
+  }
+
+  #opened(name: PartitionName): Partition {
+    const partition = this.#broker.partitions.find(name)
+    if (partition !== undefined) return partition
+    throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${name.topic}-${name.partition} is not open`)
+  }
+}

@@ -1,0 +1,63 @@
+/** What the controller asks a broker about a mirrored topic, at the source and at the mirror. All of it is plain JSON. */
+import type { Topic } from './topics.ts'
+
+/** The attribute of an order log with the position of its last complete snapshot. */
+export const SNAPSHOT_ATTRIBUTE = 'millrace-snapsht'
+/** The attribute of a base that tells it from the other bases that have had its name. A mirror sets it last. */
+export const BASE_ID_ATTRIBUTE = 'millrace-base-id'
+
+/** The first offset of the entry at a position, and the number of offsets that it takes. See docs/formats/kafka.md. */
+export const offsetOfEntry = (entries: Buffer, at: number): number => entries.readUIntBE(at + 9, 6)
+export const countOfEntry = (entries: Buffer, at: number): number => entries.readUInt32BE(at + 15)
+/** Has both of these fields. */
+export const ENTRY_PREFIX_BYTES = 19
+
+/** The retained bytes of a segment. */
+export interface Retained {
+  readonly from: number
+  readonly to: number
+}
+
+/** A partition at one moment. All that it names is durable. */
+export interface PartitionCut {
+  readonly log: Retained
+  readonly snapshot: number | undefined
+  readonly base: (Retained & { readonly slot: 0 | 1; readonly id: number }) | undefined
+  /** Later bytes of the home may be values of later entries. `id` is the segment's id in decimal. */
+  readonly home: { readonly id: string; readonly length: number } | undefined
+}
+
+/** The part of a round that describes a topic. The fields are those of the stream's record. */
+export interface TopicRound {
+  readonly name?: string | undefined
+  readonly configs: Topic['configs']
+  readonly partitions: Topic['partitions']
+  readonly forcedTerm?: number | undefined
+  /** One for each partition. */
+  readonly cuts: readonly PartitionCut[]
+}
+
+export interface GroupOffsets {
+  readonly group: string
+  readonly offsets: readonly { partition: number; offset: number; metadata: string }[]
+}
+
+/** The calls check no rights, and reach the leaders and coordinators on all nodes. */
+export interface MirroredTopics {
+  /** Opens every partition, and gives offsets to the events that have none. */
+  open(topic: Topic): Promise<void>
+  /**
+   * A transaction that has a marker in the cut has all its records in it. It never waits for the controller, so it may be
+   * called under the stream's lock. It rejects if a partition is not open.
+   */
+  cut(topic: Topic): Promise<PartitionCut[]>
+  /** Aborts the open transactions, waits for all markers, and admits no new transaction for some seconds. */
+  endTransactions(topic: Topic): Promise<void>
+  /** `resource` is what the rights on the group are granted for. */
+  committedOffsets(topic: Topic): Promise<(GroupOffsets & { resource: string })[]>
+  /**
+   * Stores no offset beyond the end of its partition. Skips each group that has members, or whose first member has joined
+   * after the wall-clock time `sinceMs`.
+   */
+  copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number): Promise<void>
+}
