@@ -26,7 +26,7 @@ async function startSite(data: string) {
     },
     kill: () => server.child.kill(),
     restart: () => (server = start()).ready,
-    [Symbol.asyncDispose]: async () => void (await server.child.kill()),
+    [Symbol.asyncDispose]: () => server.child.kill(),
   }
 }
 

@@ -87,8 +87,11 @@ async function migration(scene: Scene): Promise<void> {
   assert.equal(promotion?.source, 'sealed')
   await assert.rejects(writing, /sealed/i)
   await until('the hold has ended', async () => (await holds()) === 0)
-  const pointers = async (stream: typeof orders): Promise<string[]> =>
-    (await Array.fromAsync(stream.read({ until: 'tail' }), (event) => String(event.pointer))).toSorted()
+  const pointers = async (stream: typeof orders): Promise<string[]> => {
+    const all: string[] = []
+    for await (const { pointer } of stream.read({ until: 'tail' })) all.push(String(pointer))
+    return all.toSorted()
+  }
   assert.deepEqual(await pointers(copy), await pointers(orders))
 
   await scene.write(moved, 500)
@@ -118,7 +121,7 @@ async function faults(scene: Scene): Promise<void> {
     if (typeof fault !== 'string') await fault.kill()
     if (fault !== eu) await scene.commit(committer, () => atSource.scale((segments = 6 - segments)))
     await sleep(1000)
-    await heal()
+    await Promise.resolve(heal())
     await scene.commit(committer)
     await scene.untilAcked(500)
   }

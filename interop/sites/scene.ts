@@ -120,7 +120,7 @@ export class Scene implements AsyncDisposable {
     const names = new Set(events.map(nameOf))
     assert.equal(events.length - names.size, 0, 'events that occur twice')
     assert.deepEqual(
-      [...this.acked.difference(names)].slice(0, 10),
+      [...this.acked].filter((name) => !names.has(name)).slice(0, 10),
       [],
       'acknowledged events that are missing',
     )
@@ -145,7 +145,7 @@ export function assertInOrder(events: readonly NumberedEvent[]): void {
 }
 
 /** Everything that a stream or a set has now. */
-export async function readAll(store: Store, name = STREAM): Promise<NumberedEvent[]> {
+export async function readAll(store: Store, name: string = STREAM): Promise<NumberedEvent[]> {
   const events: NumberedEvent[] = []
   for await (const { value } of sizedStream(store, name).read({ until: 'tail' })) events.push(value)
   return events

@@ -34,6 +34,8 @@ export interface Round {
   readonly term?: number | undefined
   readonly forks?: readonly Fork[] | undefined
   readonly isMirror?: boolean | undefined
+  /** Why the source, which is a mirror itself, has stopped. */
+  readonly stop?: string | undefined
   /** The id of the store that the source has stepped down for. */
   readonly successor?: string | undefined
   /** Consecutive, from `sinceEpoch`, or from the first one that the source still knows if that is later. */
@@ -97,5 +99,7 @@ export interface StepDownRequest extends StreamName {
   readonly successor: string
   /** One more than the source's. */
   readonly term: number
-  readonly groups: boolean
+  readonly groups: boolean | readonly string[]
+  /** The successor has already taken over the stream that was created then. `term` may be any higher one. */
+  readonly forced?: { readonly createdAtMs: number } | undefined
 }

@@ -24,8 +24,11 @@ export interface Promotion {
   readonly name: string
   /** The stream's new term. */
   readonly term: number
-  /** What has become of the old source. After a forced promotion it is `unchanged`, and needs `rejoin`. */
-  readonly source: 'mirror' | 'read-only' | 'sealed' | 'unchanged'
+  /**
+   * What has become of the old source. After a forced promotion it is `unchanged` until it can be fenced, and needs
+   * `rejoin`. Absent if the stream had already been promoted.
+   */
+  readonly source?: 'mirror' | 'read-only' | 'sealed' | 'unchanged' | undefined
   /** After a forced promotion: at least this many bytes had not arrived. Absent if unknown. */
   readonly missingBytes?: number | undefined
   /** After a forced promotion: what the source stored in this last period may be missing. Absent if unknown. */

@@ -220,7 +220,7 @@ function showStatuses(all: readonly MirrorStatus[]): string {
   return [table, ...reasons].join('\n')
 }
 
-const OLD_SOURCE: Readonly<Record<Promotion['source'], string>> = {
+const OLD_SOURCE: Readonly<Record<NonNullable<Promotion['source']>, string>> = {
   mirror: 'The old source now mirrors it',
   'read-only':
     'The old source is read-only. To make it a mirror, add this site there and run `millrace mirror rejoin`',
@@ -229,6 +229,7 @@ const OLD_SOURCE: Readonly<Record<Promotion['source'], string>> = {
 }
 
 function showPromotion({ name, term, source, missingBytes, missingMs }: Promotion): string {
+  if (source === undefined) return `${name} has already been promoted, to term ${term}`
   const period = missingMs === undefined ? 'Recent events' : `Events of the last ${showSeconds(missingMs)}`
   const amount = missingBytes ? `, at least ${showBytes(missingBytes)}` : ''
   const missing = source === 'unchanged' ? `${period} may be missing${amount}. ` : ''

@@ -1,6 +1,7 @@
 /** Assembles the parts of mirroring, and answers its admin calls. */
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { MirrorService, MirrorStatus } from '../../protocol/mirrors.ts'
+import type { ScopeTable } from '../stream/streams.ts'
 import { Copiers } from './copiers.ts'
 import { Failover } from './failover.ts'
 import { GroupCopies } from './group-copies.ts'
@@ -18,10 +19,13 @@ export class Mirroring {
   readonly sites: Sites
   readonly copiers: Copiers
   readonly calls: MirrorService
+  readonly #with: MirrorParts
+  readonly #failover: Failover
   readonly #rules: Rules
   #resumed: Promise<void> | undefined
 
   constructor(parts: MirrorParts) {
+    this.#with = parts
     const sites = (this.sites = new Sites(parts))
     const groupCopies = new GroupCopies(parts)
     const failover: Failover = new Failover({
@@ -30,6 +34,7 @@ export class Mirroring {
       copiers: () => copiers,
       beforePromotion: async (copier) => groupCopies.copy(await copier.context(), { isFinal: true }),
     })
+    this.#failover = failover
     const copiers: Copiers = (this.copiers = new Copiers({
       ...parts,
       sites,
@@ -77,7 +82,7 @@ export class Mirroring {
 
   /** Continues the mirrors and rules of an earlier controller. After a failure, the next call tries again. */
   resume(): Promise<void> {
-    return (this.#resumed ??= Promise.all([this.copiers.resume(), this.#rules.resume()]).then(
+    return (this.#resumed ??= Promise.all([this.#resumeStreams(), this.#rules.resume()]).then(
       () => undefined,
       (error: unknown) => {
         this.#resumed = undefined
@@ -91,5 +96,17 @@ export class Mirroring {
     await this.#rules.close()
     await this.copiers.close()
     await this.sites.close()
+  }
+
+  async #resumeStreams(): Promise<void> {
+    const { scopes, streams } = this.#with
+    const found: [ScopeTable, string][] = []
+    for await (const open of scopes.everyScope())
+      for await (const page of streams.everyRecord(open))
+        for (const { stream, record } of page) {
+          if (record.mirror !== undefined) found.push([open, stream])
+          if (record.fencing !== undefined) void this.#failover.fence(open, stream)
+        }
+    for (const [open, stream] of found) await this.copiers.resume(open, stream)
   }
 }

@@ -108,7 +108,8 @@ export class Copier {
     const { scope, stream } = this.replica.name
     const silentMs = Math.round(this.#nowMs - (this.#contactMs ?? this.#caughtUpMs))
     const silence = silentMs > SILENT_MS ? `Site ${mirror.site} does not answer` : undefined
-    const failure = this.#failure ?? silence ?? this.#periodicFailure
+    const upstream = this.#last?.stop && `The copy at site ${mirror.site} has stopped: ${this.#last.stop}`
+    const failure = this.#failure ?? silence ?? upstream ?? this.#periodicFailure
     const working = mirror.isComplete && this.#cut !== undefined ? 'following' : 'copying'
     const isCurrent = this.#isIdle && this.#failure === undefined && silentMs <= PROBE_MS && !mirror.stop
     return {

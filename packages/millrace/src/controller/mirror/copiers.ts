@@ -51,14 +51,9 @@ export class Copiers {
     return [...this.#copiers.keys()].toSorted().map((name) => this.#copiers.get(name)!.status())
   }
 
-  /** Continues the mirrors of an earlier controller. */
-  async resume(): Promise<void> {
-    const { scopes, streams } = this.#with
-    const found: [ScopeTable, string][] = []
-    for await (const open of scopes.everyScope())
-      for await (const page of streams.everyRecord(open))
-        for (const { stream, record } of page) if (record.mirror !== undefined) found.push([open, stream])
-    for (const [open, stream] of found) await this.#locked(open, stream, () => this.#reconcile(open, stream))
+  /** Continues a mirror of an earlier controller. */
+  resume(open: ScopeTable, stream: string): Promise<void> {
+    return this.#locked(open, stream, () => this.#reconcile(open, stream))
   }
 
   /** Rejects if the source is unreachable or has no such stream, or if the name is taken here by anything but this mirror. */

@@ -1,8 +1,11 @@
 /**
  * Moves a stream's source to another site. One write decides a planned promotion: the source names its successor and
- * becomes a mirror. The successor takes over after the first full round that says so, even without a caller.
+ * becomes a mirror. The successor takes over after the first full round that says so, even without a caller. A forced
+ * promotion fences the old source as soon as it can be reached.
  */
-import { rejection } from '../../protocol/controller/rejection.ts'
+import { Backoff, pause } from '../../base/waiting.ts'
+import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Round, StepDownRequest } from '../../protocol/mirror-rounds.ts'
 import { type Promotion, type Rejoining, UNREPLICATED_SUFFIX } from '../../protocol/mirrors.ts'
 import { scopedName, segmentNameOfId } from '../../protocol/names.ts'
@@ -21,6 +24,7 @@ import { beginningOf, type Copiers } from './copiers.ts'
 import { divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
 import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './pravega-source.ts'
+import { checkGroups } from './selection.ts'
 import type { Sites } from './sites.ts'
 import { SourceLost } from './source.ts'
 import { SourceTopics, TopicCopies, withTopicPromoted } from './topics.ts'
@@ -34,6 +38,7 @@ interface Parts extends MirrorParts {
 
 /** A forced promotion skips at least this many segment numbers, which the old source may still use. */
 const NUMBERS_SKIPPED = 2 ** 20
+const FENCE_RETRIES = { delayMsMin: 100, delayMsMax: 5000, growth: 2 }
 
 export class Failover implements CopierHooks {
   readonly #with: Parts
@@ -77,7 +82,7 @@ export class Failover implements CopierHooks {
       if (copier === undefined) {
         const term = (await this.#with.streams.read(open, stream))?.term
         if (term === undefined) throw rejection('not-found', `There is no mirror ${name}`)
-        return { name, term, source: 'unchanged' }
+        return { name, term }
       }
       const { mirror } = await copier.replica.record()
       if (!mirror.isComplete)
@@ -87,33 +92,60 @@ export class Failover implements CopierHooks {
   }
 
   /** At the source: finishes commits, aborts open transactions, and becomes a mirror of the caller. */
-  async stepDown({
-    scope,
-    stream,
-    successor,
-    term,
-    groups,
-  }: StepDownRequest): Promise<{ refusal?: string; isReversed?: boolean }> {
+  async stepDown(request: StepDownRequest): Promise<{ refusal?: string; isReversed?: boolean }> {
+    const { scope, stream, successor, term, forced } = request
     const { scopes, streams, sites } = this.#with
+    if (!Number.isSafeInteger(term))
+      throw new ControllerError('invalid-argument', '`term` must be an integer')
+    const groups = checkGroups(request.groups)
     const open = await scopes.open(scope)
     if (open === undefined) return { refusal: 'it was deleted' }
     const known = await sites.nameOf(successor)
-    const reason = `The stream has moved to the store ${successor}. Add that as a site, and run \`millrace mirror rejoin --from SITE\``
-    const mirror = { site: known ?? 'unknown', groups: groups === true, isComplete: true, successor }
+    const moved = forced ? 'was promoted by force at' : 'has moved to'
+    const reason = known
+      ? `The stream ${moved} site ${known}. Run \`millrace mirror rejoin\``
+      : `The stream ${moved} the store ${successor}. Add that as a site, and run \`millrace mirror rejoin --from SITE\``
+    const mirror: MirrorRecord = {
+      site: known ?? 'unknown',
+      groups,
+      isComplete: true,
+      ...(!forced && { successor }),
+      ...((forced || !known) && { stop: { code: 'forked', reason } }),
+    }
     return this.#with.copiers().paused(open, stream, async () => {
       const record = await streams.read(open, stream)
-      if (record === undefined) return { refusal: 'it was deleted' }
+      if (record === undefined || (forced && forced.createdAtMs !== record.createdAtMs))
+        return { refusal: 'it was deleted' }
       if (record.mirror?.successor !== successor || record.term !== term) {
+        const own = record.term ?? 0
         if (record.mirror !== undefined) return { refusal: 'it is a mirror itself' }
-        if ((record.term ?? 0) + 1 !== term) return { refusal: `its term is ${record.term ?? 0}` }
+        if (forced ? own >= term : own + 1 !== term) return { refusal: `its term is ${own}` }
         await new SourceTopics(this.#with).endTransactions({ scope, stream })
-        await this.#demote(open, stream, {
-          term,
-          mirror: known ? mirror : { ...mirror, stop: { code: 'forked', reason } },
-        })
+        await this.#demote(open, stream, { term, mirror })
       }
       return { isReversed: known !== undefined }
     })
+  }
+
+  /** Tells the old source of a forced promotion to step down. Retries until it answers, or its site is removed. */
+  async fence(open: ScopeTable, stream: string): Promise<void> {
+    const { host, closing, sites, streams, storeId } = this.#with
+    const backoff = new Backoff(host, FENCE_RETRIES)
+    for (; !closing.aborted; await pause(host.clock, backoff.nextDelayMs(), closing, { weak: true }))
+      try {
+        const record = await streams.read(open, stream)
+        if (record?.fencing === undefined) return
+        const { site, term, groups } = record.fencing
+        const forced = { createdAtMs: record.createdAtMs }
+        const request = { scope: open.scope, stream, successor: storeId, term, groups, forced }
+        if ((await sites.list()).some(({ name, kind }) => name === site && kind === 'millrace'))
+          await sites.ask(site, (calls, signal) => calls.stepDown(request, { signal }))
+        await this.#change(open, stream, (now) =>
+          now.fencing?.term === term ? { ...now, fencing: undefined } : now,
+        )
+      } catch (error) {
+        if (parseRejection(error)?.code === 'not-found') return
+      }
   }
 
   /** Makes the stream a mirror of a site. Events that the site lacks are saved before anything is deleted. */
@@ -124,7 +156,8 @@ export class Failover implements CopierHooks {
       const read = (): Promise<StreamRecord> => streams.describe(open, { scope: open.scope, stream })
       const before = await read()
       const all = await sites.list()
-      const site = from ?? before.mirror?.site ?? (all.length === 1 ? all[0]!.name : undefined)
+      const own = all.length === 1 ? all[0] : all.find((one) => one.name === before.mirror?.site)
+      const site = from ?? own?.name
       if (site === undefined)
         throw rejection('conflict', `To rejoin ${name}, name the promoted site with \`from\``)
       const { round } = await sites.ask(site, (calls, signal) =>
@@ -204,7 +237,7 @@ export class Failover implements CopierHooks {
       )
     } else {
       const term = (round.term ?? 0) + (round.successor === storeId ? 0 : 1)
-      const request = { ...replica.name, successor: storeId, term, groups: record.mirror.groups !== false }
+      const request = { ...replica.name, successor: storeId, term, groups: record.mirror.groups }
       const { refusal, isReversed } = await sites.ask(site, (calls, signal) =>
         calls.stepDown(request, { signal }),
       )
@@ -251,7 +284,8 @@ export class Failover implements CopierHooks {
         cause: 'manual',
         detail: 'forced promotion',
       })
-      if ('refused' in scaled) throw rejection('conflict', `Cannot open a new epoch: ${scaled.refused}`)
+      if ('refused' in scaled)
+        throw rejection('conflict', `Cannot open a new epoch: ${scaled.refused.reason}`)
       return { ...scaled.record, mirror: { ...mirror, stop: { code: 'promoting', reason } } }
     })
     const record = await replica.record()
@@ -272,9 +306,12 @@ export class Failover implements CopierHooks {
     )
     const term = (record.term ?? 0) + 1
     const forks = [...(record.forks ?? []), { id: host.random.bytes(8).toString('hex'), epoch, lengths }]
+    const fencing = { site: record.mirror.site, term, groups: record.mirror.groups }
+    const fields = { mirror: undefined, term, forks, fencing }
     await replica.change((now) =>
-      withAttributesPending(withTopicPromoted({ ...now, mirror: undefined, term, forks }, { isForced: true })),
+      withAttributesPending(withTopicPromoted({ ...now, ...fields }, { isForced: true })),
     )
+    void this.fence(replica.open, stream)
     // The promotion is decided, and a partition that fails to open here opens with its first request.
     await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
     const missingMs = lastContactAgoMs === undefined ? undefined : Math.max(lagMs ?? 0, lastContactAgoMs)

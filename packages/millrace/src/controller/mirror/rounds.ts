@@ -116,6 +116,7 @@ export class Rounds {
       term: record.term,
       forks: record.forks,
       isMirror: record.mirror !== undefined,
+      stop: record.mirror?.stop?.reason,
       successor: record.mirror?.successor,
       epochs,
       segments: measured,

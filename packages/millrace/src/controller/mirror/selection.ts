@@ -224,7 +224,7 @@ function noMirror(name: MirrorName): Error {
   return rejection('not-found', `There is no mirror ${show(name)}`)
 }
 
-function checkGroups(groups: unknown = true): boolean | readonly string[] {
+export function checkGroups(groups: unknown = true): boolean | readonly string[] {
   if (typeof groups === 'boolean') return groups
   const isName = (name: unknown): name is string => typeof name === 'string' && GROUP_NAME.test(name)
   if (Array.isArray(groups) && groups.length <= GROUPS_MAX && groups.every(isName)) return groups

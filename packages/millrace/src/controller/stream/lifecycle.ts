@@ -135,6 +135,8 @@ export interface StreamRecord extends History {
   readonly term?: number
   /** The forced promotions that led to this stream. */
   readonly forks?: readonly Fork[] | undefined
+  /** The old source of a forced promotion, until it has been told to step down. */
+  readonly fencing?: (Pick<MirrorRecord, 'site' | 'groups'> & { readonly term: number }) | undefined
 }
 
 /** The epoch of another stream of the scope whose segments succeed the last ones of a stream. */

@@ -22,7 +22,7 @@ export interface MirrorRecord {
   /** The source is sealed for a promotion, so the mirror stays open. */
   readonly isMigrating?: boolean | undefined
   readonly rescue?: Rescue | undefined
-  /** The fields with which the stream begins anew once it is deleted. */
+  /** The fields with which the stream begins again once it is deleted. */
   readonly restart?: object | undefined
   readonly staged?: StagedRound | undefined
 }

@@ -49,7 +49,7 @@ export interface Lists {
   /** By segment, and only those with traffic. */
   readonly rates: readonly (Throughput & Pick<StreamActivity, 'name'>)[]
   readonly groups: readonly OwnGroup[]
-  /** They are not among the vitals, because whoever sees a mirror must see its problem. */
+  /** They are not among the vitals, because a user who sees a mirror must see its problem. */
   readonly mirrorProblems?: readonly Problem[]
   readonly costMs: number
 }

@@ -35,7 +35,10 @@ test('metrics: a mirror in a cluster shows a cut link, also after a change of co
       const { problems } = await activity.query({}, { identity, usersDigest: undefined })
       const families = (await metrics.collect()).filter(({ name }) => name.startsWith('mirror_'))
       await Promise.all([metrics.close(), activity.close()])
-      const values = families.map(({ name, samples }) => [name.slice('mirror_'.length), samples[0]?.value])
+      const values = families.map(({ name, samples }) => [
+        name.slice('mirror_'.length),
+        [...samples][0]?.value,
+      ])
       return { problems, values: Object.fromEntries(values) as Record<string, number> }
     }
     const orders = eu.store.stream<number>('shop/orders', { key: null })

@@ -8,7 +8,7 @@ import { type SimSite, SimSites } from './sim-sites.ts'
 
 const NAME = 'shop/orders'
 
-test('failover: a planned promotion loses nothing, and rejoin saves what a forced one lost', async () => {
+test('failover: a planned promotion loses nothing, a forced one fences the old source, and rejoin saves the rest', async () => {
   await simulate(1, async (world) => {
     const sites = await SimSites.start(world, ['eu', 'us'])
     const [eu, us] = [sites.at('eu'), sites.at('us')]
@@ -20,7 +20,7 @@ test('failover: a planned promotion loses nothing, and rejoin saves what a force
       )
       return events
         .map(({ value }) => value)
-        .toSorted()
+        .toSorted((one, other) => one - other)
         .join()
     }
     await eu.store.site('us').add({ uri: us.uri })
@@ -38,7 +38,10 @@ test('failover: a planned promotion loses nothing, and rejoin saves what a force
     await write(us, 4)
     await eu.store.mirror(NAME).promote({ force: true })
     await write(eu, 5)
+    await eu.crash()
     sites.heal()
+    await sites.until(async () => (await us.store.mirrors())[0]?.state === 'stopped')
+    await rejects(write(us, 0), failsWith('read-only'))
     await us.crash()
     await us.store.mirror(NAME).rejoin()
     await us.store.mirror(NAME).rejoin()

@@ -44,7 +44,7 @@ const PROMOTION = object(
     source: {
       ...TEXT,
       enum: ['mirror', 'read-only', 'sealed', 'unchanged'],
-      description: 'What has become of the old source',
+      description: 'What has become of the old source. Absent if the stream had already been promoted',
     },
     missingBytes: { ...COUNT, description: 'With `force`: at least this many bytes had not arrived' },
     missingMs: {
@@ -52,7 +52,7 @@ const PROMOTION = object(
       description: 'With `force`: what the source stored in this last period may be missing',
     },
   },
-  ['missingBytes', 'missingMs'],
+  ['source', 'missingBytes', 'missingMs'],
 )
 const REJOINING = object({ name: TEXT, site: TEXT, unreplicated: object({ stream: TEXT, events: COUNT }) }, [
   'unreplicated',
