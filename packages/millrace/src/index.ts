@@ -46,7 +46,14 @@ export type { EngineStats, ListOptions, Store, StoreStats } from './client/store
 export type { Alias, AliasOptions } from './client/metadata/alias.ts'
 export type { AliasInfo } from './protocol/aliases.ts'
 export type { Mirror, MirrorOptions, Site } from './client/metadata/mirror.ts'
-export type { MirrorStatus, Promotion, Rejoining, SiteInfo, SiteSettings } from './protocol/mirrors.ts'
+export type {
+  MirrorStatus,
+  Promotion,
+  Rejoining,
+  RejoinOptions,
+  SiteInfo,
+  SiteSettings,
+} from './protocol/mirrors.ts'
 export type { StreamInfo, Tiers } from './client/metadata/info.ts'
 export type { Stream, StreamOptions } from './client/stream.ts'
 export type { EntriesOptions, Entry, Table, TableOptions } from './client/table/table.ts'

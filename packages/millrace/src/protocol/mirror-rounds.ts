@@ -34,8 +34,8 @@ export interface Round {
   readonly term?: number | undefined
   readonly forks?: readonly Fork[] | undefined
   readonly isMirror?: boolean | undefined
-  /** Why the source, which is a mirror itself, has stopped. */
-  readonly stop?: string | undefined
+  /** The source is itself a mirror, and is failing or stopped. */
+  readonly isStalled?: boolean | undefined
   /** The id of the store that the source has stepped down for. */
   readonly successor?: string | undefined
   /** Consecutive, from `sinceEpoch`, or from the first one that the source still knows if that is later. */

@@ -35,6 +35,14 @@ export interface Promotion {
   readonly missingMs?: number | undefined
 }
 
+/** How a stream rejoins a site that was promoted. */
+export interface RejoinOptions {
+  /** The promoted site. A set or a scope requires it. */
+  readonly from?: string | undefined
+  /** Allows deleting the older events that only this site still retains. Default: false. */
+  readonly force?: boolean | undefined
+}
+
 /** A stream or a set. Without `stream`, the whole scope. */
 export interface MirrorName {
   readonly scope: string
@@ -55,7 +63,7 @@ export interface MirrorRequest extends MirrorName {
 export interface MirrorService extends MirrorSourceService {
   /** Lets a site recognize this store. */
   describeStore(request: object, call?: CallContext): Promise<{ readonly storeId: string }>
-  /** Connects to the site first. Replaces the address and credentials of an existing site, if it is the same store. */
+  /** Connects to the site first. Replaces the address and credentials of an existing site, if it is the same store or address. */
   addSite(request: { readonly site: string } & SiteSettings, call?: CallContext): Promise<SiteInfo>
   listSites(request: object, call?: CallContext): Promise<{ readonly sites: readonly SiteInfo[] }>
   /** Rejects with `conflict` while a mirror uses the site. */
@@ -65,7 +73,7 @@ export interface MirrorService extends MirrorSourceService {
   /** Without `scope`, all mirrors. Holds only the streams that the caller may see. */
   listMirrors(request: { readonly scope?: string | undefined; readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly mirrors: readonly MirrorStatus[] }>
   promoteMirror(request: MirrorName & { readonly force?: boolean | undefined }, call?: CallContext): Promise<{ readonly streams: readonly Promotion[] }>
-  rejoinMirror(request: MirrorName & { readonly from?: string | undefined }, call?: CallContext): Promise<{ readonly streams: readonly Rejoining[] }>
+  rejoinMirror(request: MirrorName & RejoinOptions, call?: CallContext): Promise<{ readonly streams: readonly Rejoining[] }>
   /** Deletes the local copies, and takes in no later streams. Returns them as `scope/stream`. */
   deleteMirror(request: MirrorName, call?: CallContext): Promise<{ readonly streams: readonly string[] }>
 }

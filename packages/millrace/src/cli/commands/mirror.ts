@@ -153,9 +153,11 @@ export function mirrorCommand(terminal: Terminal): Command {
     'make the old source a mirror, after a forced promotion at another site',
   )
     .option('--from <site>', 'the site that was promoted')
+    .option('--force', 'allow deleting older events that the site has truncated')
     .action(
       onMirror(async (mirror, options) => {
-        for (const one of await withProgress(terminal, mirror, mirror.rejoin({ from: options.from })))
+        const { from, force } = options
+        for (const one of await withProgress(terminal, mirror, mirror.rejoin({ from, force })))
           await terminal.result(options, one, showRejoining(one))
       }),
     )

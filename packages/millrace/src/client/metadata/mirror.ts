@@ -5,6 +5,7 @@ import {
   type MirrorStatus,
   type Promotion,
   type Rejoining,
+  type RejoinOptions,
   type SiteInfo,
   siteNameProblem,
   type SiteSettings,
@@ -64,9 +65,11 @@ export interface Mirror {
   promote(options?: Wait & { readonly force?: boolean | undefined }): Promise<readonly Promotion[]>
   /**
    * Makes the old source a mirror, after a forced promotion at another site. Events that only the old source has move
-   * to the stream `NAME.unreplicated`. `from` names the promoted site. A set or a scope requires it.
+   * to the stream `NAME.unreplicated`, and the stream is then copied again.
+   *
+   * @throws `conflict` without `force`, if that would delete older events that the promoted site has truncated.
    */
-  rejoin(options?: Wait & { readonly from?: string | undefined }): Promise<readonly Rejoining[]>
+  rejoin(options?: Wait & RejoinOptions): Promise<readonly Rejoining[]>
   /**
    * Stops copying, and permanently deletes the local copies. The source is unchanged. Resolves with their names.
    *
@@ -148,9 +151,9 @@ export function mirrorHandle(controller: ControllerService, text: string): Mirro
       }),
     rejoin: (options = {}) =>
       called(name, async () => {
-        checkOptions('rejoin()', options, { from: true, signal: true })
-        const { from, signal } = options
-        return (await controller.rejoinMirror({ ...target, from }, { signal })).streams
+        checkOptions('rejoin()', options, { from: true, force: true, signal: true })
+        const { from, force, signal } = options
+        return (await controller.rejoinMirror({ ...target, from, force }, { signal })).streams
       }),
     delete: ({ signal } = {}) =>
       called(name, async () => (await controller.deleteMirror(target, { signal })).streams),

@@ -28,17 +28,21 @@ export class Mirroring {
     this.#with = parts
     const sites = (this.sites = new Sites(parts))
     const groupCopies = new GroupCopies(parts)
+    const topicCopies = new TopicCopies(parts)
     const failover: Failover = new Failover({
       ...parts,
       sites,
       copiers: () => copiers,
-      beforePromotion: async (copier) => groupCopies.copy(await copier.context(), { isFinal: true }),
+      async copyGroups(copier, options) {
+        await groupCopies.copy(await copier.context(), options)
+        await topicCopies.periodic(await copier.context())
+      },
     })
     this.#failover = failover
     const copiers: Copiers = (this.copiers = new Copiers({
       ...parts,
       sites,
-      hooks: [failover, schemaHooks(parts, sites), groupCopies, new TopicCopies(parts)],
+      hooks: [failover, schemaHooks(parts, sites), groupCopies, topicCopies],
       sourceOf: ({ info, context }, name) =>
         (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, parts.storeId),
     }))
@@ -47,7 +51,7 @@ export class Mirroring {
     const rules = (this.#rules = new Rules({ ...parts, sites, create }))
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
-      ...new Rounds(parts).calls,
+      ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
       stepDown: (request) => failover.stepDown(request),
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),

@@ -6,6 +6,8 @@ import { toArray } from '../../base/queues.ts'
 import { contextOf } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { MirrorStatus } from '../../protocol/mirrors.ts'
+import { READ_ONLY } from '../../protocol/segment-attributes.ts'
+import { securedServer } from '../../testing/harness/secured-server.ts'
 import { type SimSite, SimSites, type SitesOptions } from '../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized, slowTest } from '../../testing/size.ts'
@@ -144,7 +146,7 @@ test('mirror: takes no name that is in use, and holds retention back until it is
     await rejects(copy.info(), { code: 'stream-not-found' })
   }))
 
-test('mirror: begins where a forgotten history does, and skips what the source truncates first', () =>
+test('mirror: begins where a forgotten history does, and stops if the source forgets its epoch', () =>
   withPair(
     1,
     async ({ sites, eu, source, copy, create, caughtUp, stopped }) => {
@@ -160,11 +162,6 @@ test('mirror: begins where a forgotten history does, and skips what the source t
       ok((await eu.controller.getMirrorRound(NAME)).round!.epochs[0]!.epoch > 0)
       await create()
       await caughtUp()
-      sites.cut('eu', 'us')
-      await sites.world.sleep(2000)
-      await outrun(1)
-      sites.heal()
-      await caughtUp()
       strictEqual(String(await copy.cut('head')), String(await source.cut('head')))
       sites.cut('eu', 'us')
       await outrun(10)
@@ -173,6 +170,105 @@ test('mirror: begins where a forgotten history does, and skips what the source t
     },
     { settings: () => ({ history: { kept: 2, page: 3, pagesKept: 1 } }) },
   ))
+
+test('mirror: keeps its events if the source truncates beyond them, and does not look healthy to its own mirrors', () =>
+  withPair(1, async ({ sites, us, source, copy, create, caughtUp, stopped }) => {
+    await source.writeAll(values('a'))
+    await create()
+    await caughtUp()
+    strictEqual((await us.controller.getMirrorRound(NAME)).round?.isStalled, false)
+    sites.cut('eu', 'us')
+    await sites.world.sleep(2000)
+    await source.scale(2)
+    await source.truncate('tail')
+    sites.heal()
+    await stopped(/was truncated/)
+    strictEqual((await eventsOf(copy)).length, 20)
+    strictEqual((await us.controller.getMirrorRound(NAME)).round?.isStalled, true)
+  }))
+
+test('mirror: a client can neither seal a segment nor make it writable', () =>
+  withPair(1, async ({ us, source, create, caughtUp }) => {
+    await create()
+    await caughtUp()
+    const { segments } = contextOf(us.store)
+    await rejects(segments.sealSegment(FIRST), /mirror/)
+    await rejects(segments.deleteSegment(FIRST), /mirror/)
+    await rejects(
+      segments.updateAttribute(FIRST, { attributeId: READ_ONLY, value: 0, expected: 2 }),
+      /mirror/,
+    )
+    await source.writeAll(values('a'))
+    await caughtUp()
+  }))
+
+test('rejoin: deletes events that the new source has truncated only with force', () =>
+  withPair(1, async ({ sites, eu, us, source, copy, create, caughtUp }) => {
+    await eu.store.site('us').add({ uri: us.uri })
+    await source.writeAll(values('a'))
+    await create()
+    await caughtUp()
+    await copy.truncate('tail')
+    sites.cut('eu', 'us')
+    await source.write('late')
+    await us.store.mirror('shop/orders').promote({ force: true })
+    sites.heal()
+    await rejects(eu.store.mirror('shop/orders').rejoin(), /older events/)
+    strictEqual((await eventsOf(source)).length, 21)
+    const [rejoined] = await eu.store.mirror('shop/orders').rejoin({ force: true })
+    strictEqual(rejoined?.unreplicated?.events, 1)
+  }))
+
+test('rejoin: saves what a source has stored since it was restored', async () => {
+  for (const count of [10, 50])
+    await withPair(1, async ({ sites, eu, us, source, create, caughtUp, stopped }) => {
+      await eu.store.site('us').add({ uri: us.uri })
+      const node = sites.world.node('eu')
+      await source.writeAll(values('a'))
+      eu.kill()
+      await copyTree(node.restart().disk, 'data', 'backup')
+      await eu.start()
+      await source.writeAll(values('b'))
+      await create()
+      await caughtUp()
+      us.kill()
+      eu.kill()
+      node.disk.removeTree('data')
+      node.disk.moveTree('backup', 'data')
+      await eu.start()
+      await source.writeAll(values('later', count))
+      await us.start()
+      await stopped(/restored/)
+      await rejects(us.store.mirror('shop/orders').rejoin(), /lacks events/)
+      await us.store.mirror('shop/orders').promote({ force: true })
+      await eu.store.mirror('shop/orders').rejoin()
+      const rescued = await eventsOf(eu.store.stream('shop/orders.unreplicated', { key: null }))
+      strictEqual(rescued.filter((event) => event.startsWith('later')).length, count)
+      await sites.until(async () => (await eu.store.mirrors())[0]?.state === 'following')
+    })
+})
+
+test('mirror: without rights on groups, a user moves no hold, and a promotion leaves the source writable', async () => {
+  await simulate(1, async (world) => {
+    const users = { admin: 'prn::*,READ_UPDATE', copier: 'prn::/scope:shop/stream:orders,READ_UPDATE' }
+    const secured = await securedServer(world, users)
+    const sites = await SimSites.start(world, ['us'])
+    const { store } = sites.at('us')
+    await store
+      .site('eu')
+      .add({ uri: 'tcp://server:9090', credentials: { user: 'copier', password: 'copier' } })
+    const source = secured.connect('admin').stream<string>('shop/orders', { key: null })
+    await source.write('a')
+    const { controller } = contextOf(secured.connect('copier'))
+    await rejects(controller.holdForMirror({ ...NAME, holder: 'other', cut: 'none' }), /mirror-other/)
+    await store.mirror('shop/orders').create({ from: 'eu', groups: ['billing'] })
+    await sites.until(async () => (await store.mirrors())[0]?.isComplete)
+    await rejects(store.mirror('shop/orders').promote(), /Cannot copy the groups/)
+    await source.write('b')
+    await sites.close()
+    await secured.close()
+  })
+})
 
 test('mirror: an event that is larger than a request arrives whole', () =>
   withPair(1, async ({ sites, eu, us, source, create }) => {

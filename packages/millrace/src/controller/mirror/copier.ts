@@ -18,7 +18,7 @@ import type { MirrorParts } from './parts.ts'
 import { type MirroredRecord, NotMirrored, Replica } from './replica.ts'
 import type { SiteConnection } from './sites.ts'
 import { type MirrorSource, SourceLost } from './source.ts'
-import { type Part, readFully } from './transfer.ts'
+import { endsAlike, type Part } from './transfer.ts'
 
 export interface CopyContext {
   readonly open: ScopeTable
@@ -65,7 +65,6 @@ const PROBE_MS = 2000
 const SILENT_MS = 5000
 /** Between rounds that bring nothing, for a source that does not wait for news. */
 const IDLE_MS = 200
-const COMPARED_BYTES = 4096
 
 export class Copier {
   readonly replica: Replica
@@ -108,7 +107,9 @@ export class Copier {
     const { scope, stream } = this.replica.name
     const silentMs = Math.round(this.#nowMs - (this.#contactMs ?? this.#caughtUpMs))
     const silence = silentMs > SILENT_MS ? `Site ${mirror.site} does not answer` : undefined
-    const upstream = this.#last?.stop && `The copy at site ${mirror.site} has stopped: ${this.#last.stop}`
+    const upstream = this.#last?.isStalled
+      ? `The source is itself a mirror, and is failing or stopped. See its status at site ${mirror.site}`
+      : undefined
     const failure = this.#failure ?? silence ?? upstream ?? this.#periodicFailure
     const working = mirror.isComplete && this.#cut !== undefined ? 'following' : 'copying'
     const isCurrent = this.#isIdle && this.#failure === undefined && silentMs <= PROBE_MS && !mirror.stop
@@ -243,6 +244,9 @@ export class Copier {
     void this.#probe(context, sinceEpoch, progress)
     const gone = new Set(round.segments.filter(({ bytes }) => !bytes).map((one) => replica.nameOf(one)))
     const hasGap = gone.size > 0 || events.some(({ segment, from }) => from > (lengths.get(segment) ?? 0))
+    // Skipping a gap deletes the events before it. Kafka's cleaner makes gaps routinely, and a topic follows its source.
+    if (hasGap && record.mirror.isComplete && round.topic === undefined)
+      throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
     if ((hasGap && !record.mirror.hasGap) || (round.isPartial && record.mirror.isComplete))
       await replica.update({ isComplete: false, hasGap: hasGap || record.mirror.hasGap })
     this.#record = await replica.record()
@@ -343,11 +347,9 @@ export class Copier {
       if (isCompared) return
       // A source that was restored may have grown beyond its earlier length again.
       const start = (await unlessMissing(this.#with.segments.segmentState(segment)))?.startOffset ?? length
-      const tail = { segment, from: Math.max(from, start, length - COMPARED_BYTES), to: length }
-      const [ours, theirs] = await Promise.all(
-        [this.#with.segments, source.segments].map((side) => readFully(side, tail, signal)),
-      )
-      if (!ours!.equals(theirs!)) throw restored(`${segment} has other bytes before offset ${length}`)
+      const shared = { segment, from: Math.max(from, start), to: length }
+      if (!(await endsAlike([this.#with.segments, source.segments], shared, signal)))
+        throw restored(`${segment} has other bytes before offset ${length}`)
     })
     this.#compared = { run: round.run }
   }

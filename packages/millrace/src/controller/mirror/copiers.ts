@@ -51,6 +51,11 @@ export class Copiers {
     return [...this.#copiers.keys()].toSorted().map((name) => this.#copiers.get(name)!.status())
   }
 
+  isStalled(name: string): boolean {
+    const state = this.#copiers.get(name)?.status().state
+    return state === 'failing' || state === 'stopped'
+  }
+
   /** Continues a mirror of an earlier controller. */
   resume(open: ScopeTable, stream: string): Promise<void> {
     return this.#locked(open, stream, () => this.#reconcile(open, stream))

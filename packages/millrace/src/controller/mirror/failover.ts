@@ -7,7 +7,12 @@ import { Backoff, pause } from '../../base/waiting.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Round, StepDownRequest } from '../../protocol/mirror-rounds.ts'
-import { type Promotion, type Rejoining, UNREPLICATED_SUFFIX } from '../../protocol/mirrors.ts'
+import {
+  type Promotion,
+  type Rejoining,
+  type RejoinOptions,
+  UNREPLICATED_SUFFIX,
+} from '../../protocol/mirrors.ts'
 import { scopedName, segmentNameOfId } from '../../protocol/names.ts'
 import {
   currentEpoch,
@@ -21,8 +26,8 @@ import type { MirrorRecord } from '../stream/mirror.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Copier, CopierHooks } from './copier.ts'
 import { beginningOf, type Copiers } from './copiers.ts'
-import { divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
-import type { MirrorParts } from './parts.ts'
+import { compareRange, type Divergence, divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
+import { type MirrorParts, requireFormat } from './parts.ts'
 import { pravegaSourceOf } from './pravega-source.ts'
 import { checkGroups } from './selection.ts'
 import type { Sites } from './sites.ts'
@@ -32,8 +37,8 @@ import { SourceTopics, TopicCopies, withTopicPromoted } from './topics.ts'
 interface Parts extends MirrorParts {
   readonly sites: Sites
   readonly copiers: () => Copiers
-  /** Runs after the last round of a planned promotion. */
-  beforePromotion(copier: Copier): Promise<void>
+  /** Copies the positions of reader groups and Kafka's offsets. `isFinal` after the last round of a promotion. */
+  copyGroups(copier: Copier, options: { isFinal: boolean }): Promise<void>
 }
 
 /** A forced promotion skips at least this many segment numbers, which the old source may still use. */
@@ -48,7 +53,7 @@ export class Failover implements CopierHooks {
   }
 
   readonly beforeRound: NonNullable<CopierHooks['beforeRound']> = async ({ open, name, record }, round) => {
-    if (await divergence(this.#with, { open, stream: name.stream }, { record, round }))
+    if ((await divergence(this.#with, { open, stream: name.stream }, { record, round })).hasForked)
       throw new SourceLost(
         'forked',
         'has continued without some of these events. Run `millrace mirror rejoin`',
@@ -97,6 +102,7 @@ export class Failover implements CopierHooks {
     const { scopes, streams, sites } = this.#with
     if (!Number.isSafeInteger(term))
       throw new ControllerError('invalid-argument', '`term` must be an integer')
+    requireFormat(this.#with)
     const groups = checkGroups(request.groups)
     const open = await scopes.open(scope)
     if (open === undefined) return { refusal: 'it was deleted' }
@@ -118,7 +124,11 @@ export class Failover implements CopierHooks {
         return { refusal: 'it was deleted' }
       if (record.mirror?.successor !== successor || record.term !== term) {
         const own = record.term ?? 0
-        if (record.mirror !== undefined) return { refusal: 'it is a mirror itself' }
+        if (record.mirror !== undefined)
+          return {
+            refusal:
+              'it is a mirror itself. First run `millrace mirror rejoin --from SITE` here, with the writable site',
+          }
         if (forced ? own >= term : own + 1 !== term) return { refusal: `its term is ${own}` }
         await new SourceTopics(this.#with).endTransactions({ scope, stream })
         await this.#demote(open, stream, { term, mirror })
@@ -149,8 +159,8 @@ export class Failover implements CopierHooks {
   }
 
   /** Makes the stream a mirror of a site. Events that the site lacks are saved before anything is deleted. */
-  rejoin(open: ScopeTable, stream: string, { from }: { from: string | undefined }): Promise<Rejoining> {
-    const { streams, sites } = this.#with
+  rejoin(open: ScopeTable, stream: string, { from, force }: RejoinOptions): Promise<Rejoining> {
+    const { segments, streams, sites } = this.#with
     const name = scopedName(open.scope, stream)
     return this.#with.copiers().paused(open, stream, async () => {
       const read = (): Promise<StreamRecord> => streams.describe(open, { scope: open.scope, stream })
@@ -159,7 +169,7 @@ export class Failover implements CopierHooks {
       const own = all.length === 1 ? all[0] : all.find((one) => one.name === before.mirror?.site)
       const site = from ?? own?.name
       if (site === undefined)
-        throw rejection('conflict', `To rejoin ${name}, name the promoted site with \`from\``)
+        throw rejection('conflict', `To rejoin ${name}, name the promoted site with \`from\` or --from`)
       const { round } = await sites.ask(site, (calls, signal) =>
         calls.getMirrorRound({ scope: open.scope, stream }, { signal }),
       )
@@ -171,31 +181,51 @@ export class Failover implements CopierHooks {
         (!before.mirror && forksOnlyIn(round, before).length === 0)
       )
         throw rejection('conflict', `${name} at site ${site} was not promoted in place of this stream`)
+      if (round.isPartial && round.isMirror)
+        throw rejection('conflict', `The first copy of ${name} at site ${site} is not complete`)
+      const theirs = (await sites.connect(site)).context.segments
+      const differences = async (): Promise<Divergence> =>
+        divergence(
+          this.#with,
+          { open, stream },
+          {
+            record: await read(),
+            round,
+            compare: (range) =>
+              sites.ask(site, (_, signal) => compareRange([segments, theirs], range, signal)),
+          },
+        )
+      const isUnforked = forksOnlyIn(round, before).length + forksOnlyIn(before, round).length === 0
+      if (isUnforked && (await differences()).hasForked)
+        throw rejection(
+          'conflict',
+          `Site ${site} lacks events of ${name}, and was not promoted by force. Wait until it has caught up, or promote this copy with --force`,
+        )
       const mirror = { groups: true, isComplete: true, ...before.mirror, site, stop: undefined }
       const stop = {
         code: 'forked',
         reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
       } as const
       await this.#demote(open, stream, { mirror: { ...mirror, stop } })
-      const record = await read()
-      const ranges = await divergence(this.#with, { open, stream }, { record, round })
+      const { ranges, hasForked, hasOlder } = await differences()
       let { rescue } = mirror
-      if (ranges === undefined && rescue === undefined) {
+      if (!hasForked && rescue === undefined) {
         await this.#change(open, stream, (now) =>
           withAttributesPending({ ...now, forks: round.forks, mirror }),
         )
         return { name, site }
       }
-      while (
-        rescue === undefined
-          ? ranges !== undefined && ranges.length > 0
-          : !(await finishRescue(this.#with, rescue))
-      ) {
+      if (hasOlder && force !== true)
+        throw rejection(
+          'conflict',
+          `${name} has older events that site ${site} has truncated, and rejoining would delete them. Save the ones that you need, then run \`millrace mirror rejoin --force\``,
+        )
+      while (rescue === undefined ? ranges.length > 0 : !(await finishRescue(this.#with, rescue))) {
         await this.#change(open, stream, (now) => ({
           ...now,
           mirror: { ...mirror, stop, rescue: undefined },
         }))
-        const staged = await stageRescue(this.#with, { open, stream }, ranges ?? [])
+        const staged = await stageRescue(this.#with, { open, stream }, ranges)
         await this.#change(open, stream, (now) => ({ ...now, mirror: { ...mirror, stop, rescue: staged } }))
         rescue = staged
       }
@@ -228,6 +258,12 @@ export class Failover implements CopierHooks {
       })
     // Catching up first keeps the time without a writable site short.
     let round = await copy()
+    // If this failed only after the source has stepped down, no site would be writable.
+    await this.#with.copyGroups(copier, { isFinal: false }).catch((error: unknown) => {
+      closing.throwIfAborted()
+      const text = parseRejection(error)?.text ?? (error as Error).message
+      throw rejection('unavailable', `Cannot copy the groups from site ${site}: ${text}`)
+    })
     const { connection, record } = await copier.context()
     let source: Promotion['source'] = 'sealed'
     if (connection.info.kind === 'pravega') {
@@ -257,8 +293,7 @@ export class Failover implements CopierHooks {
   }
 
   async #takeOver(copier: Copier, { term = 1 }: Round): Promise<number> {
-    await this.#with.beforePromotion(copier)
-    await new TopicCopies(this.#with).periodic(await copier.context())
+    await this.#with.copyGroups(copier, { isFinal: true })
     await copier.replica.change((record) =>
       withAttributesPending(withTopicPromoted({ ...record, mirror: undefined, term }, { isForced: false })),
     )

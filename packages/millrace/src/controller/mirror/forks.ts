@@ -2,7 +2,8 @@
  * A forced promotion forks a stream: the new source and the old one continue from the same events with different ones.
  * This module finds what lies beyond a fork, and saves it in the stream `<name>.unreplicated`.
  */
-import { unlessMissing } from '../../client/wire/segment-calls.ts'
+import { mapInParallel } from '../../base/queues.ts'
+import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../../protocol/mirror-rounds.ts'
@@ -10,12 +11,14 @@ import { UNREPLICATED_SUFFIX } from '../../protocol/mirrors.ts'
 import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
 import { batchesOf, wholeEventBytes } from '../../protocol/segment-copy.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import { currentEpoch, currentSegments, segmentsBetweenEpochs } from '../stream/history.ts'
-import type { StreamRecord, StreamSettings } from '../stream/lifecycle.ts'
+import { retainedSegments, type StreamRecord, type StreamSettings } from '../stream/lifecycle.ts'
 import type { Rescue } from '../stream/mirror.ts'
 import { isUnmergeable } from '../stream/segment-worker.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { MirrorParts } from './parts.ts'
+import { endsAlike } from './transfer.ts'
 
 type Parts = Pick<MirrorParts, 'segments' | 'streams'>
 
@@ -51,31 +54,66 @@ export function forksOnlyIn(one: Pick<Round, 'forks'>, other: Pick<Round, 'forks
   return (one.forks ?? []).filter(({ id }) => other.forks?.some((fork) => fork.id === id) !== true)
 }
 
+/** How the local stream differs from a source that may have been promoted by force. */
+export interface Divergence {
+  /** The local events that the source does not share, in the order of each key. */
+  readonly ranges: readonly Range[]
+  /** The stream cannot continue as a copy of the source, because of these events or because it has other epochs. */
+  readonly hasForked: boolean
+  /** The stream has events that the source has truncated. */
+  readonly hasOlder: boolean
+}
+
 /**
- * The local events that the source does not share, in the order of each key. Undefined if the stream can continue as a
- * copy of the source. Empty if it cannot, because it has other epochs.
+ * Without `compare`, this trusts that both sites have the same events up to the forks. That is wrong if one of them was
+ * restored from a backup.
  */
 export async function divergence(
   { segments, streams }: Parts,
   { open, stream }: LocalStream,
-  { record, round }: { readonly record: StreamRecord; readonly round: Round },
-): Promise<readonly Range[] | undefined> {
+  { record, round, compare }: { record: StreamRecord; round: Round; compare?: Compare },
+): Promise<Divergence> {
   const forks = [...forksOnlyIn(round, record), ...forksOnlyIn(record, round)]
-  if (forks.length === 0) return undefined
-  const first = Math.min(...forks.map(({ epoch }) => epoch))
+  if (forks.length === 0 && !compare) return { ranges: [], hasForked: false, hasOlder: false }
+  const forkEpoch = Math.min(...forks.map(({ epoch }) => epoch))
   const last = currentEpoch(record)
   const cuts = forks.map(({ epoch, lengths }) => ({ epoch, lengths: new Map(lengths) }))
-  const question = (known: StreamRecord) => [...segmentsBetweenEpochs(known, { first, last })]
+  const question = (known: StreamRecord) =>
+    compare ? retainedSegments(known) : [...segmentsBetweenEpochs(known, { first: forkEpoch, last })]
   const candidates = await streams.ask(open, stream, { record, question })
-  const ranges: Range[] = []
-  for (const { id, epoch } of candidates.toSorted((one, other) => Number(one.id - other.id))) {
-    const shared = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? Infinity)))
+  const sorted = candidates.toSorted((one, other) => Number(one.id - other.id))
+  let hasOlder = false
+  const found = await mapInParallel(sorted, CALL_CONCURRENCY, async ({ id, epoch }): Promise<Range[]> => {
     const segment = segmentNameOfId(open.scope, stream, id)
     const state = await unlessMissing(segments.segmentState(segment))
-    const from = Math.max(Math.min(...shared), state?.startOffset ?? 0)
-    if (state !== undefined && from < state.writeOffset) ranges.push({ segment, from, to: state.writeOffset })
-  }
-  return ranges.length > 0 || last > first || record.state.kind === 'sealed' ? ranges : undefined
+    if (state === undefined) return []
+    const { startOffset: start, writeOffset: end } = state
+    const atForks = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? end)))
+    const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)) }
+    const verdict = shared.from < shared.to ? await compare?.(shared) : undefined
+    hasOlder ||= verdict === 'truncated'
+    const from = verdict === 'different' ? start : shared.to
+    return from < end ? [{ segment, from, to: end }] : []
+  })
+  const ranges = found.flat()
+  const hasOtherEpochs = forks.length > 0 && (last > forkEpoch || record.state.kind === 'sealed')
+  return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs, hasOlder }
+}
+
+type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated'>
+
+/** Tells whether a site has a local range, judging by its last bytes. `truncated`: the site lacks its start. */
+export async function compareRange(
+  [ours, theirs]: readonly [SegmentCalls, SegmentCalls],
+  { segment, from, to }: Range,
+  signal: AbortSignal,
+): ReturnType<Compare> {
+  const state = await unlessMissing(theirs.segmentState(segment, { signal }))
+  if (state === undefined) return 'truncated'
+  if (state.writeOffset < to) return 'different'
+  if (!(await endsAlike([ours, theirs], { segment, from: Math.max(from, state.startOffset), to }, signal)))
+    return 'different'
+  return state.startOffset > from ? 'truncated' : 'same'
 }
 
 /** Collects the events in a transaction segment of `<name>.unreplicated`. Nobody can read them before `finishRescue`. */
@@ -104,7 +142,6 @@ export async function stageRescue(
       at += read.length
       data = Buffer.concat([data, read])
       const bytes = wholeEventBytes(data)
-      // An event that is incomplete at the end of a segment was written as raw bytes. It is not an event to rescue.
       if (bytes === 0) continue
       const batches = batchesOf(data.subarray(0, bytes), offset, [])
       if (!(await segments.copy(staging, { offset, batches })))
@@ -113,6 +150,11 @@ export async function stageRescue(
       events += batches.reduce((sum, batch) => sum + batch.events, 0)
       data = data.subarray(bytes)
     }
+    if (data.length > 0)
+      throw rejection(
+        'conflict',
+        `Only this site has the bytes of ${segment} from offset ${from}, and they are not events. Save them, then delete the mirror and create it again`,
+      )
   }
   return { target, events }
 }

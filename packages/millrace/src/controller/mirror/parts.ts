@@ -2,7 +2,7 @@
 import type { Host } from '../../base/host.ts'
 import type { KeyedQueue } from '../../base/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
-import type { ControllerService } from '../../protocol/controller/service.ts'
+import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
 import type { Names } from '../names/names.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
@@ -42,4 +42,13 @@ export interface MirrorParts extends SiteOptions {
   readonly isUpgraded: () => boolean
   readonly hasTable: ((table: string) => boolean) | undefined
   readonly onFailure: (error: unknown) => void
+}
+
+/** Mirrors write records that an older version cannot read, also at their source. */
+export function requireFormat({ isUpgraded }: MirrorParts): void {
+  if (isUpgraded()) return
+  throw new ControllerError(
+    'unimplemented',
+    'Sites and mirrors need format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
+  )
 }

@@ -19,8 +19,13 @@ import {
 } from '../stream/history.ts'
 import { headOf, type StreamRecord } from '../stream/lifecycle.ts'
 import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
-import type { MirrorParts } from './parts.ts'
+import { type MirrorParts, requireFormat } from './parts.ts'
 import { SourceTopics } from './topics.ts'
+
+interface Parts extends MirrorParts {
+  /** Whether this store's mirror of that name is failing or stopped. */
+  isStalled(name: string): boolean
+}
 
 const WAIT_MS = 1000
 const POLL_MS_FIRST = 5
@@ -31,10 +36,10 @@ const CREATED_MAX = 2000
 
 export class Rounds {
   readonly topics: SourceTopics
-  readonly #with: MirrorParts
+  readonly #with: Parts
   readonly #run: string
 
-  constructor(parts: MirrorParts) {
+  constructor(parts: Parts) {
     this.#with = parts
     this.topics = new SourceTopics(parts)
     this.#run = uuidHex(randomUuid(parts.host.random))
@@ -116,7 +121,7 @@ export class Rounds {
       term: record.term,
       forks: record.forks,
       isMirror: record.mirror !== undefined,
-      stop: record.mirror?.stop?.reason,
+      isStalled: record.mirror && this.#with.isStalled(scopedName(name.scope, name.stream)),
       successor: record.mirror?.successor,
       epochs,
       segments: measured,
@@ -138,6 +143,7 @@ export class Rounds {
     const isCut = Array.isArray(cut) && cut.length <= SEGMENTS_MAX && cut.every(isEntry)
     if (!/^[\w-]{1,64}$/.test(holder) || !(isCut || cut === 'head' || cut === 'none'))
       throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and a cut')
+    requireFormat(this.#with)
     const open = await scopes.open(scope)
     if (open === undefined) return {}
     const name = MIRROR_SUBSCRIBER + holder

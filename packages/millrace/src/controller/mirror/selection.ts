@@ -3,7 +3,14 @@ import { mapInParallel, toArray } from '../../base/queues.ts'
 import { scopeResource, streamResource } from '../../protocol/access/resources.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { MirrorName, MirrorService, MirrorStatus, Promotion, Rejoining } from '../../protocol/mirrors.ts'
+import type {
+  MirrorName,
+  MirrorService,
+  MirrorStatus,
+  Promotion,
+  Rejoining,
+  RejoinOptions,
+} from '../../protocol/mirrors.ts'
 import { isInternalName, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
 import { membersOf, setsOf } from '../sets/members.ts'
 import type { ScopeTable } from '../stream/streams.ts'
@@ -22,7 +29,7 @@ interface Parts extends MirrorParts {
   mirrors(): Promise<readonly MirrorStatus[]>
   create(rule: Rule, stream: string): Promise<'created' | 'exists'>
   promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promotion>
-  rejoin(open: ScopeTable, stream: string, options: { from: string | undefined }): Promise<Rejoining>
+  rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining>
   delete(open: ScopeTable, stream: string): Promise<unknown>
 }
 
@@ -141,14 +148,14 @@ export function selectionCalls(parts: Parts): Calls {
       return { streams: promoted }
     },
 
-    async rejoinMirror({ from, ...name }) {
+    async rejoinMirror({ from, force, ...name }) {
       const { open, kind, all } = await resolve(name)
-      const rejoin = (stream: string): Promise<Rejoining> => parts.rejoin(open, stream, { from })
+      const rejoin = (stream: string): Promise<Rejoining> => parts.rejoin(open, stream, { from, force })
       if (kind === 'stream') return { streams: await forEach(open, all, rejoin) }
       if (typeof from !== 'string')
         throw new ControllerError(
           'invalid-argument',
-          `To rejoin ${show(name)}, name the site that was promoted with \`from\``,
+          `To rejoin ${show(name)}, name the site that was promoted with \`from\` or --from`,
         )
       const rule = {
         ...open,

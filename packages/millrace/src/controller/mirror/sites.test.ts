@@ -66,7 +66,7 @@ test('sites: credentials are checked and never returned, and only administrators
     const { store, uri } = sites.at('us')
     const add = (password: string): Promise<unknown> =>
       store.site('eu').add({ uri: 'tcp://server:9090', credentials: { user: 'copier', password } })
-    await rejects(add('wrong'), { code: 'unavailable', message: /Who is that/ })
+    await rejects(add('wrong'), { code: 'unavailable', message: /needs valid credentials/ })
     await add('copier')
     deepStrictEqual(Object.keys((await store.sites())[0]!), ['name', 'uri', 'kind', 'storeId'])
     const [admin, copier] = [secured.connect('admin'), secured.connect('copier')]

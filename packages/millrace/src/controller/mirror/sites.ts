@@ -15,7 +15,7 @@ import { type SiteInfo, siteNameProblem, type SiteSettings } from '../../protoco
 import { RECORD_CACHE_BYTES } from '../limits.ts'
 import { plainCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
-import { type MirrorParts, SITES_TABLE } from './parts.ts'
+import { type MirrorParts, requireFormat, SITES_TABLE } from './parts.ts'
 
 /** A client of another site. It is shared, so only `Sites` closes it. */
 export interface SiteConnection {
@@ -53,11 +53,7 @@ export class Sites {
   }
 
   async add(name: string, { uri, ca, credentials }: SiteSettings): Promise<SiteInfo> {
-    if (!this.#with.isUpgraded())
-      throw new ControllerError(
-        'unimplemented',
-        'Sites and mirrors need format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
-      )
+    requireFormat(this.#with)
     const address = parseControllerUri(uri)
     const problem =
       siteNameProblem(name) ??
@@ -78,7 +74,8 @@ export class Sites {
       const others = all.filter((one) => one.name !== name)
       const twin = storeId && others.find((one) => one.storeId === storeId)
       if (twin) throw rejection('conflict', `The store at ${site.uri} is already the site ${twin.name}`)
-      if (all.some((one) => one.name === name && one.storeId !== storeId))
+      // A store that was restored from a backup has a new id at its old address.
+      if (all.some((one) => one.name === name && one.storeId !== storeId && one.uri !== site.uri))
         throw rejection(
           'conflict',
           `Site ${name} is another store. Remove that site first, or choose another name`,
@@ -185,7 +182,11 @@ export class Sites {
       closing.throwIfAborted()
       if (!(error instanceof ControllerError || error instanceof TlsError)) throw error
       // The site's own code would make our caller retry for minutes, or doubt its own credentials.
-      throw rejection('unavailable', `Site ${site.name} at ${site.uri}: ${error.message}`)
+      const text =
+        error instanceof ControllerError && error.code === 'unauthenticated'
+          ? 'It needs valid credentials. Add the site with --token-file or --user'
+          : error.message.replace('--tls-ca', '--ca-file')
+      throw rejection('unavailable', `Site ${site.name} at ${site.uri}: ${text}`)
     } finally {
       timer.cancel()
     }

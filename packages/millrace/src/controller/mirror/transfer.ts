@@ -26,6 +26,7 @@ export interface Route {
 
 const MIB = 1024 * 1024
 const HEADER_BYTES = 8
+const COMPARED_BYTES = 4096
 /** Reads in flight for one segment. At a round trip of 80 ms, 8 MiB allow 100 MB/s. */
 const READS_MAX = 8
 const WRITES_MAX = 4
@@ -136,6 +137,17 @@ export async function readFully(
     offset += piece.length
   }
   return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
+}
+
+/** Whether two stores have the same last bytes of a range. */
+export async function endsAlike(
+  stores: readonly [Pick<SegmentCalls, 'readSegment'>, Pick<SegmentCalls, 'readSegment'>],
+  range: Part,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const tail = { ...range, from: Math.max(range.from, range.to - COMPARED_BYTES) }
+  const [ours, theirs] = await Promise.all(stores.map((store) => readFully(store, tail, signal)))
+  return ours!.equals(theirs!)
 }
 
 /** The promise is awaited later, or never if an earlier one fails. */

@@ -459,7 +459,7 @@ export function headOf(record: StreamRecord): Frontier {
 }
 
 /** The open segments, and the sealed ones that truncation has not deleted. */
-function retainedSegments(record: StreamRecord): readonly StreamSegment[] {
+export function retainedSegments(record: StreamRecord): readonly StreamSegment[] {
   return segmentsBetween(record, { from: headOf(record), to: tailFrontier(record) })
 }
 

@@ -28,7 +28,15 @@ export interface MirrorRecord {
 }
 
 export interface MirrorStop {
-  readonly code: 'deleted' | 'recreated' | 'restored' | 'corrupt' | 'forgotten' | 'forked' | 'promoting'
+  readonly code:
+    | 'deleted'
+    | 'recreated'
+    | 'restored'
+    | 'corrupt'
+    | 'truncated'
+    | 'forgotten'
+    | 'forked'
+    | 'promoting'
   /** What happened at the source, as a sentence. */
   readonly reason: string
 }

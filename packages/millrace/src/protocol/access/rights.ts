@@ -222,7 +222,11 @@ export const CALL_RIGHTS: CallRights = {
   getMirrorRound: stream('read'),
   stepDown: stream('update'),
   getTopicOffsets: stream('read'),
-  holdForMirror: stream('read'),
+  // A hold has the power of a group's position, so it needs the same rights.
+  holdForMirror: (request) => [
+    ...stream('read')(request),
+    right('read', groupResource(request.scope, `mirror-${request.holder}`)),
+  ],
   // A mirror acts with the credentials of its site.
   addSite: administration,
   listSites: administration,

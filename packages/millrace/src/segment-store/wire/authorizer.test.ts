@@ -86,7 +86,7 @@ test('authorizer: no request from outside the process reaches a table of the con
   await outside.call(request('create-table-segment', { segment: '_system' }), 'auth-token-check-failed')
 })
 
-test("authorizer: no request from outside the process reaches the Kafka broker's segments, even without users", async (t) => {
+test("authorizer: from outside the process, Kafka's order logs can only be read, and its other segments not at all", async (t) => {
   const { outside } = await serve(t)
   const home = 'shop/orders/0.#epoch.0'
   const hidden = [
@@ -96,6 +96,8 @@ test("authorizer: no request from outside the process reaches the Kafka broker's
   ]
   for (const segment of hidden)
     for (const kind of requests) {
+      const isRead = ['read-segment', 'read-arrivals', 'get-segment-attribute'].includes(kind)
+      if (isRead && segment.startsWith(home)) continue
       const uses = kind.startsWith('merge')
         ? [
             { target: home, source: segment, sources: [segment] },

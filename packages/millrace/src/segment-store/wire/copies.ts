@@ -1,11 +1,27 @@
 /** Answers the two requests of a mirror: for arrival times at its source, and to store what it has read there. */
+import { changesStream, needsToken, segmentsOf } from '../../protocol/access/rights.ts'
 import { COPYING } from '../../protocol/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
+import { readOnlySourceOf } from '../state/read-only.ts'
 import type { Request } from '../state/requests.ts'
 import type { Segment } from '../state/segment.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { codedReply, errorMessage, refusalReply } from './replies.ts'
+
+/** Refuses a client's request that would seal, delete or annotate a mirror's segment. Its truncation is the mirror's own. */
+export function readOnlyReply(container: Container, message: AnyMessage): AnyMessage | undefined {
+  if (!needsToken(message) || message.kind === 'truncate-segment' || message.kind === 'copy-segment')
+    return undefined
+  if (message.kind !== 'update-segment-attribute' && !changesStream(message)) return undefined
+  for (const name of segmentsOf(message)) {
+    const segment = container.find(name)
+    const source = segment && readOnlySourceOf(segment)
+    if (source !== undefined)
+      return refusalReply({ code: 'read-only', segment: name, source }, message.requestId)
+  }
+  return undefined
+}
 
 export function readArrivals(container: Container, message: Message<'read-arrivals'>): AnyMessage {
   const { requestId, segment: name, from, to } = message

@@ -29,6 +29,7 @@ import type { SegmentStore } from '../segment-store.ts'
 import type { Authorizer } from './authorizer.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
+import { readOnlyReply } from './copies.ts'
 import { Outbox } from './outbox.ts'
 import { type PausedConnections, KEEP_ALIVE_MS } from './paused-connections.ts'
 import { Reads } from './reads.ts'
@@ -545,6 +546,8 @@ export class ServerConnection implements ClientConnection {
       const final = finalAnswer(container, message)
       if (final !== undefined) return this.reply(final)
       if (this.refuseIfFailed(container, requestId, segment)) return
+      const readOnly = this.isInside ? undefined : readOnlyReply(container, message)
+      if (readOnly !== undefined) return this.reply(readOnly)
       if (isDiskFull(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(this.store, requestId, segment))
       const shortage = addsToMemory(container, message) ? this.memoryShortage(segment) : undefined

@@ -178,12 +178,15 @@ function addMirrorRoutes(
     async (request) => ({ streams: await mirrorOf(request).promote(request.body) }),
   )
 
-  route<{ from?: string }>(
+  route<{ from?: string; force?: boolean }>(
     `POST ${path}/rejoin`,
     {
       operationId: `rejoin${id}`,
       summary: `Make ${what} a mirror, after a forced promotion at another site`,
-      body: optional({ from: { ...TEXT, description: 'The site that was promoted' } }),
+      body: optional({
+        from: { ...TEXT, description: 'The site that was promoted' },
+        force: { ...BOOLEAN, description: 'Allows deleting older events that the site has truncated' },
+      }),
       response: ok('Rejoined', { streams: arrayOf(REJOINING) }),
     },
     async (request) => ({ streams: await mirrorOf(request).rejoin(request.body) }),
