@@ -610,8 +610,13 @@ export class Streams {
 
   /** Names of all streams in the scope, in no order, including streams that are being deleted. */
   async *everyName(scope: ScopeTable): AsyncGenerator<string> {
+    // A record that changes during the scan is listed again.
+    const seen = new Set<string>()
     for await (const page of this.#records.list(scope.table, STREAM_PREFIX))
-      for (const { key } of page) yield key.slice(STREAM_PREFIX.length)
+      for (const { key } of page) {
+        if (!seen.has(key)) yield key.slice(STREAM_PREFIX.length)
+        seen.add(key)
+      }
   }
 
   /** All stream records in the scope, unordered, without waiting for pending work. */

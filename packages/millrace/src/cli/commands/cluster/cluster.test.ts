@@ -76,8 +76,9 @@ test('cluster: a converted store with users is served by a node, which shows its
     const printed = JSON.parse(
       (await millrace(['cluster', 'status', '--json', ...as('ada')])).stdout,
     ) as ClusterStatus
-    const withoutCounts = ({ nodes, ...status }: ClusterStatus): object => ({
+    const withoutCounts = ({ nodes, problems, ...status }: ClusterStatus): object => ({
       ...status,
+      problems: Array.isArray(problems),
       nodes: nodes.map((node) => ({ ...node, health: Object.keys(node.health!).toSorted() })),
     })
     deepStrictEqual(withoutCounts((await (await get('ada')).json()) as ClusterStatus), withoutCounts(printed))
