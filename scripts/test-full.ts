@@ -18,7 +18,7 @@ interface Part {
 
 const CRASH = 'interop/crash/run.ts'
 const CONNECTORS = 'interop/connectors.ts'
-const INTEROP = 'interop/run.ts'
+const INTEROP = 'interop/pravega/run.ts'
 const KAFKA = 'interop/kafka/run.ts'
 const KAFKA_PEERS: readonly PeerName[] = [
   'kafka-java',

@@ -1,6 +1,6 @@
 /** Measures how long a watermark takes to reach each kind of reader after the last writer has passed it. */
 import { needJava } from '../../interop/java.ts'
-import { watermarkScene } from '../../interop/watermarks.ts'
+import { watermarkScene } from '../../interop/pravega/watermarks.ts'
 import type { Options } from '../options.ts'
 import type { Results } from '../results.ts'
 import { MillraceServer } from '../servers/millrace.ts'

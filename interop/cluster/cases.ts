@@ -1,7 +1,7 @@
 /** The cases of `npm run interop` that need a cluster. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Case } from '../cases.ts'
+import type { Case } from '../pravega/cases.ts'
 import { JavaPeer } from '../peer.ts'
 import { withDirectory } from '../server.ts'
 import { Cluster, type Storage } from './nodes.ts'

@@ -4,13 +4,13 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
-import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
+import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import type { Case } from './cases.ts'
-import { deploy, type Deployment } from './deployment.ts'
-import { type NumberedEvent, sizedStream } from './numbered.ts'
-import { JavaPeer, Peer } from './peer.ts'
+import { deploy, type Deployment } from '../deployment.ts'
+import { type NumberedEvent, sizedStream } from '../numbered.ts'
+import { JavaPeer, Peer } from '../peer.ts'
 import type { Language } from './python-rust.ts'
-import { withDirectory } from './server.ts'
+import { withDirectory } from '../server.ts'
 
 export const aliasCases: readonly Case[] = [
   {

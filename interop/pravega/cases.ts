@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { makeAuthority, makeCertificate } from '../packages/millrace/src/base/node/certificates.ts'
-import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
-import { JavaPeer } from './peer.ts'
-import { deploy } from './deployment.ts'
-import { withDirectory } from './server.ts'
+import { makeAuthority, makeCertificate } from '../../packages/millrace/src/base/node/certificates.ts'
+import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
+import { JavaPeer } from '../peer.ts'
+import { deploy } from '../deployment.ts'
+import { withDirectory } from '../server.ts'
 
 export interface Case {
   readonly name: string

@@ -4,11 +4,11 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, isMillraceError, type Store } from 'millrace'
-import { connectGrpcController } from '../packages/millrace/src/client/wire/grpc-controller.ts'
+import { connectGrpcController } from '../../packages/millrace/src/client/wire/grpc-controller.ts'
 import type { Case } from './cases.ts'
-import { deploy } from './deployment.ts'
-import { JavaPeer } from './peer.ts'
-import { ServerProcess, withDirectory } from './server.ts'
+import { deploy } from '../deployment.ts'
+import { JavaPeer } from '../peer.ts'
+import { ServerProcess, withDirectory } from '../server.ts'
 
 const [IMPATIENT, PATIENT] = [1, 2]
 const BYTES = 200_000

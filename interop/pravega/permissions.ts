@@ -4,12 +4,12 @@ import { renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, type Store, type Stream } from 'millrace'
-import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
+import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import type { Case } from './cases.ts'
-import { type NumberedEvent, type SizedEvent, sizedStream } from './numbered.ts'
-import { JavaPeer } from './peer.ts'
-import { deploy } from './deployment.ts'
-import { withDirectory } from './server.ts'
+import { type NumberedEvent, type SizedEvent, sizedStream } from '../numbered.ts'
+import { JavaPeer } from '../peer.ts'
+import { deploy } from '../deployment.ts'
+import { withDirectory } from '../server.ts'
 
 export const permissionCases: readonly Case[] = [
   {

@@ -4,13 +4,13 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
-import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
+import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { type Case, certify } from './cases.ts'
-import type { Child, ChildOptions } from './child.ts'
-import { keyName, type NumberedEvent, sizedStream, type SizedEvent } from './numbered.ts'
+import type { Child, ChildOptions } from '../child.ts'
+import { keyName, type NumberedEvent, sizedStream, type SizedEvent } from '../numbered.ts'
 import type { ClientCase } from './own-client.ts'
-import { JavaPeer, Peer } from './peer.ts'
-import { freePorts, ServerProcess, withDirectory } from './server.ts'
+import { JavaPeer, Peer } from '../peer.ts'
+import { freePorts, ServerProcess, withDirectory } from '../server.ts'
 
 export interface Language {
   /** The first word of its cases. */

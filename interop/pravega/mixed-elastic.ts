@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Case } from './cases.ts'
 import { eventually, type Order, read, scene, SCOPE, STREAM } from './mixed.ts'
-import type { NumberedEvent } from './numbered.ts'
-import { JavaPeer } from './peer.ts'
+import type { NumberedEvent } from '../numbered.ts'
+import { JavaPeer } from '../peer.ts'
 
 export const mixedElasticCases: readonly Case[] = [
   { name: 'mixed: TypeScript scales a stream while programs in both languages use it', run: scaled },

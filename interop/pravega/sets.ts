@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'millrace'
 import type { Case } from './cases.ts'
-import { deploy } from './deployment.ts'
-import { JavaPeer } from './peer.ts'
-import { withDirectory } from './server.ts'
+import { deploy } from '../deployment.ts'
+import { JavaPeer } from '../peer.ts'
+import { withDirectory } from '../server.ts'
 
 const EVENTS = 500
 const KEYS = 10

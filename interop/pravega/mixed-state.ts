@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { connect, type State, type Store } from 'millrace'
 import type { Case } from './cases.ts'
-import { JavaPeer } from './peer.ts'
-import { deploy } from './deployment.ts'
-import { withDirectory } from './server.ts'
+import { JavaPeer } from '../peer.ts'
+import { deploy } from '../deployment.ts'
+import { withDirectory } from '../server.ts'
 
 export const mixedStateCases: readonly Case[] = [
   {

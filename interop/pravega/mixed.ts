@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Group, type Reader, type Store, type Stream } from 'millrace'
 import type { Case } from './cases.ts'
-import { Child, within } from './child.ts'
-import { JavaPeer } from './peer.ts'
-import { deploy } from './deployment.ts'
-import { withDirectory } from './server.ts'
+import { Child, within } from '../child.ts'
+import { JavaPeer } from '../peer.ts'
+import { deploy } from '../deployment.ts'
+import { withDirectory } from '../server.ts'
 
 export const mixedCases: readonly Case[] = [
   {
