@@ -1,0 +1,51 @@
+{{/* At most 52 characters, because Kubernetes appends a hash to a StatefulSet's name in a label. */}}
+{{- define "millrace.name" -}}
+{{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (print .Release.Name "-" .Chart.Name) -}}
+{{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "millrace.selector" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{/* The metadata of an object. Takes the root context and the suffix of its name. */}}
+{{- define "millrace.metadata" -}}
+{{- $ := first . -}}
+name: {{ include "millrace.name" $ }}{{ last . }}
+namespace: {{ $.Release.Namespace | quote }}
+labels:
+  {{- include "millrace.selector" $ | nindent 2 }}
+  app.kubernetes.io/version: {{ $.Chart.AppVersion | quote }}
+  app.kubernetes.io/managed-by: {{ $.Release.Service }}
+  helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
+{{- end -}}
+
+{{- define "millrace.replicas" -}}
+{{- .Values.replicas | default (empty .Values.bucket | ternary 1 3) -}}
+{{- end -}}
+
+{{- define "millrace.usersSecret" -}}
+{{- .Values.auth.secret | default (print (include "millrace.name" .) "-users") -}}
+{{- end -}}
+
+{{/* The DNS name of the bootstrap Service. */}}
+{{- define "millrace.host" -}}
+{{ include "millrace.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The domain of the pods' DNS names. */}}
+{{- define "millrace.podDomain" -}}
+{{ include "millrace.name" . }}-pods.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The ports for clients. Both HTTP ports serve the same, but browsers refuse 10080. */}}
+{{- define "millrace.ports" -}}
+{ controller: 9090, segment-store: 12345, kafka: 9092, http: 10080, console: 10081 }
+{{- end -}}
+
+{{/* What a users file stores for an API token: its SHA-256 in base64url. Helm has only urlParse to decode hex. */}}
+{{- define "millrace.tokenKey" -}}
+{{- $digest := (regexReplaceAll ".." (sha256sum .) "%$0" | print "/0" | urlParse).path | trimPrefix "/0" -}}
+$token${{ b64enc $digest | replace "+" "-" | replace "/" "_" | trimSuffix "=" }}
+{{- end -}}

@@ -1,0 +1,28 @@
+{{- if not .Values.serviceAccount.name }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "millrace.metadata" (list . "") | nindent 2 }}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+{{- end }}
+{{- if and .Values.auth.enabled (not .Values.auth.secret) (not (lookup "v1" "Secret" .Release.Namespace (include "millrace.usersSecret" .))) }}
+{{- $admin := print "millrace_" (randAlphaNum 43) }}
+{{- $metrics := print "millrace_" (randAlphaNum 43) }}
+---
+# Created once. A hook is not part of the release, so upgrades, rollbacks and uninstalls keep the users as they are.
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "millrace.metadata" (list . "-users") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+stringData:
+  admin-token: {{ $admin }}
+  metrics-token: {{ $metrics }}
+  users: |
+    admin:$certificate:prn::*,READ_UPDATE
+    admin/helm:{{ include "millrace.tokenKey" $admin }}:prn::*,READ_UPDATE
+    admin/prometheus:{{ include "millrace.tokenKey" $metrics }}:prn::/,READ
+{{- end }}

@@ -1,0 +1,33 @@
+{{- /* Refuses combinations of values that cannot work. values.schema.json checks each value by itself. */ -}}
+{{- $replicas := include "millrace.replicas" . | int }}
+{{- $max := int .Values.autoscaling.max }}
+{{- $containers := int .Values.containers }}
+{{- with .Values }}
+{{- if and (not .bucket) (gt $replicas 1) }}
+{{- fail (printf "replicas is %d, but there is no bucket, so each pod would be a separate store. Set bucket=s3://NAME" $replicas) }}
+{{- end }}
+{{- if and (not .bucket) $max }}
+{{- fail "autoscaling needs a bucket, because a single server cannot share its volume. Set bucket=s3://NAME" }}
+{{- end }}
+{{- if gt (max $replicas $max) $containers }}
+{{- fail (printf "%s is %d, but the store has only %d containers, so some pods would have no work. Lower it, or raise containers for a new store" (gt $max $replicas | ternary "autoscaling.max" "replicas") (max $replicas $max) $containers) }}
+{{- end }}
+{{- if and $max (lt $max $replicas) }}
+{{- fail (printf "autoscaling.max is %d, which is below the minimum of %d pods. Raise it, or lower replicas" $max $replicas) }}
+{{- end }}
+{{- if and $max (not (or (.resources.requests).cpu (.resources.limits).cpu)) }}
+{{- fail "autoscaling compares CPU use with the request, but there is none. Set resources.requests.cpu" }}
+{{- end }}
+{{- if and (not .auth.enabled) (ne .service.type "ClusterIP") }}
+{{- fail (printf "service.type=%s exposes the server, and auth.enabled=false would give every client full access. Set auth.enabled=true, or service.type=ClusterIP" .service.type) }}
+{{- end }}
+{{- if and (not .auth.enabled) .auth.secret }}
+{{- fail "auth.secret has no effect with auth.enabled=false. Remove one of them" }}
+{{- end }}
+{{- if and .tls.mutual (not .tls.secret) }}
+{{- fail "tls.mutual needs a certificate. Set tls.secret" }}
+{{- end }}
+{{- if and .bucket (gt (max $replicas $max) 1) .advertise (not (contains "$(" .advertise)) }}
+{{- fail "advertise is the same for all pods, but clients must reach each pod by itself. Put $(POD_NAME) or $(POD_IP) in it" }}
+{{- end }}
+{{- end }}

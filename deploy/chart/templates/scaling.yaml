@@ -1,0 +1,31 @@
+{{- if .Values.bucket }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "millrace.metadata" (list . "") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "millrace.selector" . | nindent 6 }}
+{{- end }}
+{{- if .Values.autoscaling.max }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  {{- include "millrace.metadata" (list . "") | nindent 2 }}
+spec:
+  scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: {{ include "millrace.name" . }} }
+  minReplicas: {{ include "millrace.replicas" . }}
+  maxReplicas: {{ .Values.autoscaling.max }}
+  metrics:
+    - type: Resource
+      resource:
+        name: cpu
+        target: { type: Utilization, averageUtilization: {{ .Values.autoscaling.cpu }} }
+    {{- range .Values.autoscaling.metrics }}
+    - {{ toJson . }}
+    {{- end }}
+  behavior: {{ toJson .Values.autoscaling.behavior }}
+{{- end }}

@@ -1,0 +1,116 @@
+# The guide is docs/guide/kubernetes.md.
+
+image:
+  # Build it from deploy/Dockerfile, and push it to your registry.
+  repository: millrace
+  # By default the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# With a bucket, such as s3://my-bucket/millrace, the pods form a cluster and keep all data there.
+# Without one, a single server keeps its data on a volume.
+bucket: ""
+s3:
+  # For MinIO or another compatible server.
+  endpoint: ""
+  region: us-east-1
+  # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it empty to use the pod's identity.
+  secret: ""
+
+# The number of pods, or with autoscaling the minimum. By default 1, or 3 with a bucket.
+replicas: null
+# The partitions of the store that pods share. Choose about eight for each pod. It can't be changed later.
+containers: 16
+
+autoscaling:
+  # The largest number of pods. 0 turns autoscaling off.
+  max: 0
+  # The target, in percent of the CPU request.
+  cpu: 60
+  # More metrics for the HorizontalPodAutoscaler.
+  metrics: []
+  behavior:
+    scaleDown:
+      stabilizationWindowSeconds: 300
+      policies:
+        - { type: Pods, value: 1, periodSeconds: 300 }
+
+auth:
+  enabled: true
+  # A Secret with a users file in the key "users". By default the chart creates one with an administrator's token.
+  secret: ""
+
+tls:
+  # A Secret with the keys tls.crt and tls.key. It turns TLS on for all ports.
+  secret: ""
+  # Requires client certificates that are signed by the key ca.crt of that Secret.
+  mutual: false
+
+# The Service that clients connect to first.
+service:
+  type: ClusterIP
+  annotations: {}
+# The host that clients are then sent to. It may contain $(POD_NAME), $(POD_IP) or $(HOST_IP).
+# By default the Service's DNS name, or in a cluster the pod's.
+advertise: ""
+# A new pod waits this long before it joins a cluster, so that DNS caches forget the previous address of its name.
+# It doesn't wait if `advertise` is set.
+dnsCacheSeconds: 30
+# How long a stopping pod redirects clients after it has handed its containers over.
+drainSeconds: 25
+
+# The volume of a single server. The pods of a cluster have only scratch space.
+persistence:
+  # If false, all data is lost with the pod.
+  enabled: true
+  size: 20Gi
+  storageClass: ""
+
+# The server's --memory. The pod needs three times as much, and 256 MiB more.
+memory: 256MiB
+# A server uses one core.
+resources:
+  requests: { cpu: 1, memory: 1Gi }
+  limits: { memory: 1Gi }
+
+# Scraping by the Prometheus Operator.
+podMonitor:
+  enabled: false
+  labels: {}
+  # With TLS, how Prometheus verifies the pods.
+  tlsConfig: {}
+
+# Any other setting of `millrace serve`, such as --retention=7d.
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+serviceAccount:
+  # An existing account. By default the chart creates one.
+  name: ""
+  # For the pod's identity, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: { drop: [ALL] }
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+topologySpreadConstraints: []
+
+# The domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+fullnameOverride: ""
