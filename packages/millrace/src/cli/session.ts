@@ -1,5 +1,5 @@
 /** Connects to a server, or opens the store in a directory, for the duration of a command. */
-import { existsSync, readFileSync, statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { ClientTls } from '../base/host.ts'
@@ -115,17 +115,9 @@ export function hasStore(data: string): boolean {
   }
 }
 
-/** Rejects if the directory is a node's, or its store has moved to a cluster. */
-export async function refuseIfOfCluster(data: string): Promise<void> {
-  if (!['moved', 'scratch'].some((name) => existsSync(join(data, name)))) return
-  const { checkNotOfCluster } = await import('../server/cluster-directory.ts')
-  const { nodeHost } = await import('../base/node/host.ts')
-  await checkNotOfCluster(nodeHost().disk, data)
-}
-
 /** Rejects if the directory has no store. */
 export async function checkStore(data: string): Promise<void> {
-  await refuseIfOfCluster(data)
+  await (await import('../server/cluster-directory.ts')).refuseIfOfCluster(data)
   if (hasStore(data)) return
   throw new CommandError(
     Exit.notFound,

@@ -1,9 +1,10 @@
 /** Lets the command line recognize the directories that a cluster leaves without a store. */
-import type { Disk } from '../base/host.ts'
+import { nodeHost } from '../base/node/host.ts'
 import { IDENTITY_NAME, refuseClusterDirectory } from '../segment-store/identity.ts'
 
-/** See `refuseClusterDirectory`. */
-export async function checkNotOfCluster(disk: Disk, directory: string): Promise<void> {
+/** Rejects if the directory is a node's, or its store has moved to a cluster. */
+export async function refuseIfOfCluster(directory: string): Promise<void> {
+  const { disk } = nodeHost()
   await refuseClusterDirectory({ disk, directory }, await disk.list(directory).catch(() => []))
 }
 

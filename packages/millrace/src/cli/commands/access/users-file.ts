@@ -18,11 +18,12 @@ import { Command } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
 import { connectLocalController } from '../../../client/wire/local-controller.ts'
 import { AUTHORIZATION } from '../../../protocol/controller/service.ts'
+import { refuseIfOfCluster } from '../../../server/cluster-directory.ts'
 import { socketFiles } from '../../../server/socket-files.ts'
 import { type Entry, NO_USERS, parseUsers, type Users } from '../../../access/users.ts'
 import { addDataOption, usersOption } from '../../data-option.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
-import { hasStore, refuseIfOfCluster } from '../../session.ts'
+import { hasStore } from '../../session.ts'
 
 export interface UsersOptions {
   readonly data: string
