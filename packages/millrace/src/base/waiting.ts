@@ -124,6 +124,50 @@ export function untilAborted<T>(
   })
 }
 
+export interface Deadline {
+  readonly ms: number
+  /** Creates the error for when the time is up. */
+  readonly error: () => Error
+  /** Ends the wait earlier. */
+  readonly signal?: MaybeSignal
+  /** The timer does not keep the process alive. */
+  readonly weak?: boolean
+}
+
+/** Rejects on time even if `work` ignores its signal. That signal aborts whenever this rejects. */
+export async function withDeadline<T>(
+  clock: Clock,
+  { ms, error, signal, weak = false }: Deadline,
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  signal?.throwIfAborted()
+  const over = new AbortController()
+  const timer = clock.setTimer(ms, () => over.abort(error()), { weak })
+  try {
+    return await orAborted(work(over.signal), over.signal, signal)
+  } catch (reason) {
+    over.abort(reason)
+    throw reason
+  } finally {
+    timer.cancel()
+  }
+}
+
+const TIME_IS_UP = new Error('The time is up')
+
+/** Resolves when the work has ended, however it ends, or after the time. The signal aborts then. */
+export async function within(
+  clock: Clock,
+  ms: number,
+  work: (over: AbortSignal) => Promise<unknown>,
+): Promise<void> {
+  const over = new AbortController()
+  const end = (): void => over.abort(TIME_IS_UP)
+  work(over.signal).then(end, end)
+  await pause(clock, ms, over.signal)
+  end()
+}
+
 export interface Pauses {
   readonly delayMsMin: number
   readonly delayMsMax: number

@@ -7,7 +7,7 @@
  */
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Host } from '../base/host.ts'
-import { Backoff, orAborted, pause } from '../base/waiting.ts'
+import { Backoff, orAborted, pause, within } from '../base/waiting.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerSite, ControllerStats } from '../controller/controller.ts'
 import {
@@ -35,7 +35,7 @@ import type { Peers } from './peers.ts'
 import { REPORT_MS, Reports } from './reports.ts'
 import { CONTROLLER_CONTAINER, moved, upgraded, withoutEnded } from './roster.ts'
 import type { Rosters } from './rosters.ts'
-import { type Routes, within } from './routes.ts'
+import type { Routes } from './routes.ts'
 
 /** How long calls may go on before a hand-over, and how long a new controller waits for the first reports. */
 const PATIENCE_MS = 500

@@ -11,7 +11,7 @@ import {
   showAddress,
 } from '../base/host.ts'
 import { VERSION } from '../base/version.ts'
-import { orAborted, pause, sleep } from '../base/waiting.ts'
+import { orAborted, pause, sleep, within } from '../base/waiting.ts'
 import { serveLocalCalls } from '../controller/calls/local-server.ts'
 import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
 import type { ClusterStatus } from '../protocol/cluster-status.ts'
@@ -37,7 +37,7 @@ import {
   type Member,
   type Roster,
 } from './roster.ts'
-import { Routes, within } from './routes.ts'
+import { Routes } from './routes.ts'
 import { statusOf, Vitals } from './status.ts'
 
 /** A bookie may forget a fence after a minute, so a node gives up well before. */

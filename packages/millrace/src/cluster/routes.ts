@@ -1,6 +1,6 @@
 /** Finds the node of a segment, for clients and for the parts of this node. */
-import { type Address, type Clock, type Host, isSocketFile } from '../base/host.ts'
-import { orAborted, pause, sleep } from '../base/waiting.ts'
+import { type Address, type Host, isSocketFile } from '../base/host.ts'
+import { orAborted, sleep, within } from '../base/waiting.ts'
 import type { Locate } from '../client/wire/locations.ts'
 import type { Endpoints } from '../controller/calls/segments.ts'
 import type { NodeUri } from '../protocol/controller/messages.ts'
@@ -132,21 +132,6 @@ export class Routes {
     return containerOf(segment, this.#parts.rosters.current.owners.length)
   }
 }
-
-/** Resolves when the work has ended, however it ends, or after the time. The signal aborts then. */
-export async function within(
-  clock: Clock,
-  ms: number,
-  work: (over: AbortSignal) => Promise<unknown>,
-): Promise<void> {
-  const over = new AbortController()
-  const end = (): void => over.abort(TIME_IS_UP)
-  work(over.signal).then(end, end)
-  await pause(clock, ms, over.signal)
-  end()
-}
-
-const TIME_IS_UP = new Error('The time is up')
 
 function isInside({ localAddress }: CallContext): boolean {
   return localAddress === undefined || localAddress.host.endsWith('.millrace') || isSocketFile(localAddress)

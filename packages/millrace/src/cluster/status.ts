@@ -1,5 +1,6 @@
 /** Describes the cluster for its operator. Any node can, also while there is no controller. */
 import { type Clock, showAddress } from '../base/host.ts'
+import { within } from '../base/waiting.ts'
 import type { ClusterStatus, DependencyHealth, NodeHealth, NodeStatus } from '../protocol/cluster-status.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
@@ -8,7 +9,6 @@ import type { ClusterEvent } from './options.ts'
 import type { NodeState } from './peer-calls.ts'
 import type { Peer } from './peers.ts'
 import { CONTROLLER_CONTAINER, type Member, memberOf, type Roster } from './roster.ts'
-import { within } from './routes.ts'
 
 const ANSWER_MS_MAX = 2000
 const LOAD_MS = 10_000

@@ -1,6 +1,7 @@
 /** The gateway's calls to the server, with one client's rights. Each has a timeout, and rejects with a `FileError`. */
 import { LruCache } from '../base/lru.ts'
 import { Mutex } from '../base/mutex.ts'
+import { withDeadline } from '../base/waiting.ts'
 import { namesIn, scopesOf } from '../client/metadata/listing.ts'
 import { StreamMetadata } from '../client/metadata/metadata.ts'
 import { boundaryAt } from '../client/parts/boundaries.ts'
@@ -126,19 +127,11 @@ export class Source {
     return result
   }
 
-  async #call<T>(about: string, call: (wait: Wait) => Promise<T>): Promise<T> {
-    const late = new AbortController()
-    const timer = this.#context.host.clock.setTimer(TIMEOUT_MS, () =>
-      late.abort(
-        new FileError('unavailable', `The server did not respond for ${about} within ${TIMEOUT_MS / 1000} s`),
-      ),
-    )
-    try {
-      return await call({ signal: late.signal })
-    } catch (error) {
-      throw asFileError(error, about)
-    } finally {
-      timer.cancel()
-    }
+  #call<T>(about: string, call: (wait: Wait) => Promise<T>): Promise<T> {
+    const error = (): Error =>
+      new FileError('unavailable', `The server did not respond for ${about} within ${TIMEOUT_MS / 1000} s`)
+    return withDeadline(this.#context.host.clock, { ms: TIMEOUT_MS, error }, (signal) =>
+      call({ signal }),
+    ).catch((cause: unknown) => Promise.reject(asFileError(cause, about)))
   }
 }

@@ -1,7 +1,7 @@
 /** What a broker needs from its server, and the helpers that all its parts share. */
 import type { Tenants } from '../admission/tenants.ts'
 import type { Address, Clock, Host } from '../base/host.ts'
-import { untilAborted } from '../base/waiting.ts'
+import { untilAborted, withDeadline } from '../base/waiting.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
@@ -57,21 +57,16 @@ export function untilDurable(container: Container, code: Code): Promise<void> {
 }
 
 /** Rejects with `code` after the time. The signal that `work` gets aborts then. */
-export async function withTimeout<T>(
+export function withTimeout<T>(
   clock: Clock,
   { ms, code }: { readonly ms: number; readonly code: Code },
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const over = new AbortController()
-  const timer = clock.setTimer(ms, () => over.abort(new KafkaError(code, `Not done after ${ms} ms. Retry`)))
-  try {
-    return await untilAborted<T>(
-      (resolve, reject) => void work(over.signal).then(resolve, reject),
-      [over.signal],
-    )
-  } finally {
-    timer.cancel()
-  }
+  return withDeadline(
+    clock,
+    { ms, error: () => new KafkaError(code, `Not done after ${ms} ms. Retry`) },
+    work,
+  )
 }
 
 /** Whether the controller has said that the topic or its scope is gone. */

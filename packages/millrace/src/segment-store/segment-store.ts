@@ -5,7 +5,7 @@
 import { Histogram } from '../base/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
 import { visitInSlices } from '../base/slices.ts'
-import { pause } from '../base/waiting.ts'
+import { within } from '../base/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
 import { TABLE_ID } from '../protocol/segment-attributes.ts'
@@ -261,7 +261,7 @@ export class SegmentStore {
       // On a full disk, operations may wait for space forever. They are unacknowledged, so closing may drop them.
       if (this.failure === undefined && !this.isDiskFull)
         await Promise.race([this.#durable(), this.#untilFull()])
-      if (hasJumped) await this.#durableWithin(JUMP_WAIT_MS)
+      if (hasJumped) await within(this.host.clock, JUMP_WAIT_MS, () => this.#durable())
       await this.#parts.log.close()
     } finally {
       for (const container of this.containers)
@@ -349,12 +349,6 @@ export class SegmentStore {
 
   async #durable(): Promise<void> {
     for (const container of this.containers) await durable(container)
-  }
-
-  async #durableWithin(ms: number): Promise<void> {
-    const done = new AbortController()
-    void this.#durable().then(() => done.abort())
-    await pause(this.host.clock, ms, done.signal)
   }
 
   #untilFull(): Promise<void> {

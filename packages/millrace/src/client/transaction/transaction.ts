@@ -1,5 +1,5 @@
 /** The public `Transaction` handle. */
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted, withDeadline } from '../../base/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
 import { Completion } from '../write/completion.ts'
@@ -361,18 +361,20 @@ export class TransactionHandle<T> implements Transaction<T> {
     )
     // The outcome of a commit may be unknown. Leave it to a reopened handle or to lease expiry.
     if (this.#isCommitRequested || this.#context.closing.aborted) return this.#finish(closed)
-    const patience = new AbortController()
-    const timer = this.#context.host.clock.setTimer(LEAVE_MS_MAX, () => patience.abort(closed))
     try {
-      // Wait for a commit that was not awaited, as in `return transaction.commit()`. Its caller gets the result.
-      if (this.#committing.size > 0) await orAborted(Promise.allSettled(this.#committing), patience.signal)
-      if (this.#isCommitRequested) this.#finish(closed)
-      else await this.#abort({ signal: patience.signal })
+      await withDeadline(
+        this.#context.host.clock,
+        { ms: LEAVE_MS_MAX, error: () => closed },
+        async (signal) => {
+          // Wait for a commit that was not awaited, as in `return transaction.commit()`. Its caller gets the result.
+          if (this.#committing.size > 0) await orAborted(Promise.allSettled(this.#committing), signal)
+          if (this.#isCommitRequested) this.#finish(closed)
+          else await this.#abort({ signal })
+        },
+      )
     } catch {
       // The transaction has ended, or its lease will end it. An error from here would hide the one that left the block.
       this.#finish(closed)
-    } finally {
-      timer.cancel()
     }
   }
 

@@ -1,6 +1,6 @@
 /** Creates and deletes single mirrors, and runs a copier for each. */
 import { ByteBudget } from '../../base/byte-budget.ts'
-import { Backoff, orAborted, pause } from '../../base/waiting.ts'
+import { Backoff, pause, withDeadline } from '../../base/waiting.ts'
 import { isSegmentError, type Wait } from '../../client/wire/segment-calls.ts'
 import type { ScalingPolicy } from '../../protocol/controller/messages.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
@@ -199,25 +199,14 @@ export class Copiers {
     const source = this.#with.sourceOf(connection, name)
     const budget = this.#budgets.get(site) ?? new ByteBudget({ bytesMax: SITE_BYTES_MAX })
     this.#budgets.set(site, budget)
-    const timed = async <T>(
-      limitMs: number,
-      wait: Wait | undefined,
-      call: (wait: Wait) => Promise<T>,
-    ): Promise<T> => {
-      const done = new AbortController()
-      const late = (): void =>
-        done.abort(new Error(`Site ${site} has not answered within ${limitMs / 1000} s`))
-      const timer = host.clock.setTimer(limitMs, late, { weak: true })
-      try {
-        return await orAborted(call({ signal: done.signal }), done.signal, wait?.signal)
-      } catch (error) {
-        done.abort(error)
-        throw isSegmentError(error, 'data-loss')
-          ? new SourceLost('corrupt', `is corrupt: ${error.message}`)
-          : error
-      } finally {
-        timer.cancel()
-      }
+    const timed = <T>(ms: number, wait: Wait | undefined, call: (wait: Wait) => Promise<T>): Promise<T> => {
+      const error = (): Error => new Error(`Site ${site} has not answered within ${ms / 1000} s`)
+      const deadline = { ms, error, signal: wait?.signal, weak: true }
+      return withDeadline(host.clock, deadline, (signal) => call({ signal })).catch((cause: unknown) => {
+        throw isSegmentError(cause, 'data-loss')
+          ? new SourceLost('corrupt', `is corrupt: ${cause.message}`)
+          : cause
+      })
     }
     const { segments } = source
     return {

@@ -1,5 +1,5 @@
 /** Runs the copying of reader groups for each mirror: periodically, and a last time at a planned promotion. */
-import { anyOf, orAborted } from '../../base/waiting.ts'
+import { withDeadline } from '../../base/waiting.ts'
 import { parseScopedName, scopedName } from '../../protocol/names.ts'
 import { membersOf, setsOf } from '../sets/members.ts'
 import type { CopierHooks, CopyContext } from './copier.ts'
@@ -31,16 +31,13 @@ export class GroupCopies implements CopierHooks {
     const key = `${site} ${name.scope}/${name.stream} ${record.term}`
     const copier = this.#waiting.get(key) ?? new GroupCopier(this.#target(), name)
     this.#waiting.delete(key)
-    const late = new AbortController()
     const reason = `The reader groups of site ${site} were not copied within ${COPY_MS_MAX / 1000} s`
-    const timer = this.#with.host.clock.setTimer(COPY_MS_MAX, () => late.abort(new Error(reason)), {
-      weak: true,
-    })
-    const limit = anyOf(signal, late.signal)
+    const deadline = { ms: COPY_MS_MAX, error: () => new Error(reason), signal, weak: true }
     try {
-      await orAborted(copier.copy({ source: connection.context, groups, isFinal, signal: limit }), limit)
+      await withDeadline(this.#with.host.clock, deadline, (limit) =>
+        copier.copy({ source: connection.context, groups, isFinal, signal: limit }),
+      )
     } finally {
-      timer.cancel()
       if (copier.isWaiting && !isFinal) this.#waiting.set(key, copier)
     }
   }

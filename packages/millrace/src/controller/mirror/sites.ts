@@ -1,6 +1,6 @@
 /** Stores the sites that this store knows, and keeps one client for each. */
 import { type Host, TlsError } from '../../base/host.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { withDeadline } from '../../base/waiting.ts'
 import { withTls } from '../../client/connect.ts'
 import { isMillraceError } from '../../client/errors.ts'
 import type { StoreContext } from '../../client/store-context.ts'
@@ -172,12 +172,9 @@ export class Sites {
 
   async #ask<T>(site: Pick<SiteInfo, 'name' | 'uri'>, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const { host, closing } = this.#with
-    const late = new AbortController()
-    const timer = host.clock.setTimer(ANSWER_MS_MAX, () =>
-      late.abort(new ControllerError('unavailable', `No answer within ${ANSWER_MS_MAX / 1000} s`)),
-    )
+    const late = (): Error => new ControllerError('unavailable', `No answer within ${ANSWER_MS_MAX / 1000} s`)
     try {
-      return await orAborted(work(late.signal), late.signal, closing)
+      return await withDeadline(host.clock, { ms: ANSWER_MS_MAX, error: late, signal: closing }, work)
     } catch (error) {
       closing.throwIfAborted()
       if (!(error instanceof ControllerError || error instanceof TlsError)) throw error
@@ -187,8 +184,6 @@ export class Sites {
           ? 'It needs valid credentials. Add the site with --token-file or --user'
           : error.message.replace('--tls-ca', '--ca-file')
       throw rejection('unavailable', `Site ${site.name} at ${site.uri}: ${text}`)
-    } finally {
-      timer.cancel()
     }
   }
 }
