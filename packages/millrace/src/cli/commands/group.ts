@@ -3,6 +3,7 @@ import { Command, Option } from 'commander'
 import type { Lag } from '../../client/group/lag.ts'
 import { type Position, writtenPosition } from '../../client/read/positions.ts'
 import { fromMessage, type Kept } from '../../client/group/state/configuration.ts'
+import { namePages } from '../../protocol/controller/listing.ts'
 import {
   DeleteReaderGroupStatus,
   ReaderGroupConfigResponse,
@@ -20,7 +21,7 @@ import {
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { callKafka, parseGroupName, showGroup } from './kafka.ts'
-import { scopesOf, streamNames } from './listing.ts'
+import { noScope, scopesOf } from './listing.ts'
 import { parseName, parseNewName } from '../names.ts'
 import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
@@ -122,7 +123,7 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
   await withController(options, async (controller) => {
     for await (const scope of scopesOf(controller, only)) {
       if (only === undefined && isInternalName(scope)) continue
-      for await (const streams of options.kafka === true ? [] : streamNames(controller, { scope })) {
+      for await (const streams of options.kafka === true ? [] : namePages(controller, { scope, noScope })) {
         const names = streams.map(groupOfStream).filter((group) => group !== undefined)
         const groups = names.map((name) => scopedName(scope, name))
         await terminal.names(options, 'group', groups)

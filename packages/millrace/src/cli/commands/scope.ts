@@ -1,10 +1,11 @@
 /** `millrace scope`: scopes, the namespaces of streams and groups. */
 import { Command } from 'commander'
+import { namePages, scopePages } from '../../protocol/controller/listing.ts'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { groupOfStream, isInternalName } from '../../protocol/names.ts'
 import { CommandError, Exit } from '../exit.ts'
-import { scopeNames, streamNames, tableNames } from './listing.ts'
+import { noScope } from './listing.ts'
 import { checkNewName } from '../names.ts'
 import { addQuotaVerbs } from './quota.ts'
 import { withController } from '../session.ts'
@@ -51,7 +52,7 @@ async function create(terminal: Terminal, scope: string, options: Options): Prom
 
 async function list(terminal: Terminal, options: Options): Promise<void> {
   await withController(options, async (controller) => {
-    for await (const scopes of scopeNames(controller)) {
+    for await (const scopes of scopePages(controller)) {
       const shown = scopes.filter((scope) => options.all === true || !isInternalName(scope))
       await terminal.names(options, 'scope', shown)
       if (terminal.outputClosed.aborted) return
@@ -72,13 +73,13 @@ async function countIn(
 ): Promise<{ streams: number; groups: number; tables: number }> {
   let streams = 0
   let groups = 0
-  for await (const names of streamNames(controller, { scope }))
+  for await (const names of namePages(controller, { scope, noScope }))
     for (const name of names)
       if (groupOfStream(name) !== undefined) groups++
       else if (!isInternalName(name)) streams++
   let tables = 0
-  for (const kind of ['own', 'java'] as const)
-    for await (const names of tableNames(controller, scope, kind)) tables += names.length
+  for (const kind of ['table', 'java-table'] as const)
+    for await (const names of namePages(controller, { scope, kind, noScope })) tables += names.length
   return { streams, groups, tables }
 }
 
@@ -102,8 +103,4 @@ async function remove(terminal: Terminal, scope: string, options: Options): Prom
       throw new CommandError(Exit.failed, `The server could not delete the scope ${scope}`)
   })
   await terminal.result(options, { scope, deleted: true }, `Deleted the scope ${scope}`)
-}
-
-function noScope(scope: string): CommandError {
-  return new CommandError(Exit.notFound, `There is no scope ${scope}`)
 }

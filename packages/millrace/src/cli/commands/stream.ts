@@ -4,13 +4,14 @@ import { lastEpochs } from '../../client/metadata/epochs.ts'
 import type { StreamInfo, Tiers } from '../../client/metadata/info.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
 import type { Position } from '../../client/read/positions.ts'
+import { namePages } from '../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
 import { showEpochs } from './epochs.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { callKafka, showTopic } from './kafka.ts'
-import { scopesOf, streamNames } from './listing.ts'
+import { noScope, scopesOf } from './listing.ts'
 import { parseName, parseNewName } from '../names.ts'
 import {
   addPolicyOptions,
@@ -168,7 +169,7 @@ async function* pages(
   const shown = (name: string): boolean => all || !isInternalName(name)
   for await (const scope of scopesOf(controller, only)) {
     if (only === undefined && !shown(scope)) continue
-    for await (const names of streamNames(controller, { scope, tag }))
+    for await (const names of namePages(controller, { scope, tag, noScope }))
       yield names.filter(shown).map((name) => scopedName(scope, name))
   }
 }

@@ -4,11 +4,12 @@ import { Command, Option } from 'commander'
 import { withoutByteOrderMark } from '../../base/text.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Entry, Table } from '../../client/table/table.ts'
+import { namePages } from '../../protocol/controller/listing.ts'
 import { scopedName } from '../../protocol/names.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withController, withStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
-import { scopesOf, tableNames } from './listing.ts'
+import { noScope, scopesOf } from './listing.ts'
 import { contentOf } from './raw-events.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 
@@ -132,7 +133,7 @@ async function watch(terminal: Terminal, table: RawTable, options: Options): Pro
 function list(terminal: Terminal, only: string | undefined, options: Options): Promise<void> {
   return withController(options, async (controller) => {
     for await (const scope of scopesOf(controller, only))
-      for await (const names of tableNames(controller, scope))
+      for await (const names of namePages(controller, { scope, kind: 'table', noScope }))
         await terminal.names(
           options,
           'table',

@@ -1,6 +1,5 @@
 /** Lists the streams of a store, page by page. */
-import { ControllerError } from '../../protocol/controller/service.ts'
-import { ListInScopeStatus } from '../../protocol/controller/messages.ts'
+import { namePages, scopePages } from '../../protocol/controller/listing.ts'
 import { isInternalName, scopedName } from '../../protocol/names.ts'
 import { asMillraceError, MillraceError } from '../errors.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -50,37 +49,18 @@ async function describeOrSkip(
   }
 }
 
-/** Only an empty page ends a listing (pravega.md 40). */
 export async function* scopesOf(
   { controller }: Pick<StoreContext, 'controller'>,
   { signal }: Wait,
 ): AsyncGenerator<string> {
-  let token = ''
-  for (;;) {
-    const page = await controller.listScopes({ continuationToken: { token } }, { signal })
-    if (page.scopes.length === 0) return
-    yield* page.scopes
-    token = page.continuationToken?.token ?? ''
-  }
+  for await (const scopes of scopePages(controller, { signal })) yield* scopes
 }
 
+/** A scope that does not exist has no streams. */
 export async function* namesIn(
   { controller }: Pick<StoreContext, 'controller'>,
-  name: string,
+  scope: string,
   { tag, signal }: Partial<Selection>,
 ): AsyncGenerator<string> {
-  let token = ''
-  for (;;) {
-    const request = { scope: { scope: name }, continuationToken: { token } }
-    const page =
-      tag === undefined
-        ? await controller.listStreamsInScope(request, { signal })
-        : await controller.listStreamsInScopeForTag({ ...request, tag }, { signal })
-    // A scope that does not exist has no streams.
-    if (page.status === ListInScopeStatus.SCOPE_NOT_FOUND || page.streams.length === 0) return
-    if (page.status !== ListInScopeStatus.SUCCESS)
-      throw new ControllerError('internal', `The controller failed to list the streams of ${name}`)
-    for (const { stream } of page.streams) yield stream
-    token = page.continuationToken?.token ?? ''
-  }
+  for await (const names of namePages(controller, { scope, tag, signal })) yield* names
 }

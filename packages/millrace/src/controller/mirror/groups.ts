@@ -5,10 +5,11 @@
  * Once a reader has joined at the mirror, the group is left alone, until the term has risen and readers have used the group
  * at the source. That is how a group continues after a fail-back.
  */
-import { inParallel, type KeyedQueue, mapInParallel } from '../../base/queues.ts'
+import { inParallel, type KeyedQueue, mapInParallel, toArray } from '../../base/queues.ts'
 import { fromMessage, newGroupConfig, startOf, toMessage } from '../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { type SegmentCalls, unlessMissing, type Wait } from '../../client/wire/segment-calls.ts'
+import { namePages } from '../../protocol/controller/listing.ts'
 import { GroupRetention } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'
@@ -273,15 +274,8 @@ export async function listGroups(
   scope: string,
   { signal }: Wait,
 ): Promise<string[]> {
-  const groups: string[] = []
-  let continuationToken = { token: '' }
-  for (;;) {
-    const page = await controller.listStreamsInScope({ scope: { scope }, continuationToken }, { signal })
-    if (page.streams.length === 0) return groups
-    groups.push(...page.streams.flatMap(({ stream }) => groupOfStream(stream) ?? []))
-    if (page.continuationToken === undefined) return groups
-    continuationToken = page.continuationToken
-  }
+  const pages = await toArray(namePages(controller, { scope, signal }))
+  return pages.flat().flatMap((stream) => groupOfStream(stream) ?? [])
 }
 
 async function fetchGroup(

@@ -1,6 +1,6 @@
 /** Schemas, errors and listings that several of Pravega's routes share. */
 import { setImmediate } from 'node:timers/promises'
-import { ListInScopeStatus } from '../../../protocol/controller/messages.ts'
+import { namePages } from '../../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
 import { object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -64,14 +64,9 @@ export async function streamNames(
   { scope, tag, signal }: { scope: string; tag?: string | undefined; signal: AbortSignal },
 ): Promise<string[]> {
   const names: string[] = []
-  for (let token = ''; ; await setImmediate()) {
-    const request = { scope: { scope }, continuationToken: { token } }
-    const page = await (tag === undefined
-      ? controller.listStreamsInScope(request, { signal })
-      : controller.listStreamsInScopeForTag({ ...request, tag }, { signal }))
-    if (page.status === ListInScopeStatus.SCOPE_NOT_FOUND) throw scopeNotFound(scope)
-    if (page.streams.length === 0) return names
-    names.push(...page.streams.map(({ stream }) => stream))
-    token = page.continuationToken?.token ?? ''
+  for await (const page of namePages(controller, { scope, tag, signal, noScope: scopeNotFound })) {
+    names.push(...page)
+    await setImmediate()
   }
+  return names
 }

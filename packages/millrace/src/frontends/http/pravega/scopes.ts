@@ -1,5 +1,7 @@
 /** `/v1/scopes`. */
 import type { FastifyInstance } from 'fastify'
+import { toArray } from '../../../base/queues.ts'
+import { scopePages } from '../../../protocol/controller/listing.ts'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
 import { signalOf } from '../context.ts'
 import { object, response, SCOPE } from '../openapi.ts'
@@ -31,14 +33,8 @@ export function scopeRoutes(app: FastifyInstance): void {
       },
     }),
     async ({ session }, reply) => {
-      const signal = signalOf(reply)
-      const scopes: { scopeName: string }[] = []
-      for (let token = ''; ; ) {
-        const page = await session.controller.listScopes({ continuationToken: { token } }, { signal })
-        if (page.scopes.length === 0) return scopes.length === 0 ? {} : { scopes }
-        scopes.push(...page.scopes.map((scopeName) => ({ scopeName })))
-        token = page.continuationToken?.token ?? ''
-      }
+      const pages = await toArray(scopePages(session.controller, { signal: signalOf(reply) }))
+      return pages.length === 0 ? {} : { scopes: pages.flat().map((scopeName) => ({ scopeName })) }
     },
   )
 

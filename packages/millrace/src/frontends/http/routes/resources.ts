@@ -3,7 +3,8 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { codecs } from '../../../client/codecs.ts'
 import type { StreamHandle } from '../../../client/stream.ts'
 import { includes, type Permission, streamResource } from '../../../protocol/access/resources.ts'
-import { CLIENT_TABLES, type ControllerService } from '../../../protocol/controller/service.ts'
+import { namePages, scopePages } from '../../../protocol/controller/listing.ts'
+import type { ControllerService } from '../../../protocol/controller/service.ts'
 import {
   groupOfStream,
   groupStreamOf,
@@ -239,9 +240,8 @@ export async function* namesOf(
 }
 
 export async function* scopesAfter(controller: ControllerService, after = ''): AsyncGenerator<string> {
-  const list = async (token: string): Promise<readonly string[]> =>
-    (await controller.listScopes({ continuationToken: { token } })).scopes
-  for await (const scope of pagesAfter(after, list)) if (!isInternalName(scope)) yield scope
+  for await (const scopes of scopePages(controller, { after }))
+    yield* scopes.filter((one) => !isInternalName(one))
 }
 
 async function* namesIn(
@@ -249,39 +249,18 @@ async function* namesIn(
   kind: Kind,
   { scope, tag, after = '' }: { scope: string; tag: string | undefined; after: string | undefined },
 ): AsyncGenerator<string> {
-  const list = async (token: string): Promise<readonly string[]> => {
-    const request = { scope: { scope }, continuationToken: { token } }
-    if (kind === 'set') {
-      const { sets } = await controller.listSets({ scope })
-      return sets.map((set) => parseScopedName(set).name).filter((name) => name > token)
-    }
-    if (kind === 'table') {
-      const metadata = { [CLIENT_TABLES]: 'true' }
-      return (await controller.listKeyValueTablesInScope(request, { metadata })).kvtables.map(
-        ({ kvtName }) => kvtName,
-      )
-    }
-    const { streams } = await (tag === undefined
-      ? controller.listStreamsInScope(request)
-      : controller.listStreamsInScopeForTag({ ...request, tag }))
-    return streams.map(({ stream }) => stream)
-  }
+  if (kind === 'set')
+    return yield* (await controller.listSets({ scope })).sets.filter(
+      (set) => parseScopedName(set).name > after,
+    )
   // A group is listed as the internal stream that holds its state.
-  for await (const found of pagesAfter(
-    kind === 'group' && after !== '' ? groupStreamOf(after) : after,
-    list,
-  )) {
-    const name = kind === 'group' ? groupOfStream(found) : found
-    if (name !== undefined && !isInternalName(name)) yield scopedName(scope, name)
-  }
-}
-
-/** Our controller's continuation token is the last name of a page. */
-async function* pagesAfter(
-  after: string,
-  list: (token: string) => Promise<readonly string[]>,
-): AsyncGenerator<string> {
-  for (let names = await list(after); names.length > 0; names = await list(names.at(-1)!)) yield* names
+  const first = kind === 'group' && after !== '' ? groupStreamOf(after) : after
+  const selection = { scope, tag, after: first, kind: kind === 'group' ? 'stream' : kind }
+  for await (const names of namePages(controller, selection))
+    for (const found of names) {
+      const name = kind === 'group' ? groupOfStream(found) : found
+      if (name !== undefined && !isInternalName(name)) yield scopedName(scope, name)
+    }
 }
 
 /** Adds the route that lists the names of all groups or tables. */

@@ -1,0 +1,55 @@
+/** Lists names page by page, so that a list of any length needs only the memory of one page. No page is empty. */
+import { ListInScopeStatus, type ScopesResponse, type StreamsInScopeRequest } from './messages.ts'
+import { CLIENT_TABLES, ControllerError, type ControllerService } from './service.ts'
+
+interface Paging {
+  /** Continues after this name. Only for our controller, whose token is the last name of a page. */
+  readonly after?: string | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+export interface Selection extends Paging {
+  readonly scope: string
+  /** Default: streams, with the internal ones. A `table` is one of `store.table()`. */
+  readonly kind?: 'stream' | 'table' | 'java-table'
+  /** Only for streams. */
+  readonly tag?: string | undefined
+  /** Creates the error for a scope that does not exist. Without it, such a scope has no names. */
+  readonly noScope?: (scope: string) => Error
+}
+
+export async function* scopePages(
+  controller: ControllerService,
+  { after = '', signal }: Paging = {},
+): AsyncGenerator<readonly string[]> {
+  for (let token: string | undefined = after; token !== undefined; ) {
+    const page: ScopesResponse = await controller.listScopes({ continuationToken: { token } }, { signal })
+    // Only an empty page is the last one (pravega.md 40).
+    if (page.scopes.length === 0) return
+    yield page.scopes
+    token = page.continuationToken?.token
+  }
+}
+
+export async function* namePages(
+  controller: ControllerService,
+  { scope, kind = 'stream', tag, noScope, after = '', signal }: Selection,
+): AsyncGenerator<readonly string[]> {
+  const call = { signal, ...(kind === 'table' && { metadata: { [CLIENT_TABLES]: 'true' } }) }
+  for (let token: string | undefined = after; token !== undefined; ) {
+    const request: StreamsInScopeRequest = { scope: { scope }, continuationToken: { token } }
+    const page = await (kind !== 'stream'
+      ? controller.listKeyValueTablesInScope(request, call)
+      : tag === undefined
+        ? controller.listStreamsInScope(request, call)
+        : controller.listStreamsInScopeForTag({ ...request, tag }, call))
+    if (page.status === ListInScopeStatus.SCOPE_NOT_FOUND && noScope !== undefined) throw noScope(scope)
+    if (page.status === ListInScopeStatus.FAILURE)
+      throw new ControllerError('internal', `The server could not list the scope ${scope}`)
+    const names =
+      'streams' in page ? page.streams.map((one) => one.stream) : page.kvtables.map((one) => one.kvtName)
+    if (names.length === 0) return
+    yield names
+    token = page.continuationToken?.token
+  }
+}
