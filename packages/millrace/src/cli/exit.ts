@@ -129,3 +129,8 @@ function isOfStorage(cause: unknown): boolean {
 export function codeOf(error: unknown): unknown {
   return error instanceof Error && 'code' in error ? error.code : undefined
 }
+
+/** For a call that Pravega's server does not have. */
+export function unlessUnimplemented(error: unknown): undefined {
+  if (codeOf(error) !== 'unimplemented') throw error
+}

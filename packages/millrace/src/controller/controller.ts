@@ -10,6 +10,7 @@ import { orAborted, pause } from '../base/waiting.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { accountOf } from '../protocol/access/identity.ts'
 import { subjectOf } from '../protocol/access/rights.ts'
+import type { NodeService } from '../protocol/controller/admin.ts'
 import {
   CALL_ID,
   type CallContext,
@@ -218,7 +219,7 @@ export function createController(options: ControllerOptions): Controller {
   const assembled = assemble(parts, queue)
   const { scopes, streams, tenants, transactions, watermarks, retainer, resolver } = assembled
   const { aliases, sets, registry, mirrors } = assembled
-  const calls: ControllerService = {
+  const calls: Omit<ControllerService, keyof NodeService> = {
     ...scopeCalls(scopes, streams),
     ...aliases.calls,
     ...sets.calls,

@@ -1,12 +1,5 @@
 /** The bodies of `/api/activity`, `/api/session` and `/api/permissions`. The console and `millrace top` show them. */
 
-/** Metadata key: `getControllerServerList` also returns `activity`, as JSON. The value is from `encodeActivityQuery`. */
-export const ACTIVITY_CALL = 'millrace-activity'
-
-export function encodeActivityQuery(query: ActivityQuery): string {
-  return encodeURIComponent(JSON.stringify(query))
-}
-
 export const ROWS_MAX = 1000
 export const STREAM_SORTS = ['written', 'read', 'bytes', 'events', 'segments', 'name'] as const
 export const GROUP_SORTS = ['lag', 'lagMs', 'readers', 'name'] as const

@@ -1,8 +1,5 @@
 /** The state of a cluster, as `millrace cluster status --json` and `GET /api/cluster` show it. */
 
-/** Metadata key: `getControllerServerList` also returns `clusterStatus`, as JSON. A single server ignores it. */
-export const CLUSTER_STATUS = 'millrace-cluster-status'
-
 export interface ClusterStatus {
   readonly isCluster: true
   /** The node that has answered. */

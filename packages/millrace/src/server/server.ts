@@ -29,10 +29,8 @@ import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/ope
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { type SegmentServer, startSegmentServer } from '../segment-store/wire/segment-server.ts'
 import type { ActivityService } from './activity/service.ts'
-import { withActivity } from './activity/calls.ts'
 import { transactionLimits } from '../controller/transaction/lifecycle.ts'
-import { withKafkaCalls } from './kafka-calls.ts'
-import { withClusterStatus } from './cluster-status.ts'
+import { withNodeCalls } from './node-calls.ts'
 import { closeController, type ControllerSettings, siteOf, startController } from './controller.ts'
 import { EventCounts, type ServerEvent } from './events.ts'
 import { type Listeners, type ListenersOptions, openListeners } from './listeners.ts'
@@ -355,7 +353,7 @@ async function start(options: ServerOptions): Promise<Server> {
         return openBroker(site, node, kafkaAddress)
       })())
     /** Without `guard`, the caller has all rights. */
-    const topicsOf = async (caller: Caller, guard: AccessControl | undefined): Promise<TopicService> => {
+    const topicsOf = async (caller: Caller, guard?: AccessControl): Promise<TopicService> => {
       const { topicService, settingsOf } = kafkaModule ?? (await import('./kafka.ts'))
       const backend = {
         controller: forNetwork,
@@ -407,9 +405,8 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(() =>
       own === undefined ? node!.close() : closeController({ clock: host.clock, store, segments, ...own }),
     )
-    const forCommands = withKafkaCalls(withActivity(forLocal, activityFor), (caller) =>
-      topicsOf(caller, undefined),
-    )
+    const nodeCalls = { node, activityFor, topicsOf }
+    const forCommands = withNodeCalls(forLocal, nodeCalls)
     const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
     closing.push(() => local.close())
     // A failed store no longer answers.
@@ -422,13 +419,7 @@ async function start(options: ServerOptions): Promise<Server> {
     const acls = store.archive?.acls
     if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
     listeners?.serve({
-      controller: withKafkaCalls(
-        withActivity(
-          node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access),
-          (query, caller) => activityFor(query, caller, access),
-        ),
-        (caller) => topicsOf(caller, access),
-      ),
+      controller: withNodeCalls(forNetwork, nodeCalls, access),
       takeConnection: (connection) => (access ?? segmentServer).take(connection),
     })
     const backend = await frontends?.openBackend({

@@ -19,8 +19,8 @@ import {
   userNameProblem,
 } from '../../protocol/names.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
-import { CommandError, Exit } from '../exit.ts'
-import { callKafka, parseGroupName, showGroup } from './kafka.ts'
+import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
+import { parseGroupName, showGroup } from './kafka.ts'
 import { noScope, scopesOf } from './listing.ts'
 import { parseName, parseNewName } from '../names.ts'
 import { handle } from './raw-events.ts'
@@ -129,12 +129,12 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
         await terminal.names(options, 'group', groups)
         if (terminal.outputClosed.aborted) return
       }
-      const ids = await callKafka(controller, 'listGroups', { scope }).catch((error: Error) => {
+      const listing = controller.listKafkaGroups({ scope }).catch(unlessUnimplemented)
+      const listed = await listing.catch((error: Error) => {
         if (options.kafka === true) throw error
         terminal.note(`Cannot list the Kafka groups of ${scope}: ${error.message}`)
-        return []
       })
-      for (const id of ids ?? []) {
+      for (const id of listed?.ids ?? []) {
         const group = scopedName(scope, id)
         await terminal.result(options, { group, kafka: true }, group)
       }
@@ -174,7 +174,7 @@ async function kafkaGroup(text: string, options: KindOptions): Promise<GroupInfo
   const mayBeReaderGroup = options.kafka !== true && userNameProblem('reader group', group) === undefined
   return withController(options, async (controller) => {
     if (mayBeReaderGroup && (await exists(controller, { scope, name: group }))) return undefined
-    const info = await callKafka(controller, 'describeGroup', name)
+    const info = (await controller.describeKafkaGroup(name).catch(unlessUnimplemented))?.info
     if (info !== undefined || options.kafka !== true) return info
     throw new CommandError(Exit.notFound, `There is no Kafka group ${scopedName(scope, group)}`)
   })
@@ -245,7 +245,7 @@ async function remove(terminal: Terminal, text: string, options: KindOptions): P
   if (kafka !== undefined) {
     const { group } = kafka
     await terminal.confirm(`Delete the Kafka group ${group} and its offsets?`, options.yes === true)
-    await withController(options, (controller) => callKafka(controller, 'deleteGroup', parseGroupName(text)))
+    await withController(options, (controller) => controller.deleteKafkaGroup(parseGroupName(text)))
     return terminal.result(options, { group, kafka: true, deleted: true }, `Deleted the Kafka group ${group}`)
   }
   const { scope, name } = parseName(text)

@@ -1,25 +1,7 @@
 /** What `millrace group` and `millrace stream` show of Kafka's groups and topics. */
-import type { ControllerService } from '../../protocol/controller/service.ts'
-import {
-  type CommandCalls,
-  type GroupInfo,
-  type GroupName,
-  KAFKA_CALL,
-  type TopicInfo,
-} from '../../protocol/kafka/service.ts'
+import type { GroupInfo, GroupName, TopicInfo } from '../../protocol/kafka/service.ts'
 import { DEFAULT_SCOPE } from '../names.ts'
 import { showCount, showNumber, showTable } from '../show.ts'
-
-/** Resolves with undefined if the server is Pravega's. */
-export async function callKafka<N extends keyof CommandCalls>(
-  controller: ControllerService,
-  name: N,
-  request: Parameters<CommandCalls[N]>[0],
-): Promise<Awaited<ReturnType<CommandCalls[N]>> | undefined> {
-  const metadata = { [KAFKA_CALL]: Buffer.from(JSON.stringify({ name, request })).toString('base64url') }
-  const { kafka } = await controller.getControllerServerList({}, { metadata })
-  return (JSON.parse(kafka || '{}') as { result?: Awaited<ReturnType<CommandCalls[N]>> }).result
-}
 
 /** A group's id may have any character, so only the first slash ends the scope. */
 export function parseGroupName(text: string): GroupName {

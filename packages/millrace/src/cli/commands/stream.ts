@@ -9,8 +9,8 @@ import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
 import { showEpochs } from './epochs.ts'
-import { CommandError, Exit } from '../exit.ts'
-import { callKafka, showTopic } from './kafka.ts'
+import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
+import { showTopic } from './kafka.ts'
 import { noScope, scopesOf } from './listing.ts'
 import { parseName, parseNewName } from '../names.ts'
 import {
@@ -204,12 +204,12 @@ async function describe(terminal: Terminal, text: string, options: DescribeOptio
   const { epoch: current } = info.topology
   const { epochs, topic } = await withController(options, async (controller) => ({
     epochs: count === undefined ? undefined : await lastEpochs(controller, name, { current, count }),
-    topic: await callKafka(controller, 'topicOfStream', { scope: name.scope, stream: name.name }).catch(
-      (error: Error) => {
-        terminal.note(`Cannot show the partitions of ${stream}: ${error.message}`)
-        return undefined
-      },
-    ),
+    topic: await controller
+      .getTopicOfStream({ scope: name.scope, stream: name.name })
+      .then(({ topic }) => topic, unlessUnimplemented)
+      .catch(
+        (error: Error) => void terminal.note(`Cannot show the partitions of ${stream}: ${error.message}`),
+      ),
   }))
   const parts = [showInfo(info), topic && showTopic(topic), epochs && showEpochs(epochs)]
   await terminal.result(

@@ -237,6 +237,13 @@ export const CALL_RIGHTS: CallRights = {
   deleteMirror: administration,
   // The handler leaves out the streams that the caller may not see.
   listMirrors: authenticated,
+  // See `NodeService`. Anybody may learn that a server is not a cluster.
+  describeCluster: 'anybody',
+  getActivity: authenticated,
+  getTopicOfStream: authenticated,
+  listKafkaGroups: authenticated,
+  describeKafkaGroup: authenticated,
+  deleteKafkaGroup: authenticated,
 }
 
 function mirrored({ scope, stream: name }: RequestOf<'deleteMirror'>): string | undefined {

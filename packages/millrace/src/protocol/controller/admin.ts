@@ -2,7 +2,10 @@
  * The controller's calls that Pravega does not have. Over gRPC they form a second service, whose messages are plain
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
+import type { Activity, ActivityQuery } from '../activity.ts'
 import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
+import type { ClusterStatus } from '../cluster-status.ts'
+import type { GroupInfo, GroupName, TopicInfo } from '../kafka/service.ts'
 import type { MirrorRpcName, MirrorService } from '../mirrors.ts'
 import type { StreamName } from '../names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest } from '../sets.ts'
@@ -13,8 +16,20 @@ import type { RegistryRpcName, RegistryService } from './registry.ts'
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
 export type NameKind = 'stream' | 'alias' | 'set'
 
+/** Any node answers these itself, also while the cluster has no controller. Their handlers check rights and audit. */
 /* biome-ignore format: one line an RPC */
-export interface AdminService extends RegistryService, MirrorService {
+export interface NodeService {
+  /** A single server has no `status`. */
+  describeCluster(request: object, call?: CallContext): Promise<{ readonly status?: ClusterStatus }>
+  getActivity(request: ActivityQuery, call?: CallContext): Promise<Activity>
+  getTopicOfStream(request: StreamName, call?: CallContext): Promise<{ readonly topic?: TopicInfo | undefined }>
+  listKafkaGroups(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly ids: readonly string[] }>
+  describeKafkaGroup(request: GroupName, call?: CallContext): Promise<{ readonly info?: GroupInfo | undefined }>
+  deleteKafkaGroup(request: GroupName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
+}
+
+/* biome-ignore format: one line an RPC */
+export interface AdminService extends RegistryService, MirrorService, NodeService {
   describeName(request: StreamName, call?: CallContext): Promise<{ readonly kind: NameKind }>
   pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
@@ -86,6 +101,12 @@ export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
   mayGroupRead: { names: ['scope', 'readerGroup', 'stream'] },
   updateScope: { names: ['scope'], changes: true },
   getScopeUsage: { names: ['scope'] },
+  describeCluster: { names: [] },
+  getActivity: { names: [] },
+  getTopicOfStream: { names: ['scope', 'stream'] },
+  listKafkaGroups: { names: ['scope'] },
+  describeKafkaGroup: { names: ['scope', 'group'] },
+  deleteKafkaGroup: { names: ['scope', 'group'] },
   ...REGISTRY_CALLS,
   ...MIRROR_CALLS,
 }

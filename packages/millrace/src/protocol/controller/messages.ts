@@ -86,12 +86,6 @@ export type ServerRequest = Readonly<Record<string, never>>
 
 export interface ServerResponse {
   readonly nodeURI: readonly NodeUri[]
-  /** See `CLUSTER_STATUS`. */
-  readonly clusterStatus?: string
-  /** See `KAFKA_CALL`. */
-  readonly kafka?: string
-  /** See `ACTIVITY_CALL`. */
-  readonly activity?: string
 }
 
 // Streams

@@ -260,7 +260,7 @@ export function serviceOf(
 
 /** Calls the RPC with this name. */
 export function callByName(
-  service: ControllerService,
+  service: Partial<ControllerService>,
   call: { rpc: RpcName; request: object; context: CallContext },
 ): Promise<object> {
   const method = service[call.rpc] as unknown as (request: object, context: CallContext) => Promise<object>

@@ -4,12 +4,6 @@ import type { KafkaRecord } from './batch.ts'
 
 export type { GroupInfo, GroupOffset, PartitionOffsets, TopicInfo } from '../resource-views.ts'
 
-/**
- * Metadata key: `getControllerServerList` also makes a call of `CommandCalls`, and returns `{ result }` as JSON in `kafka`. The value
- * is `{ name, request }` as JSON in base64url.
- */
-export const KAFKA_CALL = 'millrace-kafka-call'
-
 export interface TopicName {
   readonly scope: string
   readonly topic: string
@@ -38,8 +32,8 @@ export interface GroupName {
   readonly group: string
 }
 
-/** The calls whose requests and results are JSON. */
-export interface CommandCalls {
+/** Acts with the rights of one caller, on any node. The calls reject with `MillraceError` or `ControllerError`. */
+export interface TopicService {
   /** Undefined if the stream is not used as a topic. Unlike `describeTopic`, it never makes it one. */
   topicOfStream(name: { scope: string; stream: string }): Promise<TopicInfo | undefined>
   /** The sorted ids of the groups that the caller may see. */
@@ -48,10 +42,6 @@ export interface CommandCalls {
   describeGroup(name: GroupName): Promise<GroupInfo | undefined>
   /** False if there is no such group. A group with members is refused. */
   deleteGroup(name: GroupName): Promise<boolean>
-}
-
-/** Acts with the rights of one caller, on any node. The calls reject with `MillraceError` or `ControllerError`. */
-export interface TopicService extends CommandCalls {
   describeTopic(name: TopicName): Promise<TopicInfo>
   /**
    * Moves a group in all partitions of `topic`, or else of the topics for which it has offsets. Undefined if there is no

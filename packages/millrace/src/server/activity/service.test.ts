@@ -2,12 +2,7 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import { newGroupConfig, toMessage } from '../../client/group/state/configuration.ts'
 import { createStore, type Store } from '../../client/store.ts'
-import {
-  type Activity,
-  ACTIVITY_CALL,
-  type ActivityQuery,
-  encodeActivityQuery,
-} from '../../protocol/activity.ts'
+import type { Activity, ActivityQuery } from '../../protocol/activity.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
@@ -27,10 +22,7 @@ function withSite(scenario: (site: Site) => Promise<void>): () => Promise<void> 
       const server = await startServer({ host: world.node('server').host, data: 'data', containers: 2 })
       const controller = server.connectController()
       const store = createStore({ host: server.host, controller })
-      const ask = async (query: ActivityQuery = {}): Promise<Activity> => {
-        const metadata = { [ACTIVITY_CALL]: encodeActivityQuery(query) }
-        return JSON.parse((await controller.getControllerServerList({}, { metadata })).activity!) as Activity
-      }
+      const ask = (query: ActivityQuery = {}): Promise<Activity> => controller.getActivity(query)
       await scenario({ world, server, store, ask })
       await store.close()
       await server.close()

@@ -1,7 +1,7 @@
 /** `millrace cluster status`. */
 import { Command } from 'commander'
-import { CLUSTER_STATUS, type ClusterStatus, type NodeStatus } from '../../../protocol/cluster-status.ts'
-import { CommandError, Exit } from '../../exit.ts'
+import type { ClusterStatus, NodeStatus } from '../../../protocol/cluster-status.ts'
+import { CommandError, Exit, unlessUnimplemented } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'
 import { showBytes, showCount, showNumber, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
@@ -21,14 +21,13 @@ export function statusCommand(terminal: Terminal): Command {
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
     .action(async (options: ServerOption & { readonly nodes?: number; readonly json?: true }) => {
-      const { clusterStatus = '' } = await withController(options, (controller) =>
-        controller.getControllerServerList({}, { metadata: { [CLUSTER_STATUS]: 'true' } }),
+      let status = await withController(options, (controller) =>
+        controller.describeCluster({}).then((found) => found.status, unlessUnimplemented),
       )
-      if (clusterStatus === '') {
+      if (status === undefined) {
         const text = `${options.data ?? options.server} is a single server, not a Millrace cluster.`
         return terminal.result(options, { isCluster: false }, text)
       }
-      let status = JSON.parse(clusterStatus) as ClusterStatus
       const active = status.nodes.filter(({ state }) => state === 'active').length
       if (active < (options.nodes ?? 0))
         status = {

@@ -2,14 +2,7 @@
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
 import { anyOf, pause } from '../../../base/waiting.ts'
-import {
-  ACTIVITY_CALL,
-  type Activity,
-  type ActivityQuery,
-  encodeActivityQuery,
-  GROUP_SORTS,
-  STREAM_SORTS,
-} from '../../../protocol/activity.ts'
+import { type Activity, type ActivityQuery, GROUP_SORTS, STREAM_SORTS } from '../../../protocol/activity.ts'
 import { ControllerError, type ControllerService } from '../../../protocol/controller/service.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'
@@ -148,16 +141,12 @@ async function ask(
   stop?: AbortSignal,
 ): Promise<Activity> {
   const timeout = AbortSignal.timeout(ANSWER_MS_MAX)
-  const context = { metadata: { [ACTIVITY_CALL]: encodeActivityQuery(query) }, signal: anyOf(stop, timeout) }
-  const { activity = '' } = await controller.getControllerServerList({}, context).catch((error: unknown) => {
-    throw timeout.aborted
-      ? new ControllerError('unavailable', `No answer in ${ANSWER_MS_MAX / 1000} s`)
-      : error
-  })
-  if (activity === '')
+  return controller.getActivity(query, { signal: anyOf(stop, timeout) }).catch((error: unknown) => {
+    if (timeout.aborted) throw new ControllerError('unavailable', `No answer in ${ANSWER_MS_MAX / 1000} s`)
+    if (codeOf(error) !== 'unimplemented') throw error
     throw new CommandError(
       Exit.failed,
       'This server does not report its activity. It is Pravega, or an older Millrace.',
     )
-  return JSON.parse(activity) as Activity
+  })
 }

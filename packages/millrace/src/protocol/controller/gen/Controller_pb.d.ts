@@ -304,27 +304,6 @@ export declare type ServerResponse = Message<"io.pravega.controller.stream.api.g
    * @generated from field: repeated io.pravega.controller.stream.api.grpc.v1.NodeUri nodeURI = 1;
    */
   nodeURI: NodeUri[];
-
-  /**
-   * Millrace only: the state of a cluster as JSON, if the call's metadata asks for it.
-   *
-   * @generated from field: string clusterStatus = 1000;
-   */
-  clusterStatus: string;
-
-  /**
-   * Millrace only: the result of a call about Kafka's topics or groups as JSON, if the call's metadata has one.
-   *
-   * @generated from field: string kafka = 1001;
-   */
-  kafka: string;
-
-  /**
-   * Millrace only: rates, lags and problems as JSON, if the call's metadata has a query for them.
-   *
-   * @generated from field: string activity = 1002;
-   */
-  activity: string;
 };
 
 /**

@@ -1,0 +1,69 @@
+/** Answers the calls of `NodeService` on the controller's port. */
+import { isMillraceError } from '../client/errors.ts'
+import type { ClusterNode } from '../cluster/node.ts'
+import type { Caller } from '../frontends/backend.ts'
+import { EVERYTHING } from '../protocol/access/resources.ts'
+import {
+  type Activity,
+  type ActivityQuery,
+  GROUP_SORTS,
+  ROWS_MAX,
+  STREAM_SORTS,
+} from '../protocol/activity.ts'
+import { type CallContext, ControllerError, type ControllerService } from '../protocol/controller/service.ts'
+import type { TopicService } from '../protocol/kafka/service.ts'
+import type { AccessControl } from './access-control.ts'
+
+interface Parts {
+  readonly node: ClusterNode | undefined
+  activityFor(query: ActivityQuery, caller: Caller, guard?: AccessControl): Promise<Activity>
+  topicsOf(caller: Caller, guard?: AccessControl): Promise<TopicService>
+}
+
+/** Without `guard`, callers have all rights. */
+export function withNodeCalls(
+  service: ControllerService,
+  parts: Parts,
+  guard?: AccessControl,
+): ControllerService {
+  const kafka = async <T>(
+    call: CallContext | undefined,
+    work: (topics: TopicService) => Promise<T>,
+  ): Promise<T> =>
+    work(await parts.topicsOf(callerOf(call), guard)).catch((error: unknown) => {
+      // With `unavailable`, the command would report that the server is down.
+      throw isMillraceError(error) ? new ControllerError('failed-precondition', error.message) : error
+    })
+  return {
+    ...service,
+    async describeCluster(_request, call) {
+      if (parts.node === undefined) return {}
+      // The status names hosts and storage, so it needs the same right as the metrics.
+      guard?.authorize(callerOf(call), 'cluster status', { resource: EVERYTHING, permission: 'read' })
+      return { status: await parts.node.status() }
+    },
+    getActivity: async (query, call) => parts.activityFor(checked({ ...query }), callerOf(call), guard),
+    getTopicOfStream: async (name, call) => ({ topic: await kafka(call, (one) => one.topicOfStream(name)) }),
+    listKafkaGroups: async (scope, call) => ({ ids: await kafka(call, (one) => one.listGroups(scope)) }),
+    describeKafkaGroup: async (name, call) => ({ info: await kafka(call, (one) => one.describeGroup(name)) }),
+    deleteKafkaGroup: async (name, call) => ({
+      wasDeleted: await kafka(call, (one) => one.deleteGroup(name)),
+    }),
+  }
+}
+
+function callerOf({ identity, authorization, peer, remoteAddress }: CallContext = {}): Caller {
+  return { identity, authorization, peer, remoteAddress }
+}
+
+function checked(query: ActivityQuery): ActivityQuery {
+  const { filter = '', scope = '', stream = '', group = '', sort = 'name', groupSort = 'name' } = query
+  const { limit = 0, offset = 0, since = 0 } = query
+  const isValid =
+    [filter, scope, stream, group].every((one) => typeof one === 'string') &&
+    [limit, offset, since].every((one) => Number.isFinite(one) && one >= 0) &&
+    STREAM_SORTS.includes(sort) &&
+    GROUP_SORTS.includes(groupSort)
+  if (isValid && limit <= ROWS_MAX) return query
+  throw new ControllerError('invalid-argument', `The request is not a valid query of up to ${ROWS_MAX} rows`)
+}
