@@ -22,6 +22,9 @@ export function response(description: string, schema: Schema, type = 'applicatio
 }
 
 export const TEXT: Schema = { type: 'string' }
+export const BOOLEAN: Schema = { type: 'boolean' }
+export const INTEGER: Schema = { type: 'integer' }
+export const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
 
 /** A keyword of ours beside `pattern`. An error message says these words instead of the regular expression. */
 export const EXPECTED = 'x-expected'

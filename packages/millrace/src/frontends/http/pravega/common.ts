@@ -5,9 +5,6 @@ import type { ControllerService } from '../../../protocol/controller/service.ts'
 import { object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 
-export { TEXT } from '../openapi.ts'
-export const INTEGER: Schema = { type: 'integer' }
-
 export const SCOPE_PATH = '/v1/scopes/:scopeName'
 export const STREAM_PATH: string = `${SCOPE_PATH}/streams/:streamName`
 
@@ -23,10 +20,6 @@ export interface OfStream {
 export const PATH_NAME: Schema = { type: 'string', minLength: 1 }
 export const IN_SCOPE: Schema = object({ scopeName: PATH_NAME })
 export const OF_STREAM: Schema = object({ scopeName: PATH_NAME, streamName: PATH_NAME })
-
-export function list(items: Schema): Schema {
-  return { type: 'array', items }
-}
 
 /** An object in a request. As in Pravega, unknown properties are ignored, and an optional one may be null. */
 export function input(

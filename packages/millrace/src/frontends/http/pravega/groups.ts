@@ -8,18 +8,8 @@ import { DeleteReaderGroupStatus } from '../../../protocol/controller/messages.t
 import { anyNameProblem, groupOfStream, scopedName } from '../../../protocol/names.ts'
 import { showUuid } from '../../../protocol/uuid.ts'
 import { signalOf } from '../context.ts'
-import { object, response } from '../openapi.ts'
-import {
-  IN_SCOPE,
-  type InScope,
-  list,
-  noContent,
-  operation,
-  PATH_NAME,
-  SCOPE_PATH,
-  streamNames,
-  TEXT,
-} from './common.ts'
+import { arrayOf, object, response, TEXT } from '../openapi.ts'
+import { IN_SCOPE, type InScope, noContent, operation, PATH_NAME, SCOPE_PATH, streamNames } from './common.ts'
 
 interface OfGroup {
   readonly Params: { readonly scopeName: string; readonly readerGroupName: string }
@@ -27,12 +17,12 @@ interface OfGroup {
 
 const GROUP_PATH = `${SCOPE_PATH}/readergroups/:readerGroupName`
 const OF_GROUP = object({ scopeName: PATH_NAME, readerGroupName: PATH_NAME })
-const GROUPS = object({ readerGroups: list(object({ readerGroupName: TEXT })) }, ['readerGroups'])
+const GROUPS = object({ readerGroups: arrayOf(object({ readerGroupName: TEXT })) }, ['readerGroups'])
 const GROUP = object({
   scopeName: TEXT,
   readerGroupName: TEXT,
-  streamList: list(TEXT),
-  onlineReaderIds: list(TEXT),
+  streamList: arrayOf(TEXT),
+  onlineReaderIds: arrayOf(TEXT),
 })
 
 export function groupRoutes(app: FastifyInstance): void {

@@ -2,9 +2,9 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { EVERYTHING } from '../../../protocol/access/resources.ts'
 import type { RouteContext } from '../context.ts'
-import { object, response, type Schema } from '../openapi.ts'
+import { BOOLEAN, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import { noContent, operation, PATH_NAME, TEXT } from './common.ts'
+import { noContent, operation, PATH_NAME } from './common.ts'
 
 /** The services of a standalone Pravega. Here they are one process, so they share its status. */
 const CONTRIBUTORS: readonly string[] = [
@@ -15,7 +15,6 @@ const CONTRIBUTORS: readonly string[] = [
   'watermarkingService',
 ]
 
-const BOOLEAN = { type: 'boolean' }
 const STATUS = { type: 'string', enum: ['UP', 'DOWN'] }
 const FIELDS = { name: TEXT, status: STATUS, readiness: BOOLEAN, liveness: BOOLEAN, details: object({}) }
 const HEALTH = object({

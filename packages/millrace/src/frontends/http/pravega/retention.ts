@@ -2,9 +2,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { NO_MAXIMUM, type Retention, retentionOf } from '../../../client/metadata/policy.ts'
 import { type RetentionPolicy, RetentionType } from '../../../protocol/controller/messages.ts'
-import { object, type Schema } from '../openapi.ts'
+import { INTEGER, object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import { INTEGER, input } from './common.ts'
+import { input } from './common.ts'
 
 /** `value` counts days or MiB. For a time, 0 means that `timeBasedRetention` counts instead. The maximum is alike. */
 export interface RetentionConfig {

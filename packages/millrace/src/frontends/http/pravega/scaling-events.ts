@@ -7,9 +7,9 @@ import { type ControllerService, OR_FIRST_KNOWN } from '../../../protocol/contro
 import { byKey, eachOverlap } from '../../../protocol/key-range.ts'
 import { splitSegmentId, type StreamName } from '../../../protocol/names.ts'
 import { signalOf } from '../context.ts'
-import { object, response } from '../openapi.ts'
+import { arrayOf, INTEGER, object, response } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import { INTEGER, list, OF_STREAM, type OfStream, operation, STREAM_PATH } from './common.ts'
+import { OF_STREAM, type OfStream, operation, STREAM_PATH } from './common.ts'
 
 /** Each event lists all of its segments. This many make a response of about 10 MB. */
 const LISTED_SEGMENTS_MAX = 100_000
@@ -18,7 +18,7 @@ const TIME = { type: 'integer', minimum: 0, description: 'Unix time in milliseco
 const KEY = { type: 'number', minimum: 0, maximum: 1 }
 const EVENT = object({
   timestamp: TIME,
-  segments: list(object({ number: INTEGER, epoch: INTEGER, start: TIME, keyStart: KEY, keyEnd: KEY })),
+  segments: arrayOf(object({ number: INTEGER, epoch: INTEGER, start: TIME, keyStart: KEY, keyEnd: KEY })),
   splits: INTEGER,
   merges: INTEGER,
 })
@@ -42,7 +42,7 @@ export function scalingEventRoutes(app: FastifyInstance): void {
       params: OF_STREAM,
       querystring: { type: 'object', properties: { from: TIME, to: TIME }, required: ['from', 'to'] },
       response: {
-        200: response('The segments at `from`, then those after each change up to `to`', list(EVENT)),
+        200: response('The segments at `from`, then those after each change up to `to`', arrayOf(EVENT)),
       },
     }),
     async ({ session, params: { scopeName: scope, streamName: stream }, query }, reply) => {

@@ -4,19 +4,17 @@ import { toArray } from '../../../base/queues.ts'
 import { scopePages } from '../../../protocol/controller/listing.ts'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
 import { signalOf } from '../context.ts'
-import { object, response, SCOPE } from '../openapi.ts'
+import { arrayOf, object, response, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
   controllerFailed,
   IN_SCOPE,
   type InScope,
   input,
-  list,
   noContent,
   operation,
   SCOPE_PATH,
   scopeNotFound,
-  TEXT,
 } from './common.ts'
 
 const SCOPE_PROPERTY = object({ scopeName: TEXT })
@@ -28,7 +26,7 @@ export function scopeRoutes(app: FastifyInstance): void {
       response: {
         200: response(
           '`scopes` is absent if there are none',
-          object({ scopes: list(SCOPE_PROPERTY) }, ['scopes']),
+          object({ scopes: arrayOf(SCOPE_PROPERTY) }, ['scopes']),
         ),
       },
     }),

@@ -19,15 +19,13 @@ import { INT32_MAX, SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import { isInternalName, scopedName } from '../../../protocol/names.ts'
 import { STATE_TAG } from '../../../protocol/state-changes.ts'
 import { signalOf } from '../context.ts'
-import { NAME, object, response, type Schema } from '../openapi.ts'
+import { arrayOf, INTEGER, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
   controllerFailed,
   IN_SCOPE,
-  INTEGER,
   type InScope,
   input,
-  list,
   noContent,
   OF_STREAM,
   type OfStream,
@@ -36,7 +34,6 @@ import {
   STREAM_PATH,
   scopeNotFound,
   streamNames,
-  TEXT,
 } from './common.ts'
 import {
   isUnchanged,
@@ -80,7 +77,7 @@ function settingsInput(required: Readonly<Record<string, Schema>> = {}): Schema 
     { ...required, scalingPolicy: SCALING_INPUT },
     {
       retentionPolicy: RETENTION_INPUT,
-      streamTags: { ...list({ type: 'string', maxLength: 256 }), maxItems: 128 },
+      streamTags: { ...arrayOf({ type: 'string', maxLength: 256 }), maxItems: 128 },
       timestampAggregationTimeout: {
         ...LONG,
         description: 'How long watermarks wait for a silent writer, in ms',
@@ -99,7 +96,7 @@ const STREAM_PROPERTY = object(
       ['targetRate', 'scaleFactor'],
     ),
     retentionPolicy: RETENTION,
-    tags: list(TEXT),
+    tags: arrayOf(TEXT),
     timestampAggregationTimeout: INTEGER,
     rolloverSizeBytes: INTEGER,
   },
@@ -121,7 +118,7 @@ export function streamRoutes(app: FastifyInstance): void {
           filter_value: { ...TEXT, description: 'The tag' },
         },
       },
-      response: { 200: response('The streams', object({ streams: list(STREAM_PROPERTY) })) },
+      response: { 200: response('The streams', object({ streams: arrayOf(STREAM_PROPERTY) })) },
     }),
     async ({ session: { controller }, params: { scopeName: scope }, query }, reply) => {
       const signal = signalOf(reply)

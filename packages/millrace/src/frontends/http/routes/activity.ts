@@ -2,11 +2,10 @@
 import type { FastifyInstance } from 'fastify'
 import { type ActivityQuery, GROUP_SORTS, ROWS_MAX, STREAM_SORTS } from '../../../protocol/activity.ts'
 import type { RouteContext } from '../context.ts'
-import { object, response, type Schema, TEXT } from '../openapi.ts'
+import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 
 const NUMBER: Schema = { type: 'number' }
 const OR_NULL: Schema = { type: ['number', 'null'] }
-const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
 const pageOf = (item: Schema): Schema => object({ total: NUMBER, items: arrayOf(item) })
 const numbers = (...names: string[]): Record<string, Schema> =>
   Object.fromEntries(names.map((name) => [name, NUMBER]))

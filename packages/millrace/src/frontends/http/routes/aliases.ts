@@ -2,21 +2,9 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Alias, AliasOptions } from '../../../client/metadata/alias.ts'
 import { parseScopedName, scopedName } from '../../../protocol/names.ts'
-import { object, response } from '../openapi.ts'
+import { arrayOf, BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import {
-  arrayOf,
-  BOOLEAN,
-  LISTING,
-  type Listing,
-  ok,
-  optional,
-  page,
-  pageOf,
-  type Params,
-  routesOf,
-  TEXT,
-} from './resources.ts'
+import { LISTING, type Listing, ok, optional, page, pageOf, type Params, routesOf } from './resources.ts'
 
 const INFO = object({
   name: TEXT,

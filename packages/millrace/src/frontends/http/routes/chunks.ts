@@ -6,20 +6,9 @@ import { streamResource } from '../../../protocol/access/resources.ts'
 import type { ArchivedChunk } from '../../../protocol/archived-chunk.ts'
 import { showSegmentId } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
-import { object } from '../openapi.ts'
+import { BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import {
-  BOOLEAN,
-  COUNT,
-  optional,
-  page,
-  pageOf,
-  type Paging,
-  paging,
-  routesOf,
-  TEXT,
-  TIME,
-} from './resources.ts'
+import { COUNT, optional, page, pageOf, type Paging, paging, routesOf, TIME } from './resources.ts'
 
 const TTL_MS = 15 * 60_000
 /** A signed URL cannot be revoked. */

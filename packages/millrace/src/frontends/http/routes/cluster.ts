@@ -2,11 +2,7 @@
 import type { FastifyInstance } from 'fastify'
 import { EVERYTHING } from '../../../protocol/access/resources.ts'
 import type { RouteContext } from '../context.ts'
-import { object, response, type Schema, TEXT } from '../openapi.ts'
-
-const INTEGER: Schema = { type: 'integer' }
-const BOOLEAN: Schema = { type: 'boolean' }
-const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
+import { arrayOf, BOOLEAN, INTEGER, object, response, TEXT } from '../openapi.ts'
 
 const HEALTH = object({
   bytesPerSecond: { ...INTEGER, description: 'Written to the journal, over the last ten seconds' },

@@ -19,10 +19,10 @@ import {
 import { EVENT_BYTES_MAX_QUERY, EVENT_STREAM, EventText, type Range, Sender } from '../event-text.ts'
 import { Feeds } from '../feeds.ts'
 import { lastEvents } from '../last-events.ts'
-import { object, STREAM_PARAMS, type StreamParams } from '../openapi.ts'
+import { BOOLEAN, object, STREAM_PARAMS, type StreamParams, TEXT } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
-import { asJson, BOOLEAN, COUNT, optional, requireRead, routesOf, streamOf, TEXT, TIME } from './resources.ts'
+import { asJson, COUNT, optional, requireRead, routesOf, streamOf, TIME } from './resources.ts'
 
 const URL = '/api/streams/:scope/:stream/events'
 const POINTER = /^(.+)\/([^/]+):(\d{1,15})-(\d{1,10})$/

@@ -13,16 +13,14 @@ import type { TruncatePreview } from '../../../protocol/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { contentOf, EVENT_CONTENT } from '../event-bodies.ts'
 import { EVENT_STREAM, streamMember } from '../event-text.ts'
-import { NAME, object } from '../openapi.ts'
+import { arrayOf, BOOLEAN, NAME, object, TEXT } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
 import { type Poll, PolledReader, staleReceipt } from './group-reader.ts'
 import {
   addNameList,
   type AddRoute,
-  arrayOf,
   asJson,
-  BOOLEAN,
   COUNT,
   createdOrNot,
   DRY_RUN,
@@ -35,7 +33,6 @@ import {
   requireRead,
   routesOf,
   streamOf,
-  TEXT,
   TIME,
 } from './resources.ts'
 

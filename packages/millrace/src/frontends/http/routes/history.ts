@@ -11,9 +11,9 @@ import type {
   StreamHistory,
 } from '../../../protocol/stream-history.ts'
 import { type RouteContext, signalOf } from '../context.ts'
-import { object } from '../openapi.ts'
+import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import { arrayOf, BOOLEAN, COUNT, ok, optional, RANGE, routesOf, TEXT, TIME } from './resources.ts'
+import { COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
 
 /** Buckets are widened until all segments together have about this many. */
 const BUCKETS_MAX = 20_000

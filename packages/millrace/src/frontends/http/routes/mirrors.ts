@@ -3,19 +3,9 @@ import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Mirror, MirrorOptions } from '../../../client/metadata/mirror.ts'
 import type { SiteSettings } from '../../../protocol/mirrors.ts'
 import { scopedName } from '../../../protocol/names.ts'
-import { object, response, type Schema, SCOPE } from '../openapi.ts'
+import { arrayOf, BOOLEAN, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import {
-  arrayOf,
-  BOOLEAN,
-  COUNT,
-  createdOrNot,
-  ok,
-  optional,
-  type Params,
-  routesOf,
-  TEXT,
-} from './resources.ts'
+import { COUNT, createdOrNot, ok, optional, type Params, routesOf } from './resources.ts'
 
 const MS = { type: 'number', minimum: 0 }
 const SITE = object(

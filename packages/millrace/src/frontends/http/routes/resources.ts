@@ -14,11 +14,9 @@ import {
   type StreamName,
 } from '../../../protocol/names.ts'
 import type { Backend } from '../../backend.ts'
-import { EXPECTED, NAME, object, response, SCOPE, type Schema, TEXT } from '../openapi.ts'
+import { arrayOf, BOOLEAN, EXPECTED, NAME, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 
-export { TEXT }
-export const BOOLEAN: Schema = { type: 'boolean' }
 export const COUNT: Schema = { type: 'integer', minimum: 0 }
 export const TIME: Schema = { type: 'string', format: 'date-time' }
 const BOUND = { type: 'number', minimum: 0, maximum: 1 }
@@ -26,7 +24,6 @@ export const RANGE: Schema = object({ low: BOUND, high: BOUND })
 
 type Properties = Readonly<Record<string, Schema>>
 
-export const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
 export const optional = (properties: Properties): Schema => object(properties, Object.keys(properties))
 
 export const DRY_RUN: Schema = optional({

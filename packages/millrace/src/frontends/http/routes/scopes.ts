@@ -3,11 +3,9 @@ import type { FastifyInstance } from 'fastify'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
 import type { ScopeUpdate } from '../../../protocol/tenants.ts'
 import { signalOf } from '../context.ts'
-import { object, type Schema, SCOPE } from '../openapi.ts'
+import { arrayOf, BOOLEAN, object, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
-  arrayOf,
-  BOOLEAN,
   COUNT,
   createdOrNot,
   namesOf,
@@ -19,7 +17,6 @@ import {
   paging,
   routesOf,
   scopesAfter,
-  TEXT,
 } from './resources.ts'
 
 const quotaOf = (amount: Schema): Schema =>

@@ -4,19 +4,8 @@ import type { StreamSet } from '../../../client/set/set.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import type { SetSettings, SetUpdate } from '../../../protocol/sets.ts'
 import { signalOf } from '../context.ts'
-import { NAME, object, response, type Schema } from '../openapi.ts'
-import {
-  addNameList,
-  arrayOf,
-  BOOLEAN,
-  COUNT,
-  DRY_RUN,
-  ok,
-  optional,
-  type Params,
-  routesOf,
-  TEXT,
-} from './resources.ts'
+import { arrayOf, BOOLEAN, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
+import { addNameList, COUNT, DRY_RUN, ok, optional, type Params, routesOf } from './resources.ts'
 
 const POSITIVE = { type: 'integer', minimum: 1 }
 const SETTINGS: Readonly<Record<keyof SetSettings, Schema>> = {

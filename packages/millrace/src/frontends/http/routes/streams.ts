@@ -10,13 +10,11 @@ import { streamResource } from '../../../protocol/access/resources.ts'
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import type { TruncatePreview } from '../../../protocol/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
-import { object, response, type Schema } from '../openapi.ts'
+import { arrayOf, BOOLEAN, object, response, type Schema, TEXT } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
 import { groupsLosing } from './groups.ts'
 import { MIRROR_STATUS } from './mirrors.ts'
 import {
-  arrayOf,
-  BOOLEAN,
   COUNT,
   createdOrNot,
   DRY_RUN,
@@ -32,7 +30,6 @@ import {
   RANGE,
   routesOf,
   streamOf,
-  TEXT,
   TIME,
 } from './resources.ts'
 

@@ -7,12 +7,11 @@ import { scopedName } from '../../../protocol/names.ts'
 import { parseJson, readBody } from '../bodies.ts'
 import { signalOf } from '../context.ts'
 import { contentOf, ENCODING } from '../event-bodies.ts'
-import { object, response } from '../openapi.ts'
+import { BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
   addNameList,
   asJson,
-  BOOLEAN,
   ok,
   optional,
   page,
@@ -21,7 +20,6 @@ import {
   paging,
   type Params,
   routesOf,
-  TEXT,
 } from './resources.ts'
 
 const ENTRY = object(

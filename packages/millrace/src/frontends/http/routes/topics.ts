@@ -9,13 +9,11 @@ import { parseJson, readBody } from '../bodies.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import { EVENT_BYTES_MAX_QUERY } from '../event-text.ts'
-import { EXPECTED, object, type Schema } from '../openapi.ts'
+import { arrayOf, BOOLEAN, EXPECTED, object, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
   type AddRoute,
-  arrayOf,
   asJson,
-  BOOLEAN,
   COUNT,
   DRY_RUN,
   ok,
@@ -26,7 +24,6 @@ import {
   paging,
   RESET_PREVIEW,
   routesOf,
-  TEXT,
 } from './resources.ts'
 
 const BODY_BYTES_MAX = 16 * 1024 * 1024

@@ -19,9 +19,9 @@ import { UNFINISHED } from '../../../protocol/controller/service.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { acceptEvents, eventsOf, optionsFor, WRITE_SCHEMA } from '../event-bodies.ts'
-import { object, response, type Schema } from '../openapi.ts'
+import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import { arrayOf, COUNT, ok, optional, type Params, routesOf, streamOf, TEXT } from './resources.ts'
+import { COUNT, ok, optional, type Params, routesOf, streamOf } from './resources.ts'
 
 const PATH = '/api/streams/:scope/:stream/transactions'
 const LEASE = optional({
