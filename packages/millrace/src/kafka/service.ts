@@ -22,7 +22,7 @@ import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'
 import { groupResource } from './groups/names.ts'
 import { limitsOf } from './partition/limits.ts'
-import { isGone, unknownTopic } from './site.ts'
+import { unknownTopic } from './site.ts'
 
 const CALLS_AT_ONCE = 32
 
@@ -300,16 +300,13 @@ class Service implements TopicService {
 
   async #create({ scope, topic: name }: TopicName): Promise<Topic> {
     const { backend, caller, settings } = this.#client
-    const { site, topics } = this.#broker
+    const { topics } = this.#broker
     if (!settings.createsTopics) throw unknownTopic(name)
     this.#require('writeRecords', 'update', scopeResource(scope))
-    const configs = settings.hasEvents ? {} : { 'millrace.events': 'false' }
-    const request = { scope, name, partitions: settings.partitions, configs }
-    const { topic } = await site.topics('create', request).catch(async (error: unknown) => {
-      if (!isGone(error)) throw error
-      await backend.controller.createScope({ scope }, caller)
-      return site.topics('create', request)
-    })
+    const topic = await topics.create(
+      { scope, name, partitions: settings.partitions, configs: {} },
+      this.#client,
+    )
     const resource = topicResource({ scope, topic: name })!
     if (topic !== undefined) backend.audit(caller, { call: 'createTopic', resource, outcome: 'done' })
     return (await topics.find(scope, name)) ?? Promise.reject(collision(name))

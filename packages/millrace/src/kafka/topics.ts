@@ -1,12 +1,19 @@
 /** A broker's view of topics. The controller has their records, and this keeps them briefly. */
 import { LruCache } from '../base/lru.ts'
+import type { Backend, Caller } from '../frontends/backend.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
-import type { Site } from './site.ts'
+import { isGone, type Site } from './site.ts'
 
 /** A change that was made through another node or protocol takes effect within this time. */
 export const FRESH_MS = 1000
 /** Counted in partitions. */
 const CACHED_MAX = 100_000
+
+interface Creator {
+  readonly backend: Pick<Backend, 'controller'>
+  readonly caller: Caller
+  readonly settings: { readonly hasEvents: boolean }
+}
 
 export class Topics {
   readonly #site: Site
@@ -63,6 +70,21 @@ export class Topics {
   async resolve(scope: string, name: string): Promise<void> {
     const known = this.#byName.get(`${scope}/${name}`)?.topic
     if (known === undefined || known.alias !== undefined) await this.find(scope, name)
+  }
+
+  /** Creates the scope too. Resolves with undefined if the stream exists. The caller has checked the rights and the request. */
+  async create(
+    asked: Pick<Topic, 'scope' | 'name' | 'configs'> & { readonly partitions: number },
+    { backend, caller, settings }: Creator,
+  ): Promise<Topic | undefined> {
+    const defaults = settings.hasEvents ? {} : { 'millrace.events': 'false' }
+    const request = { ...asked, configs: { ...defaults, ...asked.configs } }
+    const { topic } = await this.#site.topics('create', request).catch(async (error: unknown) => {
+      if (!isGone(error)) throw error
+      await backend.controller.createScope({ scope: asked.scope }, caller)
+      return this.#site.topics('create', request)
+    })
+    return topic && this.learn(topic)
   }
 
   /** Call with what the controller has returned for a change. */

@@ -4,7 +4,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { NO_UUID } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
-import { isGone, unknownTopic } from '../site.ts'
+import { unknownTopic } from '../site.ts'
 import { clusterOperations, topicOperations } from './admin/acls.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
@@ -75,27 +75,19 @@ export const METADATA_APIS: Handlers = {
   },
 }
 
-/** Creates the scope too. Resolves with undefined if the stream exists. The caller has checked the name and the configs. */
+/** See `Topics.create`. The caller has checked the name and the configs. */
 export async function createTopic(
   call: Call,
   { name, partitions, configs }: Pick<Topic, 'name' | 'configs'> & { readonly partitions: number },
 ): Promise<Topic | undefined> {
   const { broker, scope, session } = call
   call.require('update', scopeResource(scope), Code.TOPIC_AUTHORIZATION_FAILED)
-  const defaults = session.settings.hasEvents ? {} : { 'millrace.events': 'false' }
-  const request = { scope, name, partitions, configs: { ...defaults, ...configs } }
-  const inNewScope = async (error: unknown): Promise<{ topic: Topic | undefined }> => {
-    if (!isGone(error)) throw error
-    await session.backend.controller.createScope({ scope }, session.caller).catch((cause: unknown) => {
-      if (!(cause instanceof ControllerError) || cause.code !== 'permission-denied') throw cause
-      throw new KafkaError(Code.TOPIC_AUTHORIZATION_FAILED, `There is no scope ${scope}. ${cause.message}`)
-    })
-    return broker.site.topics('create', request)
-  }
-  const { topic } = await call.audited(call.topicResource(name), () =>
-    broker.site.topics('create', request).catch(inNewScope),
+  return call.audited(call.topicResource(name), () =>
+    broker.topics.create({ scope, name, partitions, configs }, session).catch((error: unknown) => {
+      if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
+      throw new KafkaError(Code.TOPIC_AUTHORIZATION_FAILED, `There is no scope ${scope}. ${error.message}`)
+    }),
   )
-  return topic && broker.topics.learn(topic)
 }
 
 export function collision(name: string): KafkaError {
