@@ -9,7 +9,6 @@ import {
   format,
   Loaded,
   navigate,
-  Opener,
   Page,
   Pager,
   Search,
@@ -19,7 +18,7 @@ import {
   useParam,
   useSettled,
 } from '../ui/index.ts'
-import { useNameForm, useUpdatableScopes } from './names/new-name.tsx'
+import { CreateButton, useNameForm } from './names/new-name.tsx'
 import { usePolicyForm } from './stream/policy.tsx'
 
 const LIMIT = 25
@@ -110,15 +109,7 @@ export function StreamsPage() {
   )
 }
 
-export function CreateStream() {
-  const scopes = useUpdatableScopes()
-  if (scopes === undefined) return null
-  return (
-    <Opener label="Create stream" kind="primary">
-      {(close) => <CreateDialog scopes={scopes} onClose={close} />}
-    </Opener>
-  )
-}
+export const CreateStream = () => <CreateButton label="Create stream" dialog={CreateDialog} />
 
 function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(): void }) {
   const { name, fields } = useNameForm(scopes)

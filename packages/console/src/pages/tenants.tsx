@@ -10,16 +10,14 @@ import {
   Badge,
   Card,
   type Column,
-  Cursor,
+  CursorTable,
   Empty,
   format,
-  Loaded,
   Notice,
   Opener,
   Page,
   RATES,
   SIZES,
-  Table,
   TIMES,
   useParam,
 } from '../ui/index.ts'
@@ -35,7 +33,7 @@ const SOFT_LIMITS: Readonly<Record<SoftLimit, (amount: number) => string>> = {
 /** Without `usage` while it loads, or if the user may not see it. */
 interface Row {
   readonly scope: string
-  readonly usage: ScopeUsage | undefined
+  readonly usage?: ScopeUsage
 }
 
 const column = (
@@ -97,7 +95,7 @@ const ACTIONS = column(
 )
 
 export function TenantsPage() {
-  const [after, setAfter] = useParam('after', '')
+  const [after] = useParam('after', '')
   const list = useGet<Listed<{ scope: string }>>(
     'scopes',
     { after, limit: LIMIT },
@@ -111,24 +109,19 @@ export function TenantsPage() {
       refetchInterval: 10_000,
     })),
   })
+  const rows = scopes.map((scope, nth) => ({ scope, usage: usages[nth]?.data }))
   const isAdministrator = useMay('*').update
   return (
     <Page title="Tenants">
       <Card>
-        <Loaded query={list}>
-          {({ next }) => (
-            <>
-              <Table
-                label="Tenants"
-                columns={isAdministrator ? [...COLUMNS, ACTIONS] : COLUMNS}
-                rows={scopes.map((scope, nth) => ({ scope, usage: usages[nth]?.data }))}
-                rowKey={({ scope }) => scope}
-                empty={<Empty title="No tenants">Each scope is a tenant. Its first stream creates it.</Empty>}
-              />
-              <Cursor after={after} next={next} onChange={setAfter} />
-            </>
-          )}
-        </Loaded>
+        <CursorTable
+          list={list}
+          rows={rows}
+          label="Tenants"
+          columns={isAdministrator ? [...COLUMNS, ACTIONS] : COLUMNS}
+          rowKey={({ scope }) => scope}
+          empty={<Empty title="No tenants">Each scope is a tenant. Its first stream creates it.</Empty>}
+        />
       </Card>
     </Page>
   )

@@ -1,6 +1,10 @@
+import type { UseQueryResult } from '@tanstack/react-query'
 import { type ReactNode, useState } from 'react'
+import type { Listed } from '../api/types.ts'
 import { Button } from './controls.tsx'
 import { count } from './format.ts'
+import { Loaded } from './layout.tsx'
+import { useParam } from './route.ts'
 
 export interface Column<Row> {
   readonly label: string
@@ -106,25 +110,32 @@ export function PagedTable<Row>({ rows, limit = 50, ...rest }: TableProps<Row> &
   )
 }
 
-/** The pager of a list that can only be continued, and has no total. */
-export function Cursor({
-  after,
-  next,
-  onChange,
-}: {
-  after: string
-  next?: string
-  onChange(after: string): void
-}) {
-  if (after === '' && next === undefined) return null
+interface CursorTableProps<Row> extends Omit<TableProps<Row>, 'rows'> {
+  list: UseQueryResult<Listed<Row>>
+  /** Default: the items of the list. */
+  rows?: readonly Row[]
+}
+
+/** One page of a list that can only be continued, and has no total. Its cursor is the parameter `after`. */
+export function CursorTable<Row>({ list, ...rest }: CursorTableProps<Row>) {
+  const [after, setAfter] = useParam('after', '')
   return (
-    <footer>
-      <Button disabled={after === ''} onClick={() => onChange('')}>
-        First page
-      </Button>
-      <Button disabled={next === undefined} onClick={() => onChange(next!)}>
-        Next
-      </Button>
-    </footer>
+    <Loaded query={list}>
+      {({ items, next }) => (
+        <>
+          <Table rows={items} {...rest} />
+          {(after !== '' || next !== undefined) && (
+            <footer>
+              <Button disabled={after === ''} onClick={() => setAfter('')}>
+                First page
+              </Button>
+              <Button disabled={next === undefined} onClick={() => setAfter(next!)}>
+                Next
+              </Button>
+            </footer>
+          )}
+        </>
+      )}
+    </Loaded>
   )
 }

@@ -7,19 +7,17 @@ import {
   ActionDialog,
   Card,
   type Column,
-  Cursor,
+  CursorTable,
   Empty,
   Field,
-  Loaded,
   Opener,
   Page,
   StreamLink,
-  Table,
   useParam,
   useSettled,
 } from '../../ui/index.ts'
 import { Users } from '../stream/actions.tsx'
-import { scopeOf, useNameForm, useUpdatableScopes } from './new-name.tsx'
+import { CreateButton, scopeOf, useNameForm } from './new-name.tsx'
 
 const COLUMNS: readonly Column<AliasInfo>[] = [
   { label: 'Alias', cell: ({ name }) => name },
@@ -39,39 +37,22 @@ const COLUMNS: readonly Column<AliasInfo>[] = [
 ]
 
 export function AliasesPage() {
-  const [after, setAfter] = useParam('after', '')
+  const [after] = useParam('after', '')
   const list = useGet<Listed<AliasInfo>>('aliases', { after, limit: 50 }, { everyMs: 10_000, keep: true })
-  const scopes = useUpdatableScopes()
   return (
-    <Page
-      title="Aliases"
-      actions={
-        scopes && (
-          <Opener label="Create alias" kind="primary">
-            {(close) => <Create scopes={scopes} onClose={close} />}
-          </Opener>
-        )
-      }
-    >
+    <Page title="Aliases" actions={<CreateButton label="Create alias" dialog={Create} />}>
       <Card>
-        <Loaded query={list}>
-          {({ items, next }) => (
-            <>
-              <Table
-                label="Aliases"
-                columns={COLUMNS}
-                rows={items}
-                rowKey={({ name }) => name}
-                empty={
-                  <Empty title="No aliases">
-                    An alias is a second name for a stream. You can move it to another stream.
-                  </Empty>
-                }
-              />
-              <Cursor after={after} next={next} onChange={setAfter} />
-            </>
-          )}
-        </Loaded>
+        <CursorTable
+          list={list}
+          label="Aliases"
+          columns={COLUMNS}
+          rowKey={({ name }) => name}
+          empty={
+            <Empty title="No aliases">
+              An alias is a second name for a stream. You can move it to another stream.
+            </Empty>
+          }
+        />
       </Card>
     </Page>
   )

@@ -1,8 +1,8 @@
 /** The name of a new stream, alias or set. */
-import { useState } from 'react'
+import { type ComponentType, useState } from 'react'
 import { useGet } from '../../api/hooks.ts'
 import type { Listed, Permissions } from '../../api/types.ts'
-import { Field } from '../../ui/index.ts'
+import { Field, Opener } from '../../ui/index.ts'
 
 const RULES = {
   required: true,
@@ -12,7 +12,7 @@ const RULES = {
 }
 
 /** Those of the first scopes in which the user may create something. Undefined if the user may do that nowhere. */
-export function useUpdatableScopes(): readonly string[] | undefined {
+function useUpdatableScopes(): readonly string[] | undefined {
   const scopes = useGet<Listed<{ scope: string }>>('scopes', { limit: 19 }).data?.items.map(
     ({ scope }) => scope,
   )
@@ -46,3 +46,19 @@ export function useNameForm(scopes: readonly string[]) {
 }
 
 export const scopeOf = (name: string) => name.split('/')[0]!
+
+interface CreateProps {
+  label: string
+  dialog: ComponentType<{ scopes: readonly string[]; onClose(): void }>
+}
+
+/** Shows nothing if the user may create nothing. */
+export function CreateButton({ label, dialog: Content }: CreateProps) {
+  const scopes = useUpdatableScopes()
+  if (scopes === undefined) return null
+  return (
+    <Opener label={label} kind="primary">
+      {(close) => <Content scopes={scopes} onClose={close} />}
+    </Opener>
+  )
+}

@@ -8,7 +8,7 @@ import {
   ActionDialog,
   Amount,
   Card,
-  Cursor,
+  CursorTable,
   Empty,
   Facts,
   Field,
@@ -21,52 +21,34 @@ import {
   PagedTable,
   SIZES,
   StreamLink,
-  Table,
   TIMES,
   useParam,
   useSettled,
 } from '../../ui/index.ts'
 import { describePolicy, parseTags, tagLines } from '../stream/policy.tsx'
-import { scopeOf, useNameForm, useUpdatableScopes } from './new-name.tsx'
+import { CreateButton, scopeOf, useNameForm } from './new-name.tsx'
 
 /** `#/sets` or `#/sets/SCOPE/NAME`. */
 export const setsPage = (name: readonly string[]) =>
   name.length > 1 ? <SetPage name={name.join('/')} /> : <Sets />
 
 function Sets() {
-  const [after, setAfter] = useParam('after', '')
+  const [after] = useParam('after', '')
   const list = useGet<Listed<{ set: string }>>('sets', { after, limit: 50 }, { everyMs: 10_000, keep: true })
-  const scopes = useUpdatableScopes()
   return (
-    <Page
-      title="Sets"
-      actions={
-        scopes && (
-          <Opener label="Create set" kind="primary">
-            {(close) => <Create scopes={scopes} onClose={close} />}
-          </Opener>
-        )
-      }
-    >
+    <Page title="Sets" actions={<CreateButton label="Create set" dialog={Create} />}>
       <Card>
-        <Loaded query={list}>
-          {({ items, next }) => (
-            <>
-              <Table
-                label="Sets"
-                columns={[{ label: 'Set', cell: ({ set }) => <a href={`#/sets/${set}`}>{set}</a> }]}
-                rows={items}
-                rowKey={({ set }) => set}
-                empty={
-                  <Empty title="No sets">
-                    A set selects streams by prefix or tags, and is read like one stream.
-                  </Empty>
-                }
-              />
-              <Cursor after={after} next={next} onChange={setAfter} />
-            </>
-          )}
-        </Loaded>
+        <CursorTable
+          list={list}
+          label="Sets"
+          columns={[{ label: 'Set', cell: ({ set }) => <a href={`#/sets/${set}`}>{set}</a> }]}
+          rowKey={({ set }) => set}
+          empty={
+            <Empty title="No sets">
+              A set selects streams by prefix or tags, and is read like one stream.
+            </Empty>
+          }
+        />
       </Card>
     </Page>
   )

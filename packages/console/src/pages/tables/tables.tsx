@@ -5,7 +5,7 @@ import type { Listed } from '../../api/types.ts'
 import {
   Button,
   Card,
-  Cursor,
+  CursorTable,
   Dialog,
   Empty,
   Facts,
@@ -13,7 +13,6 @@ import {
   Loaded,
   Page,
   Search,
-  Table,
   useParam,
   useSettled,
 } from '../../ui/index.ts'
@@ -35,7 +34,7 @@ export const tablesPage = (name: readonly string[]) =>
   name.length > 1 ? <TablePage name={name.join('/')} /> : <Tables />
 
 function Tables() {
-  const [after, setAfter] = useParam('after', '')
+  const [after] = useParam('after', '')
   const list = useGet<Listed<{ table: string }>>(
     'tables',
     { after, limit: LIMIT },
@@ -44,22 +43,13 @@ function Tables() {
   return (
     <Page title="Tables">
       <Card>
-        <Loaded query={list}>
-          {({ items, next }) => (
-            <>
-              <Table
-                label="Tables"
-                columns={[{ label: 'Table', cell: ({ table }) => <a href={`#/tables/${table}`}>{table}</a> }]}
-                rows={items}
-                rowKey={({ table }) => table}
-                empty={
-                  <Empty title="No tables">A table holds keys and values. Its first write creates it.</Empty>
-                }
-              />
-              <Cursor after={after} next={next} onChange={setAfter} />
-            </>
-          )}
-        </Loaded>
+        <CursorTable
+          list={list}
+          label="Tables"
+          columns={[{ label: 'Table', cell: ({ table }) => <a href={`#/tables/${table}`}>{table}</a> }]}
+          rowKey={({ table }) => table}
+          empty={<Empty title="No tables">A table holds keys and values. Its first write creates it.</Empty>}
+        />
       </Card>
     </Page>
   )
@@ -84,29 +74,22 @@ function TablePage({ name }: { name: string }) {
       actions={<Search label="Keys that begin with" value={typed} onChange={search} />}
     >
       <Card>
-        <Loaded query={list}>
-          {({ items, next }) => (
-            <>
-              <Table
-                label="Entries"
-                columns={[
-                  { label: 'Key', cell: ({ key }) => <span className="mono clipped">{key}</span> },
-                  {
-                    label: 'Value',
-                    cell: ({ key, base64 }) => (
-                      <ValueButton bytes={fromBase64(base64.slice(0, 320))} onClick={() => select(key)} />
-                    ),
-                  },
-                  { label: 'Size', numeric: true, cell: ({ base64 }) => format.bytes(sizeOf(base64)) },
-                ]}
-                rows={items}
-                rowKey={({ key }) => key}
-                empty={<Empty title={prefix ? 'No key has this prefix' : 'No entries'} />}
-              />
-              <Cursor after={after} next={next} onChange={setAfter} />
-            </>
-          )}
-        </Loaded>
+        <CursorTable
+          list={list}
+          label="Entries"
+          columns={[
+            { label: 'Key', cell: ({ key }) => <span className="mono clipped">{key}</span> },
+            {
+              label: 'Value',
+              cell: ({ key, base64 }) => (
+                <ValueButton bytes={fromBase64(base64.slice(0, 320))} onClick={() => select(key)} />
+              ),
+            },
+            { label: 'Size', numeric: true, cell: ({ base64 }) => format.bytes(sizeOf(base64)) },
+          ]}
+          rowKey={({ key }) => key}
+          empty={<Empty title={prefix ? 'No key has this prefix' : 'No entries'} />}
+        />
       </Card>
       {selected !== '' && <EntryDialog path={path} entryKey={selected} onClose={() => select('')} />}
     </Page>
