@@ -4,6 +4,7 @@ import type { MirrorStatus } from '../../../millrace/src/protocol/mirror-health.
 export type * from '../../../millrace/src/protocol/activity.ts'
 export type * from '../../../millrace/src/protocol/aliases.ts'
 export type * from '../../../millrace/src/protocol/cluster-status.ts'
+export { readerGroupOfId } from '../../../millrace/src/protocol/kafka/group-name.ts'
 export { healthOf } from '../../../millrace/src/protocol/mirror-health.ts'
 export type * from '../../../millrace/src/protocol/mirror-health.ts'
 export type * from '../../../millrace/src/protocol/resource-views.ts'

@@ -1,7 +1,13 @@
 /** One group: its lag, who reads what, and its reset. */
 import { useActivity, useGet, useMay } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
-import type { AssignedSegment, Assignment, GroupActivity, GroupInfo } from '../../api/types.ts'
+import {
+  type AssignedSegment,
+  type Assignment,
+  type GroupActivity,
+  type GroupInfo,
+  readerGroupOfId,
+} from '../../api/types.ts'
 import {
   ActionDialog,
   Badge,
@@ -24,21 +30,11 @@ import { ResetDialog } from './reset.tsx'
 
 type Group = Pick<GroupActivity, 'type' | 'name'>
 
-/** Rights on a Kafka group are those on the reader group of this name (docs/guide/kafka-security.md). */
-function resourceNameOf(id: string): string {
-  const escaped = (text: string) =>
-    Array.from(new TextEncoder().encode(text), (byte) => `-${byte.toString(16).padStart(2, '0')}`).join('')
-  return id
-    .replaceAll('_', '.')
-    .replaceAll(/[^A-Za-z0-9.-]+/g, escaped)
-    .slice(0, 255)
-}
-
 export function GroupPage({ type, name }: Group) {
   const [scope, id] = [name.slice(0, name.indexOf('/')), name.slice(name.indexOf('/') + 1)]
   const isKafka = type === 'kafka'
   const path = `${isKafka ? 'kafka-groups' : 'groups'}/${scope}/${encodeURIComponent(id)}`
-  const may = useMay(`${scope}/group:${resourceNameOf(id)}`)
+  const may = useMay(`${scope}/group:${readerGroupOfId(id)}`)
   const query = useGet<Assignment | GroupInfo>(isKafka ? path : `${path}/assignment`, {}, { everyMs: 3000 })
   const { data } = query
   const activity = useActivity({ group: name }).data
