@@ -41,9 +41,9 @@ export const SCHEMA_DEPTH_MAX = 64
 
 export type Formats = Readonly<Record<SchemaType, () => Promise<{ readonly parse: Parse }>>>
 
-export function checkSize(schema: string): void {
+export function checkSize(schema: string, path = ''): void {
   if (Buffer.byteLength(schema) > SCHEMA_BYTES_MAX)
-    throw new SchemaError({ path: '', reason: `the schema is larger than ${SCHEMA_BYTES_MAX} bytes` })
+    throw new SchemaError({ path, reason: `the schema is larger than ${SCHEMA_BYTES_MAX} bytes` })
 }
 
 /** Turns a library's error, or an overflow of the stack, into a `SchemaError`. `path` is for errors that have none. */
@@ -70,7 +70,9 @@ export function problemIn(action: () => unknown): SchemaProblem | undefined {
 
 /** A JSON Pointer (RFC 6901) for a message. Long keys are cut, because a recursive value repeats them at every level. */
 export function pointerOf(keys: readonly (string | number)[]): string {
-  return keys
-    .map((key) => `/${String(key).slice(0, 200).replaceAll('~', '~0').replaceAll('/', '~1')}`)
-    .join('')
+  return keys.map((key) => pointerTo(String(key).slice(0, 200))).join('')
+}
+
+export function pointerTo(name: string | number): string {
+  return `/${String(name).replaceAll('~', '~0').replaceAll('/', '~1')}`
 }

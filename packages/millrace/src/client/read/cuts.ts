@@ -35,14 +35,6 @@ export function showCuts(cuts: Cuts): StreamCut {
   return shown.length === 0 ? 'head' : shown.join(',')
 }
 
-/** Throws `invalid-argument` unless the text is a cut of this stream. */
-export function parseCut({ scope, stream }: StreamName, text: StreamCut): Cut {
-  const cuts = parseCuts(text)
-  const cut = cuts.get(scopedName(scope, stream))
-  if (cut === undefined) throw cutOfAnother(cuts, scopedName(scope, stream))
-  return cut
-}
-
 export function cutOfAnother(cuts: Cuts, name: string): MillraceError {
   return invalidArgument(`The cut belongs to ${[...cuts.keys()].join(', ')}, not to ${name}`)
 }

@@ -6,6 +6,7 @@
  *
  * JSON has no bigints or maps. They are encoded as `{"$n":"123"}` and `{"$m":[[id,offset],...]}`.
  */
+import { untagged } from '../../protocol/controller/local-messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 
@@ -79,13 +80,4 @@ function tagged(_key: string, value: unknown): unknown {
   if (typeof value === 'bigint') return { $n: String(value) }
   if (value instanceof Map) return { $m: [...(value as ReadonlyMap<bigint, number>)] }
   return value
-}
-
-/** A separate pass, because a `JSON.parse` reviver makes decoding a large record five times slower. */
-function untagged(json: unknown): unknown {
-  if (typeof json !== 'object' || json === null) return json
-  if (Array.isArray(json)) return json.map(untagged)
-  if ('$n' in json) return BigInt(json.$n as string)
-  if ('$m' in json) return new Map(untagged(json.$m) as [bigint, number][])
-  return Object.fromEntries(Object.entries(json).map(([name, value]) => [name, untagged(value)]))
 }

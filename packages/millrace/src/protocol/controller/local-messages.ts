@@ -82,7 +82,8 @@ function tagged(value: unknown): unknown {
   return withFields({ ...value }, tagged)
 }
 
-function untagged(value: unknown): unknown {
+/** Mutates parsed JSON. It is a separate pass, because a `JSON.parse` reviver is five times slower. */
+export function untagged(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
   if (Array.isArray(value)) return value.map(untagged)
   if ('$n' in value) return BigInt(value.$n as string)

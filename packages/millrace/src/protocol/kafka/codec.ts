@@ -37,11 +37,6 @@ const COPIED_BYTES_MAX = 4096
 const NO_BYTES = Buffer.alloc(0)
 const NAMES = new Map(Object.entries(APIS).map(([name, { key }]) => [key, name as ApiName]))
 
-/** Undefined for an API that is not served. */
-export function apiOfKey(key: number): ApiName | undefined {
-  return NAMES.get(key)
-}
-
 export function includesVersion([min, max]: Versions, version: number): boolean {
   return min <= version && version <= max
 }

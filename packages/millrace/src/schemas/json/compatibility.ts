@@ -3,6 +3,7 @@
  * A problem's path is a JSON Pointer into the value, where `*` stands for any other item or property.
  */
 import type { SchemaProblem } from '../../protocol/schemas.ts'
+import { pointerTo } from '../format.ts'
 import {
   allows,
   type Case,
@@ -22,17 +23,7 @@ import {
   tupleLength,
   unevaluated,
 } from './cases.ts'
-import {
-  accepts,
-  conjuncts,
-  isMultiple,
-  isSame,
-  type Keywords,
-  META,
-  type Node,
-  own,
-  pointerTo,
-} from './node.ts'
+import { accepts, conjuncts, isMultiple, isSame, type Keywords, META, type Node, own } from './node.ts'
 
 type Problems = SchemaProblem[]
 

@@ -2,7 +2,8 @@
 import { Ajv2020, type ErrorObject, type ValidateFunction } from 'ajv/dist/2020.js'
 import { RE2JS } from 're2js'
 import type { SchemaProblem } from '../../protocol/schemas.ts'
-import { type Compiler, isMultiple, type Keywords, type Node, pointerTo } from './node.ts'
+import { pointerTo } from '../format.ts'
+import { type Compiler, isMultiple, type Keywords, type Node } from './node.ts'
 
 interface Pattern {
   test(text: string): boolean

@@ -2,7 +2,7 @@
 import { Buffer, isUtf8 } from 'node:buffer'
 import type { ValidateFunction } from 'ajv'
 import type { ResolvedSchema, SchemaProblem } from '../../protocol/schemas.ts'
-import { type ParsedSchema, SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX, SchemaError } from '../format.ts'
+import { checkSize, type ParsedSchema, SCHEMA_DEPTH_MAX, SchemaError } from '../format.ts'
 import { problemsReading } from './compatibility.ts'
 import { AjvCompiler, problemOf } from './compiler.ts'
 import { load } from './load.ts'
@@ -31,8 +31,7 @@ function orSchemaError<T>(action: () => T): T {
 
 /** The canonical form is made from the text, because `JSON.stringify` would round a limit such as 2^63 - 1. */
 function readDocument(text: string, path: string): { readonly json: unknown; readonly canonical: string } {
-  if (Buffer.byteLength(text) > SCHEMA_BYTES_MAX)
-    throw new SchemaError({ path, reason: `the schema is larger than ${SCHEMA_BYTES_MAX} bytes` })
+  checkSize(text, path)
   const json: unknown = JSON.parse(text)
   let depth = 0
   const canonical = text.replace(TOKENS, (token) => {

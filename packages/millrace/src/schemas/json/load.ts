@@ -2,7 +2,7 @@
  * Turns documents of drafts 4 to 2020-12 into nodes. Validation and the compatibility rules both work on the result,
  * so they agree on what a reference names, and a schema can import one of another draft.
  */
-import { SchemaError } from '../format.ts'
+import { pointerTo, SchemaError } from '../format.ts'
 import { type AjvCompiler, checkAssertions, problemOf } from './compiler.ts'
 import {
   inPlace,
@@ -12,7 +12,6 @@ import {
   type Node,
   ONE_SCHEMA,
   own,
-  pointerTo,
   SCHEMA_LISTS,
   SCHEMA_MAPS,
 } from './node.ts'
