@@ -1,40 +1,18 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
 import { orAborted } from '../base/waiting.ts'
-import {
-  CreateStreamStatus,
-  DeleteStreamStatus,
-  ScaleType,
-  type StreamConfig,
-  UpdateStreamStatus,
-} from '../protocol/controller/messages.ts'
-import { KEEPS_RETENTION, KEEPS_SCALING } from '../protocol/controller/service.ts'
 import { type StreamName, streamOfSegment } from '../protocol/names.ts'
 import type { IndexQuery } from '../protocol/segment-index.ts'
+import { StreamChanges } from './metadata/changes.ts'
 import { Completion } from './write/completion.ts'
-import { isTruncatedTo, showCut, showCuts, type StreamCut } from './read/cuts.ts'
+import { showCut, showCuts, type StreamCut } from './read/cuts.ts'
 import { type Position, writtenPosition } from './read/positions.ts'
 import { seek, type SeekOptions } from './read/seek.ts'
-import {
-  asMillraceError,
-  invalidArgument,
-  isMillraceError,
-  MillraceError,
-  partlyWritten,
-  streamNotFound,
-  streamSealed,
-} from './errors.ts'
+import { asMillraceError, invalidArgument, isMillraceError, MillraceError, partlyWritten } from './errors.ts'
 import { EventPusher, isCollection, type KeyOption, type WriteOptions } from './write/event-pusher.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
 import { movementOf, partsAfter } from './group/lag.ts'
-import {
-  checkPolicy,
-  configOf,
-  hasTiering,
-  hasTwoLimits,
-  isInForce,
-  type StreamPolicy,
-} from './metadata/policy.ts'
+import { checkPolicy, type StreamPolicy } from './metadata/policy.ts'
 import {
   type EventSource,
   type ReadOptions,
@@ -290,8 +268,6 @@ export interface Stream<T = Json> {
 
 const WRITE_OPTIONS = { key: true, idempotencyKey: true, ifTail: true, signal: true } as const
 const BYTES_MAX = 16 * 1024 * 1024
-/** After this many attempts, a competing update of the same field wins. */
-const UPDATE_TRIES_MAX = 5
 
 /**
  * The creation policy for each shared sink. All handles of a stream write through one sink, to keep their events in
@@ -626,7 +602,7 @@ export class StreamHandle<T> implements Stream<T> {
         )
       }
       checkPolicy(policy)
-      return this.#make(policy)
+      return this.#changes.create(policy)
     })
   }
 
@@ -635,7 +611,7 @@ export class StreamHandle<T> implements Stream<T> {
       checkPolicy(policy)
       await this.#context.updates.run(this.name, async () => {
         await this.#createIfAsked({})
-        await this.#update(policy)
+        await this.#changes.update(policy)
       })
     })
   }
@@ -655,46 +631,23 @@ export class StreamHandle<T> implements Stream<T> {
   truncate(before: Position): Promise<void> {
     return this.#call(async () => {
       const cut = await this.#cutOf(before, { deletes: true, mayBeBeyond: true })
-      await this.#metadata.unlessReplaced(cut, this.#truncateAt(cut), {})
+      await this.#metadata.unlessReplaced(cut, this.#changes.truncate(cut), {})
     })
-  }
-
-  async #truncateAt(cut: Cut): Promise<void> {
-    const { status } = await this.#context.controller.truncateStream({ streamInfo: this.#metadata.info, cut })
-    const { FAILURE, STREAM_SEALED } = UpdateStreamStatus
-    // A retry after a lost response also fails, as does a call after another client has truncated further.
-    if ((status === FAILURE || status === STREAM_SEALED) && (await isTruncatedTo(this.#metadata, cut))) return
-    if (status !== FAILURE) return this.#check(status, UpdateStreamStatus)
-    throw invalidArgument(`Cannot truncate ${this.name}: the cut is invalid, or partly before the head`)
   }
 
   seal(): Promise<void> {
-    return this.#call(async () => {
-      const meant = await this.#metadata.presentStream()
-      const { status } = await this.#context.controller.sealStream(this.#metadata.info, meant)
-      this.#check(status, UpdateStreamStatus)
-    })
+    return this.#call(() => this.#changes.seal())
   }
 
   delete(): Promise<void> {
-    return this.#call(async () => {
-      const { controller, writerTimes } = this.#context
-      const { info } = this.#metadata
-      const meant = await this.#metadata.presentStream()
+    const forgetTime = async (): Promise<void> => {
+      const { writerTimes } = this.#context
       // A recreated stream must not inherit this one's event time.
       const time = writerTimes.get(this.name)
       writerTimes.delete(this.name)
       await time?.close()
-      // The stream existed a moment ago. "Not found" now means a lost response or a concurrent delete, so it is
-      // success.
-      const sealed = await controller.sealStream(info, meant)
-      if (sealed.status === UpdateStreamStatus.STREAM_NOT_FOUND) return
-      this.#check(sealed.status, UpdateStreamStatus)
-      const { status } = await controller.deleteStream(info, meant)
-      // Pravega's controller may find a recreated stream, which is not sealed.
-      const { STREAM_NOT_FOUND, STREAM_NOT_SEALED } = DeleteStreamStatus
-      if (status !== STREAM_NOT_FOUND && status !== STREAM_NOT_SEALED) this.#check(status, DeleteStreamStatus)
-    })
+    }
+    return this.#call(() => this.#changes.delete(forgetTime))
   }
 
   /** For front ends, whose clients renew leases themselves. */
@@ -702,73 +655,14 @@ export class StreamHandle<T> implements Stream<T> {
     return (stream as StreamHandle<V>).#transactions
   }
 
+  get #changes(): StreamChanges {
+    return new StreamChanges(this.#context.controller, this.#metadata)
+  }
+
   get #transactions(): TransactionParts<T> {
     const { host, controller, controllerOnce, closing } = this.#context
     const calls = { host, controller, controllerOnce, closing, metadata: this.#metadata }
     return { context: this.#context, form: this.#form, calls, sharedTime: () => this.#sharedTime() }
-  }
-
-  /** The controller replaces the whole, unversioned policy, so verify that no concurrent update undid the change. */
-  async #update(policy: StreamPolicy): Promise<void> {
-    const flags = {
-      ...(policy.scaling === undefined && { [KEEPS_SCALING]: 'true' }),
-      ...(policy.retention === undefined && { [KEEPS_RETENTION]: 'true' }),
-    }
-    const meant = { metadata: { ...(await this.#metadata.presentStream()).metadata, ...flags } }
-    let present = await this.#presentConfig(policy)
-    for (let tries = 0; tries < UPDATE_TRIES_MAX; tries++) {
-      const config = configOf(policy, this.#metadata.info, present)
-      const { status } = await this.#context.controller.updateStream(config, meant)
-      this.#check(status, UpdateStreamStatus)
-      present = await this.#presentConfig(policy)
-      if (isInForce(policy, present)) return
-    }
-    this.#checkSupported(policy, present)
-  }
-
-  /** Pravega's server silently drops the fields that Millrace has added to its protocol. */
-  #checkSupported(
-    policy: StreamPolicy,
-    { retentionPolicy, tiering, guaranteedBytesPerSecond, validate }: StreamConfig,
-  ): void {
-    if ((policy.validate ?? 'off') !== 'off' && validate === undefined) {
-      const problem = `The server cannot validate events, and has set only the rest of the policy of ${this.name}. Upgrade it, or omit \`validate\``
-      throw new MillraceError('unsupported', problem, { stream: this.name })
-    }
-    if (policy.guarantee && guaranteedBytesPerSecond === undefined) {
-      const problem = `The server has no guarantees, and has set only the rest of the policy of ${this.name}. Upgrade it, or omit \`guarantee\``
-      throw new MillraceError('unsupported', problem, { stream: this.name })
-    }
-    if (hasTiering(policy) && tiering === undefined) {
-      const problem = `The server has no tiering policies, and has set only the rest of the policy of ${this.name}. Upgrade it, or omit \`tiering\``
-      throw new MillraceError('unsupported', problem, { stream: this.name })
-    }
-    const hasAge = Number(retentionPolicy?.retentionParam) === policy.retention?.ageMs
-    if (!hasTwoLimits(policy) || !hasAge || retentionPolicy?.sizeLimit !== undefined) return
-    const problem = `The server cannot limit ${this.name} by age and size together, and has set only the age limit. Upgrade it, or choose one limit`
-    throw new MillraceError('unsupported', problem, { stream: this.name })
-  }
-
-  /**
-   * The base configuration for an update. If the update leaves scaling alone, it carries the current segment count:
-   * given the original count, Pravega's controller would undo `scale`.
-   */
-  async #presentConfig({ scaling }: StreamPolicy): Promise<StreamConfig> {
-    const [config, { length }] = await Promise.all([
-      this.#metadata.config(),
-      scaling === undefined ? this.#metadata.current() : [],
-    ])
-    const { scalingPolicy } = config
-    if (length === 0 || scalingPolicy.scaleType !== ScaleType.FIXED_NUM_SEGMENTS) return config
-    return { ...config, scalingPolicy: { ...scalingPolicy, minNumSegments: length } }
-  }
-
-  #check(status: number, statuses: typeof UpdateStreamStatus | typeof DeleteStreamStatus): void {
-    if (status === statuses.SUCCESS) return
-    if (status === statuses.STREAM_NOT_FOUND) throw streamNotFound(this.name)
-    if ('STREAM_SEALED' in statuses && status === statuses.STREAM_SEALED) throw streamSealed(this.name)
-    if ('SCOPE_NOT_FOUND' in statuses && status === statuses.SCOPE_NOT_FOUND) throw streamNotFound(this.name)
-    throw new MillraceError('internal', `The controller failed to change ${this.name}`, { stream: this.name })
   }
 
   #newPusher(onTime: (ms: number) => void): EventPusher<T> {
@@ -902,29 +796,9 @@ export class StreamHandle<T> implements Stream<T> {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
       const create = (sink && creations.get(sink)?.create) ?? this.#create
       if (!isMissing || create === false) throw error
-      await orAborted(this.#make(create), wait.signal)
+      await orAborted(this.#changes.create(create), wait.signal)
       return call()
     }
-  }
-
-  async #make(policy: StreamPolicy): Promise<boolean> {
-    const config = configOf(policy, this.#metadata.info)
-    const { controller } = this.#context
-    const call = policy.retention === null ? { metadata: { [KEEPS_RETENTION]: 'true' } } : undefined
-    let { status } = await controller.createStream(config, call)
-    // Create the scope only on demand: permission to create streams does not imply permission to create scopes.
-    if (status === CreateStreamStatus.SCOPE_NOT_FOUND) {
-      await controller.createScope({ scope: config.streamInfo.scope })
-      status = (await controller.createStream(config, call)).status
-    }
-    if (status === CreateStreamStatus.STREAM_EXISTS) return false
-    if (status !== CreateStreamStatus.SUCCESS)
-      throw new MillraceError('internal', `The controller failed to create ${this.name}`, {
-        stream: this.name,
-      })
-    if (hasTwoLimits(policy) || hasTiering(policy) || policy.guarantee || policy.validate)
-      this.#checkSupported(policy, await this.#metadata.config())
-    return true
   }
 
   /** Converts lower-layer errors to `MillraceError`. */

@@ -1,0 +1,139 @@
+/** Creates, updates, truncates, seals and deletes a stream, and turns the controller's statuses into errors. */
+import {
+  CreateStreamStatus,
+  DeleteStreamStatus,
+  ScaleType,
+  type StreamConfig,
+  UpdateStreamStatus,
+} from '../../protocol/controller/messages.ts'
+import { type ControllerService, KEEPS_RETENTION, KEEPS_SCALING } from '../../protocol/controller/service.ts'
+import { invalidArgument, MillraceError, streamNotFound, streamSealed } from '../errors.ts'
+import { isTruncatedTo } from '../read/cuts.ts'
+import type { Cut, StreamMetadata } from './metadata.ts'
+import { configOf, hasTiering, hasTwoLimits, isInForce, type StreamPolicy } from './policy.ts'
+
+/** After this many attempts, a competing update of the same field wins. */
+const UPDATE_TRIES_MAX = 5
+
+export class StreamChanges {
+  readonly #controller: ControllerService
+  readonly #metadata: StreamMetadata
+  readonly #name: string
+
+  constructor(controller: ControllerService, metadata: StreamMetadata) {
+    this.#controller = controller
+    this.#metadata = metadata
+    this.#name = metadata.stream
+  }
+
+  async create(policy: StreamPolicy): Promise<boolean> {
+    const config = configOf(policy, this.#metadata.info)
+    const call = policy.retention === null ? { metadata: { [KEEPS_RETENTION]: 'true' } } : undefined
+    let { status } = await this.#controller.createStream(config, call)
+    // Create the scope only on demand: permission to create streams does not imply permission to create scopes.
+    if (status === CreateStreamStatus.SCOPE_NOT_FOUND) {
+      await this.#controller.createScope({ scope: config.streamInfo.scope })
+      status = (await this.#controller.createStream(config, call)).status
+    }
+    if (status === CreateStreamStatus.STREAM_EXISTS) return false
+    if (status !== CreateStreamStatus.SUCCESS)
+      throw new MillraceError('internal', `The controller failed to create ${this.#name}`, {
+        stream: this.#name,
+      })
+    if (hasTwoLimits(policy) || hasTiering(policy) || policy.guarantee || policy.validate)
+      this.#checkSupported(policy, await this.#metadata.config())
+    return true
+  }
+
+  async truncate(cut: Cut): Promise<void> {
+    const { status } = await this.#controller.truncateStream({ streamInfo: this.#metadata.info, cut })
+    const { FAILURE, STREAM_SEALED } = UpdateStreamStatus
+    // A retry after a lost response also fails, as does a call after another client has truncated further.
+    if ((status === FAILURE || status === STREAM_SEALED) && (await isTruncatedTo(this.#metadata, cut))) return
+    if (status !== FAILURE) return this.#check(status, UpdateStreamStatus)
+    throw invalidArgument(`Cannot truncate ${this.#name}: the cut is invalid, or partly before the head`)
+  }
+
+  async seal(): Promise<void> {
+    const meant = await this.#metadata.presentStream()
+    const { status } = await this.#controller.sealStream(this.#metadata.info, meant)
+    this.#check(status, UpdateStreamStatus)
+  }
+
+  /** Calls `onFound` first, if the stream exists. */
+  async delete(onFound: () => Promise<void>): Promise<void> {
+    const { info } = this.#metadata
+    const meant = await this.#metadata.presentStream()
+    await onFound()
+    // The stream existed a moment ago. "Not found" now means a lost response or a concurrent delete, so it is
+    // success.
+    const sealed = await this.#controller.sealStream(info, meant)
+    if (sealed.status === UpdateStreamStatus.STREAM_NOT_FOUND) return
+    this.#check(sealed.status, UpdateStreamStatus)
+    const { status } = await this.#controller.deleteStream(info, meant)
+    // Pravega's controller may find a recreated stream, which is not sealed.
+    const { STREAM_NOT_FOUND, STREAM_NOT_SEALED } = DeleteStreamStatus
+    if (status !== STREAM_NOT_FOUND && status !== STREAM_NOT_SEALED) this.#check(status, DeleteStreamStatus)
+  }
+
+  /** The controller replaces the whole, unversioned policy, so verify that no concurrent update undid the change. */
+  async update(policy: StreamPolicy): Promise<void> {
+    const flags = {
+      ...(policy.scaling === undefined && { [KEEPS_SCALING]: 'true' }),
+      ...(policy.retention === undefined && { [KEEPS_RETENTION]: 'true' }),
+    }
+    const meant = { metadata: { ...(await this.#metadata.presentStream()).metadata, ...flags } }
+    let present = await this.#presentConfig(policy)
+    for (let tries = 0; tries < UPDATE_TRIES_MAX; tries++) {
+      const config = configOf(policy, this.#metadata.info, present)
+      const { status } = await this.#controller.updateStream(config, meant)
+      this.#check(status, UpdateStreamStatus)
+      present = await this.#presentConfig(policy)
+      if (isInForce(policy, present)) return
+    }
+    this.#checkSupported(policy, present)
+  }
+
+  /** Pravega's server silently drops the fields that Millrace has added to its protocol. */
+  #checkSupported(
+    policy: StreamPolicy,
+    { retentionPolicy, tiering, guaranteedBytesPerSecond, validate }: StreamConfig,
+  ): void {
+    const refuse = (lack: string, field: string): never => {
+      const problem = `The server ${lack}, and has set only the rest of the policy of ${this.#name}. Upgrade it, or omit \`${field}\``
+      throw new MillraceError('unsupported', problem, { stream: this.#name })
+    }
+    if ((policy.validate ?? 'off') !== 'off' && validate === undefined)
+      refuse('cannot validate events', 'validate')
+    if (policy.guarantee && guaranteedBytesPerSecond === undefined) refuse('has no guarantees', 'guarantee')
+    if (hasTiering(policy) && tiering === undefined) refuse('has no tiering policies', 'tiering')
+    const hasAge = Number(retentionPolicy?.retentionParam) === policy.retention?.ageMs
+    if (!hasTwoLimits(policy) || !hasAge || retentionPolicy?.sizeLimit !== undefined) return
+    const problem = `The server cannot limit ${this.#name} by age and size together, and has set only the age limit. Upgrade it, or choose one limit`
+    throw new MillraceError('unsupported', problem, { stream: this.#name })
+  }
+
+  /**
+   * The base configuration for an update. If the update leaves scaling alone, it carries the current segment count:
+   * given the original count, Pravega's controller would undo `scale`.
+   */
+  async #presentConfig({ scaling }: StreamPolicy): Promise<StreamConfig> {
+    const [config, { length }] = await Promise.all([
+      this.#metadata.config(),
+      scaling === undefined ? this.#metadata.current() : [],
+    ])
+    const { scalingPolicy } = config
+    if (length === 0 || scalingPolicy.scaleType !== ScaleType.FIXED_NUM_SEGMENTS) return config
+    return { ...config, scalingPolicy: { ...scalingPolicy, minNumSegments: length } }
+  }
+
+  #check(status: number, statuses: typeof UpdateStreamStatus | typeof DeleteStreamStatus): void {
+    if (status === statuses.SUCCESS) return
+    if (status === statuses.STREAM_NOT_FOUND) throw streamNotFound(this.#name)
+    if ('STREAM_SEALED' in statuses && status === statuses.STREAM_SEALED) throw streamSealed(this.#name)
+    if ('SCOPE_NOT_FOUND' in statuses && status === statuses.SCOPE_NOT_FOUND) throw streamNotFound(this.#name)
+    throw new MillraceError('internal', `The controller failed to change ${this.#name}`, {
+      stream: this.#name,
+    })
+  }
+}
