@@ -253,7 +253,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
     { part: 'archive', name: `${segments} segments, largest log to --local-size`, bar: 1 } as const,
     { part: 'archive', name: `${segments} segments, acknowledged p99 to that without`, bar: 1.5 } as const,
   ]),
-  { part: 'archive', name: 'rate of reading history to a plain download', bar: 0.7, better: 'more' },
+  { part: 'history', name: 'rate of reading history to a plain download', bar: 0.7, better: 'more' },
   { part: 'archive', name: 'heap for 1 TiB in 16 segments', bar: 10 },
   ...['minio', 'bookkeeper'].flatMap((kind) =>
     ['our client', 'Java client'].flatMap((client) => [

@@ -20,6 +20,7 @@ const PARTS = [
   'transactions',
   'retention',
   'archive',
+  'history',
   'cluster',
   'watermarks',
   'groups',
@@ -147,21 +148,7 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
   }
 }
 
-function parse(args: readonly string[]): {
-  values: {
-    full?: boolean
-    pairs?: string
-    warmup?: string
-    measure?: string
-    target?: string[]
-    client?: string[]
-    against?: string
-    profile?: boolean
-    page?: boolean
-    out?: string
-  }
-  positionals: string[]
-} {
+function parse(args: readonly string[]) {
   try {
     return parseArgs({
       args: [...args],

@@ -1,5 +1,6 @@
 import { deepEqual, doesNotMatch, equal, match } from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Part } from './options.ts'
 import { makePage } from './page.ts'
 import type { ResultRecord, SessionRecord } from './results.ts'
 import { latencies, run } from './sample-run.ts'
@@ -69,4 +70,29 @@ test('runs with a problem and comparisons of commits are not on the page', () =>
   deepEqual(row([records], 'P4'), ['–', '–', '–', '–', '–'])
   deepEqual(row([records], 'P1'), ['–', '–', '–', '–', '–'])
   deepEqual(row([], 'P4'), ['–', '–', '–', '–', '–'])
+})
+
+test('page: the figures of the other parts are in their columns', () => {
+  const figure = (part: Part, name: string, value: number): ResultRecord => ({
+    record: 'figure',
+    part,
+    name,
+    unit: 'MB/s',
+    value,
+  })
+  const { markdown } = makePage([
+    [
+      session('2026-01-01'),
+      figure('cluster', 'Pravega, P4 rate', 1),
+      figure('cluster', 'minio, P4 rate', 2),
+      figure('kafka', 'consuming a backlog, Kafka', 3),
+      figure('kafka', 'consuming a backlog, Millrace', 4),
+      figure('history', 'reading history', 5),
+      figure('gateway', 'plain download', 6),
+    ],
+  ])
+  deepEqual(
+    [...markdown.matchAll(/^\| [^|]+ \| (.+) \| 2026-01-01, c01 \|$/gm)].map(([, cells]) => cells),
+    ['– | 1 MB/s', '2 MB/s | –', '4 MB/s | – | 3 MB/s', '5 MB/s | –'],
+  )
 })

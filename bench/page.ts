@@ -3,10 +3,11 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { atFullRate } from './bars.ts'
 import { AT_FULL_SPEED, type WorkloadName } from './clients/workload.ts'
-import type { ClientName, TargetName } from './options.ts'
+import type { ClientName, Part, TargetName } from './options.ts'
 import { plot } from './plot.ts'
 import {
   type Durability,
+  type FigureRecord,
   median,
   QUIET_LOAD_MAX,
   type ResultRecord,
@@ -92,85 +93,196 @@ const MEASURES: readonly Measure[] = [
   },
 ]
 
-/** The figures of one measure, in the order of `SERVERS`. */
-interface Row {
+/** A table of the `figure` records of one part. */
+interface Section {
+  readonly part: Part
+  readonly title: string
+  readonly about: string
+  readonly columns: readonly string[]
+  /** What is measured, and for each column the name of its figure. */
+  readonly rows: readonly (readonly [what: string, ...names: string[]])[]
+}
+
+function pauses(kind: 'bookkeeper' | 'minio'): Section['rows'] {
+  const faults = { drain: 'drained', kill: 'killed' }
+  const clients = { 'our client': 'our client', 'Java client': "Pravega's client" }
+  return Object.entries(faults).flatMap(([fault, done]) =>
+    Object.entries(clients).map(([client, shown]): [string, string] => [
+      `three nodes, one is ${done}, ${shown}: longest wait for an acknowledgement`,
+      `${kind}, pause at a ${fault}, ${client}`,
+    ]),
+  )
+}
+
+const SECTIONS: readonly Section[] = [
+  {
+    part: 'cluster',
+    title: 'A cluster on BookKeeper',
+    about: "P1 and P4 use Pravega's client, one node and one bookie on both sides.",
+    columns: ['Millrace', 'Pravega'],
+    rows: [
+      [
+        'P1: median time until an event is acknowledged',
+        'bookkeeper, P1 acknowledged p50',
+        'Pravega, P1 acknowledged p50',
+      ],
+      ['P4: events of 1 KiB at full speed', 'bookkeeper, P4 rate', 'Pravega, P4 rate'],
+      ...pauses('bookkeeper'),
+    ],
+  },
+  {
+    part: 'cluster',
+    title: 'A cluster on a bucket',
+    about:
+      'The bucket is MinIO on the same machine. P4 uses our client and one node, which uploads each byte twice.',
+    columns: ['Millrace', 'Plain uploads'],
+    rows: [
+      ['P4: events of 1 KiB at full speed', 'minio, P4 rate', 'minio, plain parallel puts'],
+      ...pauses('minio'),
+    ],
+  },
+  {
+    part: 'kafka',
+    title: "Kafka's protocol",
+    about: "Kafka's own tools, with their default settings, run against `--kafka-port` and against Kafka.",
+    columns: ['Millrace (synced)', 'Kafka (synced)', 'Kafka, defaults (page cache)'],
+    rows: Object.entries({
+      '1 KiB over 16 partitions': 'producing records of 1 KiB over 16 partitions',
+      'keyed 100 B over 64 partitions': 'producing keyed records of 100 B over 64 partitions',
+      'consuming a backlog': 'consuming a backlog of records of 1 KiB',
+      'end-to-end mean': 'one record at a time, from produced to consumed: mean',
+      'end-to-end p99': 'the same, 99th percentile',
+      'first record after a cold start': 'from the start of a new server to its first record',
+      'idle memory': 'memory of an idle server',
+    }).map(([name, what]) => [what, `${name}, Millrace`, `${name}, Kafka with fsync`, `${name}, Kafka`]),
+  },
+  {
+    part: 'history',
+    title: 'History from the archive',
+    about:
+      'A reader checks every event of a stream that is five times as large as the local log. The archive is MinIO.',
+    columns: ['Millrace', 'Plain downloads'],
+    rows: [['reading events of 10 KiB in 16 segments', 'reading history', 'plain download']],
+  },
+]
+
+/** A value for each column. */
+type Cells<T> = readonly (T | undefined)[]
+
+interface Row<T> {
   readonly session: SessionRecord | undefined
-  readonly values: readonly (number | undefined)[]
+  readonly cells: Cells<T>
 }
 
-/** Takes all figures from one session, so that they can be compared: the one with the most of them, and the newest of several. */
-function rowOf(measure: Measure, newestFirst: readonly Session[]): Row {
-  const rows = newestFirst.map((records) => ({
-    session: records.find((record) => record.record === 'session'),
-    values: SERVERS.map((server) => {
-      const client = server.target === 'millrace' ? (measure.client ?? 'ts') : 'java'
-      const values = records.flatMap((record) =>
-        record.record === 'run' &&
-        record.workload === measure.workload &&
-        record.target === server.target &&
-        record.durability === server.durability &&
-        record.client === client &&
-        record.side === undefined &&
-        record.problem === undefined
-          ? (measure.value(record) ?? [])
-          : [],
-      )
-      return values.length === 0 ? undefined : median(values)
-    }),
-  }))
-  const count = ({ values }: Row): number => values.filter((value) => value !== undefined).length
-  const most = Math.max(0, ...rows.map(count))
-  const best = most === 0 ? undefined : rows.find((row) => count(row) === most)
-  return best ?? { session: undefined, values: SERVERS.map(() => undefined) }
+/** Takes all cells from one session, so that they can be compared: the one with the most of them, and the newest of several. */
+function rowOf<T>(newestFirst: readonly Session[], cellsOf: (records: Session) => Cells<T>): Row<T> {
+  const count = ({ cells }: Row<T>): number => cells.filter((cell) => cell !== undefined).length
+  return newestFirst
+    .map((records): Row<T> => ({ session: sessionOf(records), cells: cellsOf(records) }))
+    .reduce((best, row) => (count(row) > count(best) ? row : best), {
+      session: undefined,
+      cells: cellsOf([]),
+    })
 }
 
-export function makePage(sessions: readonly Session[]): { readonly markdown: string; readonly svg: string } {
-  const timeOf = (session: Session): string => session.find((record) => record.record === 'session')?.at ?? ''
-  const newestFirst = sessions.toSorted((one, two) => (timeOf(one) < timeOf(two) ? 1 : -1))
-  const rows = MEASURES.map((measure) => ({ measure, ...rowOf(measure, newestFirst) }))
-  const used = new Set(rows.flatMap(({ session }) => session ?? []))
+function sessionOf(records: Session): SessionRecord | undefined {
+  return records.find((record) => record.record === 'session')
+}
+
+/** The median of each server, in the order of `SERVERS`. */
+function mediansOf(measure: Measure, records: Session): Cells<number> {
+  return SERVERS.map((server) => {
+    const client = server.target === 'millrace' ? (measure.client ?? 'ts') : 'java'
+    const values = records.flatMap((record) =>
+      record.record === 'run' &&
+      record.workload === measure.workload &&
+      record.target === server.target &&
+      record.durability === server.durability &&
+      record.client === client &&
+      record.side === undefined &&
+      record.problem === undefined
+        ? (measure.value(record) ?? [])
+        : [],
+    )
+    return values.length === 0 ? undefined : median(values)
+  })
+}
+
+function figuresOf({ part, columns }: Section, names: readonly string[], records: Session): Cells<string> {
+  const figures = records.filter(
+    (record): record is FigureRecord => record.record === 'figure' && record.part === part,
+  )
+  return columns.map((_, column) => {
+    const figure = figures.find(({ name }) => name === names[column])
+    return figure && show(figure.value, figure.unit)
+  })
+}
+
+function chartOf(newestFirst: readonly Session[]): string {
   const groups = MEASURES.filter(({ workload }) => AT_FULL_SPEED.includes(workload))
     .map((measure) => ({
       name: `${nameOf(measure)}: ${measure.what}`,
-      values: rowOf({ ...measure, value: megabytes }, newestFirst).values,
+      values: rowOf(newestFirst, (records) => mediansOf({ ...measure, value: megabytes }, records)).cells,
     }))
     .filter(({ values }) => values.some((value) => value !== undefined))
-  const svg = plot({
-    title: 'MB/s written; more is better',
-    unit: 'MB/s',
-    bars: SERVERS.map(({ name, durability }) => ({ name, pale: durability !== 'D2' })),
-    groups,
+  const bars = SERVERS.map(({ name, durability }) => ({ name, pale: durability !== 'D2' }))
+  return plot({ title: 'MB/s written; more is better', unit: 'MB/s', bars, groups })
+}
+
+export function makePage(sessions: readonly Session[]): { readonly markdown: string; readonly svg: string } {
+  const timeOf = (records: Session): string => sessionOf(records)?.at ?? ''
+  const newestFirst = sessions.toSorted((one, two) => (timeOf(one) < timeOf(two) ? 1 : -1))
+  const used = new Set<SessionRecord>()
+  const line = (labels: readonly string[], cellsOf: (records: Session) => Cells<string>): string[] => {
+    const { session, cells } = rowOf(newestFirst, cellsOf)
+    if (session !== undefined) used.add(session)
+    return [...labels, ...[...cells, session && sessionName(session)].map((cell) => cell ?? '–')]
+  }
+  const workloads = MEASURES.map((measure) =>
+    line([nameOf(measure), measure.what], (records) =>
+      mediansOf(measure, records).map((value) => (value === undefined ? value : show(value, measure.unit))),
+    ),
+  )
+  const sections = SECTIONS.map((section) => {
+    const lines = section.rows.map(([what, ...names]) =>
+      line([what], (records) => figuresOf(section, names, records)),
+    )
+    return `## ${section.title}\n\n${section.about}\n\n${table(['what is measured'], section.columns, lines)}`
   })
-  const table = [
-    ['part', 'what is measured', ...SERVERS.map(({ name }) => name), 'session'],
-    ['---', '---', ...SERVERS.map(() => '--:'), '---'],
-    ...rows.map(({ measure, session, values }) => [
-      nameOf(measure),
-      measure.what,
-      ...values.map((value) => (value === undefined ? '–' : show(value, measure.unit))),
-      session === undefined ? '–' : sessionName(session),
-    ]),
-  ]
+  const servers = SERVERS.map(({ name }) => name)
   const markdown = `# Results
 
 ![MB/s written at full speed, by server](results.svg)
 
-${table.map((cells) => `| ${cells.join(' | ')} |`).join('\n')}
-
 - **Synced**: an event is fsynced before it is acknowledged (D2). **Page cache**: it is only in memory, and a power cut
   loses it (D1). This is Kafka's default.
-- Each server is measured with its own client, and Kafka with its own load generator, unless the table says otherwise. Values are medians
-  over the pairs of a session, and each row comes from one session. A dash means that the value was not measured, or that the server did not
-  reach the rate at which the latency is measured.
+- Values are medians over the pairs of a session, and each row comes from one session. The waits in a cluster are measured once.
+- A dash means that the value was not measured, or that the server did not reach the rate at which the latency is measured.
 - [README.md](README.md) describes the method and its limits.
 
-Sessions:
+## One server
+
+Each server is measured with its own client, unless the row says otherwise. Kafka runs only the loads at full speed, with
+its own load generator. Its latency is under [Kafka's protocol](#kafkas-protocol).
+
+${table(['part', 'what is measured'], servers, workloads)}
+
+${sections.join('\n\n')}
+
+## Sessions
 
 ${[...used].map((session) => `- ${describe(session)}`).join('\n')}
 
 \`npm run bench -- --page\` writes this page from the sessions in \`results/\`.
 `
-  return { markdown, svg }
+  return { markdown, svg: chartOf(newestFirst) }
+}
+
+function table(labels: readonly string[], columns: readonly string[], lines: readonly string[][]): string {
+  const rule = [...labels.map(() => '---'), ...columns.map(() => '--:'), '---']
+  return [[...labels, ...columns, 'session'], rule, ...lines]
+    .map((cells) => `| ${cells.join(' | ')} |`)
+    .join('\n')
 }
 
 /** The part, as the table and the plot call it. */

@@ -124,6 +124,9 @@ export type ResultRecord =
   | BarRecord
   | ComparisonRecord
 
+/** Records a figure. Of several measurements, the median counts. */
+export type Figure = (name: string, unit: string, value: number | readonly number[], details?: object) => void
+
 export class Results {
   readonly path: string
   readonly records: ResultRecord[] = []
@@ -140,6 +143,13 @@ export class Results {
     this.records.push(record)
     appendFileSync(this.path, `${JSON.stringify(record, round)}\n`)
     console.log(`${this.#mark === undefined ? '' : `${this.#mark.side}  `}${describe(record)}`)
+  }
+
+  figuresOf(part: Part): Figure {
+    return (name, unit, given, details) => {
+      const values = typeof given === 'number' ? { value: given } : { value: median(given), values: given }
+      this.add({ record: 'figure', part, name, unit, ...values, ...details })
+    }
   }
 
   /** Adds the mark to each record of a measurement. */

@@ -1,6 +1,7 @@
 /** Runs child processes, none of which outlives this process. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
+import { until } from './suite.ts'
 
 export interface ChildOptions {
   /** For error messages. */
@@ -105,6 +106,15 @@ export class Child implements AsyncDisposable {
     })
     return within(timeoutMs, 'the event', Promise.race([found, ended])).catch((error: unknown) => {
       throw this.failure(`did not report '${name}': ${(error as Error).message}`)
+    })
+  }
+
+  /** Waits until a server answers. Rejects if the program ends first, or after the timeout. */
+  async untilReady(answers: () => Promise<boolean>, timeoutMs: number): Promise<void> {
+    const isReady = (): Promise<boolean> =>
+      this.alive ? answers() : Promise.reject(new Error('it has ended'))
+    await until('it answers', isReady, { everyMs: 100, timeoutMs }).catch((error: unknown) => {
+      throw this.failure(`did not start: ${(error as Error).message}`)
     })
   }
 

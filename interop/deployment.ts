@@ -38,6 +38,12 @@ export function deploy(options: DeploymentOptions): Promise<Deployment> {
   return storage === undefined ? deployServer(options) : deployCluster(options, storage)
 }
 
+/** Prints what the processes have logged, to explain a failure. */
+export function showLastOutput(deployment: Deployment): void {
+  for (const { child } of deployment.servers().map(({ server }) => server))
+    if (child.lastOutput !== '') console.log(`last output of ${child.name}:\n${child.lastOutput}`)
+}
+
 async function deployServer({
   directory,
   archive,
@@ -45,22 +51,20 @@ async function deployServer({
   env = {},
   kafka = false,
 }: DeploymentOptions): Promise<Deployment> {
-  const [controllerPort = 0, segmentStorePort = 0, kafkaPort = 0] = await freePorts(3)
+  const [kafkaPort] = await freePorts(1)
   const args = kafka ? [...more, '--kafka-port', `${kafkaPort}`] : more
-  const options = { data: join(directory, 'data'), controllerPort, segmentStorePort, args, env }
-  // The store remembers its archive, so a restart needs no flag.
-  let server = new ServerProcess(
-    archive === undefined ? options : { ...options, args: [...args, '--archive', archive] },
-  )
+  const data = join(directory, 'data')
+  const server = new ServerProcess({
+    data,
+    env,
+    args: archive === undefined ? args : [...args, '--archive', archive],
+  })
   return {
     uri: await server.ready,
     brokers: `127.0.0.1:${kafkaPort}`,
-    servers: () => [{ server, data: options.data }],
-    async crash() {
-      await server.child.kill()
-      server = new ServerProcess(options)
-      await server.ready
-    },
+    servers: () => [{ server, data }],
+    // The store remembers its archive, so a restart needs no flag.
+    crash: () => server.restart({ args }),
     stop: () => server.stop(),
     [Symbol.asyncDispose]: () => server.child.kill(),
   }

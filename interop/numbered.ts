@@ -1,4 +1,5 @@
 /** The events of `Numbered.java`: each contains its writer, key and sequence number, which determine the remaining bytes. */
+import assert from 'node:assert/strict'
 import type { Store, Stream } from 'millrace'
 
 export interface NumberedEvent {
@@ -54,4 +55,45 @@ export function sizedStream(store: Store, name: string): Stream<SizedEvent> {
       decode: (bytes) => ({ ...decodeNumbered(bytes), bytes: bytes.length }),
     },
   })
+}
+
+export function nameOf({ writer, key, sequence }: NumberedEvent): string {
+  return `${writer} ${key} ${sequence}`
+}
+
+/** The inverse of `nameOf`. */
+export function parseName(name: string): NumberedEvent {
+  const [writer, key, sequence] = name.split(' ').map(Number) as [number, number, number]
+  return { writer, key, sequence }
+}
+
+/** Sorted, to compare which events two lists have. */
+export function namesOf(events: readonly NumberedEvent[]): string[] {
+  return events.map(nameOf).toSorted()
+}
+
+/** Asserts that the sequence numbers of each writer and key rise, so no event occurs twice. Events may be missing. */
+export function assertInOrder(events: readonly NumberedEvent[]): void {
+  const last = new Map<string, number>()
+  for (const event of events) {
+    const before = last.get(`${event.writer} ${event.key}`) ?? -1
+    if (!(event.sequence > before)) assert.fail(`The event '${nameOf(event)}' came after event ${before}`)
+    last.set(`${event.writer} ${event.key}`, event.sequence)
+  }
+}
+
+/** Asserts that these writers made all `count` events, and that each writer and key counts up from 0 without a gap. */
+export function assertComplete(
+  events: readonly NumberedEvent[],
+  writers: readonly number[],
+  count: number,
+): void {
+  const next = new Map<string, number>()
+  for (const { writer, key, sequence } of events) {
+    assert(writers.includes(writer), `An event of writer ${writer} was delivered`)
+    const due = next.get(`${writer} ${key}`) ?? 0
+    assert.equal(sequence, due, `Writer ${writer}, key ${key}: got event ${sequence} instead of ${due}`)
+    next.set(`${writer} ${key}`, due + 1)
+  }
+  assert.equal(events.length, count)
 }

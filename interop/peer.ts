@@ -1,7 +1,8 @@
 /** Drives programs in other languages by the commands that `Commands.java` describes, such as `Peer.java`. */
 import { type Child, type ChildOptions, within } from './child.ts'
 import { startJava } from './java.ts'
-import type { NumberedEvent } from './numbered.ts'
+import { type NumberedEvent, parseName } from './numbered.ts'
+import { until } from './suite.ts'
 
 interface Command {
   readonly lines: string[]
@@ -15,7 +16,10 @@ export interface JavaProgram {
   /** The main class; `Peer` if absent. */
   readonly main?: string
   readonly args?: readonly string[]
-  readonly env?: ChildOptions['env']
+  /** `user:password`. */
+  readonly login?: string | undefined
+  /** Called with each line of the answers. If it returns true, the line is left out of them. */
+  readonly takeLine?: (line: string) => boolean
   /** Called with the words of each line `event ...`, if such lines are not part of the answers. */
   readonly onEvent?: OnEvent
 }
@@ -23,7 +27,8 @@ export interface JavaProgram {
 /** Guards against hangs: some calls of Pravega's clients never return. */
 const ANSWER_MS_MAX = 180_000
 
-export class Peer {
+/** Disposing kills the program. */
+export class Peer implements AsyncDisposable {
   readonly #child: Child
   /** Commands without an answer, oldest first. */
   readonly #commands: Command[] = []
@@ -56,10 +61,12 @@ export class Peer {
   /** Runs a command that answers with events. */
   async events(...words: readonly (string | number)[]): Promise<NumberedEvent[]> {
     const lines = await this.command(...words)
-    return lines.map((line) => {
-      const [, writer, key, sequence] = line.split(' ').map(Number)
-      return { writer: writer!, key: key!, sequence: sequence! }
-    })
+    return lines.map((line) => parseName(line.slice(line.indexOf(' ') + 1)))
+  }
+
+  /** Begins a transaction, and resolves with its id. */
+  async begin(scope: string, stream: string): Promise<string> {
+    return (await this.ask('begin', scope, stream)).split(' ')[1]!
   }
 
   async close(): Promise<void> {
@@ -70,6 +77,10 @@ export class Peer {
   /** Kills the process with SIGKILL. */
   async kill(): Promise<void> {
     await this.#child.kill()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.kill()
   }
 
   #onLine(line: string): void {
@@ -88,7 +99,18 @@ export class Peer {
 }
 
 export class JavaPeer extends Peer {
-  constructor(controller: string, { main = 'Peer', args = [], env, onEvent }: JavaProgram = {}) {
-    super((options) => startJava(main, [controller, ...args], { ...options, env }), onEvent)
+  constructor(controller: string, { main = 'Peer', args = [], login, takeLine, onEvent }: JavaProgram = {}) {
+    // As the documentation of Pravega says.
+    const JAVA_TOOL_OPTIONS = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${btoa(login ?? '')}`
+    const start = ({ onLine }: Pick<ChildOptions, 'onLine'>): Child =>
+      startJava(main, [controller, ...args], {
+        env: login === undefined ? undefined : { JAVA_TOOL_OPTIONS },
+        onLine: (line) => takeLine?.(line) === true || onLine?.(line),
+      })
+    super(start, onEvent)
+  }
+
+  untilCommitted(id: string): Promise<void> {
+    return until(`${id} is committed`, async () => (await this.ask('status', id)) === 'status COMMITTED')
   }
 }

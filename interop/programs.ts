@@ -1,6 +1,6 @@
 /** Installs the programs that tests run against: by package name, without root, into a directory that git ignores. */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, join, relative } from 'node:path'
 import { Child } from './child.ts'
 
@@ -19,7 +19,7 @@ export interface Sources {
 
 /** Returns the path of an executable. One that is on the PATH is used as it is. */
 export async function needProgram(name: string, sources: Sources): Promise<string> {
-  const onPath = find(name, (process.env['PATH'] ?? '').split(delimiter))
+  const onPath = findOnPath(name)
   if (onPath !== undefined) return onPath
   const home = join(INSTALLED, name)
   const places = ['bin', 'usr/bin', 'usr/sbin'].map((place) => join(home, place))
@@ -61,10 +61,21 @@ export async function needDebianTree(name: string, packages: readonly string[]):
   return home
 }
 
+/** The `LD_LIBRARY_PATH` for programs that were unpacked into this directory. */
+export function librariesOf(home: string): string {
+  return globSync(join(home, '{usr/,}lib/*-linux-gnu{,/pulseaudio}')).join(delimiter)
+}
+
+/** Returns the first of these executables that is on the PATH. */
+export function findOnPath(...names: readonly string[]): string | undefined {
+  const directories = (process.env['PATH'] ?? '').split(delimiter)
+  return names.map((name) => find(name, directories)).find((path) => path !== undefined)
+}
+
 /** Installs the `requirements.txt` of a directory into its `target/venv`, unless that is up to date. */
-export function needPythonPackages(project: string): Promise<void> {
+export function needPythonPackages(project: string, python = 'python3'): Promise<void> {
   return installOnce(project, 'requirements.txt', 'target/venv', async () => {
-    await run('python3', ['-m', 'venv', 'target/venv'], project)
+    await run(python, ['-m', 'venv', 'target/venv'], project)
     const pip = ['-m', 'pip', 'install', '-q', '--only-binary', ':all:', '-r', 'requirements.txt']
     await run(join(project, 'target/venv/bin/python'), pip, project)
   })

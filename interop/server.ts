@@ -1,19 +1,23 @@
 /** Runs a Millrace server as a process of its own. */
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Child } from './child.ts'
+import { AUTHORITY, serverCertificate } from '../packages/millrace/src/testing/harness/certificates.ts'
+import { Child, type ChildEvent } from './child.ts'
 
 export const MILLRACE: string = join(import.meta.dirname, '../packages/millrace/bin/millrace.js')
-const READY_MS_MAX = 60_000
+const READY_MS_MAX = 120_000
 
 export interface ServerOptions {
   readonly data: string
   /** Any free port if absent. */
   readonly controllerPort?: number
   readonly segmentStorePort?: number
+  /** No HTTP port if absent, and any free one if 0. */
+  readonly httpPort?: number | undefined
   /** A program to run instead of `millrace serve`, with the same arguments. */
   readonly program?: string
   /** Path of the `millrace` command of another version. */
@@ -21,6 +25,8 @@ export interface ServerOptions {
   readonly env?: Readonly<Record<string, string>> | undefined
   /** More options of `millrace serve`. */
   readonly args?: readonly string[]
+  /** Options of `node`. */
+  readonly nodeArgs?: readonly string[]
   /** For error messages. */
   readonly name?: string
   /** A command that executes its further arguments, such as `nsenter`. */
@@ -29,37 +35,39 @@ export interface ServerOptions {
   readonly onLog?: (line: string) => void
 }
 
-export class ServerProcess {
-  readonly child: Child
-  /** Resolves with the URI of the controller. Rejects if the server ends first. */
-  readonly ready: Promise<string>
-  /** The URL of the HTTP port, once the server is ready and if it has one. */
-  http: string | undefined
+/** Disposing kills the server. */
+export class ServerProcess implements AsyncDisposable {
+  /** The current process. */
+  child!: Child
+  /** Resolves with the URI of the controller. Rejects if the process ends first. */
+  ready!: Promise<string>
+  /** The line with which the server said that it is ready. */
+  announced: ChildEvent | undefined
+  #options: ServerOptions
 
   constructor(options: ServerOptions) {
-    const {
-      data,
-      controllerPort = 0,
-      segmentStorePort = 0,
-      program,
-      millrace = MILLRACE,
-      env,
-      args: more = [],
-      name = 'the server',
-      launcher = [],
-      onLog = () => undefined,
-    } = options
-    const script = program === undefined ? [millrace, 'serve'] : [program]
-    const ports = ['--controller-port', `${controllerPort}`, '--segment-store-port', `${segmentStorePort}`]
-    const [command = process.execPath, ...start] = [...launcher, process.execPath, ...script]
-    const args = [...start, '--data', data, ...ports, '--json', ...more]
-    this.child = new Child({ name, command, args, env, onLine: onLog, onErrorLine: onLog })
-    this.ready = this.child.event('ready', READY_MS_MAX).then(({ controller, http }) => {
-      this.http = http as string | undefined
-      return String(controller)
-    })
-    // A caller that kills the server while it starts does not await `ready`.
-    this.ready.catch(() => undefined)
+    this.#options = options
+    this.#start()
+  }
+
+  /** The URL of the HTTP port, once the server is ready and if it has one. */
+  get http(): string | undefined {
+    return this.announced?.['http'] as string | undefined
+  }
+
+  /** The ports of the controller and of the segment store, once the server is ready. */
+  get ports(): [controller: number, segmentStore: number] {
+    return [portOf(this.announced!['controller']), portOf(this.announced!['segmentStore'])]
+  }
+
+  /** Kills the server if it is running, and starts it on the same ports. It must have been ready before. */
+  async restart(changes: Partial<ServerOptions> = {}): Promise<void> {
+    const [controllerPort, segmentStorePort] = this.ports
+    const httpPort = this.#options.httpPort === undefined ? undefined : portOf(this.http)
+    this.#options = { ...this.#options, controllerPort, segmentStorePort, httpPort, ...changes }
+    await this.child.kill()
+    this.#start()
+    await this.ready
   }
 
   /** Stops the server with SIGTERM. Rejects unless its exit status is 0. */
@@ -67,6 +75,70 @@ export class ServerProcess {
     const status = await this.child.stop()
     if (status !== 0) throw this.child.failure(`ended with ${status} after SIGTERM, not with 0`)
   }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.child.kill()
+  }
+
+  #start(): void {
+    const {
+      data,
+      controllerPort = 0,
+      segmentStorePort = 0,
+      httpPort,
+      program,
+      millrace = MILLRACE,
+      env,
+      args: more = [],
+      nodeArgs = [],
+      name = 'the server',
+      launcher = [],
+      onLog = () => undefined,
+    } = this.#options
+    const script = program === undefined ? [millrace, 'serve'] : [program]
+    const ports = ['--controller-port', `${controllerPort}`, '--segment-store-port', `${segmentStorePort}`]
+    if (httpPort !== undefined) ports.push('--http-port', `${httpPort}`)
+    const [command = process.execPath, ...start] = [...launcher, process.execPath, ...nodeArgs, ...script]
+    const args = [...start, '--data', data, ...ports, '--json', ...more]
+    this.child = new Child({ name, command, args, env, onLine: onLog, onErrorLine: onLog })
+    this.ready = this.child.event('ready', READY_MS_MAX).then((announced) => {
+      this.announced = announced
+      return String(announced['controller'])
+    })
+    // A caller that kills the server while it starts does not await `ready`.
+    this.ready.catch(() => undefined)
+  }
+}
+
+function portOf(address: unknown): number {
+  return Number(/:(\d+)\/?$/.exec(String(address))![1])
+}
+
+/** Runs the `millrace` command to its end, and returns its trimmed stdout. Throws unless the exit status is 0. */
+export function runMillrace(args: readonly string[], options: { cwd?: string; input?: string } = {}): string {
+  return execFileSync(process.execPath, [MILLRACE, ...args], {
+    ...options,
+    encoding: 'utf8',
+    stdio: 'pipe',
+  }).trim()
+}
+
+/** Writes a certificate for one host into the directory. Returns the paths of the PEM files, and the server's TLS flags. */
+export function certify(
+  directory: string,
+  host: string,
+): { readonly ca: string; readonly cert: string; readonly key: string; readonly args: readonly string[] } {
+  const write = (name: string, text: string): string => {
+    writeFileSync(join(directory, name), text)
+    return join(directory, name)
+  }
+  const made = serverCertificate([host])
+  const [ca, cert, key] = [
+    write('ca.pem', AUTHORITY.cert),
+    write('cert.pem', made.cert),
+    write('key.pem', made.key),
+  ]
+  return { ca, cert, key, args: ['--tls-cert', cert, '--tls-key', key] }
 }
 
 /** Runs an action with a new directory, and removes the directory afterwards unless `keep` is set. */

@@ -3,7 +3,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { inDirectory, millrace } from '../packages/millrace/src/testing/harness/command-line.ts'
+import { millrace } from '../packages/millrace/src/testing/harness/command-line.ts'
+import { inDirectory } from '../packages/millrace/src/testing/harness/directories.ts'
 import { answer } from '../packages/millrace/src/testing/harness/http.ts'
 
 /** Each node must answer for the partitions of the others. */

@@ -61,7 +61,7 @@ export type PeerName =
 const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<unknown> }>> = {
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
   buf: { needs: 'npm', install: needBuf },
-  chromium: { needs: 'Chromium on the PATH, or apt-get', install: async () => void needChromium() },
+  chromium: { needs: 'Chromium on the PATH, or apt-get', install: needChromium },
   'confluent-serializers': { needs: 'Python 3.10 or newer', install: needSerializers },
   engines: { needs: 'JDK 17, Maven', install: needEngines },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },

@@ -10,7 +10,7 @@ import type { ClientResult } from '../clients/client.ts'
 import { toArguments, WORKLOADS, type Workload } from '../clients/workload.ts'
 import type { Options } from '../options.ts'
 import { ownProgram } from '../program.ts'
-import { median, type Results } from '../results.ts'
+import { type Figure, type Results } from '../results.ts'
 import { temporaryDirectory } from '../servers/directories.ts'
 import { MillraceServer } from '../servers/millrace.ts'
 import { usageOf } from '../servers/process-usage.ts'
@@ -30,16 +30,12 @@ const FULL = { localMiB: 1024, warmupMs: 30_000, measureMs: 120_000 }
 const HISTORY = { localMiB: 256, timesLocal: 5, eventBytes: 10 * 1024, segments: 16, reads: 3 }
 const DOWNLOADS_AT_ONCE = 8
 
-type Figure = (name: string, unit: string, value: number, details?: object) => void
-
 export async function measureArchive(results: Results, options: Options): Promise<void> {
-  const figure: Figure = (name, unit, value, details = {}) =>
-    results.add({ record: 'figure', part: 'archive', name, unit, value, ...details })
+  const figure = results.figuresOf('archive')
   for (const load of LOADS)
     await results.attempt('archiving', () =>
       measureArchiving(figure, { ...load, ...(options.full ? FULL : {}) }, options),
     )
-  await results.attempt('reading history', () => measureReading(figure, options))
   for (const segments of [16, 1000]) {
     await using program = ownProgram('servers/history-heap.ts', toArguments({ segments }))
     const { bytes } = await program.event('measured', MS_MAX)
@@ -107,7 +103,8 @@ async function write(
   return { ...result, logBytesPeak, serverMiBPeak, cpuSecondsPerGigabyte: cpuSeconds / gigabytes }
 }
 
-async function measureReading(figure: Figure, { checkout, full, profile }: Options): Promise<void> {
+export async function measureHistory(results: Results, { checkout, full, profile }: Options): Promise<void> {
+  const figure = results.figuresOf('history')
   const { eventBytes, segments, timesLocal } = HISTORY
   const { localMiB } = full ? FULL : HISTORY
   const events = Math.ceil((timesLocal * localMiB * MIB) / eventBytes)
@@ -132,10 +129,10 @@ async function measureReading(figure: Figure, { checkout, full, profile }: Optio
   const [fetched = 0] = await server.metrics('archive_transferred_bytes_total\\{operation="read"\\}')
   figure('bytes from MinIO to bytes read', '', fetched / (HISTORY.reads * events * eventBytes))
   const values = read.map((rate, time) => rate / downloaded[time]!)
-  figure('plain download', 'MB/s', median(downloaded), { values: downloaded })
-  figure('reading history', 'MB/s', median(read), { values: read })
-  figure('reading history, CPU time', 's/GB', median(cpu), { values: cpu })
-  figure('rate of reading history to a plain download', '', median(values), { values })
+  figure('plain download', 'MB/s', downloaded)
+  figure('reading history', 'MB/s', read)
+  figure('reading history, CPU time', 's/GB', cpu)
+  figure('rate of reading history to a plain download', '', values)
 }
 
 function settingsFor({ url, env }: S3Server, localMiB: number): { flags: string[]; env: S3Server['env'] } {

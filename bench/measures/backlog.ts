@@ -34,8 +34,7 @@ export async function measureBacklog(results: Results, options: Options): Promis
   await client.finish(MS_MAX)
   const { problem } = await check({ ...where, uri }, [backlog, result.written])
   if (problem !== undefined) throw new Error(`The backlog failed verification: ${problem}`)
-  const figure = (name: string, unit: string, value: number, details: object = {}): void =>
-    results.add({ record: 'figure', part: 'P9', name, unit, value, ...details })
+  const figure = results.figuresOf('P9')
   const { drainMs, ackBeforeMs, ackMs } = result
   figure('backlog read', 'MB/s', (backlog * EVENT_BYTES) / 1e3 / drainMs, { cold })
   figure('acknowledged p99 before', 'ms', ackBeforeMs.p99, { ackBeforeMs })

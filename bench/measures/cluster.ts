@@ -8,7 +8,7 @@ import type { ClientResult } from '../clients/client.ts'
 import { toArguments, WORKLOADS, type Workload } from '../clients/workload.ts'
 import type { ClientName, Options, TargetName } from '../options.ts'
 import { ownProgram } from '../program.ts'
-import { median, type Results, type RunRecord } from '../results.ts'
+import { type Figure, type Results, type RunRecord } from '../results.ts'
 import { temporaryDirectory } from '../servers/directories.ts'
 import { javaCommand, PROJECT } from '../servers/java.ts'
 import { MillraceServer } from '../servers/millrace.ts'
@@ -27,22 +27,18 @@ const PAUSE_MEASURE_MS = 6000
 const PUTS = { bytes: 4 * 1024 ** 2, atOnce: 8 }
 const CLIENTS = { ts: 'our client', java: 'Java client' } as const
 
-type Figure = (name: string, unit: string, values: readonly number[], details?: object) => void
-
 export async function measureCluster(results: Results, options: Options): Promise<void> {
-  const figure: Figure = (name, unit, values, details = {}) =>
-    results.add({ record: 'figure', part: 'cluster', name, unit, value: median(values), values, ...details })
+  const figure = results.figuresOf('cluster')
   await buildJava(PROJECT)
   await fetchPravega()
-  const once = { ...options, pairs: options.full ? options.pairs : 1 }
   for (const kind of ['minio', 'bookkeeper'] as const)
-    await results.attempt(`pauses on ${kind}`, () => measurePauses(figure, kind, once))
-  await results.attempt('BookKeeper beside Pravega', () => measureBookKeeper(figure, once))
-  await results.attempt('a bucket beside plain puts', () => measureBucket(figure, once))
+    await results.attempt(`pauses on ${kind}`, () => measurePauses(figure, kind, options))
+  await results.attempt('BookKeeper beside Pravega', () => measureBookKeeper(figure, options))
+  await results.attempt('a bucket beside plain puts', () => measureBucket(figure, options))
 }
 
-/** The node of the controller goes, which is the worst case. */
-export async function measurePauses(
+/** The node of the controller goes, which is the worst case. It runs once, whatever `--pairs` says. */
+async function measurePauses(
   figure: Figure,
   kind: 'minio' | 'bookkeeper',
   { checkout }: Options,
@@ -87,7 +83,7 @@ export async function measurePauses(
 }
 
 /** Each side gets a new bookie. Both have their long-term storage in a directory. */
-export async function measureBookKeeper(figure: Figure, options: Options): Promise<void> {
+async function measureBookKeeper(figure: Figure, options: Options): Promise<void> {
   const runs: RunRecord[] = []
   const runBoth = async (server: Target, target: TargetName, pair: number): Promise<void> => {
     for (const workload of ['P1', 'P4'] as const) {
@@ -133,7 +129,7 @@ export async function measureBookKeeper(figure: Figure, options: Options): Promi
   }
 }
 
-export async function measureBucket(figure: Figure, options: Options): Promise<void> {
+async function measureBucket(figure: Figure, options: Options): Promise<void> {
   const [plain, runs, minioSeconds]: [number[], RunRecord[], number[]] = [[], [], []]
   for (let pair = 0; pair < options.pairs; pair++) {
     await using minio = await startMinio()

@@ -6,7 +6,7 @@ import { buildJava } from '../../interop/java.ts'
 import { toArguments } from '../clients/workload.ts'
 import type { Options } from '../options.ts'
 import { ownProgram } from '../program.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 import { ROOT, temporaryDirectory } from '../servers/directories.ts'
 import { javaIn, PROJECT } from '../servers/java.ts'
 import { MillraceServer } from '../servers/millrace.ts'
@@ -60,8 +60,7 @@ export async function measureConnectors(results: Results, options: Options): Pro
       }
       await child.finish(MS_MAX)
     }
-  const add = (name: string, unit: string, values: number[]): void =>
-    results.add({ record: 'figure', part: 'connectors', name, unit, value: median(values), values })
+  const add = results.figuresOf('connectors')
   for (const { name, rates } of backlogs) {
     for (const reader of READERS) add(`${name}, ${reader}`, 'MB/s', rates[reader])
     for (const reader of READERS.slice(1)) {

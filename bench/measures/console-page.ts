@@ -20,8 +20,7 @@ const DOWNLOADED = `performance.getEntries().filter(({ name, encodedBodySize }) 
 
 /** The server at `url` has 10,000 streams. */
 export async function measurePages(results: Results, url: string, store: Store): Promise<void> {
-  const figure = (name: string, unit: string, value: number, details: object = {}): void =>
-    results.add({ record: 'figure', part: 'console', name, unit, value, ...details })
+  const figure = results.figuresOf('console')
   const stream = store.stream<number>('bench/history', { key: String })
   for (const count of SCALES) {
     await stream.writeAll(Array.from({ length: 500 }, (_, n) => n))

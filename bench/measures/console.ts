@@ -47,8 +47,7 @@ export async function measureConsole(results: Results): Promise<void> {
   const before = await percentOver(WATCH_MS / 2)
   const open = await percentOver(WATCH_MS, poll)
   const closed = (before + (await percentOver(WATCH_MS / 2))) / 2
-  const figure = (name: string, unit: string, value: number, details: object = {}): void =>
-    results.add({ record: 'figure', part: 'console', name, unit, value, ...details })
+  const figure = results.figuresOf('console')
   figure('of a core for an open console', '%', open - closed, { open, closed })
   figure('interval of the lists', 'ms', activity!.intervalMs)
   await measurePages(results, `${server.http}`, store)

@@ -4,7 +4,7 @@ import { ownProgram } from '../program.ts'
 import { temporaryDirectory } from '../servers/directories.ts'
 import { MillraceServer } from '../servers/millrace.ts'
 import { freePorts } from '../../interop/server.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 import { check } from './runs.ts'
 import { toArguments } from '../clients/workload.ts'
 
@@ -17,7 +17,7 @@ export async function measureCrash(results: Results): Promise<void> {
   const values: number[] = []
   for (let time = 0; time < TIMES; time++) values.push(await crashOnce())
   const name = 'kill -9 under load until acks flow again'
-  results.add({ record: 'figure', part: 'crash', name, unit: 'ms', value: median(values), values })
+  results.figuresOf('crash')(name, 'ms', values)
 }
 
 async function crashOnce(): Promise<number> {

@@ -47,8 +47,7 @@ export async function measureElasticity(results: Results): Promise<void> {
 }
 
 function report(results: Results, { endToEndMs, windows, seen, mergedMs, events }: ElasticResult): void {
-  const figure = (name: string, unit: string, value: number, details: object = {}): void =>
-    results.add({ record: 'figure', part: 'P11', name, unit, value, ...details })
+  const figure = results.figuresOf('P11')
   const crossings = crossingsOf(RAMP, TARGET, seen)
   const latestMs = Math.max(...crossings.map(({ lateMs }) => lateMs))
   figure('split after the load crossed a multiple of the target, the latest', 's', latestMs / 1000, {

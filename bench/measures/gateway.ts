@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { needLibnfs, nfsUrl, startGateway } from '../../interop/gateway/peers.ts'
 import type { Options } from '../options.ts'
 import { buildPackage } from '../program.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 import { ROOT, temporaryDirectory } from '../servers/directories.ts'
 import { MillraceServer } from '../servers/millrace.ts'
 import { EVENT_BYTES, fill } from './restart.ts'
@@ -37,8 +37,7 @@ export async function measureGateway(results: Results, { checkout }: Options): P
     '.events': rateOf(catAll('/bench/files'), HEADER_BYTES),
     '.jsonl': rateOf(catAll('/_jsonl/bench/files'), HEADER_BYTES),
   }))
-  const add = (name: string, unit: string, values: number[]): void =>
-    results.add({ record: 'figure', part: 'gateway', name, unit, value: median(values), values })
+  const add = results.figuresOf('gateway')
   add(
     'rate of read',
     'MB/s',

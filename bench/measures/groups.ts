@@ -2,7 +2,7 @@
 import { simulate } from '../../packages/millrace/src/testing/sim/simulate.ts'
 import { joinReadLeave, withSlowLog } from '../../packages/millrace/src/testing/streams/slow-log.ts'
 import type { Options } from '../options.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 
 export async function measureGroups(results: Results, { pairs }: Options): Promise<void> {
   for (const readers of [4, 16, 32]) {
@@ -16,6 +16,6 @@ export async function measureGroups(results: Results, { pairs }: Options): Promi
       values.push(value / 1000)
     }
     const name = `${readers} readers join, read and leave`
-    results.add({ record: 'figure', part: 'groups', name, unit: 's', value: median(values), values })
+    results.figuresOf('groups')(name, 's', values)
   }
 }

@@ -17,8 +17,7 @@ const FOLLOWERS = 2000
 const FOLLOWED_PER_SECOND = 20
 
 export async function measureHttp(results: Results, options: Options): Promise<void> {
-  const add = (name: string, unit: string, value: number): void =>
-    results.add({ record: 'figure', part: 'http', name, unit, value })
+  const add = results.figuresOf('http')
   const single = { connections: 256, type: 'application/json', body: eventOf(0) }
   const args = [join(import.meta.dirname, '../servers/empty-route.ts')]
   await using empty = new Child({ name: 'fastify', command: process.execPath, args })

@@ -6,7 +6,7 @@ import { buildJava } from '../../interop/java.ts'
 import { needKcat } from '../../interop/kafka/clients.ts'
 import type { Options } from '../options.ts'
 import { buildPackage } from '../program.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 import { CACHE } from '../servers/directories.ts'
 import { KAFKA_PROJECT, kafkaLoad, kafkaTool, startKafka } from '../servers/kafka.ts'
 import { MillraceServer } from '../servers/millrace.ts'
@@ -54,8 +54,7 @@ export async function measureKafka(results: Results, options: Options): Promise<
       runs[name].push(await withTarget(start, (server) => measure(server, { kcat, startedMs }, options)))
     }
 
-  const add = (name: string, unit: string, values: number[]): void =>
-    results.add({ record: 'figure', part: 'kafka', name, unit, value: median(values), values })
+  const add = results.figuresOf('kafka')
   for (const [figure, unit] of Object.entries(UNITS) as [keyof Figures, string][]) {
     const of = (name: ServerName): number[] => runs[name].map((run) => run[figure])
     for (const name of names) add(`${figure}, ${name}`, unit, of(name))

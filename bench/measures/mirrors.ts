@@ -22,8 +22,7 @@ const BYTES_PER_SECOND = 20e6
 const MS_MAX = 120_000
 
 export async function measureMirrors(results: Results, options: Options): Promise<void> {
-  const add = (name: string, unit: string, value: number): void =>
-    results.add({ record: 'figure', part: 'mirrors', name, unit, value })
+  const add = results.figuresOf('mirrors')
   const rate = await catchUp(options)
   await runWorkloads(results, ['P4'], { ...options, targets: ['millrace'], clients: ['ts'], pairs: 1 })
   add('catching up', 'MB/s', rate)

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { buildPackage, ownProgram } from '../program.ts'
 import { ROOT, temporaryDirectory } from '../servers/directories.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 
 const TIMES = 10
 const MS_MAX = 60_000
@@ -17,7 +17,7 @@ export async function measureOpening(results: Results): Promise<void> {
   for (const [path, name] of MODULES) {
     const values: number[] = []
     for (let time = 0; time < TIMES; time++) values.push(await openOnce(path))
-    results.add({ record: 'figure', part: 'open', name, unit: 'ms', value: median(values), values })
+    results.figuresOf('open')(name, 'ms', values)
   }
 }
 

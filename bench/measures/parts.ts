@@ -3,7 +3,7 @@ import { WORKLOADS_OF } from '../clients/workload.ts'
 import type { Options, Part } from '../options.ts'
 import type { Results } from '../results.ts'
 import { checkOut } from '../../interop/checkout.ts'
-import { measureArchive } from './archive.ts'
+import { measureArchive, measureHistory } from './archive.ts'
 import { measureBacklog } from './backlog.ts'
 import { measureCluster } from './cluster.ts'
 import { measureConnectors } from './connectors.ts'
@@ -41,6 +41,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   transactions: measureTransactions,
   retention: measureRetention,
   archive: measureArchive,
+  history: measureHistory,
   cluster: measureCluster,
   watermarks: measureWatermarks,
   groups: measureGroups,

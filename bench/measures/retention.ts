@@ -20,8 +20,7 @@ const FAST = { streams: 4, busy: 4, eventBytes: 10_000, perSecond: 10_000 }
 const MANY = { streams: 10_000, busy: 100, eventBytes: 1000, perSecond: 100 }
 
 export async function measureRetention(results: Results, { checkout, full }: Options): Promise<void> {
-  const figure = (name: string, unit: string, value: number, details: object = {}): void =>
-    results.add({ record: 'figure', part: 'retention', name, unit, value, ...details })
+  const figure = results.figuresOf('retention')
   const without = { checkout, ageMs: 0, measureMs: MEASURE_MS }
   const kept = { ...without, ageMs: AGE_MS }
   const fast = await run({ ...FAST, ...kept, measureMs: full ? FULL_MEASURE_MS : MEASURE_MS })

@@ -46,7 +46,7 @@ export async function runWorkloads(
   const pravegaClient =
     java &&
     targets.some((target) => target !== 'kafka') &&
-    names.some((name) => WORKLOADS[name].java !== undefined)
+    names.some((name) => ofPravega(name) !== undefined)
   if (pravegaClient) await buildJava(PROJECT)
   const pravega = pravegaClient && targets.includes('pravega')
   if (pravega) await fetchPravega()
@@ -106,6 +106,11 @@ async function runOurs(
   }
 }
 
+/** Pravega runs every load at full speed, so that the chart has a bar for it. */
+function ofPravega(name: WorkloadName): Workload | undefined {
+  return WORKLOADS[name].java ?? (AT_FULL_SPEED.includes(name) ? WORKLOADS[name].ts : undefined)
+}
+
 /** Uses one cluster for all workloads, since it takes long to start. */
 async function runPravega(
   results: Results,
@@ -116,7 +121,7 @@ async function runPravega(
   await results.attempt('pravega', () =>
     withTarget(startPravega, async (server) => {
       for (const workload of names) {
-        const parameters = WORKLOADS[workload].java
+        const parameters = ofPravega(workload)
         if (parameters === undefined) continue
         await results.attempt(`${workload} java pravega`, async () =>
           results.add(await runOnce(server, { workload, parameters, ...run })),

@@ -27,7 +27,7 @@ interface Rate {
   readonly putsPerSecond: number
 }
 
-export async function measureScaleOut(results: Pick<Results, 'add'>): Promise<void> {
+export async function measureScaleOut(results: Results): Promise<void> {
   const part = 'scale-out'
   let alone: readonly Rate[] | undefined
   for (const nodes of NODES) {

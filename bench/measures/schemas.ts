@@ -2,7 +2,7 @@
 import { codecs, connect } from 'millrace'
 import { WORKLOADS } from '../clients/workload.ts'
 import type { Options } from '../options.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 import { MillraceServer } from '../servers/millrace.ts'
 
 const { eventBytes, segments, writers } = WORKLOADS.P4.ts
@@ -19,9 +19,8 @@ const SCHEMA = {
 }
 const KEYS = Array.from({ length: 1000 }, (_, nth) => ({ key: `key-${nth}` }))
 
-export async function measureSchemas(results: Pick<Results, 'add'>, options: Options): Promise<void> {
-  const add = (name: string, unit: string, values: number[]): void =>
-    results.add({ record: 'figure', part: 'schemas', name, unit, value: median(values), values })
+export async function measureSchemas(results: Results, options: Options): Promise<void> {
+  const add = results.figuresOf('schemas')
   const rates = { off: [] as number[], id: [] as number[], full: [] as number[] }
   for (let pair = 0; pair < options.pairs; pair++)
     for (const mode of pair % 2 === 0 ? MODES : MODES.toReversed())

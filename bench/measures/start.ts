@@ -1,7 +1,7 @@
 /** Measures the time from the start of a server process until it is ready. */
 import { buildPackage } from '../program.ts'
 import { type Build, MillraceServer } from '../servers/millrace.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 
 const TIMES = 10
 const BUILDS: readonly (readonly [build: Build, name: string])[] = [
@@ -17,6 +17,6 @@ export async function measureStart(results: Results): Promise<void> {
       await using server = await MillraceServer.start({ build, metrics: false })
       values.push(server.readyMs)
     }
-    results.add({ record: 'figure', part: 'start', name, unit: 'ms', value: median(values), values })
+    results.figuresOf('start')(name, 'ms', values)
   }
 }

@@ -40,8 +40,7 @@ export async function measureStreams(results: Results, options: Options): Promis
     result.acknowledged,
   )
   if (problem !== undefined) throw new Error(`Verification failed after the restart: ${problem}`)
-  const figure = (name: string, unit: string, value: number, details: object = {}): void =>
-    results.add({ record: 'figure', part: 'P7', name, unit, value, ...details })
+  const figure = results.figuresOf('P7')
   const { createdPerSecond, createMs, ackMs } = result
   figure('created', '/s', createdPerSecond)
   figure('create p99', 'ms', createMs.p99, { createMs })

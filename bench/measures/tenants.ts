@@ -6,9 +6,8 @@ import { temporaryDirectory } from '../servers/directories.ts'
 
 const SECONDS = 30
 
-export async function measureTenants(results: Pick<Results, 'add'>): Promise<void> {
-  const add = (name: string, unit: string, value: number): void =>
-    results.add({ record: 'figure', part: 'tenants', name, unit, value })
+export async function measureTenants(results: Results): Promise<void> {
+  const add = results.figuresOf('tenants')
   add('worst 10 s of a guaranteed segment to its guarantee', '', await onSlowDisk(guaranteeKept))
   const [one, twelve] = await onSlowDisk(shares)
   add('rate of a tenant with 1 connection', 'MB/s', one / 1e6)

@@ -5,6 +5,7 @@
 import { setTimeout } from 'node:timers/promises'
 import { connect, type Store, type Stream, type Transaction, type TransactionStatus } from 'millrace'
 import { inParallel } from '../../packages/millrace/src/base/queues.ts'
+import { range } from '../../packages/millrace/src/testing/harness/values.ts'
 import { temporaryDirectory } from '../servers/directories.ts'
 import { MillraceServer } from '../servers/millrace.ts'
 import { freePorts } from '../../interop/server.ts'
@@ -34,8 +35,7 @@ export async function measureTransactions(results: Results): Promise<void> {
   using temporary = temporaryDirectory('transactions')
   const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
   const options = { directory: temporary.path, controllerPort, segmentStorePort, metrics: false }
-  const figure = (name: string, unit: string, value: number, details: object = {}): void =>
-    results.add({ record: 'figure', part: 'transactions', name, unit, value, ...details })
+  const figure = results.figuresOf('transactions')
   const shown = OPEN.toLocaleString('en-US')
 
   await using before = await MillraceServer.start(options)
@@ -69,7 +69,7 @@ async function openAll(server: MillraceServer): Promise<Opening> {
   await using store = await connect(server.uri)
   const stream = streamIn(store)
   await stream.create()
-  await inParallel(numbers(BEFORE), AT_ONCE, async (number) => {
+  await inParallel(range(0, BEFORE), AT_ONCE, async (number) => {
     const transaction = await begin(stream, -1 - number)
     await transaction.commit()
   })
@@ -77,7 +77,7 @@ async function openAll(server: MillraceServer): Promise<Opening> {
   const none = residentMiB()
   const began = performance.now()
   const opened: Opened[] = []
-  await inParallel(numbers(OPEN), AT_ONCE, async (number) => {
+  await inParallel(range(0, OPEN), AT_ONCE, async (number) => {
     const { id } = await begin(stream, number)
     opened.push({ id, number })
   })
@@ -133,8 +133,4 @@ function isCommitted(number: number): boolean {
 
 function streamIn(store: Store): Stream<number> {
   return store.stream<number>('bench/transactions', { key: String })
-}
-
-function numbers(count: number): readonly number[] {
-  return Array.from({ length: count }, (_, index) => index)
 }

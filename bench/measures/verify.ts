@@ -4,7 +4,7 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Options } from '../options.ts'
 import { buildPackage } from '../program.ts'
-import { median, type Results } from '../results.ts'
+import { type Results } from '../results.ts'
 import { ROOT, temporaryDirectory } from '../servers/directories.ts'
 import { MillraceServer } from '../servers/millrace.ts'
 import { EVENT_BYTES, fill } from './restart.ts'
@@ -41,6 +41,6 @@ export async function measureVerify(results: Results, { checkout, full }: Option
     const verify = [join(ROOT, 'dist/package/bin/millrace.js'), 'verify', data]
     const values = Array.from({ length: TIMES }, () => time(process.execPath, verify) / time('cat', files))
     const name = `time of verify to that of cat, from ${source}`
-    results.add({ record: 'figure', part: 'verify', name, unit: '', value: median(values), values })
+    results.figuresOf('verify')(name, '', values)
   }
 }

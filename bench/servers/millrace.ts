@@ -1,14 +1,14 @@
 /** Runs Millrace's server for a benchmark, from the sources or from the built package. */
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child, within } from '../../interop/child.ts'
+import { type Child, within } from '../../interop/child.ts'
+import { certify, ServerProcess } from '../../interop/server.ts'
 import { hashPassword, parsePasswordHash } from '../../packages/millrace/src/access/password-hash.ts'
 import { digestOfToken, newToken } from '../../packages/millrace/src/access/tokens.ts'
 import { withEntry } from '../../packages/millrace/src/access/users.ts'
 import { nodeRandom } from '../../packages/millrace/src/base/node/random.ts'
 import { FULL_ACCESS } from '../../packages/millrace/src/protocol/access/access-list.ts'
 import { deferred } from '../../packages/millrace/src/base/deferred.ts'
-import { makeAuthority, makeCertificate } from '../../packages/millrace/src/base/node/certificates.ts'
 import { ownProgram } from '../program.ts'
 import { makeDirectory, ROOT, removeDirectory } from './directories.ts'
 import { guessPasswords } from './guesses.ts'
@@ -17,7 +17,6 @@ import { startProfile, type Profiling } from './profile.ts'
 import { type Counts, LOCAL, plainTarget, type Target } from './target.ts'
 
 const READY_MS_MAX = 120_000
-const DAY_MS = 86_400_000
 const USER = 'bench'
 
 export type Build = 'sources' | 'package'
@@ -79,42 +78,37 @@ export class MillraceServer implements Target {
     const entry = join(checkout, ENTRIES[build])
     if (!existsSync(entry)) throw new Error(`${entry} does not exist. Run node scripts/build.ts first`)
     const own = options.directory === undefined ? makeDirectory('millrace') : undefined
-    const ports = ['--controller-port', `${controllerPort}`, '--segment-store-port', `${segmentStorePort}`]
     const directory = options.directory ?? own!
-    const secret = tls ? makeCertificates(directory) : undefined
+    const secret = tls ? certify(directory, LOCAL) : undefined
     const login = locked ? await makeLogin(directory) : undefined
     const inspectorUrl = deferred<string>()
-    const child = new Child({
-      name: 'millrace',
-      command: process.execPath,
+    const started = new ServerProcess({
+      millrace: entry,
+      data: join(directory, 'store'),
+      controllerPort,
+      segmentStorePort,
+      httpPort: metrics ? 0 : undefined,
+      nodeArgs: profile ? ['--inspect=127.0.0.1:0'] : [],
       args: [
-        ...(profile ? ['--inspect=127.0.0.1:0'] : []),
-        entry,
-        'serve',
-        '--json',
         '--log-level',
         'warn',
-        '--data',
-        join(directory, 'store'),
-        ...ports,
-        ...(metrics ? ['--http-port', '0'] : []),
-        ...(secret?.flags ?? []),
+        ...(secret?.args ?? []),
         ...(login?.flags ?? []),
         ...(options.flags ?? []),
       ],
       env: options.env,
-      onErrorLine: (line) => {
+      onLog: (line) => {
         const url = /ws:\/\/\S+/.exec(line)?.[0]
         if (url !== undefined) inspectorUrl.resolve(url)
       },
     })
-    const ready = await child.event('ready', READY_MS_MAX)
+    await started.ready
     const inspector = profile
       ? await within(READY_MS_MAX, 'the inspector listens', inspectorUrl.promise)
       : undefined
     const server = new MillraceServer({
-      child,
-      ready,
+      child: started.child,
+      ready: started.announced!,
       inspector,
       ca: secret?.ca,
       token: login?.token,
@@ -181,21 +175,6 @@ export class MillraceServer implements Target {
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop()
   }
-}
-
-function makeCertificates(directory: string): { readonly ca: string; readonly flags: readonly string[] } {
-  const validity = { fromMs: Date.now() - DAY_MS, toMs: Date.now() + DAY_MS }
-  const authority = makeAuthority('Benchmark CA', validity)
-  const { cert, key } = makeCertificate(authority, { name: 'server', hosts: [LOCAL], ...validity })
-  const paths = {
-    ca: join(directory, 'ca.pem'),
-    cert: join(directory, 'cert.pem'),
-    key: join(directory, 'key.pem'),
-  }
-  writeFileSync(paths.ca, authority.cert)
-  writeFileSync(paths.cert, cert)
-  writeFileSync(paths.key, key)
-  return { ca: paths.ca, flags: ['--tls-cert', paths.cert, '--tls-key', paths.key] }
 }
 
 async function makeLogin(

@@ -4,11 +4,11 @@
  */
 import { existsSync, mkdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout } from 'node:timers/promises'
 import { Child } from '../../interop/child.ts'
 import { freePorts } from '../../interop/server.ts'
+import { until } from '../../interop/suite.ts'
 import { CACHE, makeDirectory } from './directories.ts'
-import { LOCAL, plainTarget, POLL_MS, START_MS_MAX, type Target, untilOpen, writeLines } from './target.ts'
+import { LOCAL, plainTarget, START_MS_MAX, type Target, untilOpen, writeLines } from './target.ts'
 
 const HERE = join(import.meta.dirname, '../pravega')
 const POM = join(HERE, 'pom.xml')
@@ -44,34 +44,25 @@ export async function fetchPravega(): Promise<void> {
 }
 
 /** Starts a new cluster. Resolves when a scope can be created, after about half a minute. */
-export async function startPravega(): Promise<Target> {
-  const directory = makeDirectory('pravega')
-  const children: Child[] = []
-  const ports = await choosePorts()
-  const uri = `tcp://${LOCAL}:${ports.controller}`
-  const cluster = plainTarget({ uri, durability: 'D2', children, directory })
-  try {
-    await startAll(directory, ports, children)
-    await untilWorking(ports, children)
-    return cluster
-  } catch (error) {
-    await cluster.stop()
-    throw error
-  }
+export function startPravega(): Promise<Target> {
+  return startTarget(({ controller }) => `tcp://${LOCAL}:${controller}`, startAll)
 }
 
 /** Starts only ZooKeeper and the bookie. `uri` is what `--cluster` takes. */
-export async function startBookie(): Promise<Target> {
-  const directory = makeDirectory('bookie')
+export function startBookie(): Promise<Target> {
+  return startTarget(({ zooKeeper }) => `zk://${LOCAL}:${zooKeeper}${LEDGERS}`, startBookKeeper)
+}
+
+async function startTarget(uriOf: (ports: Ports) => string, start: typeof startAll): Promise<Target> {
+  const directory = makeDirectory('pravega')
   const children: Child[] = []
   const ports = await choosePorts()
-  const uri = `zk://${LOCAL}:${ports.zooKeeper}${LEDGERS}`
-  const servers = plainTarget({ uri, durability: 'D2', children, directory })
+  const target = plainTarget({ uri: uriOf(ports), durability: 'D2', children, directory })
   try {
-    await startBookKeeper(directory, ports, children)
-    return servers
+    await start(directory, ports, children)
+    return target
   } catch (error) {
-    await servers.stop()
+    await target.stop()
     throw error
   }
 }
@@ -121,6 +112,7 @@ async function startAll(directory: string, ports: Ports, children: Child[]): Pro
   await untilOpen(ports.store, store)
   await untilOpen(ports.controller, controller)
   await untilOpen(ports.controllerRest, controller)
+  await untilWorking(ports, children)
 }
 
 export function jvm(directory: string, parts: { options: string[]; main: string; args: string[] }): string[] {
@@ -251,8 +243,7 @@ export async function untilWorking(
   const login = authorization === undefined ? {} : { authorization }
   const scopes = `http://${LOCAL}:${ports.controllerRest}/v1/scopes`
   const scopeName = 'probe'
-  const deadline = performance.now() + START_MS_MAX
-  while (performance.now() < deadline) {
+  const isCreated = async (): Promise<boolean> => {
     const dead = children.find(({ alive }) => !alive)
     if (dead !== undefined) throw dead.failure('has ended')
     const answer = await fetch(scopes, {
@@ -260,11 +251,8 @@ export async function untilWorking(
       headers: { 'content-type': 'application/json', ...login },
       body: JSON.stringify({ scopeName }),
     }).catch(() => undefined)
-    if (answer?.status === 201 || answer?.status === 409) {
-      await fetch(`${scopes}/${scopeName}`, { method: 'DELETE', headers: login })
-      return
-    }
-    await setTimeout(POLL_MS)
+    return answer?.status === 201 || answer?.status === 409
   }
-  throw new Error(`No scope could be made within ${START_MS_MAX} ms`)
+  await until('Pravega creates a scope', isCreated, { everyMs: 100, timeoutMs: START_MS_MAX })
+  await fetch(`${scopes}/${scopeName}`, { method: 'DELETE', headers: login })
 }

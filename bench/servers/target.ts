@@ -1,7 +1,6 @@
 /** The interface of a server under test, and helpers to run third-party servers. */
 import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
-import { setTimeout } from 'node:timers/promises'
 import type { Child } from '../../interop/child.ts'
 import type { Durability } from '../results.ts'
 import { removeDirectory } from './directories.ts'
@@ -10,7 +9,6 @@ import type { Profiling } from './profile.ts'
 
 export const LOCAL = '127.0.0.1'
 export const START_MS_MAX = 240_000
-export const POLL_MS = 100
 
 /** Metrics of a server. */
 export interface Counts {
@@ -57,13 +55,8 @@ export function plainTarget(server: {
   }
 }
 
-export async function untilOpen(port: number, child: Child): Promise<void> {
-  const deadline = performance.now() + START_MS_MAX
-  while (!(await isOpen(port))) {
-    if (!child.alive) throw child.failure('has ended')
-    if (performance.now() > deadline) throw new Error(`${child.name} has not opened port ${port}`)
-    await setTimeout(POLL_MS)
-  }
+export function untilOpen(port: number, child: Child): Promise<void> {
+  return child.untilReady(() => isOpen(port), START_MS_MAX)
 }
 
 function isOpen(port: number): Promise<boolean> {

@@ -8,7 +8,7 @@ import { parseArgs } from 'node:util'
 import { connect, type Store } from 'millrace'
 import { Child, endOnSignals, within } from '../../interop/child.ts'
 import { seededRandom } from '../../interop/crash/random.ts'
-import { freePorts, ServerProcess, withDirectory } from '../../interop/server.ts'
+import { ServerProcess, withDirectory } from '../../interop/server.ts'
 import { faultsOf } from './invoices.ts'
 import { type Invoice, invoicesIn, ordersIn, type Step } from './invoicing.ts'
 
@@ -123,9 +123,7 @@ class Customers {
 
 async function run(directory: string): Promise<undefined> {
   const random = seededRandom(SEED)
-  const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
-  const site = { data: join(directory, 'data'), controllerPort, segmentStorePort }
-  let server = new ServerProcess(site)
+  await using server = new ServerProcess({ data: join(directory, 'data') })
   try {
     const controller = await server.ready
     await using store = await connect(controller)
@@ -142,10 +140,7 @@ async function run(directory: string): Promise<undefined> {
       if (isServerKilled) await server.child.kill()
       const last = await worker.kill()
       killsAfter[last] = (killsAfter[last] ?? 0) + 1
-      if (isServerKilled) {
-        server = new ServerProcess(site)
-        await server.ready
-      }
+      if (isServerKilled) await server.restart()
       await scaling
       if (random() < LONG_PAUSE_CHANCE) await setTimeout(LONG_PAUSE_MS)
       const also = isServerKilled ? ', together with the server' : ''
@@ -158,8 +153,6 @@ async function run(directory: string): Promise<undefined> {
   } catch (error) {
     console.log(`last output of the server:\n${server.child.lastOutput}`)
     throw error
-  } finally {
-    await server.child.kill()
   }
   return undefined
 }

@@ -35,8 +35,8 @@ import {
   days,
 } from '../../packages/millrace/src/testing/harness/certificates.ts'
 import { endOnSignals } from '../child.ts'
-import { eventually } from '../monitoring/receivers.ts'
 import { freePorts, withDirectory } from '../server.ts'
+import { eventually } from '../suite.ts'
 import { type JavaServer, startBookKeeper } from './servers.ts'
 
 endOnSignals()

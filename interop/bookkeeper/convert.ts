@@ -3,6 +3,7 @@ import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict
 import { test } from 'node:test'
 import { connect, open } from 'millrace'
 import { millrace, serveProcess } from '../../packages/millrace/src/testing/harness/command-line.ts'
+import { readAll } from '../../packages/millrace/src/testing/harness/values.ts'
 import { endOnSignals } from '../child.ts'
 import { withDirectory } from '../server.ts'
 import { startBookKeeper } from './servers.ts'
@@ -38,12 +39,8 @@ test('bookkeeper: a converted store keeps its events, also those that need sever
     const { server, ready } = await start(servers.url)
     await using _ = server
     await using store = await connect(ready.controller)
-    for (const name of ['shop/local', 'shop/archived']) {
-      const read: unknown[] = []
-      for await (const { value } of store.stream(name, { key: null }).read({ until: 'tail' }))
-        read.push(value)
-      deepStrictEqual(read, events)
-    }
+    for (const name of ['shop/local', 'shop/archived'])
+      deepStrictEqual(await readAll(store.stream(name, { key: null })), events)
     strictEqual((await store.table('shop/prices').get('tea'))?.value, 3)
     const { stdout } = await millrace(['cluster', 'status', '--server', ready.controller])
     for (const line of [/journals in BookKeeper/, /^bookies +ok/m, /^zookeeper +ok/m]) match(stdout, line)

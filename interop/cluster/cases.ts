@@ -1,9 +1,8 @@
 /** The cases of `npm run interop` that need a cluster. */
 import assert from 'node:assert/strict'
-import { setTimeout as sleep } from 'node:timers/promises'
-import type { Case } from '../pravega/cases.ts'
 import { JavaPeer } from '../peer.ts'
 import { withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
 import { Cluster, type Storage } from './nodes.ts'
 
 export function clusterCases(storage: Storage): readonly Case[] {
@@ -18,23 +17,19 @@ export function clusterCases(storage: Storage): readonly Case[] {
 async function discovers(directory: string, storage: Storage): Promise<void> {
   await using cluster = await Cluster.start({ directory, ...storage.settingsFor(directory) })
   const known = await cluster.untilServedBy()
-  const java = new JavaPeer(`pravega://${known.host}:${known.ports.controller}`)
-  const other = new JavaPeer(cluster.uri)
+  await using java = new JavaPeer(`pravega://${known.host}:${known.ports.controller}`)
+  await using other = new JavaPeer(cluster.uri)
   // Unlike the other commands, those of transactions share one client.
   const commit = async (writer: number): Promise<void> => {
-    const [, id = ''] = (await java.ask('begin', 'scope', 'stream')).split(' ')
+    const id = await java.begin('scope', 'stream')
     await java.command('add', id, writer, 10, 10, 0)
     await java.command('commit', id)
-    while ((await java.ask('status', id)) !== 'status COMMITTED') await sleep(50)
+    await java.untilCommitted(id)
   }
-  try {
-    await java.command('scope', 'scope')
-    await java.command('stream', 'scope', 'stream', 4)
-    await commit(1)
-    await known.server.child.kill()
-    await commit(2)
-    assert.equal((await other.events('batch', 'scope', 'stream')).length, 200)
-  } finally {
-    await Promise.all([java.kill(), other.kill()])
-  }
+  await java.command('scope', 'scope')
+  await java.command('stream', 'scope', 'stream', 4)
+  await commit(1)
+  await known.server.child.kill()
+  await commit(2)
+  assert.equal((await other.events('batch', 'scope', 'stream')).length, 200)
 }

@@ -4,10 +4,9 @@
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { globSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname } from 'node:path'
 import { Child } from '../child.ts'
-import { needProgram } from '../programs.ts'
+import { librariesOf, needProgram } from '../programs.ts'
 
 const INSIDE = 'MILLRACE_TEST_IN_NAMESPACE'
 const NFT = [
@@ -44,8 +43,7 @@ export async function needNetworkTools(): Promise<{
 
 function toolOf(path: string, launcher: readonly string[] = []): Tool {
   const home = dirname(path).replace(/(\/usr)?\/s?bin$/, '')
-  const libraries = home === '' ? [] : globSync(join(home, '{usr/,}lib/*-linux-gnu'))
-  const env = { ...process.env, LD_LIBRARY_PATH: libraries.join(':') }
+  const env = { ...process.env, LD_LIBRARY_PATH: home === '' ? '' : librariesOf(home) }
   const [command, ...start] = [...launcher, path]
   return (args) => void execFileSync(command, [...start, ...args.split(' ')], { env })
 }

@@ -18,6 +18,7 @@ import { endOnSignals, within } from '../child.ts'
 import { type Load, startLoads } from '../crash/load.ts'
 import { seededRandom } from '../crash/random.ts'
 import { needJava, startJava } from '../java.ts'
+import { assertInOrder, parseName } from '../numbered.ts'
 import { needMinio } from '../object-stores/servers.ts'
 import { withDirectory } from '../server.ts'
 import { FAULTS, type FaultName } from './faults.ts'
@@ -153,14 +154,7 @@ async function probe({ server }: Node): Promise<void> {
 function checkReader({ name, log }: Load): void {
   const linesOf = (path: string): string[] => readFileSync(path, 'utf8').split('\n').slice(0, -1)
   const read = linesOf(`${log}.read`)
-  const last = new Map<string, number>()
-  for (const event of read) {
-    const [writer, key, sequence] = event.split(' ')
-    const before = last.get(`${writer} ${key}`) ?? -1
-    if (Number(sequence) <= before)
-      throw new Error(`The reader of ${name} got '${event}' after event ${before}`)
-    last.set(`${writer} ${key}`, Number(sequence))
-  }
+  assertInOrder(read.map(parseName))
   const got = new Set(read)
   const missed = linesOf(log).find((event) => !got.has(event))
   if (missed !== undefined) throw new Error(`The reader of ${name} has missed '${missed}'`)

@@ -3,6 +3,7 @@ import { deepStrictEqual, equal, match, ok, rejects } from 'node:assert/strict'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { codecs, type Store } from 'millrace'
+import { range } from '../../packages/millrace/src/testing/harness/values.ts'
 import { ServerProcess } from '../server.ts'
 import type { Tab } from './tab.ts'
 
@@ -22,7 +23,6 @@ export interface Scene {
 type Cases = Readonly<Record<string, (scene: Scene) => Promise<void>>>
 
 const HTML = '<img src="//example.invalid/x" onerror="window.ran = true"><script>window.ran = true</script>'
-const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
 async function enter(tab: Tab, route: string, ...texts: (string | RegExp)[]): Promise<void> {
   await tab.go(route)
@@ -140,7 +140,7 @@ export const LONG: Cases = {
       await tab.page.getByRole('cell', { name: String(epoch), exact: true }).waitFor()
     }
 
-    await stream.writeAll(numbers(9))
+    await stream.writeAll(range(0, 9))
     await stream.group('slow').create()
     await tab.click('Events', 'link')
     await tab.click('Write an event')
@@ -172,7 +172,7 @@ export const LONG: Cases = {
 
   async 'groups and transactions: reset, delete and abort'({ tab, store, api }) {
     const stream = store.stream<number>('work/jobs', { key: null })
-    await stream.writeAll(numbers(25))
+    await stream.writeAll(range(0, 25))
     const group = stream.group('runner')
     await group.create()
     await enter(tab, 'groups/reader/work/runner', 'Assignment')

@@ -4,13 +4,13 @@ import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { codecs, connect } from 'millrace'
 import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
+import { range } from '../../packages/millrace/src/testing/harness/values.ts'
 import { batchOf } from '../../packages/millrace/src/testing/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../../packages/millrace/src/testing/kafka/client.ts'
 import { freePorts, ServerProcess } from '../server.ts'
 import type { Scene } from './cases.ts'
 import type { Tab } from './tab.ts'
 
-const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 const values = (tab: Tab): Promise<string[]> => tab.page.locator('.value-line').allInnerTexts()
 
 async function enter(tab: Tab, route: string, ...texts: (string | RegExp)[]): Promise<void> {
@@ -26,27 +26,23 @@ async function withOwnServer(
 ): Promise<void> {
   const [kafkaPort] = (await freePorts(1)) as [number]
   const args = ['--http-port=0', `--kafka-port=${kafkaPort}`]
-  const server = new ServerProcess({ data: join(directory, `own-${kafkaPort}`), args })
-  try {
-    const uri = await server.ready
-    const tab = await open(server.http!)
-    await use({ tab, uri, url: server.http!, kafkaPort })
-    await tab.close()
-  } finally {
-    await server.child.kill()
-  }
+  await using server = new ServerProcess({ data: join(directory, `own-${kafkaPort}`), args })
+  const uri = await server.ready
+  const tab = await open(server.http!)
+  await use({ tab, uri, url: server.http!, kafkaPort })
+  await tab.close()
 }
 
 export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   async 'history: loads more without a gap, filters, and keeps its state in the URL'({ tab, store, api }) {
     const stream = store.stream('data/history', { key: () => 'one' })
-    await stream.writeAll(numbers(20_000).map((n) => ({ n, user: { name: `user-${n % 10_000}` } })))
+    await stream.writeAll(range(0, 20_000).map((n) => ({ n, user: { name: `user-${n % 10_000}` } })))
     await enter(tab, 'streams/data/history/events?from=head', /^100 events/)
     await tab.click('Load more')
     await tab.see(/^200 events/)
     deepStrictEqual(
       (await values(tab)).map((text) => (JSON.parse(text) as { n: number }).n),
-      numbers(200),
+      range(0, 200),
     )
     await tab.fill({ Filter: '/user/name=user-7' })
     await tab.see('2 of 20,000 events matched. There are no more.')
@@ -113,7 +109,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
         new PerformanceObserver((list) => tasks.push(...list.getEntries().map(({ duration }) => duration))).observe({ type: 'longtask' })`)
       const startMs = performance.now()
       for (let tenth = 1; tenth <= 80; tenth++) {
-        await stream.writeAll(numbers(5000).map((n) => ({ n })))
+        await stream.writeAll(range(0, 5000).map((n) => ({ n })))
         await setTimeout(Math.max(0, startMs + 100 * tenth - performance.now()))
       }
       const rate = Math.round(400e6 / (performance.now() - startMs))
@@ -135,7 +131,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await client.request('CreateTopics', 5, {
         topics: [{ name: 'eu_parcels', numPartitions: 3, replicationFactor: 1 }],
       })
-      const records = numbers(150).map((n) => ({ key: `parcel-${n}`, value: n === 0 ? null : { kg: n } }))
+      const records = range(0, 150).map((n) => ({ key: `parcel-${n}`, value: n === 0 ? null : { kg: n } }))
       const headers = { 'content-type': 'application/json' }
       const body = JSON.stringify({ records })
       ok((await fetch(`${url}/api/topics/default/eu_parcels/records`, { method: 'POST', headers, body })).ok)
@@ -151,7 +147,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await tab.fill({ Filter: 'trace: a:b' })
       await tab.see(/1 of \d+ records matched/)
 
-      const partitions = numbers(3).map((partitionIndex) => ({ partitionIndex, committedOffset: 10 }))
+      const partitions = range(0, 3).map((partitionIndex) => ({ partitionIndex, committedOffset: 10 }))
       await client.request('OffsetCommit', 8, {
         groupId: 'eu/labels',
         topics: [{ name: 'eu_parcels', partitions }],
@@ -188,7 +184,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   async 'tables: entries by prefix, their pages, and a value with all its digits'({ tab, store }) {
     const table = store.table('data/users', { codec: codecs.bytes })
     await Promise.all(
-      numbers(60).map((n) => table.put(`user/${100 + n}`, Buffer.from('{"id":12345678901234567891}'))),
+      range(0, 60).map((n) => table.put(`user/${100 + n}`, Buffer.from('{"id":12345678901234567891}'))),
     )
     await table.put('logo', Buffer.from([137, 80, 0]))
     await enter(tab, 'tables/data/users', 'logo', 'Binary')

@@ -1,9 +1,8 @@
 /** The case of the pages for sites and mirrors. */
 import { deepStrictEqual, equal, match } from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { connect } from 'millrace'
-import { freePorts, MILLRACE, ServerProcess } from '../server.ts'
+import { runMillrace, ServerProcess } from '../server.ts'
 import type { Scene } from './cases.ts'
 import type { Tab } from './tab.ts'
 
@@ -12,20 +11,17 @@ const CONFIRMED = { [`Type ${NAME}`]: NAME }
 
 /** A server without users, which can come back at the same address. */
 async function startSite(data: string) {
-  const [controllerPort, segmentStorePort, httpPort] = (await freePorts(3)) as [number, number, number]
-  const start = (): ServerProcess =>
-    new ServerProcess({ data, controllerPort, segmentStorePort, args: ['--http-port', `${httpPort}`] })
-  let server = start()
+  const server = new ServerProcess({ data, httpPort: 0 })
   const uri = await server.ready
   return {
     uri,
-    url: `http://127.0.0.1:${httpPort}`,
+    url: server.http!,
     async write(name: string, count: number): Promise<void> {
       await using store = await connect(uri)
       await store.stream(name, { key: null }).writeAll(Array.from({ length: count }, (_, n) => n))
     },
     kill: () => server.child.kill(),
-    restart: () => (server = start()).ready,
+    restart: () => server.restart(),
     [Symbol.asyncDispose]: () => server.child.kill(),
   }
 }
@@ -66,8 +62,8 @@ export const MIRRORS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     await eu.kill()
     await tab.see('This mirror is stalled')
     await tab.go('', `The mirror ${NAME} is stalled`)
-    const top = execFileSync(process.execPath, [MILLRACE, 'top', '--once', '--server', us.uri])
-    match(String(top), /critical: The mirror depot\/parcels is stalled/)
+    const top = runMillrace(['top', '--once', '--server', us.uri])
+    match(top, /critical: The mirror depot\/parcels is stalled/)
     await tab.click('Open the mirrors', 'link')
     await tab.see('Last contact', 'Stalled')
     await tab.audit('mirrors-stalled')

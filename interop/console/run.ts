@@ -1,7 +1,7 @@
 /**
  * Walks through the console in Chromium, on a server under load.
  *
- * `node interop/console/run.ts [--short] [--pictures DIR] [CASE...]` runs the cases whose names start with a CASE.
+ * `node interop/console/run.ts [--short] [--pictures DIR] [CASE...]` runs the cases whose names contain a CASE.
  * `--pictures` saves every audited page in light, dark and on a phone. `--screenshots` instead renews the guide's images.
  */
 import { writeFileSync } from 'node:fs'
@@ -12,7 +12,8 @@ import { connect } from 'millrace'
 import { basic, userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { buildConsole } from '../../scripts/build-console.ts'
 import { endOnSignals, within } from '../child.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { ServerProcess, withDirectory } from '../server.ts'
+import { casesOf, choose, runSuite } from '../suite.ts'
 import { type Browser, launchChromium } from '../web/chromium.ts'
 import { LONG, type Scene, SHORT } from './cases.ts'
 import { DATA } from './data-cases.ts'
@@ -28,26 +29,22 @@ const { values, positionals } = parseArgs({
   options: { short: { type: 'boolean' }, screenshots: { type: 'boolean' }, pictures: { type: 'string' } },
   allowPositionals: true,
 })
-const cases = Object.entries({
+const CASES = {
   ...SHORT,
   ...(values.short !== true && { ...LONG, ...DATA, ...TENANTS, ...SCHEMAS, ...MIRRORS }),
-}).filter(([name]) => positionals.length === 0 || positionals.some((start) => name.startsWith(start)))
-if (cases.length === 0) throw new Error(`No case starts with ${positionals.join(' or ')}`)
+}
 
 async function runCases(browser: Browser, directory: string): Promise<void> {
-  const [controllerPort, segmentStorePort, httpPort] = (await freePorts(3)) as [number, number, number]
-  const [url, users] = [`http://127.0.0.1:${httpPort}`, join(directory, 'users')]
+  const users = join(directory, 'users')
   writeFileSync(
     users,
     userLine('ada', 'secret', 'prn::*,READ_UPDATE') +
       userLine('ben', 'secret', 'prn::/scope:shop/stream:orders,READ'),
   )
-  const args = ['--http-port', `${httpPort}`, '--users', users, '--archive', join(directory, 'archive')]
-  args.push('--capacity', '100MB/s')
-  const start = (): ServerProcess =>
-    new ServerProcess({ data: join(directory, 'store'), controllerPort, segmentStorePort, args })
-  let server = start()
+  const args = ['--users', users, '--archive', join(directory, 'archive'), '--capacity', '100MB/s']
+  const server = new ServerProcess({ data: join(directory, 'store'), httpPort: 0, args })
   await using store = await connect(await server.ready, { credentials: { user: 'ada', password: 'secret' } })
+  const url = server.http!
 
   const orders = store.stream<{ customer: string; cents: number }>('shop/orders', {
     key: ({ customer }) => customer,
@@ -82,26 +79,21 @@ async function runCases(browser: Browser, directory: string): Promise<void> {
       try {
         await meanwhile()
       } finally {
-        await (server = start()).ready
+        await server.restart()
       }
     },
   }
-  for (const [name, run] of cases) {
-    const [tab, startMs] = [await scene.open(url), performance.now()]
-    const failures: unknown[] = []
-    await within(CASE_MS_MAX, name, run({ ...scene, tab })).catch(async (error: unknown) => {
-      failures.push(
-        error,
+  const cases = casesOf(CASES, async (run) => {
+    const tab = await scene.open(url)
+    await using _ = { [Symbol.asyncDispose]: () => tab.close() }
+    await within(CASE_MS_MAX, 'the case', run({ ...scene, tab })).catch(async (error: unknown) => {
+      console.log(
         `The page shows: ${await tab.page.evaluate<string>('document.body.innerText.slice(0, 1500)')}`,
       )
+      throw error
     })
-    await tab.close().catch((error: Error) => failures.push(error.message))
-    console.log(
-      `${failures.length === 0 ? 'ok  ' : 'FAIL'} ${name} (${Math.round((performance.now() - startMs) / 1000)} s)`,
-    )
-    for (const failure of failures) console.error(failure)
-    if (failures.length > 0) process.exitCode = 1
-  }
+  })
+  await runSuite(choose(cases, positionals))
   ended.abort()
   await load
   await server.stop()

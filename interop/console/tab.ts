@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { installCached } from '../../scripts/package/commands.ts'
 import type { Browser, Locator, Page, Viewport } from '../web/chromium.ts'
 
-export const DESKTOP: Viewport = { width: 1280, height: 800 }
+const DESKTOP: Viewport = { width: 1280, height: 800 }
 const PHONE: Viewport = { width: 390, height: 800 }
 const AXE = readFileSync(
   join(installCached('axe', { 'axe-core': '4.14.1' }), 'node_modules/axe-core/axe.min.js'),

@@ -1,8 +1,7 @@
 /** Installs the clients of the gateway, and starts it. */
-import { globSync } from 'node:fs'
 import { join } from 'node:path'
 import { Child } from '../child.ts'
-import { needDebianTree, needPythonPackages } from '../programs.ts'
+import { librariesOf, needDebianTree, needPythonPackages } from '../programs.ts'
 import { MILLRACE } from '../server.ts'
 
 /** Unpacked Debian packages, and the environment in which their programs find their libraries. */
@@ -13,7 +12,7 @@ export interface Unpacked {
 
 async function unpacked(name: string, packages: readonly string[]): Promise<Unpacked> {
   const home = await needDebianTree(name, packages)
-  const LD_LIBRARY_PATH = globSync(join(home, '{usr/,}lib/*-linux-gnu')).join(':')
+  const LD_LIBRARY_PATH = librariesOf(home)
   return { home, env: { LD_LIBRARY_PATH, PATH: `${join(home, 'usr/bin')}:${process.env['PATH']}` } }
 }
 

@@ -3,17 +3,17 @@
  * real clients, and compares the bytes with what our own client reads. The server has users.
  */
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
-import { execFile, execFileSync } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { codecs, connect } from 'millrace'
-import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { endOnSignals } from '../child.ts'
 import { hadoopClasspath, needHadoop } from '../hadoop/cluster.ts'
-import { freePorts, MILLRACE, ServerProcess, withDirectory } from '../server.ts'
+import { certify, freePorts, runMillrace, ServerProcess, withDirectory } from '../server.ts'
+import { casesOf, choose, runSuite } from '../suite.ts'
 import { bootLinux } from './linux.ts'
 import { needHdfsPython, needLibnfs, nfsUrl, startGateway } from './peers.ts'
 
@@ -128,9 +128,8 @@ say followed "$(echo $(cat /followed))"`
   },
 
   async fsspec({ directory, uri, token, events }) {
-    const files = { ca: AUTHORITY.cert, ...serverCertificate() }
-    for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text)
-    const tls = ['--webhdfs-cert', join(directory, 'cert'), '--webhdfs-key', join(directory, 'key')]
+    const { ca, cert, key } = certify(directory, '127.0.0.1')
+    const tls = ['--webhdfs-cert', cert, '--webhdfs-key', key]
     const { child, webhdfsPort } = await startGateway(['--server', uri, '--webhdfs-port', '0', ...tls])
     await using _ = child
     const program = `import fsspec, os, sys
@@ -139,33 +138,21 @@ fs.session.trust_env = False
 fs.session.verify = sys.argv[1]
 fs.session.headers['Authorization'] = 'Bearer ' + os.environ['TOKEN']
 for path in fs.ls('/shop/orders'): sys.stdout.buffer.write(fs.cat_file(path))`
-    const read = await output(await needHdfsPython(), ['-c', program, join(directory, 'ca')], {
+    const read = await output(await needHdfsPython(), ['-c', program, ca], {
       TOKEN: token,
     })
     strictEqual(checksum(read), checksum(events))
   },
 }
 
-const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(CASES)
-ok(
-  names.every((name) => Object.hasOwn(CASES, name)),
-  `The cases are ${Object.keys(CASES).join(', ')}`,
-)
 endOnSignals()
 await withDirectory(async (directory) => {
   const users = join(directory, 'users')
   writeFileSync(users, userLine('ada', 'password', 'prn::*,READ_UPDATE'), { mode: 0o600 })
   const addToken = (name: string, ...resources: string[]): string =>
-    String(
-      execFileSync(
-        process.execPath,
-        [MILLRACE, 'token', 'add', name, 'read', ...resources, '--users', users],
-        { stdio: 'pipe' },
-      ),
-    ).trim()
+    runMillrace(['token', 'add', name, 'read', ...resources, '--users', users])
   const [own, token] = [addToken('ada/nfs', 'shop/orders', 'shop/live'), addToken('ada/jobs', 'shop')]
-  const server = new ServerProcess({ data: join(directory, 'data'), args: ['--users', users] })
-  await using _server = server.child
+  await using server = new ServerProcess({ data: join(directory, 'data'), args: ['--users', users] })
   const uri = await server.ready
   await using store = await connect(uri, { credentials: { user: 'ada', password: 'password' } })
   const stream = (name: string) =>
@@ -199,14 +186,8 @@ await withDirectory(async (directory) => {
     gateway = await start()
   }
   const expected = { events: Buffer.concat(events), lines: Buffer.from(lines.join('')) }
-  for (const name of names) {
-    try {
-      await CASES[name]!({ directory, uri, nfsPort, webhdfsPort, token, write, restart, ...expected })
-      console.log(`ok   ${name}`)
-    } catch (error) {
-      console.log(`FAIL ${name}`, error, gateway.child.lastOutput)
-      process.exitCode = 1
-    }
-  }
+  const scene = { directory, uri, nfsPort, webhdfsPort, token, write, restart, ...expected }
+  await runSuite(choose(casesOf(CASES, (run) => run(scene))))
+  if (process.exitCode !== undefined) console.log(`last output of the gateway:\n${gateway.child.lastOutput}`)
   strictEqual(await gateway.child.stop(), 0)
 })

@@ -1,11 +1,11 @@
 /**
  * `node interop/hadoop/run.ts [ARCHIVE...]`, or `npm run test:full hadoop`: Millrace writes a stream into an archive and
- * stops. MapReduce jobs then read the stream from the archive.
+ * stops. MapReduce jobs then read the stream from the archive. They must get each event once and in order, and fail on a
+ * flipped byte.
  */
 import assert from 'node:assert/strict'
-import { mkdirSync, readFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout } from 'node:timers/promises'
 import { codecs, connect, type Stream } from 'millrace'
 import { openObjectStore } from '../../packages/millrace/src/base/node/objects/open.ts'
 import type { ObjectStore } from '../../packages/millrace/src/base/object-store.ts'
@@ -13,13 +13,13 @@ import { parseChunkName } from '../../packages/millrace/src/segment-store/archiv
 import { endOnSignals } from '../child.ts'
 import { startMinio } from '../object-stores/servers.ts'
 import { ServerProcess, withDirectory } from '../server.ts'
+import { casesOf, choose, runSuite, until } from '../suite.ts'
 import { startHdfs } from './cluster.ts'
 import { buildJobs, JOB_USER, needS3a, type RunJob } from './jobs.ts'
 
 /** Hadoop hides names that begin with a dot, so the archive encodes it. */
 const STREAM = 'shop/.orders'
 const KEYS = 50
-const ARCHIVE_MS_MAX = 120_000
 
 interface Archive extends AsyncDisposable {
   /** For Millrace. */
@@ -71,14 +71,14 @@ async function chunksOf(objects: ObjectStore) {
 }
 
 async function untilArchived(stream: Stream<string>, objects: ObjectStore): Promise<void> {
-  const bytes = (await stream.segments()).reduce((sum, { until }) => sum + until, 0)
-  for (const deadline = performance.now() + ARCHIVE_MS_MAX; ; await setTimeout(200)) {
+  const bytes = (await stream.segments()).reduce((sum, segment) => sum + segment.until, 0)
+  const isArchived = async (): Promise<boolean> => {
     const ends = new Map<string, number>()
     for (const { segment, to } of await chunksOf(objects))
       ends.set(segment, Math.max(to, ends.get(segment) ?? 0))
-    if ([...ends.values()].reduce((sum, end) => sum + end, 0) === bytes) return
-    assert(performance.now() < deadline, 'the stream was not archived')
+    return [...ends.values()].reduce((sum, end) => sum + end, 0) === bytes
   }
+  await until('the stream is archived', isArchived, { everyMs: 200 })
 }
 
 /** Returns the number of events of each key. */
@@ -123,7 +123,7 @@ async function check(directory: string, archive: Archive, runJob: RunJob): Promi
   const { path, settings } = archive
   const startedAt = new Date(Date.now() - 60_000).toISOString()
   const objects = await openObjectStore(archive.url)
-  const server = new ServerProcess({ data: join(directory, 'data'), args: ['--archive', archive.url] })
+  await using server = new ServerProcess({ data: join(directory, 'data'), args: ['--archive', archive.url] })
   const counts = await write(await server.ready, objects)
   await server.stop()
 
@@ -163,20 +163,14 @@ async function check(directory: string, archive: Archive, runJob: RunJob): Promi
   console.log(`     ${total} events in ${chunks.length} chunks and ${ordered.stdout.length} splits`)
 }
 
-const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(ARCHIVES)
-if (!names.every((name) => Object.hasOwn(ARCHIVES, name))) {
-  console.error(`Usage: node interop/hadoop/run.ts [${Object.keys(ARCHIVES).join(' | ')}]...`)
-  process.exit(2)
-}
 endOnSignals()
 await withDirectory(async (root) => {
   const runJob = await buildJobs(root)
   console.log("ok   hadoop: the connector's unit tests pass")
-  for (const name of names) {
-    const directory = join(root, name)
-    mkdirSync(directory)
-    await using archive = await ARCHIVES[name]!(directory)
+  const cases = casesOf(ARCHIVES, async (start) => {
+    const directory = mkdtempSync(join(root, 'case-'))
+    await using archive = await start(directory)
     await check(directory, archive, runJob)
-    console.log(`ok   hadoop: jobs read each event once and in order, and fail on a flipped byte (${name})`)
-  }
+  })
+  await runSuite(choose(cases))
 })

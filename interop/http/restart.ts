@@ -4,7 +4,7 @@ import { endOnSignals } from '../child.ts'
 import { freePorts, ServerProcess, withDirectory } from '../server.ts'
 
 const [STREAM, GROUP] = ['/streams/shop/orders', '/groups/shop/billing']
-const [port] = await freePorts(1)
+const [httpPort] = await freePorts(1)
 
 interface Answer {
   readonly id: string
@@ -14,7 +14,7 @@ interface Answer {
 
 async function send(path: string, json: unknown, { method = 'POST', status = 200 } = {}): Promise<Answer> {
   const headers = { 'content-type': 'application/json' }
-  const response = await fetch(`http://127.0.0.1:${port}/api${path}`, {
+  const response = await fetch(`http://127.0.0.1:${httpPort}/api${path}`, {
     method,
     headers,
     body: JSON.stringify(json),
@@ -26,8 +26,7 @@ async function send(path: string, json: unknown, { method = 'POST', status = 200
 
 endOnSignals()
 await withDirectory(async (data) => {
-  const start = (): ServerProcess => new ServerProcess({ data, args: ['--http-port', `${port}`] })
-  let server = start()
+  const server = new ServerProcess({ data, httpPort })
   try {
     await server.ready
     for (const value of [1, 2]) await send(`${STREAM}/events`, value)
@@ -37,9 +36,7 @@ await withDirectory(async (data) => {
     const first = await send(`${GROUP}/readers/one/poll`, { limit: 1 })
     const second = await send(`${GROUP}/readers/one/poll`, { receipt: first.receipt })
 
-    await server.child.kill()
-    server = start()
-    await server.ready
+    await server.restart()
     await send(`${GROUP}/readers/one/ack`, { receipt: second.receipt }, { status: 409 })
     const again = await send(`${GROUP}/readers/two/poll`, {})
     deepStrictEqual(again.events, second.events)

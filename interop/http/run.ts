@@ -3,15 +3,14 @@
  * against a real server, once without authentication, once as an administrator and once as a user who may only read.
  */
 import { deepStrictEqual } from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Child, endOnSignals } from '../child.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
+import { runSuite } from '../suite.ts'
 import { needSchemathesis, SCHEMATHESIS } from './schemathesis.ts'
 
-const MILLRACE = join(import.meta.dirname, '../../packages/millrace/bin/millrace.js')
 const RUN_MS_MAX = 1_200_000
 /** Only a Kafka client can create the groups and transactions that these operations act on. */
 const NEEDS_KAFKA_CLIENT = /\{(groupId|transactionalId)\}/
@@ -34,12 +33,8 @@ const { values: options } = parseArgs({
 
 /** Returns `name:password`. */
 function addUser(data: string, name: string, permission: string): string {
-  const run = (...args: string[]): string =>
-    execFileSync(process.execPath, [MILLRACE, 'user', ...args, '--data', data], {
-      encoding: 'utf8',
-      stdio: 'pipe',
-    })
-  const password = run('add', name, '--generate').trim()
+  const run = (...args: string[]): string => runMillrace(['user', ...args, '--data', data])
+  const password = run('add', name, '--generate')
   run('grant', name, permission, '*')
   return `${name}:${password}`
 }
@@ -58,14 +53,13 @@ async function neverSucceeded(url: string, succeeded: string): Promise<string[]>
 
 async function check(as: string, cwd: string): Promise<void> {
   const [data, succeeded] = [join(cwd, 'data'), join(cwd, 'succeeded')]
-  const [port] = await freePorts(1)
-  const url = `http://127.0.0.1:${port}`
   const admin = as === 'nobody' ? undefined : addUser(data, 'admin', 'update')
   const login = as === 'reader' ? addUser(data, 'reader', 'read') : admin
-  const server = new ServerProcess({ data, args: ['--http-port', `${port}`, '--log-level', 'warn'] })
+  const server = new ServerProcess({ data, httpPort: 0, args: ['--log-level', 'warn'] })
   writeFileSync(succeeded, '')
   try {
     await server.ready
+    const url = server.http!
     await new Child({
       name: 'schemathesis',
       command: SCHEMATHESIS,
@@ -103,7 +97,9 @@ async function check(as: string, cwd: string): Promise<void> {
 
 endOnSignals()
 await needSchemathesis()
-for (const as of options.as) {
-  await withDirectory((directory) => check(as, directory))
-  console.log(`ok   schemathesis as ${as}`)
-}
+await runSuite(
+  options.as.map((as) => ({
+    name: `schemathesis as ${as}`,
+    run: () => withDirectory((cwd) => check(as, cwd)),
+  })),
+)

@@ -1,5 +1,6 @@
 /** An idempotent producer and a group use an alias while it is switched. No client may report an error. */
 import assert from 'node:assert/strict'
+import { until } from '../suite.ts'
 import { type Client, JAVA, KAFKAJS, type KafkaRecord, Program } from './clients.ts'
 import {
   expectConsumed,
@@ -8,7 +9,6 @@ import {
   onServer,
   type Scene,
   SCOPE,
-  until,
   untilRead,
 } from './scene.ts'
 

@@ -1,6 +1,7 @@
 /** The same cases for each client, and those of kcat. */
 import assert from 'node:assert/strict'
 import { Child } from '../child.ts'
+import { until } from '../suite.ts'
 import {
   type Client,
   CLIENTS,
@@ -25,7 +26,6 @@ import {
   readTopic,
   type Scene,
   START_MS,
-  until,
   untilRead,
 } from './scene.ts'
 
@@ -133,7 +133,7 @@ async function untilShared(
       await untilRead(consumers, round)
       return consumers.every((consumer) => since(consumer, round).length === PARTITIONS / consumers.length)
     },
-    300,
+    { everyMs: 300 },
   )
   return written
 }

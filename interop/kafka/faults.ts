@@ -1,5 +1,6 @@
 /** Processes fail under an idempotent producer, a transactional producer and a group. No client may report an error. */
 import assert from 'node:assert/strict'
+import { until } from '../suite.ts'
 import { type Client, CONFLUENT, FRANZ_GO, JAVA, type KafkaRecord, kcat, Program } from './clients.ts'
 import {
   expectRecords,
@@ -9,7 +10,6 @@ import {
   readStream,
   readTopic,
   type Scene,
-  until,
   untilRead,
 } from './scene.ts'
 
@@ -45,7 +45,7 @@ const failNodes: Fault = async ({ server, brokers }, untilProgress) => {
     until(
       `there are ${count} brokers`,
       async () => (await kcat(brokers, ['-L', '-m', '30'])).stdout.includes(` ${count} brokers:`),
-      500,
+      { everyMs: 500 },
     )
   for (const [turn, node] of [...cluster.nodes, cluster.nodes[0]!].entries()) {
     await (turn < cluster.nodes.length ? node.server.child.kill() : node.server.stop())

@@ -1,6 +1,7 @@
 /** A topic at two sites. Kafka's Java client writes and reads it, and kcat compares the sites. */
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
+import { until } from '../suite.ts'
 import { type Consumed, JAVA, kcat, type KafkaRecord, Program } from './clients.ts'
 import {
   expectConsumed,
@@ -11,7 +12,6 @@ import {
   readTopic,
   type Scene,
   SCOPE,
-  until,
 } from './scene.ts'
 
 const topic = 'orders'
@@ -44,7 +44,9 @@ async function failOver(eu: Scene, us: Scene): Promise<void> {
     consumed = written.length
   }
   const untilEqual = async (): Promise<void> => {
-    await until('the sites are equal', async () => isDeepStrictEqual(await read(eu), await read(us)), 500)
+    await until('the sites are equal', async () => isDeepStrictEqual(await read(eu), await read(us)), {
+      everyMs: 500,
+    })
     expectRecords(await read(us), written)
   }
 

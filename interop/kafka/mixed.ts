@@ -4,8 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { needJava } from '../java.ts'
 import { decodeNumbered, encodeNumbered, keyName, type NumberedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
+import { until } from '../suite.ts'
 import { CODECS, type Consumed, JAVA, type KafkaRecord, Program } from './clients.ts'
-import { type KafkaCase, onServer, type Scene, SCOPE, until } from './scene.ts'
+import { type KafkaCase, onServer, type Scene, SCOPE } from './scene.ts'
 
 const topic = 'orders'
 const KEYS = 20

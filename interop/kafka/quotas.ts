@@ -1,15 +1,8 @@
 /** Clients of a scope with rate limits and quotas. */
 import assert from 'node:assert/strict'
+import { until } from '../suite.ts'
 import { type Client, JAVA, KAFKAJS, type KafkaRecord, Program } from './clients.ts'
-import {
-  expectConsumed,
-  type KafkaCase,
-  numberedRecords,
-  onServer,
-  type Scene,
-  SCOPE,
-  until,
-} from './scene.ts'
+import { expectConsumed, type KafkaCase, numberedRecords, onServer, type Scene, SCOPE } from './scene.ts'
 
 const topic = 'orders'
 const BYTES_PER_SECOND = 100_000
@@ -71,7 +64,7 @@ async function overQuota(client: Client, { store, brokers }: Scene): Promise<voi
       written.push(...records)
       return false
     },
-    200,
+    { everyMs: 200 },
   )
   await assert.rejects(program.call('create', { topic: 'more', partitions: 1, retention: '-1' }), refusal)
   await assert.rejects(program.call('grow', { topic, partitions: 2 }), refusal)

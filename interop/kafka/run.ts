@@ -9,6 +9,7 @@ import { parseArgs } from 'node:util'
 import { endOnSignals } from '../child.ts'
 import { startStorage } from '../cluster/nodes.ts'
 import { deployClustersOn } from '../deployment.ts'
+import { choose, runSuite } from '../suite.ts'
 import { aliasCases } from './aliases.ts'
 import { clientCases } from './client-cases.ts'
 import { faultCases } from './faults.ts'
@@ -36,29 +37,14 @@ const cases = [
   ...quotaCases,
   ...validationCases,
 ].filter(({ needsCluster }) => values.cluster || needsCluster !== true)
-const unknown = positionals.find((pattern) => !cases.some(({ name }) => name.includes(pattern)))
-if (unknown !== undefined) {
-  console.error(`No case matches '${unknown}'. --list prints their names.`)
-  process.exit(2)
+const chosen = choose(cases, positionals)
+if (values.list) {
+  for (const { name } of chosen) console.log(name)
+  process.exit(0)
 }
 
 endOnSignals()
 if (values.cluster) deployClustersOn(await startStorage('directory'))
-let failures = 0
-for (const { name, run } of cases) {
-  if (positionals.length > 0 && !positionals.some((pattern) => name.includes(pattern))) continue
-  if (values.list) {
-    console.log(name)
-    continue
-  }
-  const startedMs = performance.now()
-  try {
-    await run()
-    console.log(`ok   ${name} (${((performance.now() - startedMs) / 1000).toFixed(1)} s)`)
-  } catch (error) {
-    failures++
-    console.log(`FAIL ${name}: ${(error as Error).stack}`)
-  }
-}
-if (!values.list) console.log(failures === 0 ? 'kafka passed' : `kafka FAILED in ${failures} cases`)
-process.exit(failures === 0 ? 0 : 1)
+await runSuite(chosen)
+console.log(process.exitCode === undefined ? 'kafka passed' : 'kafka FAILED')
+process.exit()

@@ -1,9 +1,10 @@
 /** What all cases share: a server with a Kafka port, numbered records, and the checker. */
 import assert from 'node:assert/strict'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, type Store } from 'millrace'
-import { deploy, type Deployment } from '../deployment.ts'
+import { readAll } from '../../packages/millrace/src/testing/harness/values.ts'
+import { deploy, type Deployment, showLastOutput } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
+import { type Case, until } from '../suite.ts'
 import {
   type Consumed,
   type Consumer,
@@ -13,11 +14,9 @@ import {
   type Program,
 } from './clients.ts'
 
-export interface KafkaCase {
-  readonly name: string
+export interface KafkaCase extends Case {
   /** Runs only with `--cluster`. */
   readonly needsCluster?: boolean
-  run(): Promise<void>
 }
 
 export interface Scene {
@@ -32,7 +31,6 @@ export interface Scene {
 export const SCOPE = 'default'
 /** The timestamp of record 0. Each further record is a second later. */
 export const START_MS: number = Date.now() - 86_400_000
-const WAIT_MS_MAX = 120_000
 
 /** Runs a case on a new server or cluster without users, which has these topics with these numbers of partitions. */
 export function onServer(
@@ -49,8 +47,7 @@ export function onServer(
         await store.stream(`${SCOPE}/${topic}`, { key: null }).create({ scaling: { segments } })
       await action({ server, brokers: server.brokers, store, directory })
     } catch (error) {
-      for (const { child } of server.servers().map((one) => one.server))
-        if (child.lastOutput !== '') console.log(`last output of ${child.name}:\n${child.lastOutput}`)
+      showLastOutput(server)
       throw error
     }
   })
@@ -81,15 +78,6 @@ export function expectRecords(read: readonly Consumed[], written: readonly Kafka
       )
     }
   assert.equal(read.length, written.length, `${read.length} of ${written.length} records were read`)
-}
-
-export async function until(
-  what: string,
-  holds: () => boolean | Promise<boolean>,
-  everyMs = 50,
-): Promise<void> {
-  for (const late = AbortSignal.timeout(WAIT_MS_MAX); !(await holds()); await sleep(everyMs))
-    assert(!late.aborted, `timed out until ${what}`)
 }
 
 /** Waits until the consumers together have read the last written record of each partition. */
@@ -137,11 +125,8 @@ export function parseKcat(output: string): Consumed[] {
 }
 
 /** Reads the events that a topic's stream has now, with our own client. */
-export async function readStream(store: Store, topic: string): Promise<string[]> {
-  const values: string[] = []
-  const stream = store.stream(`${SCOPE}/${topic}`, { key: null, codec: codecs.text })
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
+export function readStream(store: Store, topic: string): Promise<string[]> {
+  return readAll(store.stream(`${SCOPE}/${topic}`, { key: null, codec: codecs.text }))
 }
 
 export function linesOf(text: string): string[] {

@@ -11,8 +11,9 @@ import { meanOf, worstTenOf } from '../../packages/millrace/src/testing/tenants/
 import { needJava } from '../java.ts'
 import { JavaPeer } from '../peer.ts'
 import { withDirectory } from '../server.ts'
+import { until } from '../suite.ts'
 import { JAVA, Program } from './clients.ts'
-import { type KafkaCase, SCOPE, until } from './scene.ts'
+import { type KafkaCase, SCOPE } from './scene.ts'
 
 const DISK = 4e6
 const GUARANTEE = DISK / 2

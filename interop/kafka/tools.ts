@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import type { Child } from '../child.ts'
 import { needJava, startJava } from '../java.ts'
 import { freePorts } from '../server.ts'
+import { until } from '../suite.ts'
 import { CONNECT_PROJECT, JAVA, JAVA_PROJECT, kcat, Program } from './clients.ts'
 import {
   type KafkaCase,
@@ -14,7 +15,6 @@ import {
   readStream,
   readTopic,
   type Scene,
-  until,
 } from './scene.ts'
 
 const START_MS_MAX = 180_000
@@ -139,7 +139,7 @@ function untilCount({ brokers }: Scene, topic: string, count: number): Promise<v
   return until(
     `${topic} has ${count} records`,
     async () => (await readTopic(brokers, topic)).length >= count,
-    500,
+    { everyMs: 500 },
   )
 }
 
@@ -191,7 +191,7 @@ async function streams(scene: Scene): Promise<void> {
     await untilCounted()
     const isCompacted = async (): Promise<boolean> =>
       (await readTopic(brokers, 'count-totals-changelog')).length < WORDS * REPEATS
-    await until('the changelog is compacted', isCompacted, 2000)
+    await until('the changelog is compacted', isCompacted, { everyMs: 2000 })
     await write()
   })
   rmSync(state, { recursive: true })
@@ -254,7 +254,7 @@ async function connect({ brokers, directory }: Scene): Promise<void> {
         ({ ok }) => ok,
         () => !worker.alive,
       )
-    await until('the worker is healthy', isHealthy, 500)
+    await until('the worker is healthy', isHealthy, { everyMs: 500 })
     for (const [name, config] of Object.entries(connectors)) {
       const request = {
         method: 'PUT',

@@ -1,7 +1,6 @@
 /** Runs the real receivers of metrics, and reads back what they have received. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout } from 'node:timers/promises'
 import { blocksOf } from '../../scripts/snippets.ts'
 import { Child } from '../child.ts'
 import { freePorts } from '../server.ts'
@@ -16,16 +15,6 @@ export interface Receiver extends AsyncDisposable {
   /** The value of `--report`. */
   readonly target: string
   values(): Promise<Values>
-}
-
-/** Repeats the action until it succeeds. After a minute it rejects with the last error. */
-export async function eventually<T>(action: () => Promise<T>): Promise<T> {
-  for (const deadline = performance.now() + 60_000; ; await setTimeout(250))
-    try {
-      return await action()
-    } catch (error) {
-      if (performance.now() > deadline) throw error
-    }
 }
 
 export function valuesOfPage(page: string): Values {
@@ -46,10 +35,14 @@ function seriesOf(name: string, labels: readonly string[]): string {
 
 async function start(name: string, command: string, args: string[], url: string): Promise<Child> {
   const child = new Child({ name, command, args })
-  await eventually(async () => {
-    if (child.alive && (await fetch(url)).status >= 500) throw new Error('not ready')
-  }).catch(() => child.kill())
-  if (!child.alive) throw child.failure('did not start')
+  await child.untilReady(
+    () =>
+      fetch(url).then(
+        ({ status }) => status < 500,
+        () => false,
+      ),
+    60_000,
+  )
   return child
 }
 

@@ -13,11 +13,11 @@ import { text } from 'node:stream/consumers'
 import { parseArgs } from 'node:util'
 import { connect, type Store } from 'millrace'
 import { endOnSignals } from '../child.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { freePorts, runMillrace, ServerProcess, withDirectory } from '../server.ts'
+import { eventually } from '../suite.ts'
 import { checkAlerts } from './alerts.ts'
 import { needPromtool } from './programs.ts'
 import {
-  eventually,
   type Prometheus,
   type Receiver,
   startCollector,
@@ -27,7 +27,6 @@ import {
   valuesOfPage,
 } from './receivers.ts'
 
-const MILLRACE = join(import.meta.dirname, '../../packages/millrace/bin/millrace.js')
 const DASHBOARD = join(import.meta.dirname, '../../deploy/grafana-dashboard.json')
 const ORDERS = '{scope="shop",stream="orders"}'
 const WRITTEN = `millrace_stream_written_events_total${ORDERS}`
@@ -37,12 +36,7 @@ async function checkServer(
   promtool: string,
   receivers: readonly Receiver[],
 ): Promise<void> {
-  const millrace = (command: string): string =>
-    execFileSync(process.execPath, [MILLRACE, ...command.split(' ')], {
-      cwd: directory,
-      encoding: 'utf8',
-      stdio: 'pipe',
-    }).trim()
+  const millrace = (command: string): string => runMillrace(command.split(' '), { cwd: directory })
   millrace('cert tls --host localhost')
   const password = millrace('user add olivia --generate --users users')
   millrace('user grant olivia update * --users users')

@@ -5,7 +5,7 @@ import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { pipeline } from 'node:stream'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'millrace'
-import type { Case } from '../pravega/cases.ts'
+import type { PravegaCase } from '../pravega/cases.ts'
 import { deploy } from '../deployment.ts'
 import { type NumberedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
@@ -34,7 +34,7 @@ interface Scene {
   fromBucket(...command: (string | number)[]): Promise<NumberedEvent[]>
 }
 
-export const archiveCases: readonly Case[] = [
+export const archiveCases: readonly PravegaCase[] = [
   {
     name: 'archive: after kill -9, Java reads a scale and a transaction that are only in the bucket',
     run: () =>
@@ -85,29 +85,25 @@ async function withHistory(play: (scene: Scene) => Promise<void>): Promise<void>
   await withDirectory(async (directory) => {
     const env = { ...minio.env, AWS_ENDPOINT_URL: meter.endpoint }
     await using server = await deploy({ directory, archive: minio.url, env })
-    const peers: JavaPeer[] = []
-    try {
-      const { uri } = server
-      const newJava = (): JavaPeer => peers[peers.push(new JavaPeer(uri)) - 1]!
-      const java = newJava()
-      const history = await writeHistory(uri, java)
-      let archivedBytes = await evict(uri)
-      const untilEvicted = async (): Promise<void> => void (archivedBytes = await evict(uri))
-      await java.command('group', 'shop', 'readers', 'orders')
-      const crash = (): Promise<void> => server.crash()
-      const fromBucket: Scene['fromBucket'] = async (...command) => {
-        await crash()
-        const before = meter.bytes
-        const events = await java.events(...command)
-        const sent = meter.bytes - before
-        assert.ok(sent >= archivedBytes, `MinIO has sent ${sent} of ${archivedBytes} bytes`)
-        return events
-      }
-      await play({ minio, java, newJava, history, crash, untilEvicted, fromBucket })
-      await server.stop()
-    } finally {
-      await Promise.all(peers.map((each) => each.kill()))
+    await using peers = new AsyncDisposableStack()
+    const { uri } = server
+    const newJava = (): JavaPeer => peers.use(new JavaPeer(uri))
+    const java = newJava()
+    const history = await writeHistory(uri, java)
+    let archivedBytes = await evict(uri)
+    const untilEvicted = async (): Promise<void> => void (archivedBytes = await evict(uri))
+    await java.command('group', 'shop', 'readers', 'orders')
+    const crash = (): Promise<void> => server.crash()
+    const fromBucket: Scene['fromBucket'] = async (...command) => {
+      await crash()
+      const before = meter.bytes
+      const events = await java.events(...command)
+      const sent = meter.bytes - before
+      assert.ok(sent >= archivedBytes, `MinIO has sent ${sent} of ${archivedBytes} bytes`)
+      return events
     }
+    await play({ minio, java, newJava, history, crash, untilEvicted, fromBucket })
+    await server.stop()
   })
 }
 
@@ -117,12 +113,12 @@ async function writeHistory(uri: string, java: JavaPeer): Promise<NumberedEvent[
   await java.command('stream', 'shop', 'orders', 2)
   const before = await java.events('write', 'shop', 'orders', 1, KEYS, COUNT, BYTES)
   await sizedStream(store, 'shop/orders').scale(3)
-  const [, transaction = ''] = (await java.ask('begin', 'shop', 'orders')).split(' ')
+  const transaction = await java.begin('shop', 'orders')
   // Large enough that the commit links its bytes instead of copying them.
   const perKey = 1000
   await java.command('add', transaction, TRANSACTION_WRITER, KEYS, perKey, 0)
   await java.command('commit', transaction)
-  while ((await java.ask('status', transaction)) !== 'status COMMITTED') await pause(50)
+  await java.untilCommitted(transaction)
   const committed = Array.from({ length: KEYS * perKey }, (_, nth) => ({
     writer: TRANSACTION_WRITER,
     key: nth % KEYS,

@@ -6,8 +6,8 @@ import { crc32 } from 'node:zlib'
 import { millrace } from '../../packages/millrace/src/testing/harness/command-line.ts'
 import { endOnSignals } from '../child.ts'
 import { startHdfs } from '../hadoop/cluster.ts'
-import { eventually } from '../monitoring/receivers.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { ServerProcess, withDirectory } from '../server.ts'
+import { eventually } from '../suite.ts'
 import { startMinio } from './servers.ts'
 
 endOnSignals()
@@ -28,7 +28,6 @@ class Shop implements AsyncDisposable {
   readonly #options: { data: string; archive: string; env?: Readonly<Record<string, string>> }
   readonly #passwords = new Map<string, string>()
   #server: ServerProcess | undefined
-  #httpPort = 0
 
   constructor(directory: string, archive: string, env: Readonly<Record<string, string>> = {}) {
     this.#options = { data: join(directory, 'data'), archive, env }
@@ -47,9 +46,7 @@ class Shop implements AsyncDisposable {
 
   async start(): Promise<void> {
     const { data, archive, env = {} } = this.#options
-    this.#httpPort = (await freePorts(1))[0]!
-    const args = ['--archive', archive, '--http-port', `${this.#httpPort}`]
-    this.#server = new ServerProcess({ data, env, args })
+    this.#server = new ServerProcess({ data, env, httpPort: 0, args: ['--archive', archive] })
     await this.#server.ready
   }
 
@@ -61,7 +58,7 @@ class Shop implements AsyncDisposable {
 
   list(user: string, stream: string, query = ''): Promise<Response> {
     const authorization = `Basic ${btoa(`${user}:${this.#passwords.get(user)}`)}`
-    const url = `http://127.0.0.1:${this.#httpPort}/api/streams/${stream}/chunks${query}`
+    const url = `${this.#server!.http}/api/streams/${stream}/chunks${query}`
     return fetch(url, { headers: { authorization } })
   }
 

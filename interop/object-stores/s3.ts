@@ -17,8 +17,8 @@ import {
 import { millrace } from '../../packages/millrace/src/testing/harness/command-line.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
 import { endOnSignals } from '../child.ts'
-import { eventually } from '../monitoring/receivers.ts'
 import { freePorts, withDirectory } from '../server.ts'
+import { eventually } from '../suite.ts'
 import { mc, startMinio, startRclone } from './servers.ts'
 
 endOnSignals()

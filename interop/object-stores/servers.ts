@@ -5,12 +5,11 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { setTimeout } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { CreateBucketCommand, PutObjectCommand, S3Client } from '@aws-sdk/client-s3'
 import { Child } from '../child.ts'
 import { needProgram } from '../programs.ts'
-import { freePorts } from '../server.ts'
+import { freePorts, withDirectory } from '../server.ts'
 
 const BUCKET = 'archive'
 const [USER, PASSWORD] = ['millrace', 'millrace-secret']
@@ -77,13 +76,11 @@ export async function startRclone(): Promise<S3Server> {
 
 /** Runs MinIO's client as the administrator. The server's alias is `minio`. */
 export async function mc(server: S3Server, ...args: string[]): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), 'millrace-mc-'))
   const env = { ...process.env, MC_HOST_minio: server.endpoint.replace('//', `//${USER}:${PASSWORD}@`) }
-  try {
-    await promisify(execFile)(await needMc(), ['--config-dir', directory, ...args], { env })
-  } finally {
-    rmSync(directory, { recursive: true })
-  }
+  const command = await needMc()
+  await withDirectory((directory) =>
+    promisify(execFile)(command, ['--config-dir', directory, ...args], { env }),
+  )
 }
 
 /** Puts objects for a time, without a checksum or a condition. Returns MB/s. */
@@ -123,14 +120,12 @@ async function start(
   let child = spawn(address, directory)
   const createBucket = async (): Promise<void> => {
     const client = new S3Client({ endpoint, region, credentials, forcePathStyle: true, maxAttempts: 1 })
-    for (const deadline = performance.now() + START_MS_MAX; ; await setTimeout(100)) {
-      const error = await client.send(new CreateBucketCommand({ Bucket: BUCKET })).then(
-        () => undefined,
-        (failure: Error) => failure,
+    const create = (): Promise<boolean> =>
+      client.send(new CreateBucketCommand({ Bucket: BUCKET })).then(
+        () => true,
+        ({ name }: Error) => name.startsWith('BucketAlready'),
       )
-      if (error === undefined || error.name.startsWith('BucketAlready')) return client.destroy()
-      if (!child.alive || performance.now() > deadline) throw child.failure(`did not start: ${error.message}`)
-    }
+    await child.untilReady(create, START_MS_MAX).finally(() => client.destroy())
   }
   const dispose = async (): Promise<void> => {
     await child.kill()

@@ -5,10 +5,10 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
-import type { Case } from './cases.ts'
 import { deploy, type Deployment } from '../deployment.ts'
-import { type NumberedEvent, sizedStream } from '../numbered.ts'
+import { assertComplete, sizedStream } from '../numbered.ts'
 import { JavaPeer, Peer } from '../peer.ts'
+import type { Case } from '../suite.ts'
 import type { Language } from './python-rust.ts'
 import { withDirectory } from '../server.ts'
 
@@ -45,7 +45,6 @@ const HISTORY = 9
 interface Shop {
   readonly server: Deployment
   readonly admin: Store
-  readonly peers: Peer[]
   java(user: keyof typeof USERS): JavaPeer
 }
 
@@ -65,19 +64,9 @@ function withAlias(scenario: (shop: Shop) => Promise<void>): Promise<void> {
       await stream.create({ scaling: { segments } })
       if (name !== 'orders-v1') await stream.write({ writer: HISTORY, key: 0, sequence: 0, bytes: 16 })
     }
-    const peers: Peer[] = []
-    const java: Shop['java'] = (user) => {
-      const token = Buffer.from(`${user}:${user}`).toString('base64')
-      const login = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${token}`
-      const peer = new JavaPeer(server.uri, { env: { JAVA_TOOL_OPTIONS: login } })
-      peers.push(peer)
-      return peer
-    }
-    try {
-      await scenario({ server, admin, peers, java })
-    } finally {
-      for (const peer of peers) await peer.kill()
-    }
+    await using peers = new AsyncDisposableStack()
+    const java: Shop['java'] = (user) => peers.use(new JavaPeer(server.uri, { login: `${user}:${user}` }))
+    await scenario({ server, admin, java })
   })
 }
 
@@ -96,16 +85,6 @@ async function switchTwice({ admin, server }: Shop): Promise<void> {
   await server.crash()
 }
 
-function assertOnceAndInOrder(events: readonly NumberedEvent[], writers: readonly number[]): void {
-  const next = new Map<string, number>()
-  for (const { writer, key, sequence } of events) {
-    assert.ok(writers.includes(writer), `an event of writer ${writer} was delivered`)
-    assert.equal(sequence, next.get(`${writer} ${key}`) ?? 0, `the order of writer ${writer}, key ${key}`)
-    next.set(`${writer} ${key}`, sequence + 1)
-  }
-  assert.equal(events.length, writers.length * COUNT)
-}
-
 async function javaFollows(shop: Shop): Promise<void> {
   const [till, other, clerk] = [shop.java('till'), shop.java('till'), shop.java('clerk')]
   // A writer that has opened the old stream by its own name follows too, with a token from before the alias.
@@ -113,7 +92,7 @@ async function javaFollows(shop: Shop): Promise<void> {
   await Promise.race([untilWritten(shop.admin, 'orders-v1', 0), byOwnName])
   await shop.admin.alias('shop/orders').point('orders-v1')
   await clerk.command('group', 'shop', 'team', 'orders')
-  const open = (await till.ask('begin', 'shop', 'orders')).split(' ')[1]!
+  const open = await till.begin('shop', 'orders')
   await till.command('add', open, 3, 10, 5, 0)
   const [read] = await Promise.all([
     clerk.events('share', 'shop', 'team', 2, 2 * COUNT),
@@ -121,12 +100,12 @@ async function javaFollows(shop: Shop): Promise<void> {
     byOwnName,
     switchTwice(shop),
   ])
-  assertOnceAndInOrder(read, [1, 2])
+  assertComplete(read, [1, 2], 2 * COUNT)
   assert.equal(await till.ask('status', open), 'status ABORTED')
   await assert.rejects(till.command('commit', open), /TxnFailed/)
 
   for (const name of ['orders-v1', 'orders-v2']) await sizedStream(shop.admin, `shop/${name}`).delete()
-  const later = (await till.ask('begin', 'shop', 'orders')).split(' ')[1]!
+  const later = await till.begin('shop', 'orders')
   await till.command('add', later, 4, 10, 1, 0)
   await till.command('commit', later)
   const rest = await clerk.events('read', 'shop', 'team', 'late', 10)
@@ -159,8 +138,8 @@ async function otherFollows(shop: Shop, language: Language): Promise<void> {
     pravega_client_auth_password: 'admin',
   }
   const start = (): Peer => new Peer((options) => language.start(shop.server.uri, { ...options, env }))
-  const [writer, reader] = [start(), start()]
-  shop.peers.push(writer, reader)
+  await using writer = start()
+  await using reader = start()
   // This client puts the name that it was given into the names of a group's first segments.
   await reader.command('group', 'shop', 'team', 'orders-v1')
   const [read] = await Promise.all([
@@ -168,5 +147,5 @@ async function otherFollows(shop: Shop, language: Language): Promise<void> {
     writer.command('write', 'shop', 'orders', 1, KEYS, COUNT, 100, WRITING_MS),
     switchTwice(shop),
   ])
-  assertOnceAndInOrder(read, [1])
+  assertComplete(read, [1], COUNT)
 }

@@ -1,8 +1,8 @@
 /** Java programs write and read a stream while it scales, and measure how long the writers have to wait. */
-import type { Case } from './cases.ts'
 import { startJava } from '../java.ts'
 import { deploy } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
 
 const SECONDS_SHORT = 8
 const SECONDS_LONG = 60

@@ -4,10 +4,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { deferred } from '../../packages/millrace/src/base/deferred.ts'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
-import type { Case } from './cases.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
 
 const ENTRIES = 3000
 /** A minute of retries, much less than the lifetime of the token that the restart ends. */

@@ -1,10 +1,10 @@
 /** A state that `store.state()` shares with Java's StateSynchronizer. */
 import assert from 'node:assert/strict'
 import { connect, type State, type Store } from 'millrace'
-import type { Case } from './cases.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
 
 export const mixedStateCases: readonly Case[] = [
   {

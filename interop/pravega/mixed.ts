@@ -3,11 +3,12 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Group, type Reader, type Store, type Stream } from 'millrace'
-import type { Case } from './cases.ts'
 import { Child, within } from '../child.ts'
+import { encodeNumbered } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
+import { type Case, until } from '../suite.ts'
 
 export const mixedCases: readonly Case[] = [
   {
@@ -48,13 +49,7 @@ export interface Order {
 
 /** The header of the events that `Numbered.java` describes: writer, key and sequence, big-endian. */
 const codec = {
-  encode({ key, sequence }: Order): Uint8Array {
-    const bytes = Buffer.alloc(16)
-    bytes.writeInt32BE(1, 0)
-    bytes.writeInt32BE(key, 4)
-    bytes.writeBigInt64BE(BigInt(sequence), 8)
-    return bytes
-  },
+  encode: (order: Order): Uint8Array => encodeNumbered({ writer: 1, ...order }, 0),
   decode(bytes: Uint8Array): Order {
     const event = Buffer.from(bytes)
     return { key: event.readInt32BE(4), sequence: Number(event.readBigInt64BE(8)) }
@@ -82,12 +77,7 @@ export async function scene(play: (scene: Scene) => Promise<void>): Promise<void
     const { uri } = server
     const store = await connect(uri)
     const ledger = new Ledger()
-    const java = new JavaPeer(uri, {
-      main: 'GroupPeer',
-      args: [SCOPE, GROUP, STREAM],
-      onEvent: ([reader = '', , key, sequence]) =>
-        ledger.add(reader, { key: Number(key), sequence: Number(sequence) }),
-    })
+    const java = startGroupPeer(uri, ledger)
     try {
       const orders = openOrders(store)
       await orders.create()
@@ -98,6 +88,15 @@ export async function scene(play: (scene: Scene) => Promise<void>): Promise<void
     } finally {
       await java.close()
     }
+  })
+}
+
+function startGroupPeer(uri: string, ledger: Ledger): JavaPeer {
+  return new JavaPeer(uri, {
+    main: 'GroupPeer',
+    args: [SCOPE, GROUP, STREAM],
+    onEvent: ([reader = '', , key, sequence]) =>
+      ledger.add(reader, { key: Number(key), sequence: Number(sequence) }),
   })
 }
 
@@ -167,12 +166,9 @@ export async function write(orders: Stream<Order>, from: number, count: number, 
   }
 }
 
-export async function eventually(what: string, holds: () => Promise<boolean>): Promise<void> {
-  const started = performance.now()
-  while (!(await holds())) {
-    assert(performance.now() - started < PATIENCE_MS, what)
-    await pause(500)
-  }
+/** Each poll reads the group's state, so it is rare. */
+function untilPolled(what: string, holds: () => Promise<boolean>): Promise<void> {
+  return until(what, holds, { everyMs: 500, timeoutMs: PATIENCE_MS })
 }
 
 async function twoLimits(): Promise<void> {
@@ -190,11 +186,11 @@ async function shared(maker: 'java' | 'typescript'): Promise<void> {
     const first = read(group.reader({ id: 'ts-1' }), 'ts-1', ledger)
     await write(orders, 0, 1000)
     await java.ask('open', 'java-1')
-    await eventually('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
+    await untilPolled('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
     await write(orders, 1000, 5000)
     const second = read(group.reader({ id: 'ts-2' }), 'ts-2', ledger)
     await java.ask('open', 'java-2')
-    await eventually('four readers have a share', async () => {
+    await untilPolled('four readers have a share', async () => {
       const shares = await java.ask('shares')
       return [...shares.matchAll(/=(\d)/g)].filter((match) => Number(match[1]) > 0).length === 4
     })
@@ -219,7 +215,7 @@ async function recorded(): Promise<void> {
     const reading = read(group.reader({ id: 'ts-1' }), 'ts-1', ledger)
     await pause(500)
     await java.ask('open', 'java-1')
-    await eventually('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
+    await untilPolled('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
     await write(orders, 0, 20_000, 30)
     await ledger.until(20_000)
     await pause(6000)
@@ -246,7 +242,7 @@ async function large(): Promise<void> {
     )
     await pause(3000)
     await java.ask('open', 'java-1')
-    await eventually('Java has a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
+    await untilPolled('Java has a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
     await write(orders, 0, 1000)
     await ledger.until(1000)
     await group.checkpoint()
@@ -277,7 +273,7 @@ async function killed(): Promise<void> {
     for (let round = 0; round < rounds; round++) await write(orders, round * KEYS, KEYS, 200)
     await ledger.until(rounds * KEYS)
     await child.kill()
-    await eventually('it is removed', async () => (await java.ask('readers')) === '')
+    await untilPolled('it is removed', async () => (await java.ask('readers')) === '')
     assert.deepEqual((await group.lag()).readers, [])
     await java.ask('open', 'java-1')
     await write(orders, rounds * KEYS, 1000)
@@ -295,7 +291,7 @@ async function silent(): Promise<void> {
     const child = startReader(uri, 'ts-1', ledger)
     const reading = read(group.reader({ id: 'ts-2' }), 'ts-2', ledger)
     await java.ask('open', 'java-1')
-    await eventually('the three have a share each', async () => {
+    await untilPolled('the three have a share each', async () => {
       const shares = await java.ask('shares')
       return [...shares.matchAll(/=(\d)/g)].filter((match) => Number(match[1]) > 0).length === 3
     })
@@ -313,20 +309,15 @@ async function silent(): Promise<void> {
 async function killedJava(): Promise<void> {
   await scene(async ({ uri, orders, group, java, ledger }) => {
     await java.ask('create', '2000')
-    const victim = new JavaPeer(uri, {
-      main: 'GroupPeer',
-      args: [SCOPE, GROUP, STREAM],
-      onEvent: ([reader = '', , key, sequence]) =>
-        ledger.add(reader, { key: Number(key), sequence: Number(sequence) }),
-    })
+    const victim = startGroupPeer(uri, ledger)
     await victim.ask('open', 'java-1')
     const reading = read(group.reader({ id: 'ts-1' }), 'ts-1', ledger)
-    await eventually('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
+    await untilPolled('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
     await write(orders, 0, 1000)
     await ledger.until(1000)
     await victim.kill()
     const killedAt = performance.now()
-    await eventually('it is removed', async () => (await group.lag()).readers.length === 1)
+    await untilPolled('it is removed', async () => (await group.lag()).readers.length === 1)
     assert(performance.now() - killedAt < 11_000, `after ${performance.now() - killedAt} ms`)
     await write(orders, 1000, 1000)
     await ledger.until(2000)
@@ -341,7 +332,7 @@ async function checkpoints(): Promise<void> {
     const reading = read(group.reader({ id: 'ts-1' }), 'ts-1', ledger)
     await java.ask('open', 'java-1')
     await ledger.until(1000)
-    await eventually('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
+    await untilPolled('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
     const atThousand = await group.checkpoint({ name: 'at-1000' })
     await write(orders, 1000, 1000)
     await ledger.until(2000)
@@ -351,7 +342,7 @@ async function checkpoints(): Promise<void> {
 
     ledger.startOver()
     await group.reset(atThousand)
-    await eventually(
+    await untilPolled(
       'the events after the checkpoint are redelivered',
       async () => ledger.repeated.length === 1000,
     )
@@ -359,7 +350,7 @@ async function checkpoints(): Promise<void> {
     await ledger.until(3000)
     ledger.startOver()
     await java.ask('reset', cutAtTwoThousand)
-    await eventually('the events after the cut are redelivered', async () => ledger.repeated.length === 2000)
+    await untilPolled('the events after the cut are redelivered', async () => ledger.repeated.length === 2000)
     const events = [...ledger.counts]
     for (const [name, count] of events) {
       const sequence = Number(name.split('/')[1])
@@ -375,7 +366,7 @@ async function abandoned(): Promise<void> {
   await scene(async ({ orders, group, java, ledger }) => {
     const reading = read(group.reader({ id: 'ts-1' }), 'ts-1', ledger)
     await java.ask('open', 'java-1')
-    await eventually('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
+    await untilPolled('both readers have a share', async () => /java-1=[1-7]/.test(await java.ask('shares')))
     await write(orders, 0, 2000)
     await ledger.until(2000)
     await java.ask('abandon', 'java-1')

@@ -1,10 +1,10 @@
 /** Keeps thousands of transactions open while the server is killed, measures their memory, and checks how each ends. */
 import assert from 'node:assert/strict'
-import type { Case } from './cases.ts'
 import { usageOf } from '../../bench/servers/process-usage.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
 
 const OPEN_SHORT = 1000
 const OPEN_LONG = 5000

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, isMillraceError, type KeyRange, type Reader, type Stream } from 'millrace'
-import { eventually } from './mixed.ts'
+import { range } from '../../packages/millrace/src/testing/harness/values.ts'
+import { until } from '../suite.ts'
 
 interface Order {
   readonly id: number
@@ -132,7 +133,7 @@ async function groupOverScales({ orders, other }: Scene): Promise<void> {
   const readers = [group.reader(), other.group('billing').reader()]
   const reading = readers.map((reader) => readInto(reader, seen))
   const untilRead = (count: number): Promise<void> =>
-    eventually(`${count} events are read`, async () => seen.length >= count)
+    until(`${count} events are read`, () => seen.length >= count)
   await orders.writeAll(numbered(0, 50))
   await untilRead(50)
   const checkpoint = await group.checkpoint()
@@ -179,7 +180,7 @@ async function duringMerge({ orders, other }: Scene): Promise<void> {
     await orders.scale({ seal: [outer.id], into: rangesOf([outer.range.low, middle, outer.range.high]) })
   }
   await orders.writeAll(numbered(120, 160))
-  await eventually('the reader has come to the last events', async () => before.some((id) => id >= 120))
+  await until('the reader has come to the last events', () => before.some((id) => id >= 120))
   await sleep(QUIET_MS)
   const checkpoint = await orders.group('billing').checkpoint()
   const [cut] = Object.values(checkpoint.cuts)
@@ -237,10 +238,6 @@ async function byHand({ orders, other }: Scene): Promise<void> {
 
 function numbered(from: number, to: number): Order[] {
   return range(from, to).map((id) => ({ id, customer: `customer ${id % CUSTOMERS}` }))
-}
-
-function range(from: number, to: number): number[] {
-  return Array.from({ length: to - from }, (_, index) => from + index)
 }
 
 function rangesOf(borders: readonly number[]): KeyRange[] {

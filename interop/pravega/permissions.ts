@@ -5,11 +5,12 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, type Store, type Stream } from 'millrace'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
-import type { Case } from './cases.ts'
-import { type NumberedEvent, type SizedEvent, sizedStream } from '../numbered.ts'
+import { readAll } from '../../packages/millrace/src/testing/harness/values.ts'
+import { namesOf, type SizedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
 
 export const permissionCases: readonly Case[] = [
   {
@@ -52,39 +53,30 @@ interface Shop {
 function withShop(scenario: (shop: Shop) => Promise<void>): Promise<void> {
   return withDirectory(async (directory) => {
     await using server = await deploy({ directory })
-    const peers: JavaPeer[] = []
-    try {
-      const { uri } = server
-      await using admin = await connect(uri, { credentials: { user: 'admin', password: 'admin' } })
-      const orders = sizedStream(admin, 'shop/orders')
-      await orders.create({ scaling: { segments: 1 } })
-      await scenario({
-        admin,
-        orders,
-        java(user) {
-          const token = Buffer.from(`${user}:${user}`).toString('base64')
-          const login = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${token}`
-          peers.push(new JavaPeer(uri, { env: { JAVA_TOOL_OPTIONS: login } }))
-          return peers.at(-1)!
-        },
-        async lock() {
-          const lines = Object.entries(USERS).map(([name, access]) => userLine(name, name, access))
-          for (const { data } of server.servers()) {
-            writeFileSync(join(data, 'users.next'), lines.join(''))
-            renameSync(join(data, 'users.next'), join(data, 'users'))
-          }
-          const untilRefused = async (address: string): Promise<void> => {
-            await using anonymous = await connect(address)
-            for (const signal = AbortSignal.timeout(PATIENCE_MS); !signal.aborted; await sleep(100))
-              await sizedStream(anonymous, 'shop/orders').info()
-          }
-          for (const { server: one } of server.servers())
-            await assert.rejects(untilRefused(await one.ready), { code: 'unauthorized' })
-        },
-      })
-    } finally {
-      for (const peer of peers) await peer.kill()
-    }
+    await using peers = new AsyncDisposableStack()
+    const { uri } = server
+    await using admin = await connect(uri, { credentials: { user: 'admin', password: 'admin' } })
+    const orders = sizedStream(admin, 'shop/orders')
+    await orders.create({ scaling: { segments: 1 } })
+    await scenario({
+      admin,
+      orders,
+      java: (user) => peers.use(new JavaPeer(uri, { login: `${user}:${user}` })),
+      async lock() {
+        const lines = Object.entries(USERS).map(([name, access]) => userLine(name, name, access))
+        for (const { data } of server.servers()) {
+          writeFileSync(join(data, 'users.next'), lines.join(''))
+          renameSync(join(data, 'users.next'), join(data, 'users'))
+        }
+        const untilRefused = async (address: string): Promise<void> => {
+          await using anonymous = await connect(address)
+          for (const signal = AbortSignal.timeout(PATIENCE_MS); !signal.aborted; await sleep(100))
+            await sizedStream(anonymous, 'shop/orders').info()
+        }
+        for (const { server: one } of server.servers())
+          await assert.rejects(untilRefused(await one.ready), { code: 'unauthorized' })
+      },
+    })
   })
 }
 
@@ -92,7 +84,7 @@ async function writesOnly(shop: Shop): Promise<void> {
   const { orders } = shop
   await shop.lock()
   const till = shop.java('till')
-  const begin = async (): Promise<string> => (await till.ask('begin', 'shop', 'orders')).split(' ')[1]!
+  const begin = (): Promise<string> => till.begin('shop', 'orders')
   const [committed, aborted] = [await begin(), await begin()]
   await till.command('add', committed, 1, 10, 5, 0)
   await till.command('add', aborted, 0, 10, 5, 0)
@@ -104,7 +96,7 @@ async function writesOnly(shop: Shop): Promise<void> {
   const length = Number((await till.ask('length', 'shop', 'orders')).split(' ')[1])
   assert.ok(length > 2 * LARGE_BYTES, `the open segments have ${length} bytes`)
   await till.command('commit', committed)
-  while ((await till.ask('status', committed)) !== 'status COMMITTED') await sleep(50)
+  await till.untilCommitted(committed)
 
   await assert.rejects(till.command('batch', 'shop', 'orders'), DENIED)
   await assert.rejects(till.command('group', 'shop', 'team', 'orders'), DENIED)
@@ -112,8 +104,7 @@ async function writesOnly(shop: Shop): Promise<void> {
   for (const change of ['truncate', 'update', 'seal', 'delete'])
     await assert.rejects(till.command(change, 'shop', 'orders'), DENIED, change)
 
-  const stored: NumberedEvent[] = []
-  for await (const { value } of orders.read({ until: 'tail' })) stored.push(value)
+  const stored = await readAll(orders)
   assert.equal(acked.length, 1002)
   assert.deepEqual(namesOf(stored.filter(({ writer }) => writer !== 1)), namesOf(acked))
   assert.equal(stored.length, acked.length + 50)
@@ -163,8 +154,4 @@ async function survivesTurningOn(shop: Shop): Promise<void> {
 
 async function firstEventOf(stream: Stream<SizedEvent>): Promise<void> {
   for await (const _ of stream.read()) return
-}
-
-function namesOf(events: readonly NumberedEvent[]): readonly string[] {
-  return events.map(({ writer, key, sequence }) => `${writer} ${key} ${sequence}`).toSorted()
 }

@@ -5,12 +5,13 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
-import { type Case, certify } from './cases.ts'
+import { readAll } from '../../packages/millrace/src/testing/harness/values.ts'
+import type { Case } from '../suite.ts'
 import type { Child, ChildOptions } from '../child.ts'
-import { keyName, type NumberedEvent, sizedStream, type SizedEvent } from '../numbered.ts'
+import { assertComplete, keyName, type SizedEvent, sizedStream } from '../numbered.ts'
 import type { ClientCase } from './own-client.ts'
 import { JavaPeer, Peer } from '../peer.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { certify, ServerProcess, withDirectory } from '../server.ts'
 
 export interface Language {
   /** The first word of its cases. */
@@ -123,7 +124,7 @@ async function readers({ peer, scope }: Scene): Promise<void> {
     ...(await one.events('read', scope, 'billing', 'one', 1234)),
     ...(await two.events('read', scope, 'billing', 'two', 3000 - 1234)),
   ]
-  expectInOrder(read, [1], 3000)
+  assertComplete(read, [1], 3000)
 }
 
 /** These clients rebalance segments every ten seconds. */
@@ -137,7 +138,7 @@ async function shared({ peer, scope }: Scene): Promise<void> {
     two.events('read', scope, 'billing', 'two', 200),
   ])
   const all = [...most, ...some].toSorted((a, b) => a.sequence - b.sequence)
-  expectInOrder(all, [1], 2000)
+  assertComplete(all, [1], 2000)
 }
 
 async function takenOver({ peer, scope }: Scene): Promise<void> {
@@ -153,7 +154,7 @@ async function takenOver({ peer, scope }: Scene): Promise<void> {
   await heir.command('group', scope, 'billing', 'orders')
   await heir.command('offline', scope, 'billing', 'victim')
   await heir.command('write', scope, 'orders', 2, KEYS, 100, 100)
-  expectInOrder(await heir.events('read', scope, 'billing', 'heir', 100), [2], 100)
+  assertComplete(await heir.events('read', scope, 'billing', 'heir', 100), [2], 100)
 }
 
 async function agree({ peer, store, scope }: Scene): Promise<void> {
@@ -183,11 +184,11 @@ async function agree({ peer, store, scope }: Scene): Promise<void> {
       ours.push(value)
     }
   }
-  expectInOrder(ours, [1, 2, 3], 3000)
+  assertComplete(ours, [1, 2, 3], 3000)
   for (const each of [theirs, java]) {
     const group = each === java ? 'java' : 'theirs'
     await each.command('group', scope, group, 'orders')
-    expectInOrder(await each.events('read', scope, group, 'reader', 3000), [1, 2, 3], 3000)
+    assertComplete(await each.events('read', scope, group, 'reader', 3000), [1, 2, 3], 3000)
   }
 }
 
@@ -217,18 +218,13 @@ async function transactions({ peer, store, scope }: Scene): Promise<void> {
   const one = peer()
   const orders = sizedStream(store, `${scope}/orders`)
   await one.command('stream', scope, 'orders', 3)
-  const begin = async (): Promise<string> => (await one.ask('begin', scope, 'orders')).split(' ')[1]!
+  const begin = (): Promise<string> => one.begin(scope, 'orders')
   const [kept, dropped, ours] = [await begin(), await begin(), await begin()]
   for (const [at, id] of [kept, dropped, ours].entries()) {
     await one.command('add', id, at + 1, KEYS, 20, 0)
     assert.equal(await one.ask('status', id), 'open true')
   }
-  const read = async (): Promise<SizedEvent[]> => {
-    const events: SizedEvent[] = []
-    for await (const { value } of orders.read({ until: 'tail' })) events.push(value)
-    return events
-  }
-  assert.deepEqual(await read(), [], 'nothing is there before a commit')
+  assert.deepEqual(await readAll(orders), [], 'nothing is there before a commit')
   await one.command('commit', kept)
   await one.command('abort', dropped)
   await assert.rejects(one.command('commit', dropped))
@@ -237,8 +233,8 @@ async function transactions({ peer, store, scope }: Scene): Promise<void> {
   await taken.commit()
   await one.command('group', scope, 'billing', 'orders')
   const events = await one.events('read', scope, 'billing', 'reader', 2 * 20 * KEYS + 1)
-  expectInOrder(events, [1, 3], 2 * 20 * KEYS + 1)
-  assert.equal((await read()).length, events.length)
+  assertComplete(events, [1, 3], 2 * 20 * KEYS + 1)
+  assert.equal((await readAll(orders)).length, events.length)
   for (const id of [kept, dropped]) assert.equal(await one.ask('status', id), 'open false')
   assert.equal(await orders.transactionStatus(kept), 'committed')
   assert.equal(await orders.transactionStatus(dropped), 'aborted')
@@ -262,11 +258,7 @@ async function largeEvents({ peer, store, scope }: Scene): Promise<void> {
   const films = ['a', 'b', 'c'].map((letter) => letter.repeat(9_000_000))
   for (const film of films) await one.command('put', scope, 'films', 'key', film)
   const codec = { encode: Buffer.from, decode: (bytes: Uint8Array) => Buffer.from(bytes).toString() }
-  const seen: string[] = []
-  for await (const { value } of store
-    .stream<string>(`${scope}/films`, { key: null, codec })
-    .read({ until: 'tail' }))
-    seen.push(value)
+  const seen = await readAll(store.stream<string>(`${scope}/films`, { key: null, codec }))
   assert(seen.length === films.length && seen.every((film, at) => film === films[at]))
 }
 
@@ -288,7 +280,7 @@ async function scaled({ peer, store, scope }: Scene): Promise<void> {
     scaling(),
   ])
   assert.equal(written.length, events)
-  expectInOrder(read, [1], events)
+  assertComplete(read, [1], events)
 }
 
 const more: readonly Play[] = [
@@ -306,10 +298,8 @@ async function scaledAndTruncated({ peer, store, scope }: Scene): Promise<void> 
   await one.command('group', scope, 'billing', 'orders')
   const read = await one.events('read', scope, 'billing', 'reader', 150)
   assert.equal(await one.ask('truncate', scope, 'billing'), 'result true')
-  const left: SizedEvent[] = []
-  for await (const { value } of sizedStream(store, `${scope}/orders`).read({ until: 'tail' }))
-    left.push(value)
-  expectInOrder([...read, ...left], [1, 2], 200)
+  const left = await readAll(sizedStream(store, `${scope}/orders`))
+  assertComplete([...read, ...left], [1, 2], 200)
 }
 
 async function tables({ peer, scope }: Scene): Promise<void> {
@@ -333,10 +323,13 @@ async function records({ peer, scope }: Scene): Promise<void> {
 
 async function secured(language: Language): Promise<void> {
   await withDirectory(async (directory) => {
-    const { args, ca } = certify(directory)
+    const { args, ca } = certify(directory, 'localhost')
     const users = join(directory, 'users')
     writeFileSync(users, userLine('ann', 'secret', 'prn::*,READ_UPDATE'))
-    const server = new ServerProcess({ data: join(directory, 'data'), args: [...args, '--users', users] })
+    await using server = new ServerProcess({
+      data: join(directory, 'data'),
+      args: [...args, '--users', users],
+    })
     const controller = (await server.ready).replace('127.0.0.1', 'localhost')
     const env = {
       pravega_client_tls_cert_path: ca,
@@ -344,74 +337,49 @@ async function secured(language: Language): Promise<void> {
       pravega_client_auth_username: 'ann',
       pravega_client_auth_password: 'secret',
     }
-    const one = new Peer((options) => language.start(controller, { ...options, env }))
-    try {
-      await one.command('scope', 'shop')
-      await one.command('stream', 'shop', 'orders', 2)
-      await one.command('write', 'shop', 'orders', 1, KEYS, 1000, 100)
-      const id = (await one.ask('begin', 'shop', 'orders')).split(' ')[1]!
-      await one.command('add', id, 2, KEYS, 10, 0)
-      await one.command('commit', id)
-      await one.command('group', 'shop', 'billing', 'orders')
-      expectInOrder(await one.events('read', 'shop', 'billing', 'reader', 1100), [1, 2], 1100)
-      await server.stop()
-    } finally {
-      await one.close()
-      await server.child.kill()
-    }
+    await using one = new Peer((options) => language.start(controller, { ...options, env }))
+    await one.command('scope', 'shop')
+    await one.command('stream', 'shop', 'orders', 2)
+    await one.command('write', 'shop', 'orders', 1, KEYS, 1000, 100)
+    const id = await one.begin('shop', 'orders')
+    await one.command('add', id, 2, KEYS, 10, 0)
+    await one.command('commit', id)
+    await one.command('group', 'shop', 'billing', 'orders')
+    assertComplete(await one.events('read', 'shop', 'billing', 'reader', 1100), [1, 2], 1100)
+    await server.stop()
   })
 }
 
 async function killed(language: Language): Promise<void> {
   await withDirectory(async (data) => {
-    const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
-    const options = { data, controllerPort, segmentStorePort }
-    let server = new ServerProcess(options)
-    try {
-      await scene(language, await server.ready, async ({ peer, scope }) => {
-        const [writer, reader] = [peer(), peer()]
-        const events = 4000
-        await writer.command('stream', scope, 'orders', 2)
-        const id = (await writer.ask('begin', scope, 'orders')).split(' ')[1]!
-        await writer.command('add', id, 2, KEYS, 10, 0)
-        await reader.command('group', scope, 'billing', 'orders')
-        const restart = async (): Promise<void> => {
-          await pause(2500)
-          await server.child.kill()
-          await pause(500)
-          server = new ServerProcess(options)
-          await server.ready
-        }
-        const [read, written] = await Promise.all([
-          reader.events('read', scope, 'billing', 'reader', events),
-          writer.command('write', scope, 'orders', 1, KEYS, events, 100, 6000),
-          restart(),
-        ])
-        assert.equal(written.length, events)
-        expectInOrder(read, [1], events)
-        await writer.command('commit', id)
-        expectInOrder(await reader.events('read', scope, 'billing', 'again', 10 * KEYS), [2], 10 * KEYS)
-        // A new group of the same name begins at the head of the stream. With Pravega's own server it fails.
-        await reader.command('ungroup', scope, 'billing')
-        await reader.command('group', scope, 'billing', 'orders')
-        await reader.events('read', scope, 'billing', 'reader', events + 10 * KEYS)
-      })
-      await server.stop()
-    } finally {
-      await server.child.kill()
-    }
+    await using server = new ServerProcess({ data })
+    await scene(language, await server.ready, async ({ peer, scope }) => {
+      const [writer, reader] = [peer(), peer()]
+      const events = 4000
+      await writer.command('stream', scope, 'orders', 2)
+      const id = await writer.begin(scope, 'orders')
+      await writer.command('add', id, 2, KEYS, 10, 0)
+      await reader.command('group', scope, 'billing', 'orders')
+      const restart = async (): Promise<void> => {
+        await pause(2500)
+        await server.child.kill()
+        await pause(500)
+        await server.restart()
+      }
+      const [read, written] = await Promise.all([
+        reader.events('read', scope, 'billing', 'reader', events),
+        writer.command('write', scope, 'orders', 1, KEYS, events, 100, 6000),
+        restart(),
+      ])
+      assert.equal(written.length, events)
+      assertComplete(read, [1], events)
+      await writer.command('commit', id)
+      assertComplete(await reader.events('read', scope, 'billing', 'again', 10 * KEYS), [2], 10 * KEYS)
+      // A new group of the same name begins at the head of the stream. With Pravega's own server it fails.
+      await reader.command('ungroup', scope, 'billing')
+      await reader.command('group', scope, 'billing', 'orders')
+      await reader.events('read', scope, 'billing', 'reader', events + 10 * KEYS)
+    })
+    await server.stop()
   })
-}
-
-/** The events of each writer and key must be there once and in order. */
-function expectInOrder(events: readonly NumberedEvent[], writers: readonly number[], count: number): void {
-  assert.equal(events.length, count)
-  const next = new Map<string, number>()
-  for (const { writer, key, sequence } of events) {
-    assert(writers.includes(writer), `writer ${writer} is one of ${writers.join(', ')}`)
-    const name = `writer ${writer}, ${keyName(key)}`
-    const due = next.get(name) ?? 0
-    assert.equal(sequence, due, `the next event of ${name}`)
-    next.set(name, due + 1)
-  }
 }

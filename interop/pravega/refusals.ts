@@ -5,7 +5,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, isMillraceError, type Store } from 'millrace'
 import { connectGrpcController } from '../../packages/millrace/src/client/wire/grpc-controller.ts'
-import type { Case } from './cases.ts'
+import { range } from '../../packages/millrace/src/testing/harness/values.ts'
+import type { PravegaCase } from './cases.ts'
 import { deploy } from '../deployment.ts'
 import { JavaPeer } from '../peer.ts'
 import { ServerProcess, withDirectory } from '../server.ts'
@@ -19,7 +20,7 @@ interface Cause {
   end(store: Store): Promise<unknown>
 }
 
-export const refusalCases: readonly Case[] = [
+export const refusalCases: readonly PravegaCase[] = [
   {
     name: 'refusal: on a full disk, Java writers fail with the reason or continue in order',
     notInCluster: 'a node keeps its log in shared storage',
@@ -29,16 +30,12 @@ export const refusalCases: readonly Case[] = [
         mkdirSync(volume)
         const mount = 'mount -t tmpfs -o size=160m tmpfs "$0" && exec "$@"'
         const launcher = ['unshare', '--map-root-user', '--mount', 'sh', '-c', mount, volume]
-        const server = new ServerProcess({ data: join(volume, 'data'), launcher })
-        try {
-          await refuse(await server.ready, {
-            code: 'disk-full',
-            begin: async () => undefined,
-            end: (store) => ballastOf(store).delete(),
-          })
-        } finally {
-          await server.child.kill()
-        }
+        await using server = new ServerProcess({ data: join(volume, 'data'), launcher })
+        await refuse(await server.ready, {
+          code: 'disk-full',
+          begin: async () => undefined,
+          end: (store) => ballastOf(store).delete(),
+        })
       }),
   },
   {
@@ -72,40 +69,35 @@ async function refuse(uri: string, cause: Cause): Promise<void> {
   await orders.create({ scaling: { segments: 1 } })
   await ballastOf(store).create({ scaling: { segments: 1 } })
   const refused = new RegExp(`^refused ${cause.code}: \\S`)
-  const java = new JavaPeer(uri, { main: 'RefusedPeer', args: ['shop', 'orders'] })
-  try {
-    await java.command('open', IMPATIENT, 3)
-    await java.command('open', PATIENT, 10_000)
-    await java.command('begin')
-    for (const writer of [IMPATIENT, PATIENT]) {
-      await java.command('send', writer, 5, BYTES)
-      assert.deepEqual(await java.command('await', writer), ['acked 5'])
-    }
-    await cause.begin(store)
-    await fill(store, cause)
-
-    await java.command('send', PATIENT, 1, BYTES)
-    await java.command('send', IMPATIENT, 20, BYTES)
-    const [acked = '', reason = ''] = await java.command('await', IMPATIENT)
-    assert.match(reason, refused)
-    assert.match(await java.ask('finish'), refused, 'The transaction fails')
-
-    await cause.end(store)
-    await java.command('send', PATIENT, 20, BYTES)
-    assert.deepEqual(await java.command('await', PATIENT), ['acked 26'])
-    await java.command('send', IMPATIENT, 1, 100)
-    assert.deepEqual(await java.command('await', IMPATIENT), [acked, reason], 'A failed writer stays failed')
-
-    const stored: number[][] = [[], [], []]
-    for await (const { value } of orders.read({ until: 'tail' })) {
-      const event = Buffer.from(value)
-      stored[event.readInt32BE(0)]!.push(Number(event.readBigInt64BE(8)))
-    }
-    const upTo = (length: number): number[] => Array.from({ length }, (_, sequence) => sequence)
-    assert.deepEqual(stored, [[], upTo(Number(acked.split(' ')[1])), upTo(26)])
-  } finally {
-    await java.kill()
+  await using java = new JavaPeer(uri, { main: 'RefusedPeer', args: ['shop', 'orders'] })
+  await java.command('open', IMPATIENT, 3)
+  await java.command('open', PATIENT, 10_000)
+  await java.command('begin')
+  for (const writer of [IMPATIENT, PATIENT]) {
+    await java.command('send', writer, 5, BYTES)
+    assert.deepEqual(await java.command('await', writer), ['acked 5'])
   }
+  await cause.begin(store)
+  await fill(store, cause)
+
+  await java.command('send', PATIENT, 1, BYTES)
+  await java.command('send', IMPATIENT, 20, BYTES)
+  const [acked = '', reason = ''] = await java.command('await', IMPATIENT)
+  assert.match(reason, refused)
+  assert.match(await java.ask('finish'), refused, 'The transaction fails')
+
+  await cause.end(store)
+  await java.command('send', PATIENT, 20, BYTES)
+  assert.deepEqual(await java.command('await', PATIENT), ['acked 26'])
+  await java.command('send', IMPATIENT, 1, 100)
+  assert.deepEqual(await java.command('await', IMPATIENT), [acked, reason], 'A failed writer stays failed')
+
+  const stored: number[][] = [[], [], []]
+  for await (const { value } of orders.read({ until: 'tail' })) {
+    const event = Buffer.from(value)
+    stored[event.readInt32BE(0)]!.push(Number(event.readBigInt64BE(8)))
+  }
+  assert.deepEqual(stored, [[], range(0, Number(acked.split(' ')[1])), range(0, 26)])
 }
 
 async function refuseInvalid(uri: string): Promise<void> {
@@ -120,23 +112,19 @@ async function refuseInvalid(uri: string): Promise<void> {
   await controller.updateSchemaSettings({ ...subject, mode: 'IMPORT' })
   await controller.registerSchema({ ...subject, schemaType: 'AVRO', schema, id: 256, version: 1 })
   await controller.close()
-  const java = new JavaPeer(uri, { main: 'RefusedPeer', args: ['shop', 'orders'] })
-  try {
-    await java.command('begin')
-    await orders.update({ validate: 'full' })
-    assert.match(await java.ask('finish'), /^refused invalid-batch: .* the schema 0, which is not a version/)
-    await java.command('open', 1, 3)
-    await java.command('send', 1, 1000, 100)
-    assert.deepEqual(await java.command('await', 1), ['acked 1000'])
-    await java.command('send', 1, 1, 99)
-    await java.command('send', 1, 10, 100)
-    const [acked, reason = ''] = await java.command('await', 1)
-    assert.equal(acked, 'acked 1000')
-    assert.match(reason, /^refused invalid-batch: .* does not fit orders-value/)
-    assert.equal((await orders.info()).bytes, 1000 * 108)
-  } finally {
-    await java.kill()
-  }
+  await using java = new JavaPeer(uri, { main: 'RefusedPeer', args: ['shop', 'orders'] })
+  await java.command('begin')
+  await orders.update({ validate: 'full' })
+  assert.match(await java.ask('finish'), /^refused invalid-batch: .* the schema 0, which is not a version/)
+  await java.command('open', 1, 3)
+  await java.command('send', 1, 1000, 100)
+  assert.deepEqual(await java.command('await', 1), ['acked 1000'])
+  await java.command('send', 1, 1, 99)
+  await java.command('send', 1, 10, 100)
+  const [acked, reason = ''] = await java.command('await', 1)
+  assert.equal(acked, 'acked 1000')
+  assert.match(reason, /^refused invalid-batch: .* does not fit orders-value/)
+  assert.equal((await orders.info()).bytes, 1000 * 108)
 }
 
 /** Writes until our client gets the typed error. */

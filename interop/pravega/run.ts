@@ -11,12 +11,13 @@
  * The exit status is 0 if all cases passed, 1 if one failed, and 2 if they could not run.
  */
 import { parseArgs } from 'node:util'
+import { type Case, runSuite } from '../suite.ts'
 import { aliasCases, aliasCasesOf } from './aliases.ts'
-import { type Case, cases } from './cases.ts'
+import { cases, type PravegaCase } from './cases.ts'
 import { endOnSignals } from '../child.ts'
 import { clusterCases } from '../cluster/cases.ts'
 import { STORAGES, startStorage } from '../cluster/nodes.ts'
-import { deploy, deployClustersOn } from '../deployment.ts'
+import { deploy, deployClustersOn, showLastOutput } from '../deployment.ts'
 import { elasticCases } from './elastic.ts'
 import { needJava, startJava } from '../java.ts'
 import { keyValueTableCases } from './key-value-tables.ts'
@@ -71,66 +72,53 @@ if (storage !== undefined) deployClustersOn(storage)
 for (const language of languages)
   if ([...sharedCases(language), ...ownServerCases(language), ...aliasCasesOf(language)].some(isChosen))
     await language.prepare()
-const outcomes = [...(await runOnOne()), ...(given === undefined ? await runCases() : [])]
-const ran = outcomes.filter((outcome) => outcome !== 'none')
-if (ran.length === 0) console.log(`no case matches ${positionals.join(' or ')}`)
-const passed = ran.length > 0 && ran.every((outcome) => outcome === 'passed')
-if (!passed) process.exitCode = 1
-console.log(passed ? 'interop passed' : 'interop FAILED')
+let hasRun = false
+if (given === undefined) {
+  await runOnSharedServer()
+  await runOwnServerCases()
+} else await runSharedCases(given)
+if (!hasRun) {
+  console.log(`no case matches ${positionals.join(' or ')}`)
+  process.exitCode = 1
+}
+console.log(process.exitCode === undefined ? 'interop passed' : 'interop FAILED')
 
-type Outcome = 'passed' | 'failed' | 'none'
-
-/** Runs the cases that can share a server. */
-async function runOnOne(): Promise<Outcome[]> {
-  if (given !== undefined) return suites(given)
+function runOnSharedServer(): Promise<void> {
   return withDirectory(async (directory) => {
     try {
-      await using server = await deploy({ directory })
-      const outcomes = await suites(server.uri)
-      for (const {
-        server: { child },
-      } of outcomes.includes('failed') ? server.servers() : [])
-        console.log(`last output of ${child.name}:\n${child.lastOutput}`)
-      await server.stop()
-      return outcomes
+      await using deployment = await deploy({ directory })
+      await runSharedCases(deployment.uri)
+      if (process.exitCode !== undefined) showLastOutput(deployment)
+      await deployment.stop()
     } catch (error) {
       console.log(`FAIL the server: ${(error as Error).message}`)
-      return ['failed']
+      process.exitCode = 1
     }
   })
 }
 
-async function suites(controller: string): Promise<Outcome[]> {
-  const outcomes = (values.client ?? 'java') === 'java' ? [await javaSuite(controller)] : []
+/** Runs the cases that can share a server. */
+async function runSharedCases(controller: string): Promise<void> {
+  if ((values.client ?? 'java') === 'java') await runJavaSuite(controller)
   const onThis = ({ name, run }: ClientCase): Case => ({ name, run: () => run(controller) })
-  for (const each of ownClientCases.filter(isChosen)) outcomes.push(await runCase(onThis(each)))
-  return [...outcomes, ...(await runTogether(languages.flatMap(sharedCases).filter(isChosen).map(onThis)))]
+  await runChosen(ownClientCases.map(onThis), 1)
+  await runChosen(languages.flatMap(sharedCases).map(onThis), CONCURRENCY)
 }
 
-async function javaSuite(controller: string): Promise<Outcome> {
+async function runJavaSuite(controller: string): Promise<void> {
   const flags = values.pravega === undefined ? [] : ['--pravega']
   const java = startJava('Suite', [...flags, controller, ...positionals], {
     onLine: (line) => console.log(line),
     onErrorLine: (line) => console.error(line),
   })
   const status = await java.ended
-  if (status === NOTHING_CHOSEN) return 'none'
-  return status === 0 ? 'passed' : 'failed'
+  if (status === NOTHING_CHOSEN) return
+  hasRun = true
+  if (status !== 0) process.exitCode = 1
 }
 
-/** Runs several cases at once, since they mostly wait. */
-async function runTogether(together: Case[]): Promise<Outcome[]> {
-  const outcomes: Outcome[] = []
-  const runNext = async (): Promise<void> => {
-    for (let each = together.shift(); each !== undefined; each = together.shift())
-      outcomes.push(await runCase(each))
-  }
-  await Promise.all(Array.from({ length: storage === undefined ? CONCURRENCY : 1 }, runNext))
-  return outcomes
-}
-
-/** Runs the cases that start their own servers. Those that measure run one by one. */
-async function runCases(): Promise<Outcome[]> {
+/** Most cases wait, and so run together. Those that measure run one by one. */
+async function runOwnServerCases(): Promise<void> {
   const together = [
     ...cases,
     ...(storage === undefined ? [] : clusterCases(storage)),
@@ -146,31 +134,23 @@ async function runCases(): Promise<Outcome[]> {
     ...mixedStateCases,
     ...languages.flatMap(ownServerCases),
     ...languages.flatMap(aliasCasesOf),
-  ].filter(isChosen)
-  const alone = [...elasticCases(values), ...openTransactionCases(values)].filter(isChosen)
-  const outcomes = await runTogether(together)
-  for (const each of alone) outcomes.push(await runCase(each))
-  return outcomes
+  ]
+  await runChosen(together, CONCURRENCY)
+  await runChosen([...elasticCases(values), ...openTransactionCases(values)], 1)
+}
+
+async function runChosen(all: readonly PravegaCase[], atOnce: number): Promise<void> {
+  const chosen = all.filter(isChosen).filter(({ name, notInCluster }) => {
+    if (storage === undefined || notInCluster === undefined) return true
+    console.log(`n/a  ${name}: ${notInCluster}`)
+    return false
+  })
+  hasRun ||= chosen.length > 0
+  await runSuite(chosen, storage === undefined ? atOnce : 1)
 }
 
 function isChosen({ name }: { readonly name: string }): boolean {
   const client = languages.find((language) => name.startsWith(`${language.name}:`))?.name ?? 'java'
   if (client !== (values.client ?? client)) return false
   return positionals.length === 0 || positionals.some((pattern) => name.includes(pattern.toLowerCase()))
-}
-
-async function runCase({ name, notInCluster, run }: Case): Promise<Outcome> {
-  if (storage !== undefined && notInCluster !== undefined) {
-    console.log(`n/a  ${name}: ${notInCluster}`)
-    return 'none'
-  }
-  const started = performance.now()
-  try {
-    await run()
-    console.log(`ok   ${name} (${((performance.now() - started) / 1000).toFixed(1)} s)`)
-    return 'passed'
-  } catch (error) {
-    console.log(`FAIL ${name}: ${(error as Error).message}`)
-    return 'failed'
-  }
 }

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'millrace'
-import type { Case } from './cases.ts'
 import { deploy } from '../deployment.ts'
 import { JavaPeer } from '../peer.ts'
 import { withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
 
 const EVENTS = 500
 const KEYS = 10

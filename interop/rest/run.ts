@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { connect } from 'millrace'
 import { endOnSignals } from '../child.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { ServerProcess, withDirectory } from '../server.ts'
 import { type Request, sendAll } from './requests.ts'
 import { type Running, startStandalone } from './standalone.ts'
 
@@ -24,12 +24,9 @@ const SETS = ['scopes', 'streams', 'tags', 'readerGroups', 'segments']
 const TIMES = ['timestamp', 'start']
 
 async function startMillrace(directory: string): Promise<Running> {
-  const [port] = await freePorts(1)
-  const { child, ready } = new ServerProcess({
-    data: join(directory, 'data'),
-    args: ['--http-port', `${port}`],
-  })
-  return { child, controller: await ready, http: `http://127.0.0.1:${port}` }
+  const server = new ServerProcess({ data: join(directory, 'data'), httpPort: 0 })
+  const controller = await server.ready
+  return { child: server.child, controller, http: server.http! }
 }
 
 async function record(

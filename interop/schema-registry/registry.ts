@@ -1,7 +1,6 @@
 /** Installs and runs Pravega's schema registry server, which keeps all its state in table segments. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout } from 'node:timers/promises'
 import { Child } from '../child.ts'
 import { needJava } from '../java.ts'
 import { freePorts } from '../server.ts'
@@ -41,11 +40,14 @@ export async function startRegistry(options: {
   const args = ['-Xmx512m', `-Dconf.file=${file}`, '-cp', `${join(PROJECT, 'target/lib')}/*`, main]
   const child = new Child({ name: 'the schema registry', command: 'java', args, cwd: directory })
   const url = `http://127.0.0.1:${port}`
-  const deadline = performance.now() + START_MS_MAX
-  while ((await fetch(`${url}/ping`).catch(() => undefined))?.ok !== true) {
-    if (!child.alive || performance.now() > deadline) throw child.failure('did not start')
-    await setTimeout(100)
-  }
+  await child.untilReady(
+    () =>
+      fetch(`${url}/ping`).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    START_MS_MAX,
+  )
   return {
     async call(method, path, body) {
       const response = await fetch(`${url}/v1/groups${path}`, {

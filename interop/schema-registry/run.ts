@@ -7,7 +7,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { endOnSignals } from '../child.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { ServerProcess, withDirectory } from '../server.ts'
+import { casesOf, runSuite } from '../suite.ts'
 import { needSchemaRegistry, type Registry, startRegistry } from './registry.ts'
 
 const AVRO = { serializationFormat: 'Avro' }
@@ -69,49 +70,40 @@ function fieldsOf({ schemaData }: Schema): unknown {
 async function run(directory: string, hasUsers: boolean): Promise<void> {
   const users = join(directory, 'users')
   writeFileSync(users, userLine('registry', 'secret', 'prn::*,READ_UPDATE'))
-  const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
   const args = hasUsers ? ['--users', users] : []
-  const options = { data: join(directory, 'data'), controllerPort, segmentStorePort, args }
-  let server = new ServerProcess(options)
-  try {
-    const where = {
-      directory,
-      controller: await server.ready,
-      login: hasUsers ? 'registry:secret' : undefined,
-    }
-    await using first = await startRegistry(where)
-    for (const name of GROUPS) assert.equal(await createGroup(first, name), 201)
-    assert.equal(await createGroup(first, 'group-0'), 409)
-    assert.equal(await add(first, FIRST), 0)
-    assert.equal(await add(first, SECOND), 1)
-    assert.equal(await add(first, INCOMPATIBLE), 'incompatible')
-
-    await server.child.kill()
-    server = new ServerProcess(options)
-    await server.ready
-    assert.equal(await add(first, THIRD), 2)
-    assert.equal((await first.call('DELETE', '/group-11')).status, 204)
-
-    await using second = await startRegistry(where)
-    assert.deepEqual(await listGroups(second), GROUPS.slice(0, -1).toSorted())
-    const { body } = await second.call<{ schemas: { schemaInfo: Schema }[] }>(
-      'GET',
-      '/group-0/schemas/versions',
-    )
-    const stored = body.schemas.map(({ schemaInfo }) => fieldsOf(schemaInfo))
-    assert.deepEqual(stored, [FIRST, SECOND, THIRD].map(fieldsOf))
-    assert.equal(await add(second, FIRST), 0)
-    await server.stop()
-  } finally {
-    await server.child.kill()
+  await using server = new ServerProcess({ data: join(directory, 'data'), args })
+  const where = {
+    directory,
+    controller: await server.ready,
+    login: hasUsers ? 'registry:secret' : undefined,
   }
+  await using first = await startRegistry(where)
+  for (const name of GROUPS) assert.equal(await createGroup(first, name), 201)
+  assert.equal(await createGroup(first, 'group-0'), 409)
+  assert.equal(await add(first, FIRST), 0)
+  assert.equal(await add(first, SECOND), 1)
+  assert.equal(await add(first, INCOMPATIBLE), 'incompatible')
+
+  await server.restart()
+  assert.equal(await add(first, THIRD), 2)
+  assert.equal((await first.call('DELETE', '/group-11')).status, 204)
+
+  await using second = await startRegistry(where)
+  assert.deepEqual(await listGroups(second), GROUPS.slice(0, -1).toSorted())
+  const { body } = await second.call<{ schemas: { schemaInfo: Schema }[] }>(
+    'GET',
+    '/group-0/schemas/versions',
+  )
+  const stored = body.schemas.map(({ schemaInfo }) => fieldsOf(schemaInfo))
+  assert.deepEqual(stored, [FIRST, SECOND, THIRD].map(fieldsOf))
+  assert.equal(await add(second, FIRST), 0)
+  await server.stop()
 }
 
 endOnSignals()
 await needSchemaRegistry()
-for (const hasUsers of [false, true]) {
-  await withDirectory((directory) => run(directory, hasUsers))
-  console.log(
-    `ok   schema registry: groups and schemas survive a kill, ${hasUsers ? 'with' : 'without'} authentication`,
-  )
+const HAS_USERS = {
+  'groups and schemas survive a kill, without authentication': false,
+  'groups and schemas survive a kill, with authentication': true,
 }
+await runSuite(casesOf(HAS_USERS, (hasUsers) => withDirectory((directory) => run(directory, hasUsers))))

@@ -6,14 +6,13 @@
  * - `--cluster`: uses three nodes. Each case calls the registry of another one.
  */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { connect, registryCodec } from 'millrace'
 import { endOnSignals } from '../child.ts'
 import { startStorage } from '../cluster/nodes.ts'
 import { deploy, deployClustersOn } from '../deployment.ts'
-import { MILLRACE, withDirectory } from '../server.ts'
+import { runMillrace, withDirectory } from '../server.ts'
 import { needSerializers, runSerializers } from './serializers.ts'
 
 const FORMATS = ['avro', 'json', 'protobuf']
@@ -25,15 +24,11 @@ const PASSWORD = 'a password for tests'
 /** Returns an API token of `reports`. */
 function addUsers(directory: string): string {
   const millrace = (command: string): string =>
-    execFileSync(process.execPath, [MILLRACE, ...command.split(' '), '--users', 'users'], {
-      cwd: directory,
-      input: PASSWORD,
-      stdio: 'pipe',
-    }).toString()
+    runMillrace([...command.split(' '), '--users', 'users'], { cwd: directory, input: PASSWORD })
   for (const user of ['alice', 'till', 'reports']) millrace(`user add ${user} --password-stdin`)
   for (const grant of ['alice update shop', 'till write shop/*', 'reports read shop/*'])
     millrace(`user grant ${grant}`)
-  return millrace('token add reports/registry').trim()
+  return millrace('token add reports/registry')
 }
 
 async function expectOrders(uri: string, name: string): Promise<void> {

@@ -4,8 +4,7 @@
  * that is not listed here and in docs/guide/schemas.md, and on a listed one that does not occur.
  */
 import assert from 'node:assert/strict'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fromBinary, toBinary } from '@bufbuild/protobuf'
 import { FileDescriptorProtoSchema, FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt'
@@ -14,6 +13,7 @@ import type { ParsedSchema } from '../../packages/millrace/src/schemas/format.ts
 import { parse as parseProtobuf } from '../../packages/millrace/src/schemas/protobuf/index.ts'
 import { SAMPLES } from '../../packages/millrace/src/schemas/protobuf/samples.ts'
 import { SimRandom } from '../../packages/millrace/src/testing/sim/sim-random.ts'
+import { withDirectory } from '../server.ts'
 import { avroPair, type ProtobufChange, protobufChange } from './pairs.ts'
 import { askAvro, buf, needAvro, needBuf } from './references.ts'
 
@@ -187,11 +187,8 @@ function compareDescriptors(random: SimRandom, directory: string): void {
 const seed = process.argv[2] ?? '1'
 await needAvro()
 await needBuf()
-const directory = mkdtempSync(join(tmpdir(), 'millrace-verdicts-'))
-try {
+await withDirectory(async (directory) => {
   await compareAvro(new SimRandom(seed), directory)
   compareDescriptors(new SimRandom(seed), directory)
   compareProtobuf(new SimRandom(seed), directory)
-} finally {
-  rmSync(directory, { recursive: true })
-}
+})

@@ -7,10 +7,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'millrace'
 import { endOnSignals } from '../child.ts'
 import { needJava } from '../java.ts'
-import { sizedStream } from '../numbered.ts'
+import { assertInOrder, namesOf, sizedStream } from '../numbered.ts'
 import { startStandalone } from '../rest/standalone.ts'
 import { withDirectory } from '../server.ts'
-import { assertInOrder, groupsOf, nameOf, readAll, Scene, STREAM, until, untilFollowing } from './scene.ts'
+import { casesOf, choose, runSuite, until } from '../suite.ts'
+import { groupsOf, readAll, Scene, STREAM, untilFollowing } from './scene.ts'
 
 const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   'fail-back: a Java group continues at each site after a planned promotion': failBack,
@@ -154,7 +155,7 @@ async function faults(scene: Scene): Promise<void> {
   assertInOrder([...kept, ...rescued])
   await untilFollowing(us)
   const copied = await atUs.events('batch', 'shop', 'orders')
-  assert.deepEqual(copied.map(nameOf).toSorted(), kept.map(nameOf).toSorted())
+  assert.deepEqual(namesOf(copied), namesOf(kept))
   console.log(`     ${kept.length} events in the stream, ${rescued.length} unreplicated`)
 }
 
@@ -190,22 +191,12 @@ async function activeActive(scene: Scene): Promise<void> {
 }
 
 endOnSignals()
-const wanted = process.argv.slice(2)
-const chosen = Object.entries(CASES).filter(
-  ([name]) => wanted.length === 0 || wanted.some((one) => name.includes(one)),
+const cases = casesOf(CASES, (run) =>
+  withDirectory(async (directory) => {
+    await using scene = new Scene(directory)
+    await run(scene)
+  }),
 )
-assert.notEqual(chosen.length, 0, `No case has such a name. The cases:\n${Object.keys(CASES).join('\n')}`)
+const chosen = choose(cases)
 await needJava()
-for (const [name, run] of chosen) {
-  const began = performance.now()
-  try {
-    await withDirectory(async (directory) => {
-      await using scene = new Scene(directory)
-      await run(scene)
-    })
-    console.log(`ok   ${name} (${Math.round((performance.now() - began) / 1000)} s)`)
-  } catch (error) {
-    console.log(`FAIL ${name}\n`, error)
-    process.exitCode = 1
-  }
-}
+await runSuite(chosen)

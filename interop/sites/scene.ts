@@ -1,19 +1,18 @@
 /** Servers with links between them, Java writers whose acknowledgements are recorded, and checks of what was stored. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
 import { contextOf } from '../../packages/millrace/src/client/store.ts'
 import { listGroups } from '../../packages/millrace/src/controller/mirror/groups.ts'
-import { startJava } from '../java.ts'
-import { type NumberedEvent, sizedStream } from '../numbered.ts'
-import { Peer } from '../peer.ts'
+import { valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
+import { nameOf, type NumberedEvent, sizedStream } from '../numbered.ts'
+import { JavaPeer } from '../peer.ts'
 import { type LinkProxy, startProxy } from '../proxy.ts'
-import { freePorts, ServerProcess } from '../server.ts'
+import { ServerProcess } from '../server.ts'
+import { until } from '../suite.ts'
 
 export const STREAM = 'shop/orders'
 export const KEYS = 20
-const WAIT_MS_MAX = 120_000
 const ROUND_TRIP_MS = 20
 
 export interface Site {
@@ -38,18 +37,20 @@ export class Scene implements AsyncDisposable {
   }
 
   async site(name: string): Promise<Site> {
-    const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
     const onLog = (line: string): void => {
       if (/"level":("warn"|"error"|[45]0)/.test(line)) console.log(`     ${name}: ${line.slice(0, 400)}`)
     }
-    const options = { name, data: join(this.directory, name), controllerPort, segmentStorePort, onLog }
-    let server = new ServerProcess(options)
-    const kill = (): Promise<void> => server.child.kill()
-    this.#cleanup.defer(kill)
+    const server = this.#cleanup.use(new ServerProcess({ name, data: join(this.directory, name), onLog }))
     const uri = await server.ready
     const store = this.#cleanup.use(await connect(uri))
-    const start = async (): Promise<void> => void (await (server = new ServerProcess(options)).ready)
-    return { name, uri, store, ports: [controllerPort, segmentStorePort], kill, start }
+    return {
+      name,
+      uri,
+      store,
+      ports: server.ports,
+      kill: () => server.child.kill(),
+      start: () => server.restart(),
+    }
   }
 
   /**
@@ -79,38 +80,33 @@ export class Scene implements AsyncDisposable {
   }
 
   /** `login` is `user:password`. */
-  java(uri: string, login?: string): Peer {
-    const token = Buffer.from(login ?? '').toString('base64')
-    const options = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${token}`
-    const peer = new Peer(({ onLine }) =>
-      startJava('Peer', [uri], {
-        env: login === undefined ? undefined : { JAVA_TOOL_OPTIONS: options },
-        onLine: (line) => (line.startsWith('acked ') ? void this.acked.add(line.slice(6)) : onLine?.(line)),
-      }),
-    )
-    this.#cleanup.defer(() => peer.kill())
-    return peer
+  java(uri: string, login?: string): JavaPeer {
+    const takeLine = (line: string): boolean => {
+      if (line.startsWith('acked ')) this.acked.add(line.slice(6))
+      return line.startsWith('acked ')
+    }
+    return this.#cleanup.use(new JavaPeer(uri, { login, takeLine }))
   }
 
   /** Writes with a new writer id, spread over so many milliseconds. */
-  async write(java: Peer, count: number, ms = 0): Promise<void> {
+  async write(java: JavaPeer, count: number, ms = 0): Promise<void> {
     await java.command('write', 'shop', 'orders', ++this.#writers, KEYS, count, 200, ms)
   }
 
   /** Resolves when so many more events are acknowledged. */
   untilAcked(count: number): Promise<void> {
     const wanted = this.acked.size + count
-    return until(`${count} more events are acknowledged`, async () => this.acked.size >= wanted)
+    return until(`${count} more events are acknowledged`, () => this.acked.size >= wanted)
   }
 
   /** Commits a transaction of 100 events. If `between` scales the stream, it is a rolling commit. */
-  async commit(java: Peer, between?: () => Promise<unknown>): Promise<void> {
+  async commit(java: JavaPeer, between?: () => Promise<unknown>): Promise<void> {
     const [writer, each] = [++this.#writers, 100 / KEYS]
-    const id = (await java.ask('begin', 'shop', 'orders')).split(' ')[1]!
+    const id = await java.begin('shop', 'orders')
     await java.command('add', id, writer, KEYS, each, 0)
     await between?.()
     await java.command('commit', id)
-    await until('the commit is complete', async () => (await java.ask('status', id)) === 'status COMMITTED')
+    await java.untilCommitted(id)
     for (let key = 0; key < KEYS; key++)
       for (let sequence = 0; sequence < each; sequence++) this.acked.add(nameOf({ writer, key, sequence }))
   }
@@ -131,37 +127,14 @@ export class Scene implements AsyncDisposable {
   }
 }
 
-export function nameOf({ writer, key, sequence }: NumberedEvent): string {
-  return `${writer} ${key} ${sequence}`
-}
-
-export function assertInOrder(events: readonly NumberedEvent[]): void {
-  const last = new Map<string, number>()
-  for (const event of events) {
-    const key = `${event.writer} ${event.key}`
-    assert.ok(event.sequence > (last.get(key) ?? -1), `the event ${nameOf(event)} is out of order`)
-    last.set(key, event.sequence)
-  }
-}
-
 /** Everything that a stream or a set has now. */
-export async function readAll(store: Store, name: string = STREAM): Promise<NumberedEvent[]> {
-  const events: NumberedEvent[] = []
-  for await (const { value } of sizedStream(store, name).read({ until: 'tail' })) events.push(value)
-  return events
+export function readAll(store: Store, name: string = STREAM): Promise<NumberedEvent[]> {
+  return valuesOf(sizedStream(store, name).read({ until: 'tail' }))
 }
 
 /** The names of the reader groups in the scope `shop`, on either server. */
 export async function groupsOf(store: Store): Promise<string[]> {
   return listGroups(contextOf(store).controller, 'shop', {})
-}
-
-export async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
-  const deadline = performance.now() + WAIT_MS_MAX
-  while (!(await isTrue())) {
-    assert.ok(performance.now() < deadline, `timed out until ${what}`)
-    await sleep(100)
-  }
 }
 
 /** Resolves when the first copy is complete. */

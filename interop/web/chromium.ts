@@ -1,13 +1,10 @@
 /** Installs and starts headless Chromium, which Playwright drives. */
-import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { delimiter, join } from 'node:path'
-import { installCached, run } from '../../scripts/package/commands.ts'
-import { aptOptions } from '../programs.ts'
+import { join } from 'node:path'
+import { installCached } from '../../scripts/package/commands.ts'
+import { findOnPath, librariesOf, needDebianTree } from '../programs.ts'
 
 const NAMES = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'google-chrome']
-/** Git ignores every directory named `target`. */
-const UNPACKED = join(import.meta.dirname, 'target/chromium')
 
 /** The parts of Playwright's types that the tests use. */
 export interface Browser {
@@ -65,54 +62,22 @@ interface Installation {
 }
 
 /** Uses a Chromium on the PATH, or else unpacks Debian's packages, which needs no root. */
-export function needChromium(): Installation & { readonly playwright: string } {
+export async function needChromium(): Promise<Installation & { readonly playwright: string }> {
   const playwright = installCached('playwright', { 'playwright-core': '1.65.1' }, ['--ignore-scripts'])
-  const directories = (process.env['PATH'] ?? '').split(delimiter)
-  const onPath = NAMES.flatMap((name) => directories.map((directory) => join(directory, name))).find(
-    existsSync,
-  )
+  const onPath = findOnPath(...NAMES)
   if (onPath !== undefined) return { playwright, executablePath: onPath }
-  if (!existsSync(UNPACKED)) unpack()
-  const libraries = ['usr/lib', 'lib'].flatMap((parent) =>
-    ['x86_64-linux-gnu', 'aarch64-linux-gnu'].flatMap((platform) =>
-      ['', 'pulseaudio'].map((child) => join(UNPACKED, parent, platform, child)),
-    ),
-  )
+  const home = await needDebianTree('chromium', [NAMES[0]!])
   return {
     playwright,
-    executablePath: join(UNPACKED, 'usr/lib/chromium/chromium-headless-shell'),
-    env: { ...process.env, LD_LIBRARY_PATH: libraries.join(delimiter) },
+    executablePath: join(home, 'usr/lib/chromium/chromium-headless-shell'),
+    env: { ...process.env, LD_LIBRARY_PATH: librariesOf(home) },
   }
 }
 
-export function launchChromium(): Promise<Browser> {
-  const { playwright, ...installation } = needChromium()
+export async function launchChromium(): Promise<Browser> {
+  const { playwright, ...installation } = await needChromium()
   const { chromium } = createRequire(join(playwright, 'package.json'))('playwright-core') as {
     chromium: { launch(options: Installation): Promise<Browser> }
   }
   return chromium.launch(installation)
-}
-
-function unpack(): void {
-  const cwd = `${UNPACKED}.partial`
-  rmSync(cwd, { recursive: true, force: true })
-  mkdirSync(cwd, { recursive: true })
-  console.log('installing Chromium with apt-get')
-  try {
-    const options = aptOptions()
-    // A simulated installation lists the libraries that this system lacks.
-    const plan = run('apt-get', [...options, 'install', '--simulate', '--no-install-recommends', NAMES[0]!], {
-      cwd,
-    })
-    run('apt-get', [...options, 'download', ...(plan.match(/(?<=^Inst )\S+/gm) ?? [])], { cwd })
-  } catch (cause) {
-    throw new Error('Cannot install Chromium with apt-get. Put it on the PATH', {
-      cause,
-    })
-  }
-  for (const archive of readdirSync(cwd)) {
-    run('dpkg', ['--extract', archive, '.'], { cwd })
-    rmSync(join(cwd, archive))
-  }
-  renameSync(cwd, UNPACKED)
 }

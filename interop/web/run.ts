@@ -11,10 +11,12 @@ import { join } from 'node:path'
 import { connect, type Store, type TokenOptions } from 'millrace'
 import type * as Web from 'millrace/web'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
+import { range, valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
 import { webBundle } from '../../scripts/web-bundle.ts'
 import { endOnSignals, within } from '../child.ts'
 import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { casesOf, runSuite } from '../suite.ts'
 import { type Browser, launchChromium, type Page } from './chromium.ts'
 
 const STEP_MS_MAX = 180_000
@@ -49,7 +51,6 @@ interface Scene {
 
 const until = (page: Page, condition: string): Promise<unknown> =>
   page.waitForFunction(condition, undefined, { timeout: STEP_MS_MAX })
-const range = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 const byKey = (values: readonly number[]): number[] => values.toSorted((a, b) => (a % KEYS) - (b % KEYS))
 
 const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
@@ -109,9 +110,8 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     await reach(`seen.written === ${EVENTS}`)
     await stream.seal()
     const { read, source, retries } = await done
-    const stored: number[] = []
-    for await (const { value } of stream.read()) stored.push(value)
-    for (const values of [stored, read, source]) deepStrictEqual(byKey(values), byKey(range(EVENTS)))
+    const stored = await valuesOf(stream.read())
+    for (const values of [stored, read, source]) deepStrictEqual(byKey(values), byKey(range(0, EVENTS)))
     ok(retries >= 4, `only ${retries} retries`)
   },
 
@@ -142,7 +142,7 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await Promise.all([write(), follow()])
       return seen
     }, name)
-    deepStrictEqual(read, range(written))
+    deepStrictEqual(read, range(0, written))
   },
 
   async 'another origin, another permission and a blocked port are refused'({ store, open }) {
@@ -167,7 +167,7 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
 }
 
 async function runCases(browser: Browser, data: string): Promise<void> {
-  const [controllerPort, segmentStorePort, httpPort] = (await freePorts(3)) as [number, number, number]
+  const [httpPort] = await freePorts(1)
   const url = `http://127.0.0.1:${httpPort}`
   const files = new Map([
     ['/', pageOf(url)],
@@ -191,23 +191,12 @@ async function runCases(browser: Browser, data: string): Promise<void> {
   const { port } = site.address() as AddressInfo
   const [users, audit] = [join(data, 'users'), join(data, 'audit.jsonl')]
   writeFileSync(users, userLine('site', 'secret', 'prn::*,READ_UPDATE'))
-  const args = [
-    '--http-port',
-    `${httpPort}`,
-    '--http-origin',
-    `http://127.0.0.1:${port}`,
-    '--users',
-    users,
-    '--audit-log',
-    audit,
-  ]
-  const start = (): ServerProcess =>
-    new ServerProcess({ data: join(data, 'store'), controllerPort, segmentStorePort, args })
-  let running = start()
+  const args = ['--http-origin', `http://127.0.0.1:${port}`, '--users', users, '--audit-log', audit]
+  const running = new ServerProcess({ data: join(data, 'store'), httpPort, args })
   await using store = await connect(await running.ready, {
     credentials: { user: 'site', password: 'secret' },
   })
-  for (const [name, run] of Object.entries(CASES)) {
+  const cases = casesOf(CASES, async (run) => {
     const pages: Page[] = []
     const scene: Scene = {
       store,
@@ -217,18 +206,16 @@ async function runCases(browser: Browser, data: string): Promise<void> {
         await page.goto(`http://${host}:${port}${path}`)
         return page
       },
-      async crash() {
-        await running.child.kill()
-        await (running = start()).ready
-      },
+      crash: () => running.restart(),
     }
-    await within(STEP_MS_MAX, name, run(scene)).catch((error: unknown) => {
-      console.error(running.child.lastOutput)
-      throw error
-    })
-    for (const page of pages) await page.close()
-    console.log(`ok   ${name}`)
-  }
+    try {
+      await within(STEP_MS_MAX, 'the case', run(scene))
+    } finally {
+      for (const page of pages) await page.close()
+    }
+  })
+  await runSuite(cases)
+  if (process.exitCode !== undefined) console.log(`last output of the server:\n${running.child.lastOutput}`)
   await running.stop()
   const logs = running.child.lastOutput + readFileSync(audit, 'utf8')
   match(logs, /refused/)

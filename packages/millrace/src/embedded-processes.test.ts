@@ -2,11 +2,9 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
+import { directoryFor } from './testing/harness/directories.ts'
 import { slowTest } from './testing/size.ts'
 import { open } from './index.ts'
 
@@ -54,8 +52,7 @@ class Worker {
 }
 
 test('embedded: whichever process is killed, the others continue, and every acknowledged event is there once and in order', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'millrace-shared-'))
-  t.after(() => rmSync(folder, { recursive: true }))
+  const folder = directoryFor(t)
   const all: Worker[] = []
   const start = (): Worker => {
     const worker = new Worker(folder, `worker-${all.length}`)
@@ -94,8 +91,7 @@ const READER = `
 slowTest(
   'embedded: a worker that was killed is no member of its group any more when it starts again, and reads on',
   async (t) => {
-    const folder = mkdtempSync(join(tmpdir(), 'millrace-shared-'))
-    t.after(() => rmSync(folder, { recursive: true }))
+    const folder = directoryFor(t)
     const store = await open(folder)
     await store.stream<string>('shop/orders', { key: null }).writeAll(['a', 'b', 'c'])
     // With and without another process that owns the directory.

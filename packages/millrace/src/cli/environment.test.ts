@@ -9,12 +9,12 @@ import { open } from '../open.ts'
 import {
   COMMAND,
   CommandProcess,
-  inDirectory,
   millrace,
   type ReadyLine,
   serveProcess,
   withServer,
 } from '../testing/harness/command-line.ts'
+import { inDirectory } from '../testing/harness/directories.ts'
 import { slowTest } from '../testing/size.ts'
 
 const PORTS = ['--controller-port', '0', '--segment-store-port', '0']

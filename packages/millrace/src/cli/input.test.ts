@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { parseUsers } from '../access/users.ts'
 import { readConfig } from '../server/config.ts'
-import { inDirectory, millrace, withServer } from '../testing/harness/command-line.ts'
+import { millrace, withServer } from '../testing/harness/command-line.ts'
+import { inDirectory } from '../testing/harness/directories.ts'
 import { fieldSelector } from './commands/keys.ts'
 
 test(

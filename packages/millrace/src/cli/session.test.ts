@@ -9,7 +9,8 @@ import { nodeHost } from '../base/node/host.ts'
 import { connect } from '../client/connect.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { type Server, type ServerOptions, startServer } from '../server/server.ts'
-import { CommandProcess, inDirectory, millrace } from '../testing/harness/command-line.ts'
+import { CommandProcess, millrace } from '../testing/harness/command-line.ts'
+import { inDirectory } from '../testing/harness/directories.ts'
 import { loginsWith } from '../testing/harness/users.ts'
 
 type Listen = Partial<NonNullable<ServerOptions['listen']>>

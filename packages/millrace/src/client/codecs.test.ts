@@ -1,30 +1,24 @@
 import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith, withClient } from '../testing/harness/client.ts'
+import { readAll } from '../testing/harness/values.ts'
 import { codecs } from './codecs.ts'
-import type { Stream } from './stream.ts'
 
 const TEXT = { key: null, codec: codecs.text }
 const BYTES = { key: null, codec: codecs.bytes }
-
-async function valuesOf<T>(stream: Stream<T>): Promise<T[]> {
-  const values: T[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
-}
 
 test(
   'codecs: bytes and text come back exactly as they were written',
   withClient(async ({ store }) => {
     const binary = [Buffer.from('aced0005740003616461', 'hex'), Buffer.from('Köln', 'latin1'), Buffer.of()]
     await store.stream('shop/binary', BYTES).writeAll(binary)
-    deepStrictEqual(await valuesOf(store.stream('shop/binary', BYTES)), binary)
+    deepStrictEqual(await readAll(store.stream('shop/binary', BYTES)), binary)
 
     const texts = ['Köln 🌊', '', '\ufeffmarked', 'a real \ufffd', '{"id":1234567890123456789}']
     await store.stream('shop/texts', TEXT).writeAll(texts)
-    deepStrictEqual(await valuesOf(store.stream('shop/texts', TEXT)), texts)
+    deepStrictEqual(await readAll(store.stream('shop/texts', TEXT)), texts)
     deepStrictEqual(
-      await valuesOf(store.stream('shop/texts', BYTES)),
+      await readAll(store.stream('shop/texts', BYTES)),
       texts.map((text) => Buffer.from(text)),
     )
   }),
@@ -37,8 +31,8 @@ test(
     await rejects(texts.write('🌊'.slice(1)), failsWith('encode', /surrogate/))
     await rejects(texts.write([1] as never), failsWith('encode', /needs a string/))
     await store.stream('shop/cities', BYTES).write(Buffer.from('"Köln"', 'latin1'))
-    await rejects(valuesOf(texts), failsWith('decode', /not UTF-8/))
-    await rejects(valuesOf(store.stream('shop/cities', { key: null })), failsWith('decode', /not UTF-8/))
+    await rejects(readAll(texts), failsWith('decode', /not UTF-8/))
+    await rejects(readAll(store.stream('shop/cities', { key: null })), failsWith('decode', /not UTF-8/))
   }),
 )
 
@@ -46,6 +40,6 @@ test(
   'codecs: JSON readers ignore a byte order mark',
   withClient(async ({ store }) => {
     await store.stream('shop/marked', TEXT).write('\ufeff{"customer":"ada"}\r')
-    deepStrictEqual(await valuesOf(store.stream('shop/marked', { key: null })), [{ customer: 'ada' }])
+    deepStrictEqual(await readAll(store.stream('shop/marked', { key: null })), [{ customer: 'ada' }])
   }),
 )

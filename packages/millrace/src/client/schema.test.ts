@@ -1,8 +1,8 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith, withClient } from '../testing/harness/client.ts'
+import { valuesOf } from '../testing/harness/values.ts'
 import { isMillraceError, type MillraceError, type ValueIssue } from './errors.ts'
-import type { Event } from './read/events.ts'
 import type { StandardSchemaResult, StandardSchemaV1 } from './schema.ts'
 
 interface Reading {
@@ -28,12 +28,6 @@ const reading: StandardSchemaV1<unknown, Reading> = schemaOf((value) => {
 })
 
 const options = { key: ({ sensor }: Reading): string => sensor, schema: reading }
-
-async function collect<T>(events: AsyncIterable<Event<T>>): Promise<T[]> {
-  const values: T[] = []
-  for await (const { value } of events) values.push(value)
-  return values
-}
 
 function issuesOf(error: unknown): readonly ValueIssue[] | undefined {
   return isMillraceError(error) ? error.issues : undefined
@@ -87,7 +81,7 @@ test(
     deepStrictEqual(keys, ['a', 'a'])
     // Reading applies the schema too, here to an event that was written without it.
     await store.stream('lab/readings', { key: null }).write({ sensor: ' b ', celsius: 3 })
-    deepStrictEqual((await collect(readings.read({ until: 'tail' }))).at(-1), { sensor: 'b', celsius: 3 })
+    deepStrictEqual((await valuesOf(readings.read({ until: 'tail' }))).at(-1), { sensor: 'b', celsius: 3 })
   }),
 )
 
@@ -125,7 +119,7 @@ test(
     for (const value of [1, new Date(0)])
       await rejects(values.write(value), failsWith('invalid-argument', /does not accept its own output/))
     await values.write(0)
-    deepStrictEqual(await collect(values.read({ until: 'tail' })), [0, 0])
+    deepStrictEqual(await valuesOf(values.read({ until: 'tail' })), [0, 0])
   }),
 )
 
@@ -136,7 +130,7 @@ test(
     const values = store.stream<unknown>('lab/values', { key: null, codec })
     await values.write(1)
     const reader = values.read({ until: 'tail', onDecodeError: 'skip' })
-    await rejects(collect(reader), failsWith('invalid-argument', /returned a promise/))
+    await rejects(valuesOf(reader), failsWith('invalid-argument', /returned a promise/))
     const schema = schemaOf<unknown>((value) => ({ value }))
     const checked = store.stream<unknown>('lab/values', { key: null, codec, schema })
     await rejects(checked.write(1), failsWith('encode', /the codec cannot decode .*returned a promise/))
@@ -157,7 +151,7 @@ test(
     const schema = schemaOf<number>((value) => ({ value: Number(value) }))
     const numbers = store.stream<number>('lab/numbers', { key: null, schema, codec })
     await numbers.writeAll([1, 2, 3])
-    deepStrictEqual(await collect(numbers.read({ until: 'tail' })), [1, 2, 3])
+    deepStrictEqual(await valuesOf(numbers.read({ until: 'tail' })), [1, 2, 3])
   }),
 )
 
@@ -184,7 +178,7 @@ test(
       },
     )
     deepStrictEqual(seen, [1])
-    const rest = await collect(readings.read({ until: 'tail', onDecodeError: 'skip' }))
+    const rest = await valuesOf(readings.read({ until: 'tail', onDecodeError: 'skip' }))
     deepStrictEqual(
       rest.map(({ sensor }) => sensor),
       ['a', 'c'],
@@ -211,7 +205,7 @@ test(
     await dates.write(noon)
     await rejects(dates.write(new Date('never')), failsWith('invalid-value', /: no date$/))
     deepStrictEqual(segments.segment('lab/dates/0.#epoch.0').events, ['2026-01-01T12:00:00.000Z'])
-    deepStrictEqual(await collect(dates.read({ until: 'tail' })), [noon])
+    deepStrictEqual(await valuesOf(dates.read({ until: 'tail' })), [noon])
   }),
 )
 
@@ -229,7 +223,7 @@ test(
     await store.stream('lab/odd', { key: null }).write('x')
     // The schema would fail for every event, so `skip` does not apply.
     await rejects(
-      collect(late.read({ until: 'tail', onDecodeError: 'skip' })),
+      valuesOf(late.read({ until: 'tail', onDecodeError: 'skip' })),
       failsWith('invalid-argument', /returned a promise/),
     )
 
@@ -239,7 +233,7 @@ test(
       }),
     )
     await rejects(throwing.write('x'), failsWith('invalid-value', /Out of order/))
-    await rejects(collect(throwing.read({ until: 'tail' })), failsWith('decode', /Out of order/))
+    await rejects(valuesOf(throwing.read({ until: 'tail' })), failsWith('decode', /Out of order/))
     await rejects(
       named(schemaOf(() => ({ issues: [] }))).write('x'),
       failsWith('invalid-value', /no reason given/),

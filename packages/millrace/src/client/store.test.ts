@@ -8,12 +8,12 @@ import { parseStreamCut } from '../protocol/stream-cut.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { cutOf } from '../testing/harness/controller.ts'
 import { sorted } from '../testing/harness/group.ts'
+import { valuesOf } from '../testing/harness/values.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
 import { showCut, type StreamCut } from './read/cuts.ts'
 import { isMillraceError } from './errors.ts'
-import type { Event } from './read/events.ts'
 import { createStore, type Store } from './store.ts'
 import type { Json } from './values.ts'
 
@@ -33,12 +33,6 @@ function withStore(scenario: (store: Store, world: World) => Promise<void>): () 
       await embedded.close()
     })
   }
-}
-
-async function collect<T>(events: AsyncIterable<Event<T>>): Promise<T[]> {
-  const values: T[] = []
-  for await (const { value } of events) values.push(value)
-  return values
 }
 
 function order(id: number, customer = `customer ${id % 7}`): Order {
@@ -97,7 +91,7 @@ test(
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { scaling: { segments: 4 } } })
     const written = Array.from({ length: 500 }, (_, id) => order(id))
     await orders.writeAll(written)
-    const read = await collect(orders.read({ until: 'tail' }))
+    const read = await valuesOf(orders.read({ until: 'tail' }))
     strictEqual(read.length, 500)
     for (let customer = 0; customer < 7; customer++) {
       const ids = read.filter((one) => one.customer === `customer ${customer}`).map(({ id }) => id)
@@ -114,11 +108,11 @@ test(
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const missing = failsWith('stream-not-found')
-    await rejects(collect(orders.read({ until: 'tail' })), missing)
-    await rejects(collect(orders.group('billing').reader({ until: 'tail' })), missing)
+    await rejects(valuesOf(orders.read({ until: 'tail' })), missing)
+    await rejects(valuesOf(orders.group('billing').reader({ until: 'tail' })), missing)
     await rejects(orders.info(), missing)
     const created = store.stream<Order>('shop/orders', { ...byCustomer, create: {} })
-    deepStrictEqual(await collect(created.group('billing').reader({ until: 'tail' })), [])
+    deepStrictEqual(await valuesOf(created.group('billing').reader({ until: 'tail' })), [])
     strictEqual((await orders.info()).bytes, 0)
     await rejects(store.stream('shop/bills', { key: null }).cut('head'), missing)
     await store.stream('shop/bills', { key: null, create: {} }).cut('head')
@@ -176,15 +170,15 @@ test(
     deepStrictEqual(seen, [0, 1, 2])
     // Leaving the loop has closed the reader.
     strictEqual((await events.next()).done, true)
-    await rejects(collect(reader), failsWith('invalid-argument', /a new reader for each loop/))
+    await rejects(valuesOf(reader), failsWith('invalid-argument', /a new reader for each loop/))
 
     const reason = new Error('enough')
     const controller = new AbortController()
-    const waiting = collect(orders.read({ from: 'tail', signal: controller.signal }))
+    const waiting = valuesOf(orders.read({ from: 'tail', signal: controller.signal }))
     await world.sleep(10)
     controller.abort(reason)
     await rejects(waiting, reason)
-    await rejects(collect(orders.read({ signal: controller.signal })), reason)
+    await rejects(valuesOf(orders.read({ signal: controller.signal })), reason)
   }),
 )
 
@@ -192,7 +186,7 @@ test(
   'store: closing a reader ends the loop that waits for it',
   withStore(async (store, world) => {
     const reader = store.stream<Order>('shop/orders', { ...byCustomer, create: {} }).read()
-    const reading = collect(reader)
+    const reading = valuesOf(reader)
     await world.sleep(10)
     await reader.close()
     deepStrictEqual(await reading, [])
@@ -225,20 +219,20 @@ test(
     await orders.writeAll(Array.from({ length: 50 }, (_, id) => order(id)))
     const middle = await orders.cut('tail')
     await orders.writeAll(Array.from({ length: 50 }, (_, id) => order(id + 50)))
-    const before = await collect(orders.read({ until: middle }))
-    const after = await collect(orders.read({ from: middle, until: 'tail' }))
+    const before = await valuesOf(orders.read({ until: middle }))
+    const after = await valuesOf(orders.read({ from: middle, until: 'tail' }))
     ok(before.length === 50 && before.every(({ id }) => id < 50))
     ok(after.length === 50 && after.every(({ id }) => id >= 50))
-    deepStrictEqual(await collect(orders.read({ from: 'tail', until: 'tail' })), [])
+    deepStrictEqual(await valuesOf(orders.read({ from: 'tail', until: 'tail' })), [])
     deepStrictEqual(
-      await collect(orders.read({ from: await orders.cut('head'), until: await orders.cut('head') })),
+      await valuesOf(orders.read({ from: await orders.cut('head'), until: await orders.cut('head') })),
       [],
     )
     await rejects(
-      collect(store.stream('shop/other', { key: null }).read({ from: middle })),
+      valuesOf(store.stream('shop/other', { key: null }).read({ from: middle })),
       failsWith('invalid-argument', /belongs to shop\/orders, not to shop\/other/),
     )
-    await rejects(collect(orders.read({ from: 'no cut' })), failsWith('invalid-argument'))
+    await rejects(valuesOf(orders.read({ from: 'no cut' })), failsWith('invalid-argument'))
   }),
 )
 
@@ -255,11 +249,11 @@ test(
     await orders.truncate(cut)
     strictEqual(await orders.cut('head'), cut)
     deepStrictEqual(
-      (await collect(orders.read({ until: 'tail' }))).map(({ id }) => id),
+      (await valuesOf(orders.read({ until: 'tail' }))).map(({ id }) => id),
       [2],
     )
     deepStrictEqual(
-      (await collect(orders.read({ from: start, until: 'tail' }))).map(({ id }) => id),
+      (await valuesOf(orders.read({ from: start, until: 'tail' }))).map(({ id }) => id),
       [2],
     )
     await orders.truncate(start)
@@ -295,12 +289,12 @@ test(
     await orders.seal()
     await orders.seal()
     await rejects(orders.write(order(3)), failsWith('stream-sealed', /shop\/orders is sealed/))
-    strictEqual((await collect(orders.read())).length, 2)
-    strictEqual((await collect(orders.read({ until: 'tail' }))).length, 2)
+    strictEqual((await valuesOf(orders.read())).length, 2)
+    strictEqual((await valuesOf(orders.read({ until: 'tail' }))).length, 2)
     const { sealed, topology, tail } = await orders.info()
     strictEqual(sealed, true)
     deepStrictEqual(topology.segments, [])
-    strictEqual((await collect(orders.read({ until: tail }))).length, 2)
+    strictEqual((await valuesOf(orders.read({ until: tail }))).length, 2)
     await orders.delete()
     await rejects(orders.delete(), failsWith('stream-not-found'))
     await rejects(orders.info(), failsWith('stream-not-found'))
@@ -315,7 +309,7 @@ test(
     await orders.delete()
     await orders.write(order(2))
     deepStrictEqual(
-      (await collect(orders.read({ until: 'tail' }))).map(({ id }) => id),
+      (await valuesOf(orders.read({ until: 'tail' }))).map(({ id }) => id),
       [2],
     )
   }),
@@ -326,7 +320,7 @@ test(
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: false })
     await rejects(orders.write(order(1)), failsWith('stream-not-found', /shop\/orders does not exist/))
-    await rejects(collect(orders.read()), failsWith('stream-not-found'))
+    await rejects(valuesOf(orders.read()), failsWith('stream-not-found'))
     await rejects(
       orders
         .writer()
@@ -468,7 +462,7 @@ test(
     const raw = Uint8Array.from({ length: 300 }, (_, i) => i)
     await bytes.write(raw)
     await bytes.write(new Uint8Array())
-    const read = await collect(bytes.read({ until: 'tail' }))
+    const read = await valuesOf(bytes.read({ until: 'tail' }))
     deepStrictEqual(
       read.map((value) => [...value]),
       [[...raw], []],
@@ -496,7 +490,7 @@ test(
         error.pointer === 'shop/mixed/0.#epoch.0:9-11',
     )
     deepStrictEqual(seen, [1])
-    deepStrictEqual(await collect(numbers.read({ until: 'tail', onDecodeError: 'skip' })), [1, 3])
+    deepStrictEqual(await valuesOf(numbers.read({ until: 'tail', onDecodeError: 'skip' })), [1, 3])
   }),
 )
 
@@ -512,7 +506,7 @@ test(
     await rejects(orders.write(order(2), { signal: controller.signal }), reason)
     await orders.write(order(3))
     deepStrictEqual(
-      (await collect(orders.read({ until: 'tail' }))).map(({ id }) => id),
+      (await valuesOf(orders.read({ until: 'tail' }))).map(({ id }) => id),
       [1, 3],
     )
   }),
@@ -528,7 +522,7 @@ test(
     )
     await Promise.all(writes)
     deepStrictEqual(
-      (await collect(orders.read({ until: 'tail' }))).map(({ id }) => id),
+      (await valuesOf(orders.read({ until: 'tail' }))).map(({ id }) => id),
       writes.map((_, id) => id),
     )
   }),
@@ -549,7 +543,7 @@ test(
     }
     await writer.flush()
     ok(waits > 2 && waits < 20, `${waits} waits`)
-    strictEqual((await collect(orders.read({ until: 'tail' }))).length, 200)
+    strictEqual((await valuesOf(orders.read({ until: 'tail' }))).length, 200)
     throws(() => orders.writer({ bytesMax: 0 }), failsWith('invalid-argument'))
   }),
 )
@@ -620,16 +614,16 @@ test(
     const cutAt = (end: number): StreamCut =>
       showCut({ scope: 'shop', stream: 'merged' }, cutOf({ 0: end, 1: 0, '1.2': lowEnd }))
     const cut = cutAt(-1)
-    const before = await collect(orders.read({ until: cut }))
-    const after = await collect(orders.read({ from: cut, until: 'tail' }))
+    const before = await valuesOf(orders.read({ until: cut }))
+    const after = await valuesOf(orders.read({ from: cut, until: 'tail' }))
     ok(before.length > 0 && after.length > 0)
     deepStrictEqual(sorted([...before, ...after]), [...numbers(0), ...numbers(100)])
     const same = cutAt(ends.get(0n)!)
-    deepStrictEqual(sorted(await collect(orders.read({ until: same }))), sorted(before))
-    deepStrictEqual(sorted(await collect(orders.read({ from: same, until: 'tail' }))), sorted(after))
+    deepStrictEqual(sorted(await valuesOf(orders.read({ until: same }))), sorted(before))
+    deepStrictEqual(sorted(await valuesOf(orders.read({ from: same, until: 'tail' }))), sorted(after))
     await orders.truncate(same)
     await orders.truncate(cut)
-    deepStrictEqual(sorted(await collect(orders.read({ until: 'tail' }))), sorted(after))
+    deepStrictEqual(sorted(await valuesOf(orders.read({ until: 'tail' }))), sorted(after))
   }),
 )
 
@@ -670,20 +664,20 @@ for (const [what, cutAt] of [
         cutOf(cutAt(positions.get(segmentIdOf({ number: 2, epoch: 1 }))!)),
       )
 
-      const before = await collect(orders.read({ until: cut }))
-      const after = await collect(orders.read({ from: cut, until: 'tail' }))
+      const before = await valuesOf(orders.read({ until: cut }))
+      const after = await valuesOf(orders.read({ from: cut, until: 'tail' }))
       ok(before.length > 100 && before.length < 200)
       deepStrictEqual(sorted([...before, ...after]), numbers(0).concat(numbers(100), numbers(200)))
       const byGroup = async (name: string, options: { from?: string }): Promise<number[]> =>
-        sorted(await collect(orders.group(name, options).reader({ until: 'tail' })))
+        sorted(await valuesOf(orders.group(name, options).reader({ until: 'tail' })))
       deepStrictEqual(await byGroup('from-cut', { from: cut }), sorted(after))
       const first = orders.group('until-cut').reader({ until: cut })
-      deepStrictEqual(sorted(await collect(first)), sorted(before))
+      deepStrictEqual(sorted(await valuesOf(first)), sorted(before))
 
       await orders.truncate(showCut({ scope: 'shop', stream: 'merged' }, positions))
       await orders.truncate(cut)
       await orders.truncate(cut)
-      deepStrictEqual(sorted(await collect(orders.read({ until: 'tail' }))), sorted(after))
+      deepStrictEqual(sorted(await valuesOf(orders.read({ until: 'tail' }))), sorted(after))
       deepStrictEqual(await byGroup('from-head', {}), sorted(after))
 
       await orders.truncate(showCut({ scope: 'shop', stream: 'merged' }, positions))
@@ -698,7 +692,7 @@ test(
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: {} })
     const writes = [order(1), order(2)].map((one) => orders.write(one))
-    const reading = rejects(collect(orders.read()), failsWith('closed'))
+    const reading = rejects(valuesOf(orders.read()), failsWith('closed'))
     const [closed] = await Promise.all([store.close().then(() => 'closed'), ...writes])
     strictEqual(closed, 'closed')
     await reading

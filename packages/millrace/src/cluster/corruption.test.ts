@@ -5,6 +5,7 @@ import { containerOf } from '../protocol/hash.ts'
 import { until } from '../testing/archive/archive-checks.ts'
 import { ENVELOPE_BYTES } from '../testing/cluster/bucket-monitor.ts'
 import { CheckedCluster } from '../testing/cluster/checked-cluster.ts'
+import { readAll } from '../testing/harness/values.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 
 const CONTAINERS = 6
@@ -46,12 +47,6 @@ async function play(scenario: (scene: Scene) => Promise<void>): Promise<void> {
     }
     await cluster.checking(scenario({ cluster, streams, corrupt }))
   })
-}
-
-async function readAll(stream: Stream<string>): Promise<string[]> {
-  const values: string[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
 }
 
 /** Kills `b`. Exactly one container must be quarantined, and nothing may be collected until it is repaired. */

@@ -1,10 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { codecs } from '../client/codecs.ts'
-import { valuesOf } from '../testing/cluster/failovers.ts'
+import { range, readAll } from '../testing/harness/values.ts'
 import { succeeded } from '../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
-import { range } from '../testing/stores/archived-store.ts'
 
 function streamOf({ store }: SimBroker) {
   return store.stream('default/t', { key: (value) => value, codec: codecs.text })
@@ -110,6 +109,6 @@ test(
     const partitions = await allValues(broker)
     ok(partitions.every(({ length }) => length > 0))
     deepStrictEqual(partitions.flat().map(String).toSorted(), values.toSorted())
-    deepStrictEqual((await valuesOf(stream)).toSorted(), values.toSorted())
+    deepStrictEqual((await readAll(stream)).toSorted(), values.toSorted())
   }),
 )

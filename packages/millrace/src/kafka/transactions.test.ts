@@ -3,11 +3,10 @@ import { test } from 'node:test'
 import { codecs } from '../client/codecs.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
-import { valuesOf } from '../testing/cluster/failovers.ts'
+import { range, readAll } from '../testing/harness/values.ts'
 import { batchOf } from '../testing/kafka/batches.ts'
 import { type KafkaClient, succeeded } from '../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
-import { range } from '../testing/stores/archived-store.ts'
 import type { ProducerId, TransactionRecord } from './transactions.ts'
 
 const COMMITTED = { isCommitted: true }
@@ -83,7 +82,7 @@ function streamOf({ store }: SimBroker) {
 /** Checks what a `read_committed` consumer and our reader get from a topic with one partition. */
 async function checkCommitted(broker: SimBroker, values: readonly string[]): Promise<void> {
   deepStrictEqual(await broker.client.values('t', COMMITTED), values)
-  deepStrictEqual(await valuesOf(streamOf(broker)), values)
+  deepStrictEqual(await readAll(streamOf(broker)), values)
 }
 
 for (const version of [1, 2] as const) {
@@ -144,9 +143,9 @@ for (const version of [1, 2] as const) {
       await broker.client.produce('t', ['plain'])
       await broker.restart()
       await broker.world.sleep(3000)
-      deepStrictEqual(await valuesOf(streamOf(broker)), [])
+      deepStrictEqual(await readAll(streamOf(broker)), [])
       await broker.world.sleep(4000)
-      deepStrictEqual(await valuesOf(streamOf(broker)), ['plain'])
+      deepStrictEqual(await readAll(streamOf(broker)), ['plain'])
       strictEqual(await producer.send('late'), Code.INVALID_PRODUCER_EPOCH)
       strictEqual(await producer.end('commit'), Code.PRODUCER_FENCED)
       strictEqual(await producer.init(), Code.NONE)
@@ -168,10 +167,10 @@ for (const version of [1, 2] as const) {
       const { id } = producer
       producer.end('commit').catch(() => undefined)
       await world.sleep(100)
-      deepStrictEqual(await valuesOf(streamOf(broker)), ['in 0'])
+      deepStrictEqual(await readAll(streamOf(broker)), ['in 0'])
       await broker.restart()
       await world.sleep(100)
-      deepStrictEqual((await valuesOf(streamOf(broker))).toSorted(), ['in 0', 'in 1'])
+      deepStrictEqual((await readAll(streamOf(broker))).toSorted(), ['in 0', 'in 1'])
       strictEqual(await producer.end('commit', id), Code.NONE)
       notStrictEqual(await producer.end('abort', id), Code.NONE)
       strictEqual(await broker.client.offsetAt('t', -1), 2)

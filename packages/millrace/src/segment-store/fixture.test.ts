@@ -1,9 +1,9 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
+import { directoryFor } from '../testing/harness/directories.ts'
 import { describeStore, openFixture } from '../testing/stores/fixture-store.ts'
 
 const FIXTURES = join(import.meta.dirname, '../testing/fixtures')
@@ -12,8 +12,7 @@ test('compatibility: a store written by any earlier version opens with all its d
   const versions = readdirSync(FIXTURES)
   ok(versions.length > 0)
   for (const version of versions) {
-    const directory = mkdtempSync(join(tmpdir(), 'millrace-fixture-'))
-    t.after(() => rmSync(directory, { recursive: true }))
+    const directory = directoryFor(t)
     cpSync(join(FIXTURES, version, 'store'), directory, { recursive: true })
     const expected: unknown = JSON.parse(readFileSync(join(FIXTURES, version, 'expected.json'), 'utf8'))
     const store = await openFixture(nodeHost(), directory)

@@ -4,20 +4,11 @@ import { ObjectStoreError } from '../base/object-store.ts'
 import type { Diagnostic } from '../client/diagnostics.ts'
 import { embed } from '../embedded.ts'
 import { failsWith } from '../testing/harness/client.ts'
+import { range } from '../testing/harness/values.ts'
 import { sized, slowTest } from '../testing/size.ts'
 import type { World } from '../testing/sim/world.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import {
-  chunksIn,
-  eventOf,
-  HOUR,
-  KIB,
-  play,
-  range,
-  reasonOf,
-  start,
-  URL,
-} from '../testing/stores/archived-store.ts'
+import { chunksIn, eventOf, HOUR, KIB, play, reasonOf, start, URL } from '../testing/stores/archived-store.ts'
 import { backUp, restoreStore } from './backup.ts'
 import { verify } from './inspection.ts'
 import { Metrics } from './monitoring/metrics.ts'

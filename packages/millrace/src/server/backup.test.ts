@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Address, Disk } from '../base/host.ts'
 import { embed } from '../embedded.ts'
+import { readAll } from '../testing/harness/values.ts'
 import { startServer } from './server.ts'
 import { socketFiles } from './socket-files.ts'
 import { untilNothingHeld } from '../testing/product/leak-check.ts'
@@ -22,10 +23,7 @@ async function open({ host }: SimNode, data: string): Promise<Store> {
 }
 
 async function valuesIn(store: Store): Promise<number[]> {
-  const values: number[] = []
-  for await (const { value } of store.stream<number>('shop/orders', { key: null }).read({ until: 'tail' }))
-    values.push(value)
-  return values
+  return readAll(store.stream<number>('shop/orders', { key: null }))
 }
 
 test('backup: another process can back up a store that is being written, or is closed', async () => {

@@ -1,13 +1,12 @@
 import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { directoryFor } from '../testing/harness/directories.ts'
 import { ConfigError, readConfig } from './config.ts'
 
 function configFile(t: TestContext, text: string): string {
-  const directory = mkdtempSync(join(tmpdir(), 'millrace-config-'))
-  t.after(() => rmSync(directory, { recursive: true }))
+  const directory = directoryFor(t)
   const path = join(directory, 'millrace.json')
   writeFileSync(path, text)
   return path

@@ -1,7 +1,7 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
-import { inDirectory } from '../testing/harness/command-line.ts'
+import { inDirectory } from '../testing/harness/directories.ts'
 import { backUp, restoreStore } from './backup.ts'
 import { startServer } from './server.ts'
 

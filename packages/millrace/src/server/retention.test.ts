@@ -14,6 +14,7 @@ import { routingKeyHash } from '../protocol/hash.ts'
 import { corruptText } from '../testing/failures/corrupt-text.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/harness/controller.ts'
+import { valuesOf } from '../testing/harness/values.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { SimNode } from '../testing/sim/world.ts'
@@ -21,9 +22,7 @@ import type { SimNode } from '../testing/sim/world.ts'
 const MINUTE = 60_000
 
 async function kept(stream: Stream<string>, from?: StreamCut): Promise<string[]> {
-  const values: string[] = []
-  for await (const { value } of stream.read({ from, until: 'tail' })) values.push(value)
-  return values
+  return valuesOf(stream.read({ from, until: 'tail' }))
 }
 
 test('retention: an age limit deletes old events, including the last ones of an idle stream', async () => {

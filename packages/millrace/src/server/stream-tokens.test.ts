@@ -12,6 +12,7 @@ import { parseSessionToken } from '../protocol/access/stream-token.ts'
 import { STREAM_TOKEN } from '../protocol/controller/service.ts'
 import { CONTROLLER, SEGMENT_STORE } from '../testing/harness/secured-server.ts'
 import { userLine } from '../testing/harness/users.ts'
+import { readAll } from '../testing/harness/values.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
 import { type Server, startServer } from './server.ts'
@@ -106,12 +107,6 @@ function ordersOf(store: Store): Stream<number> {
   return store.stream<number>('shop/orders', { key: null })
 }
 
-async function valuesOf(stream: Stream<number>): Promise<number[]> {
-  const values: number[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
-}
-
 test(
   'stream tokens: allow one permission on one stream, and nothing else',
   withSite(async ({ connect, setUsers }) => {
@@ -121,9 +116,9 @@ test(
     const reader = connect({ token: await admin.token(READ) })
     const writer = connect({ token: await admin.token(WRITE) })
     await ordersOf(writer).write(2, { idempotencyKey: 'two' })
-    deepStrictEqual(await valuesOf(ordersOf(reader)), [1, 2])
+    deepStrictEqual(await readAll(ordersOf(reader)), [1, 2])
     await rejects(ordersOf(reader).write(3), refused)
-    await rejects(valuesOf(ordersOf(writer)), refused)
+    await rejects(readAll(ordersOf(writer)), refused)
     for (const store of [reader, writer]) {
       await rejects(store.stream('shop/other', { key: null }).info(), {
         ...refused,
@@ -151,7 +146,7 @@ test(
     ok(server().store.containerOf(table).find(table) !== undefined)
     await restart()
     await world.sleep(9 * MINUTE)
-    for (const token of tokens) deepStrictEqual(await valuesOf(ordersWith(token)), [1])
+    for (const token of tokens) deepStrictEqual(await readAll(ordersWith(token)), [1])
     const following = rejects(async () => {
       for await (const _ of ordersWith(tokens[0]).read());
     }, ended)
@@ -185,7 +180,7 @@ test(
     const token = await store.token(READ)
     for (const users of [ben.replace('prn::*', 'prn::/scope:other/*'), '', userLine('ben', 'new', FULL)]) {
       await setUsers(ben)
-      deepStrictEqual(await valuesOf(ordersWith(token)), [1])
+      deepStrictEqual(await readAll(ordersWith(token)), [1])
       await setUsers(users)
       await rejects(ordersWith(token).info(), ended)
     }
@@ -203,7 +198,7 @@ test(
     await setUsers(withToken(secret))
     await rejects(connect({ token: secret }).token(WRITE), refused)
     const token = await connect({ token: secret }).token(READ)
-    deepStrictEqual(await valuesOf(ordersWith(token)), [1])
+    deepStrictEqual(await readAll(ordersWith(token)), [1])
     for (const users of [admin, withToken(other)]) {
       await setUsers(users)
       await rejects(ordersWith(token).info(), ended)
@@ -217,7 +212,7 @@ test(
     async ({ world, connect, ordersWith, setUsers }) => {
       await setUsers('@staff:$group:prn::*,READ\n')
       const token = await connect({ token: 'a.b.c' }).token(READ)
-      deepStrictEqual(await valuesOf(ordersWith(token)), [1])
+      deepStrictEqual(await readAll(ordersWith(token)), [1])
       await world.sleep(MINUTE)
       await rejects(ordersWith(token).info(), ended)
     },
@@ -236,10 +231,10 @@ test(
     const [own, ...others] = await Promise.all(
       [local(), connect(), connect(ADMIN)].map((store) => store.token(READ)),
     )
-    for (const token of others) deepStrictEqual(await valuesOf(ordersWith(token)), [1])
+    for (const token of others) deepStrictEqual(await readAll(ordersWith(token)), [1])
     await setUsers(userLine('admin', 'admin', FULL))
     for (const token of others) await rejects(ordersWith(token).info(), ended)
-    deepStrictEqual(await valuesOf(ordersWith(own!)), [1])
+    deepStrictEqual(await readAll(ordersWith(own!)), [1])
   }),
 )
 

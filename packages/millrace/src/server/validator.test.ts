@@ -10,11 +10,11 @@ import { VALIDATION_CONFIG } from '../protocol/kafka/topics.ts'
 import type { SchemaVersion } from '../protocol/schemas.ts'
 import { VALIDATE } from '../protocol/segment-attributes.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
-import { valuesOf } from '../testing/cluster/failovers.ts'
 import { FakeSegments } from '../testing/fakes/segments.ts'
 import { openController, streamConfig } from '../testing/harness/controller.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { answer, refusal, serveHttp } from '../testing/harness/http.ts'
+import { readAll } from '../testing/harness/values.ts'
 import { WireClient } from '../testing/harness/wire-client.ts'
 import { batchOf } from '../testing/kafka/batches.ts'
 import { succeeded } from '../testing/kafka/client.ts'
@@ -45,7 +45,7 @@ test(
       void other.push(0)
     }
     await Promise.all([rejects(one.flush(), invalid(/must be integer/)), other.flush()])
-    deepStrictEqual(await valuesOf(orders), [1, 0, 0, 0, 0])
+    deepStrictEqual(await readAll(orders), [1, 0, 0, 0, 0])
   }),
 )
 
@@ -79,7 +79,7 @@ test(
       invalid(/must be integer/),
     )
     await orders.write(16, { idempotencyKey: 'valid' })
-    deepStrictEqual(await valuesOf(orders), [1, 3, 5, 6, 7, 10, 13, 16])
+    deepStrictEqual(await readAll(orders), [1, 3, 5, 6, 7, 10, 13, 16])
     strictEqual(server.store.invalidEvents, 6)
 
     // The truncation deletes the segment that the transaction belongs to.
@@ -122,7 +122,7 @@ test(
     await rejects(again.write(framed(first.id, '1')), invalid(/not a version/))
     await again.update({ validate: 'off' })
     await again.write(Buffer.from('after'))
-    strictEqual((await valuesOf(again)).length, 6)
+    strictEqual((await readAll(again)).length, 6)
   }),
 )
 
@@ -215,7 +215,7 @@ test('validate: HTTP answers 422, and the wire protocol has no way around the ch
     await java.receive('wrong-host')
     match((await java.receive('error-message')).message, reason)
   }
-  deepStrictEqual(await valuesOf(orders), [1, ...many])
+  deepStrictEqual(await readAll(orders), [1, ...many])
 })
 
 test('validate: it needs a finished upgrade, because the previous release would not enforce it', async (t) => {

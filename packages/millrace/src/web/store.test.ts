@@ -4,6 +4,7 @@ import { type AddressInfo, createConnection, createServer, type Socket } from 'n
 import { test, type TestContext } from 'node:test'
 import { codecs as nodeCodecs } from '../client/codecs.ts'
 import { refusal, type ServedHttp, serveHttp } from '../testing/harness/http.ts'
+import { valuesOf } from '../testing/harness/values.ts'
 import {
   codecs,
   connect,
@@ -25,12 +26,6 @@ function webStore(t: TestContext, url: string, options: ConnectOptions = {}, sil
   const store = createStore(url, options, { silentMs, delayMsFirst: 1, delayMsMax: 20 })
   t.after(() => store.close())
   return store
-}
-
-async function valuesOf<T>(events: AsyncIterable<{ readonly value: T }>): Promise<T[]> {
-  const values: T[] = []
-  for await (const { value } of events) values.push(value)
-  return values
 }
 
 /** Forwards connections. `onResponse` gets each chunk from the server, and sends as much of it as it likes. */

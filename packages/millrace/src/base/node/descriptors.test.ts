@@ -1,9 +1,9 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { directoryFor } from '../../testing/harness/directories.ts'
 import { connectionsMax } from './descriptors.ts'
 
 const PROGRAM = `
@@ -69,8 +69,7 @@ if (existsSync('/bin/sh')) {
   }
   const urlOf = (module: string): string => new URL(module, import.meta.url).href
   const newPath = (t: TestContext): string => {
-    const directory = mkdtempSync(join(tmpdir(), 'millrace-files-'))
-    t.after(() => rmSync(directory, { recursive: true }))
+    const directory = directoryFor(t)
     return join(directory, 'file')
   }
 

@@ -1,10 +1,10 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { chmod, mkdir, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { test, type TestContext } from 'node:test'
+import { test } from 'node:test'
 import { fails } from '../../testing/acceptance/disk-suite.ts'
+import { directoryFor } from '../../testing/harness/directories.ts'
 import { AssertionError } from '../assert.ts'
 import { DiskError } from '../host.ts'
 import { nodeDisk } from './disk.ts'
@@ -48,7 +48,7 @@ if (existsSync(FULL_DEVICE)) {
 }
 
 test('disk: close waits for calls in flight, and later calls throw', async (t) => {
-  const path = join(await makeDirectory(t), 'a')
+  const path = join(directoryFor(t), 'a')
   const file = await nodeDisk.open(path, 'create')
   const writing = file.writeDurable([Buffer.alloc(1_000_000)], 0)
   await file.close()
@@ -58,7 +58,7 @@ test('disk: close waits for calls in flight, and later calls throw', async (t) =
 })
 
 test('disk: creates files and directories owner-only, and keeps existing permissions', async (t) => {
-  const top = await makeDirectory(t)
+  const top = directoryFor(t)
   const modes = async (names: string[]): Promise<string[]> =>
     Promise.all(names.map(async (name) => ((await stat(join(top, name))).mode & 0o777).toString(8)))
   await mkdir(join(top, 'old'))
@@ -73,7 +73,7 @@ test('disk: creates files and directories owner-only, and keeps existing permiss
 })
 
 test('disk: creates a directory below a parent without read permission', async (t) => {
-  const above = await makeDirectory(t)
+  const above = directoryFor(t)
   await chmod(above, 0o333)
   // Root may list everything.
   const isRoot = process.getuid?.() === 0
@@ -95,16 +95,10 @@ if (existsSync('/proc/self/cwd')) {
 }
 
 test('disk: refuses to list or lock a file as a directory', async (t) => {
-  const path = join(await makeDirectory(t), 'a')
+  const path = join(directoryFor(t), 'a')
   await writeFile(path, '')
   await fails(nodeDisk.list(path), 'io')
   await fails(nodeDisk.syncDirectory(path), 'io')
   await fails(nodeDisk.lock(path, 'nobody'), 'io')
   await fails(nodeDisk.makeDirectory(path), 'exists')
 })
-
-async function makeDirectory(t: TestContext): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'millrace-disk-'))
-  t.after(() => rm(directory, { recursive: true }))
-  return directory
-}

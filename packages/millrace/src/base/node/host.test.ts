@@ -1,21 +1,15 @@
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { clockSuite } from '../../testing/acceptance/clock-suite.ts'
 import { diskSuite } from '../../testing/acceptance/disk-suite.ts'
 import type { HostRunner } from '../../testing/acceptance/host-runner.ts'
 import { networkSuite } from '../../testing/acceptance/network-suite.ts'
 import { randomSuite } from '../../testing/acceptance/random-suite.ts'
+import { inDirectory } from '../../testing/harness/directories.ts'
 import { nodeHost } from './host.ts'
 
 function runnerOn(hostName: string): HostRunner {
   return async (scenario) => {
-    const directory = await mkdtemp(join(tmpdir(), 'millrace-test-'))
-    try {
-      await scenario(nodeHost(), { directory, hostName })
-    } finally {
-      await rm(directory, { recursive: true })
-    }
+    await inDirectory((directory) => scenario(nodeHost(), { directory, hostName }))
   }
 }
 

@@ -1,16 +1,16 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { chown, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { chown, mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test, type TestContext } from 'node:test'
+import { directoryFor } from '../../testing/harness/directories.ts'
 import { sized } from '../../testing/size.ts'
 import { lockDirectory } from './lock.ts'
 
 test('lock: can be taken immediately after its holder is killed', async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   let last = await startContender(t, directory)
   match(await last.ask('lock'), /^done/)
   for (let round = 0; round < sized(4, 20); round++) {
@@ -25,7 +25,7 @@ test('lock: can be taken immediately after its holder is killed', async (t) => {
 })
 
 test("lock: refuses root in another user's directory, and leaves no files behind", async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   await (await lockDirectory(directory, 'its user')).release()
   if (process.geteuid!() === 0) await chown(join(directory, 'lock'), 65_534, 65_534)
   else t.mock.method(process as { geteuid(): number }, 'geteuid', () => 0)
@@ -38,7 +38,7 @@ test("lock: refuses root in another user's directory, and leaves no files behind
 })
 
 test('lock: goes to exactly one of two processes that start together', async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   const contenders = await Promise.all([startContender(t, directory), startContender(t, directory)])
   for (let round = 0; round < 20; round++) {
     const answers = await Promise.all(contenders.map((contender) => contender.ask('lock')))
@@ -49,7 +49,7 @@ test('lock: goes to exactly one of two processes that start together', async (t)
 })
 
 test('lock: leaves only an empty file after release, and loads SQLite without a warning', async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   const contender = await startContender(t, directory)
   await contender.ask('lock')
   deepStrictEqual(await readdir(directory), ['lock', 'lock-holder'])
@@ -59,8 +59,8 @@ test('lock: leaves only an empty file after release, and loads SQLite without a 
 })
 
 test('lock: does not follow a symlink planted in the directory', async (t) => {
-  const directory = await makeDirectory(t)
-  const other = join(await makeDirectory(t), 'other')
+  const directory = directoryFor(t)
+  const other = join(directoryFor(t), 'other')
   await writeFile(other, 'precious')
   await symlink(other, join(directory, 'lock-holder'))
   await (await lockDirectory(directory, 'test')).release()
@@ -70,7 +70,7 @@ test('lock: does not follow a symlink planted in the directory', async (t) => {
 // On Linux this protection needs the `flock` command, which minimal images lack.
 if (process.platform !== 'linux' || spawnSync('flock', ['--version']).error === undefined)
   test('lock: survives its holder reading every file in the directory', async (t) => {
-    const directory = await makeDirectory(t)
+    const directory = directoryFor(t)
     const [holder, other] = [await startContender(t, directory), await startContender(t, directory)]
     await holder.ask('lock')
     match(await holder.ask('read'), /^done/)
@@ -80,7 +80,7 @@ if (process.platform !== 'linux' || spawnSync('flock', ['--version']).error === 
   })
 
 test('lock: detects a deleted directory, and does not disturb the lock of its replacement', async (t) => {
-  const directory = join(await makeDirectory(t), 'data')
+  const directory = join(directoryFor(t), 'data')
   await mkdir(directory)
   const lock = await lockDirectory(directory, 'the old one')
   await lock.check()
@@ -145,10 +145,4 @@ async function startContender(t: TestContext, directory: string): Promise<Conten
       return nextLine()
     },
   }
-}
-
-async function makeDirectory(t: TestContext): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'millrace-lock-'))
-  t.after(() => rm(directory, { recursive: true }))
-  return directory
 }

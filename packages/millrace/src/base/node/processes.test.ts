@@ -1,11 +1,11 @@
 import { deepStrictEqual, match, notStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
+import { directoryFor } from '../../testing/harness/directories.ts'
 import { lockDirectory } from './lock.ts'
 import { nodeProcesses } from './processes.ts'
 
@@ -63,8 +63,7 @@ test('processes: does not vouch for other machines or for a reused PID', () => {
 })
 
 test('processes: taking over an unreleased lock marks its holder as gone, even in another container', async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), 'millrace-processes-'))
-  t.after(() => rmSync(directory, { recursive: true }))
+  const directory = directoryFor(t)
   const [killed, released] = ['0123456789abcdef.1.7.aa', '0123456789abcdef.1.8.bb']
   const holder = join(directory, 'lock-holder')
   writeFileSync(holder, `a container (process 1 on elsewhere, since then)\n${killed}\n`)

@@ -3,7 +3,8 @@ import { test } from 'node:test'
 import { Kafka, logLevel } from 'kafkajs'
 import { showAddress } from '../../base/host.ts'
 import { openDirectory } from '../../open.ts'
-import { inDirectory, millrace } from '../../testing/harness/command-line.ts'
+import { millrace } from '../../testing/harness/command-line.ts'
+import { inDirectory } from '../../testing/harness/directories.ts'
 
 test("group, stream: the commands show a Kafka consumer's group and topic, over the network and with --data", () =>
   inDirectory(async (data) => {

@@ -6,7 +6,8 @@ import { nodeHost } from '../../base/node/host.ts'
 import { createStore } from '../../client/store.ts'
 import { startServer } from '../../server/server.ts'
 import { AUTHORITY, serverCertificate } from '../../testing/harness/certificates.ts'
-import { inDirectory, withServer } from '../../testing/harness/command-line.ts'
+import { withServer } from '../../testing/harness/command-line.ts'
+import { inDirectory } from '../../testing/harness/directories.ts'
 
 test(
   'site and mirror commands: copy a stream from a TLS site, and promote it',

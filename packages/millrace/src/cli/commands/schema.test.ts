@@ -2,7 +2,8 @@ import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { inDirectory, withServer } from '../../testing/harness/command-line.ts'
+import { withServer } from '../../testing/harness/command-line.ts'
+import { inDirectory } from '../../testing/harness/directories.ts'
 
 function saved(directory: string, name: string, text: string): string {
   writeFileSync(join(directory, name), text)

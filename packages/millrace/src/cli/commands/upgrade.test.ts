@@ -2,7 +2,8 @@ import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { inDirectory, millrace, serveProcess } from '../../testing/harness/command-line.ts'
+import { millrace, serveProcess } from '../../testing/harness/command-line.ts'
+import { inDirectory } from '../../testing/harness/directories.ts'
 
 const FIXTURE = join(import.meta.dirname, '../../testing/fixtures/v1/store')
 

@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith } from '../../testing/harness/client.ts'
+import { valuesOf } from '../../testing/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../testing/size.ts'
@@ -15,10 +16,7 @@ const deadLetter = 'shop/failed'
 const until = 'tail'
 
 async function texts(store: Store, name: string): Promise<string[]> {
-  const found: string[] = []
-  for await (const { value } of store.stream(name, { key: null, codec: codecs.text }).read({ until }))
-    found.push(value)
-  return found
+  return valuesOf(store.stream(name, { key: null, codec: codecs.text }).read({ until }))
 }
 
 function withOrders(

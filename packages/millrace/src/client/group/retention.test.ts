@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import { readAll } from '../../testing/harness/values.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { idRange } from '../../testing/harness/group.ts'
 import type { Stream } from '../stream.ts'
@@ -21,12 +22,6 @@ async function oldEvents(store: TestStore, keeps?: Kept): Promise<Stream<number>
   return stream
 }
 
-async function left(stream: Stream<number>): Promise<number[]> {
-  const values: number[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
-}
-
 test('group retention: retention deletes what a group has not read, unless the group keeps it', async () => {
   for (const [keeps, expected] of [
     [undefined, []],
@@ -35,9 +30,9 @@ test('group retention: retention deletes what a group has not read, unless the g
   ] as const) {
     await using store = await testStore()
     const stream = await oldEvents(store, keeps)
-    deepStrictEqual(await left(stream), expected)
+    deepStrictEqual(await readAll(stream), expected)
     await store.clock.advance(2 * LIMIT)
-    deepStrictEqual(await left(stream), [], 'Nothing is kept beyond the maximum')
+    deepStrictEqual(await readAll(stream), [], 'Nothing is kept beyond the maximum')
   }
 })
 
@@ -53,7 +48,7 @@ test('group retention: retention deletes what a group that keeps unread events h
   const waiting = stream.group('slow').reader()
   const next = waiting[Symbol.asyncIterator]().next()
   await store.clock.advance(2 * MINUTE)
-  deepStrictEqual(await left(stream), [])
+  deepStrictEqual(await readAll(stream), [])
   await waiting.close()
   strictEqual((await next).done, true)
 })
@@ -88,7 +83,7 @@ test('group retention: retention deletes what an application has released', asyn
   const group = stream.group('slow')
   await group.release('tail')
   await store.clock.advance(MINUTE)
-  deepStrictEqual(await left(stream), [])
+  deepStrictEqual(await readAll(stream), [])
   await rejects(stream.group('other').release('tail'), { code: 'group-not-found' })
   for await (const _ of stream.group('other').reader({ until: 'tail' }));
   await rejects(stream.group('other').release('tail'), {
@@ -107,7 +102,7 @@ test('group retention: a group with short-lived readers holds back only its unre
     for await (const { value } of group.reader({ until: 'tail' })) strictEqual(value, round)
     await store.clock.advance(MINUTE)
   }
-  const kept = await left(stream)
+  const kept = await readAll(stream)
   ok(kept.length >= 10 && kept.length <= 12, `${kept.length} events`)
 })
 
@@ -119,7 +114,7 @@ test('group retention: after a reset, keeps the events that will be reread', asy
   await group.release('tail')
   await group.reset('head')
   await store.clock.advance(LIMIT)
-  deepStrictEqual((await left(stream)).slice(-2), [4, 5])
+  deepStrictEqual((await readAll(stream)).slice(-2), [4, 5])
 })
 
 test('group retention: the first events of a stream are deleted within ten seconds of its limit, like all others', async () => {
@@ -129,7 +124,7 @@ test('group retention: the first events of a stream are deleted within ten secon
   await store.clock.advance(MINUTE)
   await stream.write(1)
   await store.clock.advance(MINUTE + 10_000)
-  deepStrictEqual(await left(stream), [])
+  deepStrictEqual(await readAll(stream), [])
 })
 
 test('group retention: each key is kept for the group that is behind with it', async () => {
@@ -144,7 +139,7 @@ test('group retention: each key is kept for the group that is behind with it', a
   await fast!.release('tail')
   await store.clock.advance(2 * LIMIT)
   deepStrictEqual(
-    (await left(stream)).toSorted((one, other) => one - other),
+    (await readAll(stream)).toSorted((one, other) => one - other),
     [3, 4],
   )
 })
@@ -157,11 +152,11 @@ test('group retention: a reset releases nothing that the application has not rel
   await stream.write(4)
   await group.reset('tail')
   await store.clock.advance(MINUTE)
-  deepStrictEqual(await left(stream), [1, 2, 3, 4])
+  deepStrictEqual(await readAll(stream), [1, 2, 3, 4])
   await group.release(beforeFour)
   await group.reset('tail')
   await store.clock.advance(2 * LIMIT)
-  deepStrictEqual(await left(stream), [4])
+  deepStrictEqual(await readAll(stream), [4])
 })
 
 test('group retention: a group still holds back retention after its stream is deleted and recreated', async () => {
@@ -173,17 +168,17 @@ test('group retention: a group still holds back retention after its stream is de
     await stream.create({ retention: { ageMs: LIMIT, ageMsMax: 3 * LIMIT } })
     await stream.writeAll([4, 5, 6])
     await store.clock.advance(2 * LIMIT)
-    deepStrictEqual(await left(stream), [4, 5, 6], keeps)
+    deepStrictEqual(await readAll(stream), [4, 5, 6], keeps)
     const group = stream.group('slow')
     const seen: number[] = []
     for await (const { value } of group.reader({ until: 'tail' })) seen.push(value)
     deepStrictEqual(seen, [4, 5, 6])
     if (keeps === 'unreleased') {
-      deepStrictEqual(await left(stream), [4, 5, 6])
+      deepStrictEqual(await readAll(stream), [4, 5, 6])
       await group.release('tail')
     }
     await store.clock.advance(MINUTE)
-    deepStrictEqual(await left(stream), [], keeps)
+    deepStrictEqual(await readAll(stream), [], keeps)
   }
 })
 
@@ -227,7 +222,7 @@ async function chainedMerges(store: TestStore) {
   const leftOfAll = async (): Promise<number> => {
     await stream.update({ retention: { ageMs: 1000 } })
     await store.clock.advance(5 * MINUTE)
-    return (await left(stream)).length
+    return (await readAll(stream)).length
   }
   const [one, other] = ['one', 'other'].map((name) => stream.group(name, { keeps: 'unreleased' }))
   return { stream, one: one!, other: other!, finish, asReaderHasIt, leftOfAll }
@@ -258,7 +253,7 @@ test('group retention: a checkpoint during two merges can be released although o
   const { stream, one, finish, leftOfAll } = await chainedMerges(store)
   await finish(one, [0, 2, 5, 6, 8])
   await stream.truncate(await finish(stream.group('ahead'), [0, 2, 5, 3, 6]))
-  const before = (await left(stream)).length
+  const before = (await readAll(stream)).length
   await one.release(await one.checkpoint())
   ok((await leftOfAll()) < before)
 })

@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { embed } from '../../embedded.ts'
+import { valuesOf } from '../../testing/harness/values.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized, slowTest } from '../../testing/size.ts'
@@ -35,8 +36,7 @@ async function values(
   stream: Stream<number>,
   options: { from?: Position; until?: Position },
 ): Promise<number[]> {
-  const found: number[] = []
-  for await (const { value } of stream.read({ until: 'tail', ...options })) found.push(value)
+  const found = await valuesOf(stream.read({ until: 'tail', ...options }))
   return found.toSorted((one, other) => one - other)
 }
 
@@ -61,8 +61,7 @@ test('positions: truncations and groups accept times', async () => {
   await using store = await testStore()
   const { stream, times } = await written(store, 10)
   const group = stream.group('late', { from: times[6]! })
-  const seen: number[] = []
-  for await (const { value } of group.reader({ until: 'tail' })) seen.push(value)
+  const seen = await valuesOf(group.reader({ until: 'tail' }))
   deepStrictEqual(
     seen.toSorted((one, other) => one - other),
     [6, 7, 8, 9],

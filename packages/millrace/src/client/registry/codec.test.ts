@@ -1,9 +1,10 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { z } from 'zod'
-import { codecs, type Event, isMillraceError, open, registryCodec, type Store } from '../../index.ts'
+import { codecs, isMillraceError, open, registryCodec, type Store } from '../../index.ts'
 import { failsWith } from '../../testing/harness/client.ts'
-import { inDirectory } from '../../testing/harness/command-line.ts'
+import { inDirectory } from '../../testing/harness/directories.ts'
+import { valuesOf } from '../../testing/harness/values.ts'
 import { testStore } from '../../testing/index.ts'
 
 const Order = z.object({ id: z.number(), email: z.email() })
@@ -20,12 +21,6 @@ function withStore(scenario: (store: Store) => Promise<void>): () => Promise<voi
     await using store = await testStore()
     await scenario(store)
   }
-}
-
-async function valuesOf<T>(events: AsyncIterable<Event<T>>): Promise<T[]> {
-  const values: T[] = []
-  for await (const { value } of events) values.push(value)
-  return values
 }
 
 test(

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { DeleteScopeStatus } from '../../protocol/controller/messages.ts'
 import { failsWith } from '../../testing/harness/client.ts'
 import { SEGMENT_STORE, securedServer } from '../../testing/harness/secured-server.ts'
+import { collect } from '../../testing/harness/values.ts'
 import { crashTest, testStore } from '../../testing/index.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized } from '../../testing/size.ts'
@@ -16,14 +17,8 @@ import type { EntriesOptions, Table } from './table.ts'
 const stockIn = (store: Store): Table<number> => store.table('shop/stock')
 const increment = (count = 0): number => count + 1
 
-async function allOf<T>(items: AsyncIterable<T>): Promise<T[]> {
-  const all: T[] = []
-  for await (const item of items) all.push(item)
-  return all
-}
-
 async function keysOf<V>(table: Table<V>, options?: EntriesOptions): Promise<string[]> {
-  return (await allOf(table.entries(options))).map(({ key }) => key)
+  return (await collect(table.entries(options))).map(({ key }) => key)
 }
 
 test('table: reads as empty until the first write, and keeps its entries through a power cut', async () => {
@@ -252,7 +247,7 @@ test('table: an application with idempotent writes passes crashTest', async () =
     for await (const { key } of stock.entries()) await stock.put(key, 2)
   }
   const check = async (store: Store): Promise<void> =>
-    strictEqual((await allOf(stockIn(store).entries())).map(({ value }) => value).join(''), '222222')
+    strictEqual((await collect(stockIn(store).entries())).map(({ value }) => value).join(''), '222222')
   await crashTest(count, { seeds: sized(3, 100), check })
 })
 

@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith, order, withClient } from '../../testing/harness/client.ts'
 import { securedServer } from '../../testing/harness/secured-server.ts'
+import { readAll } from '../../testing/harness/values.ts'
 import { aroundCalls, connect, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { closeAndCheckLeaks } from '../../testing/product/leak-check.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -13,8 +14,7 @@ import type { Stream } from '../stream.ts'
 const paymentsOf = (store: Store): Stream<number> => store.stream<number>('shop/payments', { key: String })
 
 async function sorted(stream: Stream<number>): Promise<number[]> {
-  const values: number[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
+  const values = await readAll(stream)
   return values.toSorted((a, b) => a - b)
 }
 

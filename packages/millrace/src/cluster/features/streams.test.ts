@@ -2,8 +2,9 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Stream } from '../../client/stream.ts'
 import { CLIENT_TABLES } from '../../protocol/controller/service.ts'
-import { FAILOVERS, valuesOf, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
 import { failsWith } from '../../testing/harness/client.ts'
+import { readAll } from '../../testing/harness/values.ts'
 
 const MIB = 1024 * 1024
 const WIDE = { key: String, create: { scaling: { segments: 6 } } }
@@ -33,7 +34,7 @@ test('cluster: streams split under load and merge afterwards, whichever controll
         }
         await replaceController(FAILOVERS[nth]!)
         while ((await widthOf(stream)) > 1) await world.sleep(2000)
-        deepStrictEqual(sorted(await valuesOf(stream)), range(0, count))
+        deepStrictEqual(sorted(await readAll(stream)), range(0, count))
       }
     },
     () => ({ autoScaling: { coldMs: 3000, holdOffMs: 5000 } }),
@@ -57,8 +58,8 @@ test('cluster: transactions, idempotency keys and large events outlast the contr
       await Promise.all([kept.commit(), dropped.abort(), once()])
       await rejects(orders.write(0, { idempotencyKey: how }), failsWith('conflict'))
     }
-    deepStrictEqual(sorted(await valuesOf(orders)), range(0, 60))
-    ok((await valuesOf(scans)).join() === scan)
+    deepStrictEqual(sorted(await readAll(orders)), range(0, 60))
+    ok((await readAll(scans)).join() === scan)
   }))
 
 test('cluster: a group keeps its readers and positions, and their watermark advances', () =>
@@ -153,7 +154,7 @@ test('cluster: every stream is archived and evicted by its policy, and none can 
       await replaceController(how)
       while ((await orders.info()).tiers!.local > 0) await world.sleep(1000)
     }
-    deepStrictEqual(sorted(await valuesOf(orders)), range(0, 60))
+    deepStrictEqual(sorted(await readAll(orders)), range(0, 60))
     // After a fail-over, the new owner may upload a chunk again under its own term.
     const chunks = [...cluster.bucket.objects.keys()].filter((name) => name.includes('/orders/'))
     strictEqual(new Set(chunks.map((name) => name.replace(/-\d+$/, ''))).size, 12)

@@ -4,9 +4,10 @@ import { openLogins } from '../../access/logins.ts'
 import { digestOfToken } from '../../access/tokens.ts'
 import { AccessOperation } from '../../protocol/controller/messages.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
-import { FAILOVERS, type ThreeNodes, valuesOf, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { FAILOVERS, type ThreeNodes, withThreeNodes } from '../../testing/cluster/failovers.ts'
 import type { SimNodeSettings } from '../../testing/cluster/sim-cluster.ts'
 import { failsWith } from '../../testing/harness/client.ts'
+import { readAll } from '../../testing/harness/values.ts'
 import { WireClient } from '../../testing/harness/wire-client.ts'
 import type { World } from '../../testing/sim/world.ts'
 
@@ -143,7 +144,7 @@ test('cluster: users can be added node by node, and a stream token follows its i
 
     const token = await connect(BOB).token({ stream: 'shop/orders', permission: 'read', ttlMs: 3_600_000 })
     const countWithToken = async (): Promise<number> =>
-      (await valuesOf(connect({ token }).stream('shop/orders', WIDE))).length
+      (await readAll(connect({ token }).stream('shop/orders', WIDE))).length
     for (const how of FAILOVERS) {
       await replaceController(how)
       strictEqual(await countWithToken(), 6)

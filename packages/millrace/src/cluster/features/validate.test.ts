@@ -1,7 +1,8 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { MillraceError } from '../../client/errors.ts'
-import { FAILOVERS, valuesOf, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { readAll } from '../../testing/harness/values.ts'
 
 test('cluster: through fail-overs, every valid event is stored once, and no invalid one', () =>
   withThreeNodes(async ({ world, controllerFor, store, replaceController }) => {
@@ -35,7 +36,7 @@ test('cluster: through fail-overs, every valid event is stored once, and no inva
       values.map((value) => (typeof value === 'string' ? 'invalid-value' : undefined)),
     )
     deepStrictEqual(
-      (await valuesOf(orders)).toSorted((a, b) => Number(a) - Number(b)),
+      (await readAll(orders)).toSorted((a, b) => Number(a) - Number(b)),
       values.filter((value) => typeof value === 'number'),
     )
   }))

@@ -2,8 +2,7 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { refusal, serveHttp } from '../../testing/harness/http.ts'
+import { refusal, serveHttp, until } from '../../testing/harness/http.ts'
 
 const PATH = '/api/streams/shop/orders/events'
 
@@ -18,10 +17,6 @@ async function answerTo(port: number, text: string): Promise<string> {
   const [answer] = (await once(socket, 'data')) as [Buffer]
   socket.destroy()
   return answer.toString()
-}
-
-async function until(holds: () => boolean): Promise<void> {
-  for (const signal = AbortSignal.timeout(60_000); !holds(); await sleep(5)) signal.throwIfAborted()
 }
 
 test('http: only its own and configured origins and hosts are served', async (t) => {

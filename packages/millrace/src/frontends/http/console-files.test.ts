@@ -1,15 +1,14 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { brotliCompressSync, gzipSync } from 'node:zlib'
 import { consoleUrlOf } from '../../server/console-url.ts'
+import { directoryFor } from '../../testing/harness/directories.ts'
 import { refusal, serveHttp } from '../../testing/harness/http.ts'
 
 test('console: its files need no login, and have their types, encodings and caching', async (t) => {
-  const root = await mkdtemp(join(tmpdir(), 'millrace-console-'))
-  t.after(() => rm(root, { recursive: true }))
+  const root = directoryFor(t)
   const consoleDirectory = join(root, 'dist')
   const { call } = await serveHttp(t, { consoleDirectory, users: { admin: 'prn::*,READ' } })
   const missing = await call('/')

@@ -2,11 +2,12 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Stream } from '../../client/stream.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
+import { range, readAll } from '../../testing/harness/values.ts'
 import { batchOf, type NewRecord } from '../../testing/kafka/batches.ts'
 import { type FetchOptions, succeeded, type Where } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
 import { sized } from '../../testing/size.ts'
-import { range, URL } from '../../testing/stores/archived-store.ts'
+import { URL } from '../../testing/stores/archived-store.ts'
 
 const MINUTE = 60_000
 /** The cleaner has run when this time has passed. */
@@ -47,8 +48,7 @@ function streamOf({ store }: SimBroker): Stream<string> {
 }
 
 async function events(broker: SimBroker): Promise<string> {
-  const values = []
-  for await (const { value } of streamOf(broker).read({ until: 'tail' })) values.push(value)
+  const values = await readAll(streamOf(broker))
   return values.toSorted().join(' ')
 }
 

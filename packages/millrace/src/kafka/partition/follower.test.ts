@@ -2,10 +2,9 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import { codecs } from '../../client/codecs.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
-import { valuesOf } from '../../testing/cluster/failovers.ts'
+import { range, readAll } from '../../testing/harness/values.ts'
 import { succeeded } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
-import { range } from '../../testing/stores/archived-store.ts'
 import { appendOf } from './entries.ts'
 
 /** A value's first letter is its routing key. */
@@ -50,7 +49,7 @@ for (const isLive of [true, false])
       await broker.restart()
       strictEqual((await broker.client.produce('t', ['z'])).baseOffset, 48)
       deepStrictEqual((await broker.client.readAll('t')).slice(0, 48), records)
-      strictEqual((await valuesOf(stream)).length, 49)
+      strictEqual((await readAll(stream)).length, 49)
     }),
   )
 
@@ -123,7 +122,7 @@ test(
     const reader = stream.read({ until: 'tail' })
     for await (const { value } of reader) if (value.endsWith('1')) break
     await stream.truncate(reader.cut())
-    const events = async (): Promise<string[]> => (await valuesOf(stream)).toSorted()
+    const events = async (): Promise<string[]> => (await readAll(stream)).toSorted()
     const retained = await events()
     ok(retained.some((value) => value.endsWith('0')))
     await broker.world.sleep(40_000)

@@ -2,11 +2,10 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { codecs } from '../../client/codecs.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
-import { valuesOf } from '../../testing/cluster/failovers.ts'
+import { range, readAll } from '../../testing/harness/values.ts'
 import { batchOf } from '../../testing/kafka/batches.ts'
 import { succeeded } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
-import { range } from '../../testing/stores/archived-store.ts'
 
 const MIB = 1024 * 1024
 
@@ -39,7 +38,7 @@ test(
       await broker.client.readAll('t'),
       [...records, ...records].map((record, offset) => ({ offset, ...record })),
     )
-    deepStrictEqual(await valuesOf(streamOf(broker)), ['a', '', 'a', ''])
+    deepStrictEqual(await readAll(streamOf(broker)), ['a', '', 'a', ''])
   }),
 )
 
@@ -65,7 +64,7 @@ test(
     }
     strictEqual(await send(broker, [4, 0], ['c']), 12)
     strictEqual(await send(broker, [3, 22], ['a']), -Code.INVALID_PRODUCER_EPOCH)
-    strictEqual((await valuesOf(streamOf(broker))).length, 13)
+    strictEqual((await readAll(streamOf(broker))).length, 13)
   }),
 )
 
@@ -208,6 +207,6 @@ test(
     await world.sleep(10_000)
     strictEqual(await send(broker, [0, stored], [value]), stored)
     succeeded(await client.produce('t', ['last']))
-    strictEqual((await valuesOf(streamOf(broker))).length, stored + 2)
+    strictEqual((await readAll(streamOf(broker))).length, stored + 2)
   }),
 )

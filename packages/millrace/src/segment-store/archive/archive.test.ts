@@ -2,6 +2,7 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import { ObjectStoreError } from '../../base/object-store.ts'
 import { failsWith } from '../../testing/harness/client.ts'
+import { range } from '../../testing/harness/values.ts'
 import {
   chunksIn,
   copyDirectory,
@@ -10,7 +11,6 @@ import {
   KIB,
   LOG_BYTES_MAX,
   play,
-  range,
   reasonOf,
   start,
 } from '../../testing/stores/archived-store.ts'

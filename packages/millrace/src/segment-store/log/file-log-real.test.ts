@@ -1,13 +1,12 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { test, type TestContext } from 'node:test'
+import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
+import { directoryFor } from '../../testing/harness/directories.ts'
 import { LogStore, putDurably } from '../../testing/stores/log-store.ts'
 
 test('log on a real disk: writes, reads, closes and reopens', async (t) => {
-  const directory = join(await temporary(t), 'data', 'log')
+  const directory = join(directoryFor(t), 'data', 'log')
   const host = nodeHost()
   const sizes = { directory, fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 }
   const store = new LogStore(3)
@@ -33,7 +32,7 @@ test('log on a real disk: writes, reads, closes and reopens', async (t) => {
 })
 
 test('log on a real disk: recovers everything acknowledged after an unclean shutdown', async (t) => {
-  const directory = join(await temporary(t), 'log')
+  const directory = join(directoryFor(t), 'log')
   const host = nodeHost()
   const store = new LogStore(2)
   await store.open(host, { directory })
@@ -49,9 +48,3 @@ test('log on a real disk: recovers everything acknowledged after an unclean shut
   await store.log.close()
   await abandoned.close()
 })
-
-async function temporary(t: TestContext): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'millrace-log-'))
-  t.after(() => rm(directory, { recursive: true }))
-  return directory
-}

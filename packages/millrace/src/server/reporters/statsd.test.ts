@@ -1,12 +1,10 @@
 import { deepStrictEqual, match, ok, rejects } from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { open } from '../../open.ts'
+import { directoryFor } from '../../testing/harness/directories.ts'
 import type { MetricsExport } from './reporter.ts'
 import { datagramsOf, statsdReporter } from './statsd.ts'
 
@@ -50,8 +48,7 @@ test('statsd: datagrams hold whole lines, and at most 1,400 bytes', () => {
 })
 
 test('statsd: an embedded store without ports reports when it closes, and a closed port is noticed', async (t) => {
-  const directory = await mkdtemp(join(tmpdir(), 'millrace-statsd-'))
-  t.after(() => rm(directory, { recursive: true }))
+  const directory = directoryFor(t)
   let received = ''
   const socket = createSocket('udp4', (datagram) => (received += `${datagram}\n`))
     .bind(0, '127.0.0.1')

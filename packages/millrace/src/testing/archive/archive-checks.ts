@@ -31,11 +31,16 @@ export function drawConditions({ random }: World): Partial<BucketConditions> {
  * must not depend on how long they take.
  */
 export function hurried(host: Host): Host {
-  const { clock, random } = host
-  const shorten = (ms: number): number => {
+  const { random } = host
+  return withWeakTimers(host, (ms) => {
     if (ms === 24 * HOUR) return 1 + random.integer(10_000)
     return ms > 0.9 * HOUR && ms <= HOUR + 1 ? random.integer(20) : ms
-  }
+  })
+}
+
+/** The same host, but `shorten` sets the delay of each weak timer. Those are the timers of background work. */
+export function withWeakTimers(host: Host, shorten: (ms: number) => number): Host {
+  const { clock } = host
   return {
     ...host,
     clock: {

@@ -8,10 +8,11 @@ import type { Disk, Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
 import type { ArchiveOptions } from '../../segment-store/archive/archive.ts'
 import { wrapDisk, wrapFile } from '../disks/wrapped-disk.ts'
+import { range } from '../harness/values.ts'
 import type { Planted } from '../product/crashing-server.ts'
 import { untilNothingHeld } from '../product/leak-check.ts'
 import type { SimNode, World } from '../sim/world.ts'
-import { copyDirectory, eventOf, HOUR, range, type Running, start, URL } from '../stores/archived-store.ts'
+import { copyDirectory, eventOf, HOUR, type Running, start, URL } from '../stores/archived-store.ts'
 import { alarmOf, CALM, checkEmpty, drawConditions, hurried, onObjects, until } from './archive-checks.ts'
 
 /** An owner looks for a newer roster every 10 s, and the answer may take as long. */

@@ -9,7 +9,7 @@ import type { Host } from '../../base/host.ts'
 import type { ObjectStore } from '../../base/object-store.ts'
 import { orAborted, sleep } from '../../base/waiting.ts'
 import type { Server, ServerEvent } from '../../server/server.ts'
-import { hurried, namedBy, onObjects } from '../archive/archive-checks.ts'
+import { hurried, namedBy, onObjects, withWeakTimers } from '../archive/archive-checks.ts'
 import type { Planted } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { BucketMonitor } from './bucket-monitor.ts'
@@ -197,19 +197,5 @@ export class CheckedCluster extends SimCluster {
 
 /** The collector runs every few seconds instead of every minute, so that it races with everything else. */
 function withShortMinutes(host: Host): Host {
-  const { clock, random } = host
-  return {
-    ...host,
-    clock: {
-      now: () => clock.now(),
-      monotonicMs: () => clock.monotonicMs(),
-      defer: (callback) => clock.defer(callback),
-      setTimer: (ms, callback, options) =>
-        clock.setTimer(
-          ms === 60_000 && options?.weak === true ? random.integer(4000) : ms,
-          callback,
-          options,
-        ),
-    },
-  }
+  return withWeakTimers(host, (ms) => (ms === 60_000 ? host.random.integer(4000) : ms))
 }

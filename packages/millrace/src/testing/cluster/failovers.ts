@@ -1,7 +1,6 @@
 /** Tries a feature on three nodes, through one that is not the controller's, while the controller's node fails or stops. */
 import { deepStrictEqual } from 'node:assert/strict'
 import { createStore, type Store } from '../../client/store.ts'
-import type { Stream } from '../../client/stream.ts'
 import { type Credentials, withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { callByName, type ControllerClient, serviceOf } from '../../protocol/controller/service.ts'
@@ -22,12 +21,6 @@ export interface ThreeNodes {
 
 /** The ways of `replaceController`. */
 export const FAILOVERS = ['kill', 'drain'] as const
-
-export async function valuesOf<T>(stream: Stream<T>): Promise<T[]> {
-  const values: T[] = []
-  for await (const { value } of stream.read({ from: 'head', until: 'tail' })) values.push(value)
-  return values
-}
 
 /** Fails if a node reports an unexpected error. `settingsOf` is called for each start of a node. */
 export async function withThreeNodes(

@@ -2,9 +2,10 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import type { Stream } from '../../client/stream.ts'
 import { until } from '../archive/archive-checks.ts'
+import { range } from '../harness/values.ts'
 import type { Planted } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
-import { KIB, range } from '../stores/archived-store.ts'
+import { KIB } from '../stores/archived-store.ts'
 import { type BucketRequest, CheckedCluster } from './checked-cluster.ts'
 
 const KEYS = 8

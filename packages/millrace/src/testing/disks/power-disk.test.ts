@@ -4,11 +4,12 @@ import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { test, type TestContext } from 'node:test'
+import { test } from 'node:test'
 import type { Disk } from '../../base/host.ts'
 import { nodeDisk } from '../../base/node/disk.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { diskSuite, text } from '../acceptance/disk-suite.ts'
+import { directoryFor } from '../harness/directories.ts'
 import { powerDisk } from './power-disk.ts'
 
 for (const seed of [1, 2, 3]) {
@@ -27,7 +28,7 @@ test('power disk: only fsynced bytes and names are guaranteed to be on the real 
   let names = 0
   let bytes = 0
   for (let seed = 0; seed < 20; seed++) {
-    const directory = await makeDirectory(t)
+    const directory = directoryFor(t)
     const disk = powerDisk(nodeDisk, { seed })
     const log = await disk.open(`${directory}/log`, 'create')
     await log.writeDurable([Buffer.alloc(4096, 'A')], 0)
@@ -55,7 +56,7 @@ test('power disk: only fsynced bytes and names are guaranteed to be on the real 
 })
 
 test('power disk: loses fsynced bytes with the planted bug', async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   const disk = powerDisk(nodeDisk, { seed: 1, syncDoesNothing: true })
   const log = await disk.open(`${directory}/log`, 'create')
   await disk.syncDirectory(directory)
@@ -68,7 +69,7 @@ test('power disk: loses fsynced bytes with the planted bug', async (t) => {
 })
 
 test('power disk: spills the oldest writes when too many bytes are unsynced', async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   const disk = powerDisk(nodeDisk, { seed: 5, unsyncedBytesMax: 10 })
   const log = await disk.open(`${directory}/log`, 'create')
   await disk.syncDirectory(directory)
@@ -79,7 +80,7 @@ test('power disk: spills the oldest writes when too many bytes are unsynced', as
 })
 
 test('power disk: files can swap names', async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   for (let seed = 0; seed < 10; seed++) {
     const disk = powerDisk(nodeDisk, { seed })
     for (const name of ['a', 'b']) {
@@ -102,7 +103,7 @@ test('power disk: files can swap names', async (t) => {
 })
 
 test('power disk: a killed process loses unsynced writes and keeps fsynced ones', async (t) => {
-  const directory = await makeDirectory(t)
+  const directory = directoryFor(t)
   const module = (name: string): string => JSON.stringify(new URL(name, import.meta.url).href)
   const program = `
     const { powerDisk } = await import(${module('power-disk.ts')})
@@ -137,10 +138,4 @@ async function realText(path: string, disk: Disk = nodeDisk): Promise<string> {
   const content = await text(file, 0, await file.size())
   await file.close()
   return content
-}
-
-async function makeDirectory(t: TestContext): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'millrace-power-'))
-  t.after(() => rm(directory, { recursive: true }))
-  return directory
 }

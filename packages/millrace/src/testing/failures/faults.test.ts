@@ -2,12 +2,13 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { isMillraceError } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'
-import type { Stream } from '../../client/stream.ts'
 import { type Server, startServer } from '../../server/server.ts'
+import { readAll } from '../harness/values.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
 import { sized } from '../size.ts'
+import { streamOf } from '../volumes/filling.ts'
 import { corruptText } from './corrupt-text.ts'
 
 const SMALL_FILES = { fileBytesFirst: 64 * 1024, fileBytesMax: 64 * 1024 }
@@ -21,16 +22,6 @@ async function openOn(
   const { host } = node
   const server = await startServer({ host, data: 'data', containers: 4, log })
   return { server, store: createStore({ host: server.host, controller: server.connectController() }) }
-}
-
-function streamOf(store: Store, name: string): Stream<string> {
-  return store.stream<string>(`shop/${name}`, { key: null })
-}
-
-async function readAll(stream: Stream<string>): Promise<string[]> {
-  const values: string[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
 }
 
 function inWorld(seeds: number, scenario: (world: World) => Promise<void>): () => Promise<void> {

@@ -1,8 +1,6 @@
 /** Test harness: runs the `millrace` command inside the test process or as a child process. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Readable, Writable } from 'node:stream'
@@ -11,6 +9,7 @@ import { nodeHost } from '../../base/node/host.ts'
 import { runCommand } from '../../cli/run-command.ts'
 import { Terminal } from '../../cli/terminal.ts'
 import { startServer } from '../../server/server.ts'
+import { inDirectory } from './directories.ts'
 
 export interface Outcome {
   readonly status: number
@@ -83,16 +82,6 @@ export function withServer(scenario: (run: Millrace, uri: string) => Promise<voi
         await server.close()
       }
     })
-}
-
-/** Runs an action with a new directory and removes it afterwards. */
-export async function inDirectory<T>(use: (directory: string) => Promise<T>): Promise<T> {
-  const directory = await mkdtemp(join(tmpdir(), 'millrace-'))
-  try {
-    return await use(directory)
-  } finally {
-    await rm(directory, { recursive: true, force: true })
-  }
 }
 
 export const COMMAND: string = join(import.meta.dirname, '../../../bin/millrace.js')

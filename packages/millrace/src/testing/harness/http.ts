@@ -4,6 +4,7 @@ import { mkdtemp, rename, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { openLogins } from '../../access/logins.ts'
 import type { ServerTls } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
@@ -131,4 +132,9 @@ export async function refusal(response: Response | Promise<Response>, status: nu
   const problem = JSON.parse(text) as Problem
   strictEqual(problem.status, status)
   return problem
+}
+
+/** Waits in real time until the condition holds. Rejects after a minute. */
+export async function until(holds: () => boolean): Promise<void> {
+  for (const signal = AbortSignal.timeout(60_000); !holds(); await sleep(5)) signal.throwIfAborted()
 }

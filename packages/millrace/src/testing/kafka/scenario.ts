@@ -11,11 +11,13 @@ import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { withWeakTimers } from '../archive/archive-checks.ts'
 import { CheckedCluster } from '../cluster/checked-cluster.ts'
 import { FailingCluster, FAULTS } from '../cluster/failing-cluster.ts'
+import { range } from '../harness/values.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
-import { KIB, range } from '../stores/archived-store.ts'
+import { KIB } from '../stores/archived-store.ts'
 import { cutUp } from '../streams/elastic.ts'
 import { FAULTS as SERVER_FAULTS } from '../streams/faults.ts'
 import { succeeded } from './client.ts'
@@ -131,21 +133,7 @@ function cluster(world: World): Deployment {
 
 /** The cleaner runs about every second instead of every 15, so that it races with everything else. */
 function withEagerCleaner(host: Host): Host {
-  const { clock, random } = host
-  return {
-    ...host,
-    clock: {
-      now: () => clock.now(),
-      monotonicMs: () => clock.monotonicMs(),
-      defer: (callback) => clock.defer(callback),
-      setTimer: (ms, callback, options) =>
-        clock.setTimer(
-          ms === 15_000 && options?.weak === true ? random.integer(2000) : ms,
-          callback,
-          options,
-        ),
-    },
-  }
+  return withWeakTimers(host, (ms) => (ms === 15_000 ? host.random.integer(2000) : ms))
 }
 
 class Scenario {

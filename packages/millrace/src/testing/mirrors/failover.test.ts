@@ -1,9 +1,10 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith } from '../harness/client.ts'
+import { collect } from '../harness/values.ts'
 import { simulate } from '../sim/simulate.ts'
 import { sized, slowTest } from '../size.ts'
-import { collect, mirrors } from './mirrors.ts'
+import { mirrors } from './mirrors.ts'
 import { type SimSite, SimSites } from './sim-sites.ts'
 
 const NAME = 'shop/orders'

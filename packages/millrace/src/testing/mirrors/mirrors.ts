@@ -5,6 +5,7 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Stream } from '../../client/stream.ts'
+import { collect } from '../harness/values.ts'
 import type { World } from '../sim/world.ts'
 import { type SimSite, SimSites, type SitesOptions } from './sim-sites.ts'
 
@@ -122,10 +123,4 @@ async function succeeds(action: () => Promise<unknown>): Promise<boolean> {
     if (!isMillraceError(error) || error.code === 'internal') throw error
     return false
   }
-}
-
-export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
-  const all: T[] = []
-  for await (const item of items) all.push(item)
-  return all
 }

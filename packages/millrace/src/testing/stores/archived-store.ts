@@ -6,6 +6,7 @@ import type { ArchiveOptions } from '../../segment-store/archive/archive.ts'
 import type { DiskDirectory } from '../../segment-store/log/files/files.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { type Server, type ServerEvent, startServer } from '../../server/server.ts'
+import { range } from '../harness/values.ts'
 import type { SimBucket } from '../sim/sim-objects.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
@@ -17,8 +18,6 @@ export const HOUR = 3_600_000
 export const LOG_BYTES_MAX: number = 2048 * KIB
 /** An event takes 10,000 bytes in its segment. */
 export const eventOf = (n: number): string => String(n).padEnd(9990, '.')
-export const range = (from: number, to: number): number[] =>
-  Array.from({ length: to - from }, (_, n) => from + n)
 export const chunksIn = ({ objects }: SimBucket): string[] =>
   [...objects.keys()].filter((name) => name.startsWith('streams/')).toSorted()
 

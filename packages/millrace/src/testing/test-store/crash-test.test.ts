@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import type { StreamCut } from '../../client/read/cuts.ts'
 import type { Stream } from '../../client/stream.ts'
+import { readAll } from '../harness/values.ts'
 import { slowTest } from '../size.ts'
 import { crashTest } from './crash-test.ts'
 import { CrashRun, HANG_LIMITS, type HangLimits, type Application } from './run.ts'
@@ -23,8 +24,7 @@ async function order(store: TestStore): Promise<void> {
 }
 
 async function numbersIn(stream: Stream<number>): Promise<number[]> {
-  const numbers: number[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) numbers.push(value)
+  const numbers = await readAll(stream)
   return ascending(numbers)
 }
 

@@ -7,8 +7,9 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
+import { readAll } from '../harness/values.ts'
 import type { World } from '../sim/world.ts'
-import { fill, fillCompletely, tryWrite, MB, openOn, readAll, streamOf } from './filling.ts'
+import { fill, fillCompletely, tryWrite, MB, openOn, streamOf } from './filling.ts'
 
 const STREAMS = 6
 

@@ -10,12 +10,6 @@ export const MB: number = 1024 * 1024
 /** A sixteenth of the usual sizes. */
 export const LOG: ServerOptions['log'] = { fileBytesFirst: MB / 4, fileBytesMax: 4 * MB, sparseFrom: 0 }
 
-export async function readAll(stream: Stream<string>): Promise<string[]> {
-  const values: string[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
-}
-
 export async function openOn(
   node: SimNode,
   host: Host = node.host,

@@ -8,6 +8,7 @@ import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { type Server, startServer } from '../../server/server.ts'
+import { readAll } from '../harness/values.ts'
 import { embeddedStore } from '../stores/embedded-store.ts'
 import { groupConfig, streamConfig, streamInfo } from '../harness/controller.ts'
 import { WireClient } from '../harness/wire-client.ts'
@@ -22,7 +23,6 @@ import {
   LOG,
   MB,
   openOn,
-  readAll,
   streamOf,
   untilRefused,
 } from './filling.ts'

@@ -8,7 +8,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { connect } from '../../../client/connect.ts'
-import { inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 import { slowTest } from '../../../testing/size.ts'
 
 test('cert: creates a CA and a certificate, and overwrites nothing', () =>

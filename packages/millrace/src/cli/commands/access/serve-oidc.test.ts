@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../../client/connect.ts'
 import { failsWith } from '../../../testing/harness/client.ts'
-import { inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 import { Issuer, webToken } from '../../../testing/harness/issuer.ts'
 
 test('serve: an OIDC token has the permissions granted to its groups', () =>

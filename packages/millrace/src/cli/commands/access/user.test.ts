@@ -9,11 +9,11 @@ import { openLogins } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import {
   CommandProcess,
-  inDirectory,
   millrace,
   type Outcome,
   type CommandOptions,
 } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 import { basic, pravegaHash } from '../../../testing/harness/users.ts'
 
 type Run = (args: string, commandOptions?: CommandOptions) => Promise<Outcome>

@@ -3,7 +3,8 @@ import { mkdir, rename, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
 import { open } from '../../../index.ts'
 import type { ClusterStatus } from '../../../protocol/cluster-status.ts'
-import { inDirectory, millrace, serveProcess, withServer } from '../../../testing/harness/command-line.ts'
+import { millrace, serveProcess, withServer } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 import { basic, userLine } from '../../../testing/harness/users.ts'
 
 async function fails(args: readonly string[], status: number, message: RegExp): Promise<void> {

@@ -2,7 +2,8 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
 import type { Latency } from '../../../server/archive-check.ts'
-import { inDirectory, millrace } from '../../../testing/harness/command-line.ts'
+import { millrace } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 
 test('archive test: prints the checks and the latencies, and leaves nothing behind', () =>
   inDirectory(async (directory) => {

@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { open } from '../../../open.ts'
-import { inDirectory, millrace } from '../../../testing/harness/command-line.ts'
+import { millrace } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 

@@ -5,11 +5,11 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import {
   CommandProcess,
-  inDirectory,
   millrace,
   type Outcome,
   serveProcess,
 } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 import { userLine } from '../../../testing/harness/users.ts'
 import { slowTest } from '../../../testing/size.ts'
 

@@ -7,7 +7,8 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { connect } from '../../../index.ts'
 import { open } from '../../../open.ts'
-import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { CommandProcess, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
 import { slowTest } from '../../../testing/size.ts'
 
 test('serve: --json prints addresses and startup time on one line, and SIGTERM exits with 0', () =>

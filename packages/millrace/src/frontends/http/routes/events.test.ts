@@ -3,9 +3,9 @@ import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs } from '../../../client/codecs.ts'
-import { type Call, refusal, type ServedHttp, serveHttp } from '../../../testing/harness/http.ts'
+import { type Call, refusal, type ServedHttp, serveHttp, until } from '../../../testing/harness/http.ts'
+import { range } from '../../../testing/harness/values.ts'
 
 const PATH = '/api/streams/shop/orders/events'
 
@@ -22,7 +22,6 @@ const post = (type: string, body: string | Uint8Array<ArrayBuffer>, headers = {}
 })
 const batch = (values: readonly unknown[], headers = {}): Call =>
   post('application/x-ndjson', values.map((value) => `${JSON.stringify(value)}\n`).join(''), headers)
-const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
 const sorted = (lines: readonly Line[]): unknown[] =>
   lines.map(({ value }) => value as number).toSorted((a, b) => a - b)
 
@@ -34,10 +33,6 @@ async function read({ call }: ServedHttp, query = '', init?: Call): Promise<Line
     .split('\n')
     .slice(0, -1)
     .map((line) => JSON.parse(line) as Line)
-}
-
-async function until(holds: () => boolean): Promise<void> {
-  for (const signal = AbortSignal.timeout(60_000); !holds(); await sleep(5)) signal.throwIfAborted()
 }
 
 /** Follows the stream. `messages` has the type and the data of each message. */

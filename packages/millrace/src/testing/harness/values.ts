@@ -1,0 +1,25 @@
+/** Makes lists of numbers, and collects what readers return. */
+import type { Stream } from '../../client/stream.ts'
+
+/** The integers from `from` up to, but without, `to`. */
+export function range(from: number, to: number): number[] {
+  return Array.from({ length: to - from }, (_, n) => from + n)
+}
+
+export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const all: T[] = []
+  for await (const item of items) all.push(item)
+  return all
+}
+
+/** The values of a reader's events, up to its end. */
+export async function valuesOf<T>(events: AsyncIterable<{ readonly value: T }>): Promise<T[]> {
+  const values: T[] = []
+  for await (const { value } of events) values.push(value)
+  return values
+}
+
+/** The values that a stream has now. */
+export function readAll<T>(stream: Pick<Stream<T>, 'read'>): Promise<T[]> {
+  return valuesOf(stream.read({ until: 'tail' }))
+}
