@@ -365,6 +365,19 @@ test('mirror: does not look healthy while its source is unreachable', () =>
     await caughtUp()
   }))
 
+test('mirror: keeps its lag through a restart, and a forced promotion names the period', () =>
+  withPair(1, async ({ sites, eu, us, create, status, caughtUp }) => {
+    await create()
+    await caughtUp()
+    await sites.world.sleep(70_000)
+    eu.kill()
+    await us.crash(600_000)
+    await sites.until(status)
+    const { lagMs } = (await status())!
+    const [promotion] = await us.store.mirror('shop/orders').promote({ force: true })
+    for (const ms of [lagMs, promotion!.missingMs]) ok(ms! >= 600_000 && ms! < 660_000, `${ms} ms`)
+  }))
+
 for (const how of ['deleted', 'created again'])
   test(`mirror: stops and keeps its events if the source is ${how}`, () =>
     withPair(1, async ({ sites, us, source, copy, create, caughtUp, stopped }) => {

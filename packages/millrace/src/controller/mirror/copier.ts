@@ -65,6 +65,8 @@ const PROBE_MS = 2000
 const SILENT_MS = 5000
 /** Between rounds that bring nothing, for a source that does not wait for news. */
 const IDLE_MS = 200
+/** How often `caughtUpAtMs` is saved. After a restart, the lag is too high by at most this. */
+const SAVE_MS = 60_000
 
 export class Copier {
   readonly replica: Replica
@@ -89,7 +91,8 @@ export class Copier {
     this.#with = parts
     this.#record = record
     this.replica = new Replica(parts, open, stream)
-    this.#caughtUpMs = this.#nowMs
+    const nowMs = parts.host.clock.now()
+    this.#caughtUpMs = this.#nowMs - Math.max(0, nowMs - (record.mirror.caughtUpAtMs ?? nowMs))
   }
 
   get site(): string {
@@ -279,9 +282,16 @@ export class Copier {
     if (!round.isPartial) await this.#complete(round)
     for (const hook of hooks) await hook.afterRound?.({ ...context, record: this.#record }, round)
     this.#last = round
-    if (!round.isPartial) this.#caughtUpMs = takenMs
+    if (!round.isPartial) await this.#noteCaughtUp(takenMs)
     this.#isIdle = !round.isPartial && this.#lagBytes === 0
     return round
+  }
+
+  async #noteCaughtUp(takenMs: number): Promise<void> {
+    this.#caughtUpMs = takenMs
+    const caughtUpAtMs = Math.floor(this.#with.host.clock.now() - (this.#nowMs - takenMs))
+    if (Math.abs(caughtUpAtMs - (this.#record.mirror.caughtUpAtMs ?? -Infinity)) >= SAVE_MS)
+      await this.replica.update({ caughtUpAtMs })
   }
 
   /** Takes over what the source has decided besides epochs, now that all its events have arrived. */

@@ -349,7 +349,9 @@ export class Failover implements CopierHooks {
     void this.fence(replica.open, stream)
     // The promotion is decided, and a partition that fails to open here opens with its first request.
     await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
-    const missingMs = lastContactAgoMs === undefined ? undefined : Math.max(lagMs ?? 0, lastContactAgoMs)
+    // A mirror that has never caught up may lack events of any age.
+    const isKnown = record.mirror.caughtUpAtMs !== undefined
+    const missingMs = isKnown ? Math.max(lagMs ?? 0, lastContactAgoMs ?? 0) : undefined
     return { term, source: 'unchanged', missingBytes, missingMs }
   }
 

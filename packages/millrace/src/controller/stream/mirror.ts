@@ -15,6 +15,8 @@ export interface MirrorRecord {
   readonly isComplete: boolean
   /** The source has truncated events that had not arrived. The next full round truncates the mirror likewise. */
   readonly hasGap?: boolean | undefined
+  /** At this time, the mirror had everything that the source had. It is saved once a minute, for the next controller. */
+  readonly caughtUpAtMs?: number | undefined
   /** Set when copying has ended for good. */
   readonly stop?: MirrorStop | undefined
   /** The id of the store that this stream has stepped down for, until that has taken over. */
