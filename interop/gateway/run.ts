@@ -51,7 +51,8 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       output(tool, [nfsUrl(scene.nfsPort, path)], env)
     const list = async (path: string): Promise<string[]> =>
       (String(await nfs('nfs-ls', path)).match(/\S+$/gm) ?? []).toSorted()
-    deepStrictEqual(await list('/shop'), ['live', 'orders'])
+    deepStrictEqual(await list('/shop'), ['current', 'live', 'orders'])
+    deepStrictEqual(await list('/shop/current'), await list('/shop/orders'))
     await rejects(nfs('nfs-ls', '/shop/secret'), /ACCES/)
     await rejects(output('nfs-cp', [import.meta.filename, nfsUrl(scene.nfsPort, '/shop/new')], env), /ROFS/)
     for (const [path, expected] of [
@@ -74,6 +75,7 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     const script = `say() { echo "{\\"event\\":\\"$1\\",\\"text\\":\\"$2\\"}"; }
 say listed "$(ls -lR shop | grep -c '^-r--r--r--.*events$')"
 say events "$(cat shop/orders/* | md5sum)"
+say linked "$(readlink shop/current) $(cat shop/current/* | md5sum)"
 say touched "$(touch shop/orders/new 2>&1)"
 exec 3< $(ls _jsonl/shop/orders/* | head -n 1)
 say opened
@@ -88,6 +90,7 @@ say followed "$(echo $(cat /followed))"`
     const said = async (name: string): Promise<string> => String((await linux.event(name, WAIT_MS))['text'])
     ok(Number(await said('listed')) > 4)
     strictEqual(await said('events'), `${checksum(scene.events)}  -`)
+    strictEqual(await said('linked'), `orders ${checksum(scene.events)}  -`)
     match(await said('touched'), /Read-only file system/)
     await said('opened')
     await scene.restart()
@@ -114,7 +117,7 @@ say followed "$(echo $(cat /followed))"`
     const fs = (...args: string[]): Promise<Buffer> =>
       output('java', [...jvm, 'org.apache.hadoop.fs.FsShell', ...args])
     match(String(await fs('-ls', '-R', `${root}/shop`)), /^-r--r--r-- .*\/shop\/secret\/[\d-]+\.events$/m)
-    strictEqual(checksum(await fs('-cat', `${root}/shop/orders/*`)), checksum(events))
+    strictEqual(checksum(await fs('-cat', `${root}/shop/current/*`)), checksum(events))
     await rejects(fs('-mkdir', `${root}/shop/new`), /read-only/)
     await rejects(
       fs('-D', 'dfs.webhdfs.oauth2.enabled=false', '-ls', `${root}/shop/orders`),
@@ -163,6 +166,7 @@ await withDirectory(async (directory) => {
   const texts = Array.from({ length: EVENTS }, (_, id) => JSON.stringify({ note: 'x'.repeat(id % 1500), id }))
   await orders.writeAll(texts.slice(0, EVENTS / 2))
   await orders.scale(2)
+  await store.alias('shop/current').point('shop/orders')
   await orders.writeAll(texts.slice(EVENTS / 2))
   const [events, lines]: [Buffer[], string[]] = [[], []]
   const segments = await orders.segments()

@@ -83,7 +83,7 @@ function nfsProgram({ tree, onProblem }: NfsOptions): Program {
       return { fields: [present(entry), args.uint() & granted] }
     }),
     // READLINK
-    5: on(() => Status.invalid),
+    5: on((entry) => (entry.link === undefined ? Status.invalid : { fields: [present(entry), entry.link] })),
     6: on((file, args) => read(tree, file, args)),
     // READDIR and READDIRPLUS
     16: on((directory, args) => list(tree, directory, args, false)),
@@ -110,7 +110,7 @@ function mountProgram({ tree, onProblem }: NfsOptions): Program {
   const mount: Procedure = async (args) => {
     const names = args.opaque().toString().split('/')
     try {
-      const { path, content } = await tree.stat(names.filter((name) => name !== ''))
+      const { path, content } = await tree.follow(names.filter((name) => name !== ''))
       if (content !== undefined) return { fields: Status.notDirectory }
       return { fields: [Status.ok, handleOf(path), 2, AUTH_SYS, AUTH_NONE] }
     } catch (error) {
@@ -139,7 +139,7 @@ function statusOf(error: unknown, onProblem: NfsOptions['onProblem']): number {
 }
 
 async function lookUp(tree: Tree, directory: Entry, name: string): Promise<Result | number> {
-  if (directory.content !== undefined) return Status.notDirectory
+  if (!isDirectory(directory)) return Status.notDirectory
   try {
     const entry = name === '.' ? directory : await tree.stat([...directory.path, name])
     return { fields: [handleOf(entry.path), present(entry), present(directory)] }
@@ -164,7 +164,7 @@ async function list(
   args: XdrReader,
   isPlus: boolean,
 ): Promise<Result | number> {
-  if (directory.content !== undefined) return Status.notDirectory
+  if (!isDirectory(directory)) return Status.notDirectory
   let after = args.hyper()
   // The cookie verifier, and READDIRPLUS's separate limit for names.
   args.hyper()
@@ -192,14 +192,18 @@ async function list(
   return after === 0n ? { fields: [head, entries, false, true] } : Status.badCookie
 }
 
+function isDirectory({ content, link }: Entry): boolean {
+  return content === undefined && link === undefined
+}
+
 /** `post_op_attr`. */
 function present(entry: Entry): Xdr {
   return [true, attributesOf(entry)]
 }
 
 /** `fattr3`. One link tells `find` that the number of subdirectories is unknown. */
-function attributesOf({ path, bytes, modifiedMs, content }: Entry): Xdr {
-  const [type, mode] = content === undefined ? [2, 0o555] : [1, 0o444]
+function attributesOf({ path, bytes, modifiedMs, content, link }: Entry): Xdr {
+  const [type, mode] = link !== undefined ? [5, 0o777] : content === undefined ? [2, 0o555] : [1, 0o444]
   const [links, owner, device, fileSystem] = [1, [0, 0], [0, 0], 1n]
   const [size, time] = [BigInt(bytes), timeOf(modifiedMs)]
   return [type, mode, links, owner, size, size, device, fileSystem, fileIdOf(path), time, time, time]

@@ -9,6 +9,7 @@ import { contextOf, type Store } from '../client/store.ts'
 import { openPool, type StoreContext } from '../client/store-context.ts'
 import { isSegmentError, knownState, unlessMissing, type Wait } from '../client/wire/segment-calls.ts'
 import type { StorePool } from '../client/wire/store-pool.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import { type StreamName, scopedName } from '../protocol/names.ts'
 import { asFileError, FileError } from './errors.ts'
 
@@ -53,6 +54,19 @@ export class Source {
     })
   }
 
+  /** The target of each alias of a scope. Pravega has none. */
+  aliases(scope: string): Promise<ReadonlyMap<string, string>> {
+    return this.#recent(`aliases of ${scope}`, async (wait) => {
+      try {
+        const { aliases } = await this.#context.controller.listAliases({ scope }, wait)
+        return new Map(aliases.map(({ name, target }) => [name, target]))
+      } catch (error) {
+        if (error instanceof ControllerError && error.code === 'unimplemented') return new Map()
+        throw error
+      }
+    })
+  }
+
   /** The ids of a stream's retained segments in ascending order, each with the offset of the stream's head in it. */
   segments(name: StreamName): Promise<ReadonlyMap<bigint, number>> {
     return this.#recent(scopedName(name.scope, name.stream), (wait) => {
@@ -60,10 +74,7 @@ export class Source {
       return metadata.ofOneHistory(async () => {
         const head = (await metadata.heads(wait)).get(metadata.stream)
         if (head === undefined)
-          throw new FileError(
-            'not-found',
-            `${metadata.stream} is an alias or a set. Use the name of a stream`,
-          )
+          throw new FileError('not-found', `${metadata.stream} is a set. Use the name of a stream`)
         const ids = [...(await metadata.between(head, new Map(), wait))]
         return new Map(ids.toSorted((a, b) => (a < b ? -1 : 1)).map((id) => [id, head.get(id) ?? 0]))
       }, wait)

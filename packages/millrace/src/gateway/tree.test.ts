@@ -135,3 +135,23 @@ test('gateway: a stopped server makes reads fail for a retry, and corruption is 
     await server.close()
   })
 })
+
+test(
+  'gateway: an alias is a link to its target, also after a switch',
+  withOrders(async ({ world, store, orders }) => {
+    const tree = new Tree(store, new Caches())
+    await orders.write('old')
+    await store.alias('shop/current').point('shop/orders')
+    deepStrictEqual(
+      (await filesIn(tree, ['shop'])).map(({ link }) => link),
+      [undefined, 'orders'],
+    )
+    const name = (await filesIn(tree, LINES))[0]!.path.at(-1)!
+    strictEqual(await textOf(tree, await tree.follow(['_jsonl', 'shop', 'current', name])), linesOf(['old']))
+
+    await store.stream('shop/next', { key: null }).create()
+    await store.alias('shop/current').switch('shop/next')
+    await world.sleep(FRESH_MS)
+    deepStrictEqual((await tree.follow(['shop', 'current'])).path, ['shop', 'next'])
+  }),
+)

@@ -1,6 +1,6 @@
 /**
  * The read-only tree that both protocols serve: `/SCOPE/STREAM/EPOCH-NUMBER-OFFSET.events`, and the same below `/_jsonl`
- * as `.jsonl`.
+ * as `.jsonl`. An alias is a symbolic link to its target's directory.
  *
  * A file holds the events that start between two multiples of the file size in one segment. So its name and its bytes
  * depend only on the segment: they are the same after a restart, at every gateway and at every site.
@@ -32,8 +32,10 @@ export interface Entry {
   readonly path: Path
   readonly bytes: number
   readonly modifiedMs: number
-  /** Undefined for a directory. */
+  /** Only a file has it. */
   readonly content?: Content
+  /** Only a symbolic link has it: the name of a directory beside the link. */
+  readonly link?: string
 }
 
 /** What the trees of all callers share, so that memory does not grow with their number. */
@@ -71,13 +73,23 @@ export class Tree {
     return entry
   }
 
-  /** Yields the entries of a directory, sorted by name. */
+  /** Like `stat`, but follows a link in the path. */
+  async follow(path: Path): Promise<Entry> {
+    const at = path[0] === JSONL ? 2 : 1
+    const { link } = await this.stat(path.slice(0, at + 1))
+    return this.stat(link === undefined ? path : path.with(at, link))
+  }
+
+  /** Yields the entries of a directory, sorted by name. Links come last. */
   async *list({ path }: Entry): AsyncGenerator<Entry> {
     const [scope, stream] = namesOf(path)
     if (scope === undefined || stream === undefined) {
       const names = (await this.#source.names(scope)).filter(isShown)
       for (const name of path.length === 0 ? [...names, JSONL].toSorted() : names)
         yield this.#directory([...path, name])
+      if (scope !== undefined)
+        for (const [alias, target] of await this.#source.aliases(scope))
+          if (isShown(alias)) yield this.#link([...path, alias], target)
       return
     }
     for (const id of (await this.#source.segments({ scope, stream })).keys()) {
@@ -103,7 +115,7 @@ export class Tree {
     if (stream === undefined)
       return (await this.#source.names()).includes(scope) ? this.#directory(path) : undefined
     if (!isShown(stream)) return undefined
-    if (name === undefined) return this.#source.segments({ scope, stream }).then(() => this.#directory(path))
+    if (name === undefined) return this.#streamOrAlias(path, { scope, stream })
     const place = parseFileName(path)
     const segment = place && (await this.#segment(path.slice(0, -1), { scope, stream }, place.id))
     if (place === undefined || segment === undefined) return undefined
@@ -113,7 +125,23 @@ export class Tree {
     return isStart ? this.#file(segment, from) : undefined
   }
 
-  /** A directory always looks modified, because NFS clients list it again only then. */
+  async #streamOrAlias(path: Path, name: StreamName): Promise<Entry> {
+    try {
+      await this.#source.segments(name)
+      return this.#directory(path)
+    } catch (error) {
+      if (error instanceof FileError && error.code === 'unavailable') throw error
+      const target = (await this.#source.aliases(name.scope)).get(name.stream)
+      if (target === undefined) throw error
+      return this.#link(path, target)
+    }
+  }
+
+  #link(path: Path, link: string): Entry {
+    return { ...this.#directory(path), bytes: link.length, link }
+  }
+
+  /** A directory or a link always looks modified, because NFS clients read it again only then. */
   #directory(path: Path): Entry {
     return { path, bytes: 0, modifiedMs: Math.floor(this.#source.nowMs() / 1000) * 1000 }
   }

@@ -164,7 +164,7 @@ async function handle(
   const tree = await options.treeOf(token)
   // No valid name needs percent-encoding, so none is decoded.
   const names = url.pathname.slice(PREFIX.length).split('/')
-  const entry = await tree.stat(names.filter((each) => each !== ''))
+  const entry = await tree.follow(names.filter((each) => each !== ''))
   const json = await operation({ tree, entry, url, response })
   if (json !== undefined) sendJson(response, 200, json)
 }
@@ -209,13 +209,13 @@ async function logIn(
   sendJson(response, 200, { access_token: token, token_type: 'Bearer', expires_in: 3600 })
 }
 
-/** A file lists itself. */
+/** A file lists itself. Links are omitted, because Hadoop has them disabled. */
 async function list({ tree, entry }: Call, after: string, count: number): Promise<object[]> {
   if (entry.content !== undefined) return [statusOf(entry, '')]
   const statuses: object[] = []
   for await (const each of tree.list(entry)) {
     const name = each.path.at(-1)!
-    if (name > after && statuses.push(statusOf(each, name)) === count) break
+    if (each.link === undefined && name > after && statuses.push(statusOf(each, name)) === count) break
   }
   return statuses
 }
