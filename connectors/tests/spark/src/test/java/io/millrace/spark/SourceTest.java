@@ -219,6 +219,9 @@ class SourceTest extends SparkTestBase {
     assertFails(() -> run(collect("stream", "test/missing")), "test/missing", "'stream'");
     assertFails(() -> values(read(stream, "start", "yesterday")), name, "'start'");
     assertFails(() -> values(read(stream, "order", "key")), name, "'order'");
+    assertFails(() -> read(stream, "strat", "latest"), name, "'strat'", "'start'");
+    assertFails(() -> read(stream, "onDataLoss", "skip"), name, "'on-data-loss'");
+    read(stream, "owner", "ada", "queryName", "report");
     assertFails(() -> run(collect("end", "latest")), name, "'end'");
     assertFails(() -> run(collect("maxBytesPerTrigger", "0")), name, "'maxBytesPerTrigger'");
     assertFails(() -> run(collect("maxOffsetsPerTrigger", "10")), name, "'maxBytesPerTrigger'");
