@@ -10,6 +10,7 @@ import type { Host } from '../base/host.ts'
 import { Backoff, orAborted, pause, within } from '../base/waiting.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerSite, ControllerStats } from '../controller/controller.ts'
+import type { NameOverview } from '../controller/names/overview.ts'
 import {
   type CallContext,
   callByName,
@@ -135,6 +136,10 @@ export class ClusterController {
 
   mirrors(): readonly MirrorStatus[] {
     return this.#active?.controller.mirrors() ?? []
+  }
+
+  async *names(): AsyncGenerator<NameOverview> {
+    yield* this.#active?.controller.names() ?? []
   }
 
   async createTransactionSegment(segment: string): Promise<void> {

@@ -40,6 +40,7 @@ import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
 import type { SiteOptions } from './mirror/parts.ts'
 import { Aliases } from './names/aliases.ts'
 import { Names, NAMES_CODEC } from './names/names.ts'
+import { everyName, type NameOverview } from './names/overview.ts'
 import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
 import { aliasKind, chainOf } from './names/through-alias.ts'
 import { StaleTables } from './records/stale-tables.ts'
@@ -178,6 +179,8 @@ export interface Controller {
   tenants(): readonly ScopeUsage[]
   /** The state of every mirror, from memory. */
   mirrors(): readonly MirrorStatus[]
+  /** The aliases and sets of all scopes. */
+  names(): AsyncIterable<NameOverview>
   /**
    * Resumes the work of the previous controller, which the first call would otherwise trigger. Retries until the store
    * is reachable. Resolves when the work has started or the controller is closed. Never rejects.
@@ -392,6 +395,7 @@ export function createController(options: ControllerOptions): Controller {
     }),
     tenants: () => tenants.all(),
     mirrors: () => mirrors.loaded?.statuses() ?? [],
+    names: () => everyName({ scopes, streams, names: resolver.names }),
     start,
     catchUp,
     topics: (async (name, request) => {

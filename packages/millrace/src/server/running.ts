@@ -3,6 +3,7 @@ import type { AdmissionControl } from '../admission/control.ts'
 import type { Address, Host } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ControllerStats } from '../controller/controller.ts'
+import type { NameOverview } from '../controller/names/overview.ts'
 import type { GroupReplicas } from '../controller/group/replicas.ts'
 import type { Broker } from '../kafka/broker.ts'
 import type { ControllerClient, ControllerService } from '../protocol/controller/service.ts'
@@ -45,6 +46,8 @@ export interface Server extends Measures {
   tenants(): readonly ScopeUsage[]
   /** The state of every mirror. In a cluster, only the controller's node has any. */
   mirrors(): readonly MirrorStatus[]
+  /** The aliases and sets of all scopes. In a cluster, only the controller's node has any. */
+  names(): AsyncIterable<NameOverview>
   /** Creates a client that reaches the controller inside the process. */
   connectController(): ControllerClient
   /** The controller itself, for queries. Do not modify its replies: they are not copied. */

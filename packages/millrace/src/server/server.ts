@@ -456,6 +456,7 @@ async function start(options: ServerOptions): Promise<Server> {
         stats: () => control.stats(),
         tenants: () => control.tenants(),
         mirrors: () => control.mirrors(),
+        names: () => control.names(),
         service: own?.controller.service ?? forLocal,
       },
       groupReplicas,
@@ -577,7 +578,7 @@ function serverOf(parts: {
   admission: AdmissionControl
   node: ClusterNode | undefined
   segmentServer: SegmentServer
-  controller: Pick<Controller, 'stats' | 'tenants' | 'mirrors'> & { service: ControllerService }
+  controller: Pick<Controller, 'stats' | 'tenants' | 'mirrors' | 'names'> & { service: ControllerService }
   groupReplicas: GroupReplicas
   measures: Measures
   requiresLogin: () => boolean
@@ -615,6 +616,7 @@ function serverOf(parts: {
     stats: () => ({ ...segmentServer.stats(), ...controller.stats() }),
     tenants: () => controller.tenants(),
     mirrors: () => controller.mirrors(),
+    names: () => controller.names(),
     connectController: () => connectLocalController(host, CONTROLLER_ADDRESS),
     controller: controller.service,
     groupReplicas: parts.groupReplicas,

@@ -608,6 +608,22 @@ test(
   }),
 )
 
+test(
+  'metrics: name the target of an alias and the members of a set',
+  scene(async ({ store, read }) => {
+    for (const name of ['eu-a', 'eu-b', 'us']) await store.stream(`shop/${name}`, { key: null }).create()
+    await store.set('shop/europe').create({ prefix: 'eu-' })
+    await store.alias('shop/orders').point('shop/us')
+    await store.stream('shop/next', { key: null }).create()
+    await store.alias('shop/orders').switch('shop/next')
+    deepStrictEqual(await read('alias_'), { 'alias_target{scope="shop",alias="orders",stream="next"}': 1 })
+    deepStrictEqual(await read('set_'), {
+      'set_member{scope="shop",set="europe",stream="eu-a"}': 1,
+      'set_member{scope="shop",set="europe",stream="eu-b"}': 1,
+    })
+  }),
+)
+
 test('metrics: counts cache evictions, and misses when a reader is behind the cache', async () => {
   await simulate(1, async (world) => {
     const { store, server } = await embed(

@@ -3,6 +3,8 @@ import { X509Certificate } from 'node:crypto'
 import type { AdmissionControl } from '../../admission/control.ts'
 import type { KafkaFigures } from '../../kafka/figures.ts'
 import { visitInSlices } from '../../base/slices.ts'
+import { nextLoopIteration, orAborted } from '../../base/waiting.ts'
+import type { NameOverview } from '../../controller/names/overview.ts'
 import type { MirrorStatus } from '../../protocol/mirrors.ts'
 import { parentSegmentName, parseScopedName, userStreamOf } from '../../protocol/names.ts'
 import { showUuid } from '../../protocol/uuid.ts'
@@ -20,6 +22,8 @@ import type { Volume, VolumeWatch } from './volume-watch.ts'
 
 /** The protocol has no message for closing a writer, and its connection may be shared. So an idle writer counts as closed. */
 const WRITER_IDLE_MS = 60_000
+/** The longest that a collection spends on aliases and sets. */
+const NAMES_MS = 1000
 
 export interface Sources {
   readonly server: Server
@@ -35,6 +39,7 @@ export interface Sources {
   readonly readers: readonly Labeled<ReaderFigures>[]
   readonly writers: readonly Labeled<Readonly<WriterCounts>>[]
   readonly mirrors: readonly Labeled<MirrorStatus>[]
+  readonly names: readonly NameOverview[]
   readonly routes: readonly RouteCounts[]
   /** Undefined until the broker is loaded. */
   readonly kafka: KafkaFigures | undefined
@@ -76,6 +81,7 @@ export async function sourcesOf(parts: {
     readers,
     writers,
     mirrors: server.mirrors().map((mirror) => [[mirror.site, ...mirror.name.split('/')], mirror]),
+    names: await namesOf(server),
     routes: parts.requests.all(),
     kafka: await kafkaFiguresOf(server),
   }
@@ -129,6 +135,24 @@ function streamsOf({ store }: Server, survey: Survey, inFlight: InFlight): Label
   if (hasOthers || Object.values(traffic.others).some((count) => count > 0))
     all.push([OTHER, figures(others, traffic.others)])
   return all
+}
+
+/** Omits what it cannot read in time, so that a stalled or corrupt store does not hide the other metrics. */
+async function namesOf(server: Server): Promise<readonly NameOverview[]> {
+  const { clock } = server.host
+  const late = new AbortController()
+  const timer = clock.setTimer(NAMES_MS, () => late.abort(), { weak: true })
+  const found: NameOverview[] = []
+  const read = async (): Promise<void> => {
+    for await (const name of server.names()) {
+      if (late.signal.aborted) return
+      found.push(name)
+      await nextLoopIteration(clock)
+    }
+  }
+  await orAborted(read(), late.signal).catch(() => undefined)
+  timer.cancel()
+  return found
 }
 
 async function kafkaFiguresOf(server: Server): Promise<KafkaFigures | undefined> {

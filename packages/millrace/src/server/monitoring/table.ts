@@ -94,6 +94,15 @@ const RECEIVER = per(['receiver'], (s) =>
   s.server.exportCounts().map((counts) => [[counts.receiver], counts]),
 )
 
+/** One series for each stream that an alias or a set stands for. */
+function streamsOf(kind: 'alias' | 'set'): Subject<undefined> {
+  return per(['scope', kind, 'stream'], (s) =>
+    s.names
+      .filter((one) => one.kind === kind)
+      .flatMap(({ scope, name, streams }) => streams.map((one) => [[scope, name, one], undefined] as const)),
+  )
+}
+
 function seconds(ms: number | undefined): number | undefined {
   return ms === undefined ? undefined : ms / 1000
 }
@@ -119,6 +128,10 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('retention_truncations_total', SERVER, 'Truncations by retention policies', (s) => s.server.retention.truncations),
     gauge('segments', SERVER, 'Segments of all kinds, including sealed and internal ones', (s) => s.store.segments),
     gauge('transactions', SERVER, 'Unfinished transactions', (s) => s.held.transactions),
+  ],
+  'Aliases and sets': [
+    gauge('alias_target', streamsOf('alias'), "1 for the stream that takes the alias's writes; from the controller's node", () => 1),
+    gauge('set_member', streamsOf('set'), "1 for each member of the set; from the controller's node", () => 1),
   ],
   'Reader groups': [
     gauge('groups', SERVER, 'Reader groups', (s) => s.survey.groupCount),
