@@ -166,6 +166,31 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The reader group {{ $labels.scope }}/{{ $labels.group }} is {{ $value | humanizeDuration }} behind. Check its readers or add more. Delete the group if it is abandoned.
+      - alert: MillraceKafkaGroupLagging
+        # Kafka's groups have no lag in time. A lag above what the topic got in 5 minutes is older than that.
+        # The stream's counter includes other protocols and mirrors. Kafka's includes topics without events.
+        expr: >-
+          max without (instance) (millrace_kafka_group_lag_records) > ignoring (group) group_left
+          max without (stream) (
+            sum without (instance) (increase(millrace_kafka_written_records_total[5m]))
+            or label_replace(sum without (instance) (increase(millrace_stream_written_events_total[5m])), "topic", "$1", "stream", "(.+)")
+          )
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The Kafka group {{ $labels.group }} is {{ $value | humanize }} records behind on {{ $labels.scope }}/{{ $labels.topic }}. Check its consumers or add more. Delete the group if it is abandoned.
+      - alert: MillraceQuotaExceeded
+        expr: max without (instance) (millrace_scope_used / millrace_scope_quota) > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The scope {{ $labels.scope }} uses {{ $value | humanizePercentage }} of its quota of {{ $labels.limit }}. Raise the quota or delete data before its grace period ends.
+      - alert: MillraceGuaranteeMissed
+        expr: rate(millrace_scope_guarantee_missed_seconds_total[5m]) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The scope {{ $labels.scope }} does not get its guaranteed rate on {{ $labels.instance }}. Measure the disk again, and lower --capacity.
       - alert: MillraceStateMemoryHigh
         expr: millrace_state_bytes / millrace_state_bytes_max > 0.7
         for: 5m

@@ -11,6 +11,7 @@ import type { IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { parseArgs } from 'node:util'
+import { Kafka, logLevel } from 'kafkajs'
 import { connect, type Store } from 'millrace'
 import { endOnSignals } from '../child.ts'
 import { freePorts, runMillrace, ServerProcess, withDirectory } from '../server.ts'
@@ -43,7 +44,7 @@ async function checkServer(
   const token = millrace('token add olivia/prometheus read prn::/ --users users')
   writeFileSync(join(directory, 'metrics-token.txt'), token)
   const ca = readFileSync(join(directory, 'tls/ca.pem'), 'utf8')
-  const [httpPort, closedPort] = await freePorts(2)
+  const [httpPort, kafkaPort, closedPort] = await freePorts(3)
   const targets = [...receivers.map(({ target }) => target), `statsd=127.0.0.1:${closedPort}`]
   const server = new ServerProcess({
     data: join(directory, 'data'),
@@ -62,6 +63,8 @@ async function checkServer(
       '0',
       '--http-port',
       `${httpPort}`,
+      '--kafka-port',
+      `${kafkaPort}`,
       '--report-interval',
       '1s',
       ...targets.flatMap((target) => ['--report', target]),
@@ -95,8 +98,18 @@ async function checkServer(
   await eu.stream('depot/parcels', { key: null }).write('parcel')
   await store.site('eu').add({ uri: await source.ready })
   await store.mirror('depot/parcels').create({ from: 'eu' })
+  await store.scope('shop').update({ quota: { streams: 10, writeBytesPerSecond: 100_000_000 } })
+  await store.alias('shop/current').point('shop/orders')
+  await store.set('shop/all').create({ prefix: 'orders' })
+  const kafka = new Kafka({
+    brokers: [`localhost:${kafkaPort}`],
+    ssl: { ca },
+    sasl: { mechanism: 'plain', username: 'olivia', password },
+    logLevel: logLevel.NOTHING,
+  })
   const expressions = await eventually(async () => {
     await load()
+    await useKafka(kafka)
     return checkDashboard(prometheus)
   })
   console.log(
@@ -138,6 +151,23 @@ async function writeAndRead(store: Store): Promise<void> {
   await orders.writeAll(Array.from({ length: 100 }, (_, index) => index))
   let read = 0
   for await (const _ of orders.group('billing').reader()) if (++read === 10) break
+}
+
+/** Writes a record that a group has not read. From the second call on, creating the topic gives an error code. */
+async function useKafka(kafka: Kafka): Promise<void> {
+  const [producer, admin] = [kafka.producer(), kafka.admin()]
+  try {
+    await Promise.all([producer.connect(), admin.connect()])
+    await admin.createTopics({ topics: [{ topic: 'clicks' }] })
+    await producer.send({ topic: 'clicks', messages: [{ value: 'click' }] })
+    await admin.setOffsets({
+      groupId: 'export',
+      topic: 'clicks',
+      partitions: [{ partition: 0, offset: '0' }],
+    })
+  } finally {
+    await Promise.all([producer.disconnect(), admin.disconnect()])
+  }
 }
 
 /** Returns the expressions of the panels. */
