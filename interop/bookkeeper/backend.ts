@@ -20,6 +20,7 @@ import {
   type JournalWriter,
   type Position,
 } from '../../packages/millrace/src/segment-store/shared-log/backend.ts'
+import { Metrics } from '../../packages/millrace/src/server/monitoring/metrics.ts'
 import { type Server, startServer } from '../../packages/millrace/src/server/server.ts'
 import {
   type ClusterRunner,
@@ -285,7 +286,7 @@ test('bookkeeper: a member is alive again after its session has expired, and wri
   })
 })
 
-test('bookkeeper: a cluster of three nodes keeps all events when two of them leave', () =>
+test('bookkeeper: a cluster of three nodes keeps all events when two of them leave, and has metrics of its calls', () =>
   withDirectory(async (root) => {
     const any = { host: '127.0.0.1', port: 0 }
     const cluster = { backend: `${SECURE.url}?cluster=${newId()}`, tls: SECURE.tls, peer: any, lingerMs: 0 }
@@ -317,6 +318,10 @@ test('bookkeeper: a cluster of three nodes keeps all events when two of them lea
         read.toSorted((one, other) => one - other),
         numbers,
       )
+      const metrics = new Metrics(nodes[2])
+      const page = String(await metrics.page().finally(() => metrics.close()))
+      for (const name of ['bookies', 'zookeeper'])
+        match(page, new RegExp(`dependency_request_duration_seconds_count\\{dependency="${name}".*\\} [1-9]`))
     } finally {
       await Promise.all(nodes.map((node) => node.close()))
     }
