@@ -319,7 +319,8 @@ test('bookkeeper: a cluster of three nodes keeps all events when two of them lea
         numbers,
       )
       const metrics = new Metrics(nodes[2])
-      const page = String(await metrics.page().finally(() => metrics.close()))
+      const page = String(await metrics.page())
+      await metrics.close()
       for (const name of ['bookies', 'zookeeper'])
         match(page, new RegExp(`dependency_request_duration_seconds_count\\{dependency="${name}".*\\} [1-9]`))
     } finally {
