@@ -75,9 +75,10 @@ class Tenant implements TenantStats {
 }
 
 export class Tenants {
+  /** `--capacity`, in bytes per second. */
+  readonly capacity: number | undefined
   readonly #clock: Clock
   readonly #mclock: MClock
-  readonly #hasCapacity: boolean
   readonly #tenants = new Map<string, Tenant>()
   #rules: TenantRules = new Map()
   #demandSinceMs: number
@@ -85,14 +86,14 @@ export class Tenants {
 
   constructor(clock: Clock, capacity?: Capacity) {
     this.#clock = clock
-    this.#hasCapacity = capacity !== undefined
+    this.capacity = capacity?.bytesPerSecond
     this.#mclock = new MClock(clock, capacity?.bytesPerSecond ?? Infinity, capacity?.windowMs ?? 1)
     this.#demandSinceMs = clock.monotonicMs()
   }
 
   /** False without rules and without a capacity. Nothing is delayed or refused then, so a hot path need not ask. */
   get isActive(): boolean {
-    return this.#hasCapacity || this.#rules.size > 0
+    return this.capacity !== undefined || this.#rules.size > 0
   }
 
   /** Replaces all rules. Debts carry over. */
@@ -232,7 +233,7 @@ export class Tenants {
 
   #scheduled(segment: string): StreamName | undefined {
     const user = this.isActive ? userPartsOf(segment) : undefined
-    return user && (this.#hasCapacity || this.#rules.has(user.scope)) ? user : undefined
+    return user && (this.capacity !== undefined || this.#rules.has(user.scope)) ? user : undefined
   }
 
   #readLimited(name: string): Tenant | undefined {

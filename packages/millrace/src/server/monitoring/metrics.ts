@@ -7,6 +7,7 @@ import { Series } from './series.ts'
 import type { Family } from './snapshot.ts'
 import { sourcesOf } from './sources.ts'
 import { METRICS } from './table.ts'
+import { Utilization } from './utilization.ts'
 import { VolumeWatch } from './volume-watch.ts'
 
 export class Metrics {
@@ -14,6 +15,7 @@ export class Metrics {
   readonly requests: Requests = new Requests()
   readonly #server: Server
   readonly #lags: GroupLags
+  readonly #utilization: Utilization
   readonly #volume: VolumeWatch
   readonly #volumeMeasured: Promise<void>
   readonly #series = Object.values(METRICS).flatMap((rows) => rows.map((metric) => new Series(metric)))
@@ -24,6 +26,7 @@ export class Metrics {
     const { host, store } = server
     this.#server = server
     this.#lags = new GroupLags(server)
+    this.#utilization = new Utilization(server.admission.tenants.capacity)
     this.#volume = new VolumeWatch({ clock: host.clock, disk: host.disk, directory: store.directory })
     this.#volumeMeasured = this.#volume.start()
   }
@@ -51,6 +54,7 @@ export class Metrics {
     const sources = await sourcesOf({
       server,
       lags: this.#lags,
+      utilization: this.#utilization,
       volume: this.#volume,
       requests: this.requests,
     })

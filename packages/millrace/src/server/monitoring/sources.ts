@@ -18,6 +18,7 @@ import type { GroupLags } from './group-lags.ts'
 import type { Requests, RouteCounts } from './requests.ts'
 import { type Labeled, OTHER } from './series.ts'
 import { type StreamSize, type Survey, surveyOf } from './survey.ts'
+import type { Utilization } from './utilization.ts'
 import type { Volume, VolumeWatch } from './volume-watch.ts'
 
 /** The protocol has no message for closing a writer, and its connection may be shared. So an idle writer counts as closed. */
@@ -31,6 +32,7 @@ export interface Sources {
   readonly archive: ArchiveStats | undefined
   readonly held: ServerStats
   readonly pools: ReturnType<AdmissionControl['stats']>
+  readonly utilization: number
   readonly volume: Volume | undefined
   readonly certificateExpiresMs: number | undefined
   readonly survey: Survey
@@ -53,6 +55,7 @@ export interface StreamFigures extends Readonly<StreamSize>, Readonly<Traffic> {
 export async function sourcesOf(parts: {
   readonly server: Server
   readonly lags: GroupLags
+  readonly utilization: Utilization
   readonly volume: VolumeWatch
   readonly requests: Requests
 }): Promise<Sources> {
@@ -67,12 +70,17 @@ export async function sourcesOf(parts: {
     for (const [id, reader] of figures.detail?.readers ?? []) readers.push([[...labels, id], reader])
   })
   const { writers, inFlight } = await writersOf(server, survey)
+  const store = server.store.stats()
   return {
     server,
-    store: server.store.stats(),
+    store,
     archive: server.store.archive?.stats(),
     held: server.stats(),
     pools: server.admission.stats(),
+    utilization: parts.utilization.measure({
+      ...performance.eventLoopUtilization(),
+      bytes: store.log.frameBytes,
+    }),
     volume: parts.volume.volume,
     certificateExpiresMs: expiryOf(server),
     survey,

@@ -166,6 +166,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     histogram('fsync_duration_seconds', SERVER, 'Time for one write to the log, including its fsync', (s) => s.store.log.syncDurations),
     histogram('read_duration_seconds', SERVER, 'Time from the arrival of a read until its reply, except for reads that wait at the tail', (s) => s.server.store.readDurations),
     histogram('event_loop_delay_seconds', SERVER, 'Time that ready work waits for the event loop', (s) => s.server.loopDelay.histogram),
+    gauge('utilization', SERVER, 'The busy share of the event loop or the used share of --capacity, whichever is higher, over at least the last 10 s', (s) => s.utilization),
   ],
   Cache: [
     counter('cache_hits_total', SERVER, 'Blocks that reads found in the cache', (s) => s.store.cache.hits),
