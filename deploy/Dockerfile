@@ -13,6 +13,7 @@ FROM node:24-slim
 COPY --from=build /app /app
 # A new volume inherits the owner of this directory.
 RUN mkdir /data && chown node:node /data
+ENV PATH=/app/node_modules/.bin:$PATH
 USER node
 VOLUME /data
 # Both HTTP ports serve the same. Browsers refuse 10080, so they open the console on 10081.

@@ -6,6 +6,7 @@ import { fetchPravega } from '../bench/servers/pravega.ts'
 import { endOnSignals } from '../interop/child.ts'
 import { needNetworkTools } from '../interop/cluster/network.ts'
 import { needEngines } from '../interop/connectors.ts'
+import { needCompose, needHelm } from '../interop/deploy/programs.ts'
 import { needHdfsPython, needLibnfs, needLinux } from '../interop/gateway/peers.ts'
 import { needHadoop } from '../interop/hadoop/cluster.ts'
 import { needS3a } from '../interop/hadoop/jobs.ts'
@@ -32,11 +33,13 @@ export type PeerName =
   | 'avro'
   | 'buf'
   | 'chromium'
+  | 'compose'
   | 'confluent-serializers'
   | 'engines'
   | 'hadoop-s3a'
   | 'hadoop'
   | 'hdfs-python'
+  | 'helm'
   | 'kafka-connect'
   | 'kafka-go'
   | 'kafka-java'
@@ -62,11 +65,13 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
   buf: { needs: 'npm', install: needBuf },
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: needChromium },
+  compose: { needs: 'micromamba, or docker-compose on the PATH', install: needCompose },
   'confluent-serializers': { needs: 'Python 3.10 or newer', install: needSerializers },
   engines: { needs: 'JDK 17, Maven', install: needEngines },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
   'hdfs-python': { needs: 'Python 3.10 or newer', install: needHdfsPython },
+  helm: { needs: 'micromamba, or helm on the PATH', install: needHelm },
   'kafka-connect': { needs: 'JDK 17 or newer, Maven', install: needKafkaConnect },
   'kafka-go': { needs: 'Go 1.26 or newer', install: needFranzGo },
   'kafka-java': { needs: 'JDK 17 or newer, Maven', install: needKafkaJava },

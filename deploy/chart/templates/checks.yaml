@@ -15,7 +15,7 @@
 {{- if and $max (lt $max $replicas) }}
 {{- fail (printf "autoscaling.max is %d, which is below the minimum of %d pods. Raise it, or lower replicas" $max $replicas) }}
 {{- end }}
-{{- if and $max (not (or (.resources.requests).cpu (.resources.limits).cpu)) }}
+{{- if and $max (not (or ((.resources).requests).cpu ((.resources).limits).cpu)) }}
 {{- fail "autoscaling compares CPU use with the request, but there is none. Set resources.requests.cpu" }}
 {{- end }}
 {{- if and (not .auth.enabled) (ne .service.type "ClusterIP") }}

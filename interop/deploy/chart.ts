@@ -1,0 +1,240 @@
+/** Lints and renders the Helm chart, and starts servers as its pods would. interop/kubernetes/ installs it for real. */
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { VERSION } from '../../packages/millrace/src/base/version.ts'
+import { readConfig, type ServerConfig, SETTINGS } from '../../packages/millrace/src/server/config.ts'
+import { Child } from '../child.ts'
+import { certify, MILLRACE, withDirectory } from '../server.ts'
+import { needHelm } from './programs.ts'
+
+const CHART = join(import.meta.dirname, '../../deploy/chart')
+const POD: Readonly<Record<string, string>> = {
+  'metadata.name': 'millrace-1',
+  'status.podIP': '127.0.0.1',
+  'status.hostIP': '192.0.2.1',
+}
+const BUCKET = 'bucket=s3://events'
+const run = promisify(execFile)
+
+/** The fields that the cases read. */
+interface Manifest {
+  readonly kind: string
+  readonly metadata: { readonly name: string }
+  readonly stringData: Readonly<Record<string, string>>
+  readonly spec: {
+    readonly [field: string]: unknown
+    readonly template: { readonly spec: Pod }
+  }
+}
+
+interface Pod {
+  readonly [field: string]: unknown
+  readonly terminationGracePeriodSeconds: number
+  readonly volumes: readonly { readonly name: string }[] | null
+  readonly containers: readonly {
+    readonly image: string
+    readonly args: readonly string[]
+    readonly env: readonly { name: string; value?: string; valueFrom?: { fieldRef: { fieldPath: string } } }[]
+    readonly envFrom?: unknown
+    readonly ports: readonly { readonly name: string; readonly containerPort: number }[]
+    readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[]
+    readonly readinessProbe: { readonly httpGet: { readonly scheme: string } }
+  }[]
+}
+
+interface Release {
+  /** By `KIND/NAME`. */
+  readonly objects: Readonly<Record<string, Manifest>>
+  readonly pod: Pod
+  readonly env: Readonly<Record<string, string>>
+  readonly config: ServerConfig
+}
+
+async function helm(...args: string[]): Promise<string> {
+  return (await run(await needHelm(), args)).stdout
+}
+
+/** Converts YAML documents with a chart of one line, because Helm has the parser of Kubernetes. */
+function parse(documents: string): Promise<Manifest[]> {
+  return withDirectory(async (chart) => {
+    mkdirSync(join(chart, 'templates'))
+    writeFileSync(join(chart, 'Chart.yaml'), '{ apiVersion: v2, name: parse, version: 1.0.0 }')
+    writeFileSync(join(chart, 'documents'), documents)
+    writeFileSync(
+      join(chart, 'templates/all.yaml'),
+      'all: [{{ range .Files.Get "documents" | splitList "\\n---\\n" }}{{ fromYaml . | toJson }},{{ end }}null]',
+    )
+    return (JSON.parse(/^all: (.*)/m.exec(await helm('template', chart))![1]!) as Manifest[]).slice(0, -1)
+  })
+}
+
+/** Also checks what holds for all values. */
+async function render(...values: string[]): Promise<Release> {
+  const set = values.flatMap((value) => ['--set', value])
+  await helm('lint', '--strict', CHART, ...set)
+  const manifests = await parse(await helm('template', 'millrace', CHART, '--namespace', 'shop', ...set))
+  const objects = Object.fromEntries(manifests.map((one) => [`${one.kind}/${one.metadata.name}`, one]))
+  const { spec } = objects['StatefulSet/millrace']!
+  const pod = spec.template.spec
+  const container = pod.containers[0]!
+  const env: Record<string, string> = {}
+  // The kubelet expands only variables that are defined earlier.
+  for (const { name, value, valueFrom } of container.env)
+    env[name] =
+      value?.replaceAll(/\$\((\w+)\)/g, (text, other: string) => env[other] ?? text) ??
+      POD[valueFrom!.fieldRef.fieldPath]!
+  const known = new Set(Object.values(SETTINGS).map((setting) => setting.env))
+  for (const name of Object.keys(env))
+    ok(!name.startsWith('MILLRACE_') || known.has(name), `${name} is not a setting`)
+  const config = readConfig({ flags: {}, env })
+  deepStrictEqual(Object.fromEntries(container.ports.map((port) => [port.name, port.containerPort])), {
+    controller: config.controllerPort,
+    'segment-store': config.segmentStorePort,
+    kafka: config.kafkaPort,
+    http: config.httpPort[0],
+    console: config.httpPort[1],
+    ...(config.cluster !== undefined && { peer: config.peerPort }),
+  })
+  deepStrictEqual(
+    container.volumeMounts.map(({ name }) => name),
+    [...('volumeClaimTemplates' in spec ? ['data'] : []), ...(pod.volumes ?? []).map(({ name }) => name)],
+  )
+  strictEqual(container.readinessProbe.httpGet.scheme, config.tlsCert === undefined ? 'HTTP' : 'HTTPS')
+  ok(pod.terminationGracePeriodSeconds * 1000 >= config.drainTimeMs + 30_000, 'No time for the hand-over')
+  return { objects, pod, env, config }
+}
+
+/** Starts the pod's command with its Secrets in a directory and with free ports, and logs in with the chart's tokens. */
+function startPod(...values: string[]): Promise<void> {
+  return withDirectory(async (root) => {
+    const { objects, pod, env, config } = await render('tls.secret=certificate', ...values)
+    const { args, volumeMounts } = pod.containers[0]!
+    const secret = objects['Secret/millrace-users']!.stringData
+    const millrace = async (words: string[], token = ''): Promise<string> => {
+      const options = { env: { ...process.env, MILLRACE_TOKEN: token } }
+      return (await run(process.execPath, [MILLRACE, ...words], options)).stdout
+    }
+    const { ca, cert, key } = certify(root, '127.0.0.1')
+    const files: Record<string, Record<string, string>> = {
+      auth: { users: secret['users']! },
+      tls: { 'tls.crt': readFileSync(cert, 'utf8'), 'tls.key': readFileSync(key, 'utf8') },
+    }
+    for (const { name, mountPath } of volumeMounts) {
+      mkdirSync(join(root, mountPath), { recursive: true })
+      for (const [file, text] of Object.entries(files[name] ?? {}))
+        writeFileSync(join(root, mountPath, file), text)
+    }
+    const isNode = config.cluster !== undefined
+    const flags = [
+      '--host=127.0.0.1',
+      ...['controller', 'segment-store', 'http', 'kafka'].map((port) => `--${port}-port=0`),
+      ...(isNode ? ['--peer-port=0', `--archive=${join(root, 'bucket')}`] : []),
+    ]
+    await using server = new Child({
+      name: 'the pod',
+      command: process.execPath,
+      args: [MILLRACE, ...args, ...flags, '--json'],
+      env: Object.fromEntries(
+        Object.entries(env).map(([name, value]) => [name, value.startsWith('/') ? join(root, value) : value]),
+      ),
+    })
+    const { controller } = await server.event('ready', 60_000)
+    const to = ['--server', String(controller), '--tls-ca', ca]
+    const create = ['scope', 'create', 'shop', ...to]
+    await Promise.all([
+      rejects(millrace(create), /credentials/),
+      rejects(millrace(create, secret['metrics-token']), /Permission denied/),
+      millrace(create, secret['admin-token']),
+      millrace(['cluster', 'status', ...to], secret['metrics-token']).then((status) =>
+        match(status, isNode ? /^millrace-1 +active/m : /single server/),
+      ),
+    ])
+  })
+}
+
+const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
+  ['replicas=2', /replicas is 2, but there is no bucket/],
+  ['autoscaling.max=3', /autoscaling needs a bucket/],
+  [`${BUCKET},autoscaling.max=17`, /autoscaling.max is 17, but the store has only 16 containers/],
+  [`${BUCKET},containers=2`, /replicas is 3, but the store has only 2 containers/],
+  [`${BUCKET},autoscaling.max=2`, /below the minimum of 3 pods/],
+  [`${BUCKET},autoscaling.max=4,resources=null`, /Set resources.requests.cpu/],
+  [`${BUCKET},advertise=store.example.org`, /advertise is the same for all pods/],
+  ['auth.enabled=false,service.type=LoadBalancer', /LoadBalancer exposes the server/],
+  ['auth.enabled=false,service.type=NodePort', /NodePort exposes the server/],
+  ['auth.enabled=false,auth.secret=users', /auth.secret has no effect/],
+  ['tls.mutual=true', /tls.mutual needs a certificate/],
+  ['bucket=events', /bucket.*does not match pattern/],
+  ['replicas=0', /replicas.*minimum/],
+  ['replicaCount=3', /replicaCount.*not allowed/],
+]
+
+export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
+  'chart: by default, one server with a volume and authentication': async () => {
+    const { objects, pod, config } = await render()
+    deepStrictEqual(Object.keys(objects).toSorted(), [
+      'Secret/millrace-users',
+      'Service/millrace',
+      'Service/millrace-pods',
+      'ServiceAccount/millrace',
+      'StatefulSet/millrace',
+    ])
+    const { spec } = objects['StatefulSet/millrace']!
+    strictEqual(spec['replicas'], 1)
+    ok('volumeClaimTemplates' in spec)
+    strictEqual(pod.containers[0]!.image, `millrace:${VERSION}`)
+    deepStrictEqual([config.cluster, config.insecure], [undefined, false])
+    strictEqual(config.advertise?.host, 'millrace.shop.svc.cluster.local')
+  },
+  'chart: with a bucket, a cluster whose size the autoscaler decides': async () => {
+    const { objects, pod, env, config } = await render(
+      `${BUCKET},autoscaling.max=8,s3.endpoint=http://minio:9000,s3.secret=keys`,
+    )
+    const { spec } = objects['StatefulSet/millrace']!
+    ok(!('replicas' in spec) && !('volumeClaimTemplates' in spec))
+    const { minReplicas, maxReplicas } = objects['HorizontalPodAutoscaler/millrace']!.spec
+    deepStrictEqual([minReplicas, maxReplicas], [3, 8])
+    strictEqual(objects['PodDisruptionBudget/millrace']!.spec['maxUnavailable'], 1)
+    deepStrictEqual([config.cluster, config.archive], ['archive', 's3://events'])
+    deepStrictEqual([config.nodeName, config.peerHost], ['millrace-1', '127.0.0.1'])
+    strictEqual(config.advertise?.host, `millrace-1.${String(spec['serviceName'])}.shop.svc.cluster.local`)
+    strictEqual(objects[`Service/${String(spec['serviceName'])}`]!.spec['clusterIP'], 'None')
+    strictEqual(env['AWS_ENDPOINT_URL'], 'http://minio:9000')
+    deepStrictEqual(pod.containers[0]!.envFrom, [{ secretRef: { name: 'keys' } }])
+  },
+  "chart: the operator's Secrets, address, settings and placement": async () => {
+    const { objects, pod, config } = await render(
+      `${BUCKET},auth.secret=users,tls.secret=certificate,tls.mutual=true,service.type=LoadBalancer`,
+      'advertise=$(POD_NAME).example.org,drainSeconds=90,podMonitor.enabled=true,podMonitor.labels.team=a',
+      'extraEnv[0].name=MILLRACE_RETENTION,extraEnv[0].value=1h,tolerations[0].key=storage',
+    )
+    ok(!('Secret/millrace-users' in objects) && !('initContainers' in pod))
+    strictEqual(config.tlsClientCa, '/etc/millrace/tls/ca.crt')
+    strictEqual(config.advertise?.host, 'millrace-1.example.org')
+    deepStrictEqual(config.retention, { ageMs: 3_600_000 })
+    deepStrictEqual(pod['tolerations'], [{ key: 'storage' }])
+    deepStrictEqual(objects['PodMonitor/millrace']!.spec['podMetricsEndpoints'], [
+      {
+        port: 'http',
+        scheme: 'https',
+        authorization: { credentials: { name: 'users', key: 'metrics-token' } },
+        tlsConfig: { serverName: 'millrace.shop.svc.cluster.local' },
+      },
+    ])
+  },
+  'chart: without a volume and without authentication, for tests': async () => {
+    const { pod, config } = await render('auth.enabled=false,persistence.enabled=false')
+    deepStrictEqual([config.insecure, config.users], [true, undefined])
+    deepStrictEqual(pod.volumes, [{ name: 'data', emptyDir: {} }])
+  },
+  'chart: values that cannot work are refused with the reason': async () => {
+    for (const [values, reason] of REFUSALS)
+      await rejects(helm('template', CHART, '--set', values), { stderr: reason }, values)
+  },
+  "chart: a single server starts as rendered, and accepts the chart's tokens": () =>
+    startPod('extraArgs={--retention=7d}'),
+  "chart: a node starts as rendered, and accepts the chart's tokens": () => startPod(BUCKET),
+}
