@@ -48,7 +48,7 @@ for (const page of PAGES) {
       SHELL +
       commands
         .replaceAll(':9090', `:${port}`)
-        .replaceAll(/\b(10080|8080)\b/g, String(httpPort))
+        .replaceAll(/\b(1008[01]|8080)\b/g, String(httpPort))
         .replaceAll(/\b9092\b/g, String(kafkaPort))
         .replaceAll(/\b2049\b/g, String(nfsPort))
         .replaceAll(/\b9870\b/g, String(webhdfsPort))

@@ -10,115 +10,123 @@ interface Entry {
   load(): Promise<(terminal: Terminal) => Command>
 }
 
-/** Only the requested command is loaded, because loading takes most of the time of a short command. */
-const COMMANDS: Readonly<Record<string, Entry>> = {
-  demo: {
-    summary: 'run a temporary server with sample load, to explore in the console',
-    load: async () => (await import('./commands/demo/demo.ts')).demoCommand,
+/** By their heading in the help. Only the requested command is loaded, because loading takes most of the time of a short command. */
+const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
+  'Get started': {
+    demo: {
+      summary: 'run a temporary server with sample load, to explore in the console',
+      load: async () => (await import('./commands/demo/demo.ts')).demoCommand,
+    },
+    serve: {
+      summary: 'run a server, or a node of a cluster',
+      load: async () => (await import('./commands/serve/serve.ts')).serveCommand,
+    },
+    write: {
+      summary: 'write each line of stdin to a stream',
+      load: async () => (await import('./commands/write.ts')).writeCommand,
+    },
+    read: {
+      summary: 'print the events of a stream',
+      load: async () => (await import('./commands/read.ts')).readCommand,
+    },
+    top: {
+      summary: 'show streams and groups by rate and lag, live',
+      load: async () => (await import('./commands/top/top.ts')).topCommand,
+    },
   },
-  serve: {
-    summary: 'run a server for Millrace and Pravega clients',
-    load: async () => (await import('./commands/serve/serve.ts')).serveCommand,
+  'Manage data': {
+    stream: {
+      summary: 'create, list, describe, change and delete streams',
+      load: async () => (await import('./commands/stream.ts')).streamCommand,
+    },
+    scope: {
+      summary: 'manage scopes and their quotas',
+      load: async () => (await import('./commands/scope.ts')).scopeCommand,
+    },
+    group: {
+      summary: 'create, list, describe and delete reader groups',
+      load: async () => (await import('./commands/group.ts')).groupCommand,
+    },
+    table: {
+      summary: 'read, write, list and drop key-value tables',
+      load: async () => (await import('./commands/table.ts')).tableCommand,
+    },
+    schema: {
+      summary: "add, check, list and show the versions of a stream's schema",
+      load: async () => (await import('./commands/schema.ts')).schemaCommand,
+    },
+    alias: {
+      summary: 'point, switch, list and delete second names for streams',
+      load: async () => (await import('./commands/alias.ts')).aliasCommand,
+    },
+    set: {
+      summary: 'manage sets of streams, which are read as one',
+      load: async () => (await import('./commands/set.ts')).setCommand,
+    },
   },
-  write: {
-    summary: 'write each line of stdin to a stream',
-    load: async () => (await import('./commands/write.ts')).writeCommand,
+  'Control access': {
+    user: {
+      summary: 'manage users and their permissions',
+      load: async () => (await import('./commands/access/user.ts')).userCommand,
+    },
+    token: {
+      summary: 'create and revoke API tokens',
+      load: async () => (await import('./commands/access/token.ts')).tokenCommand,
+    },
+    login: {
+      summary: 'log in to a server and save the credentials',
+      load: async () => (await import('./commands/access/login.ts')).loginCommand,
+    },
+    logout: {
+      summary: 'delete the saved credentials for a server',
+      load: async () => (await import('./commands/access/login.ts')).logoutCommand,
+    },
+    cert: {
+      summary: 'create a private CA and certificates for TLS',
+      load: async () => (await import('./commands/access/cert.ts')).certCommand,
+    },
   },
-  read: {
-    summary: 'print the events of a stream',
-    load: async () => (await import('./commands/read.ts')).readCommand,
-  },
-  top: {
-    summary: 'show streams and groups by rate and lag, live',
-    load: async () => (await import('./commands/top/top.ts')).topCommand,
-  },
-  gateway: {
-    summary: 'serve streams as read-only files over NFS and WebHDFS',
-    load: async () => (await import('./commands/gateway.ts')).gatewayCommand,
-  },
-  stream: {
-    summary: 'create, list, describe, seal and delete streams',
-    load: async () => (await import('./commands/stream.ts')).streamCommand,
-  },
-  set: {
-    summary: 'manage sets of streams, which are read as one',
-    load: async () => (await import('./commands/set.ts')).setCommand,
-  },
-  scope: {
-    summary: 'create, list, describe and delete scopes',
-    load: async () => (await import('./commands/scope.ts')).scopeCommand,
-  },
-  alias: {
-    summary: 'point, switch, list and delete second names for streams',
-    load: async () => (await import('./commands/alias.ts')).aliasCommand,
-  },
-  site: {
-    summary: 'add, list and remove the stores that this one can mirror',
-    load: async () => (await import('./commands/mirror.ts')).siteCommand,
-  },
-  mirror: {
-    summary: 'create, check, promote, rejoin and delete copies of streams from other sites',
-    load: async () => (await import('./commands/mirror.ts')).mirrorCommand,
-  },
-  schema: {
-    summary: "add, check, list and show the versions of a stream's schema",
-    load: async () => (await import('./commands/schema.ts')).schemaCommand,
-  },
-  group: {
-    summary: 'create, list, describe and delete reader groups',
-    load: async () => (await import('./commands/group.ts')).groupCommand,
-  },
-  table: {
-    summary: 'read, write, list and drop key-value tables',
-    load: async () => (await import('./commands/table.ts')).tableCommand,
-  },
-  user: {
-    summary: 'manage users and their permissions',
-    load: async () => (await import('./commands/access/user.ts')).userCommand,
-  },
-  token: {
-    summary: 'create and revoke API tokens',
-    load: async () => (await import('./commands/access/token.ts')).tokenCommand,
-  },
-  login: {
-    summary: 'log in to a server and save the credentials',
-    load: async () => (await import('./commands/access/login.ts')).loginCommand,
-  },
-  logout: {
-    summary: 'delete the saved credentials for a server',
-    load: async () => (await import('./commands/access/login.ts')).logoutCommand,
-  },
-  backup: {
-    summary: 'back up a store, even while it is in use',
-    load: async () => (await import('./commands/backup.ts')).backupCommand,
-  },
-  restore: {
-    summary: 'create a store from a backup',
-    load: async () => (await import('./commands/backup.ts')).restoreCommand,
-  },
-  verify: {
-    summary: 'check a store or a backup for corruption',
-    load: async () => (await import('./commands/inspection/verify.ts')).verifyCommand,
-  },
-  inspect: {
-    summary: 'print the log files, checkpoints, segments and tables of a store or a backup',
-    load: async () => (await import('./commands/inspection/inspect.ts')).inspectCommand,
-  },
-  archive: {
-    summary: 'test storage for use as an archive',
-    load: async () => (await import('./commands/inspection/archive.ts')).archiveCommand,
-  },
-  cluster: {
-    summary: 'show the state of a cluster, or convert a store into one',
-    load: async () => (await import('./commands/cluster/cluster.ts')).clusterCommand,
-  },
-  upgrade: {
-    summary: 'show or upgrade the on-disk format of a store',
-    load: async () => (await import('./commands/upgrade.ts')).upgradeCommand,
-  },
-  cert: {
-    summary: 'create a private CA and certificates for TLS',
-    load: async () => (await import('./commands/access/cert.ts')).certCommand,
+  Operate: {
+    cluster: {
+      summary: 'show the state of a cluster, or convert a store into one',
+      load: async () => (await import('./commands/cluster/cluster.ts')).clusterCommand,
+    },
+    site: {
+      summary: 'add, list and remove the stores that this one can mirror',
+      load: async () => (await import('./commands/mirror.ts')).siteCommand,
+    },
+    mirror: {
+      summary: 'create, check, promote, rejoin and delete copies of streams from other sites',
+      load: async () => (await import('./commands/mirror.ts')).mirrorCommand,
+    },
+    gateway: {
+      summary: 'serve streams as read-only files over NFS and WebHDFS',
+      load: async () => (await import('./commands/gateway.ts')).gatewayCommand,
+    },
+    archive: {
+      summary: 'test storage for use as an archive',
+      load: async () => (await import('./commands/inspection/archive.ts')).archiveCommand,
+    },
+    backup: {
+      summary: 'back up a store, even while it is in use',
+      load: async () => (await import('./commands/backup.ts')).backupCommand,
+    },
+    restore: {
+      summary: 'create a store from a backup',
+      load: async () => (await import('./commands/backup.ts')).restoreCommand,
+    },
+    verify: {
+      summary: 'check a store or a backup for corruption',
+      load: async () => (await import('./commands/inspection/verify.ts')).verifyCommand,
+    },
+    inspect: {
+      summary: 'print the log files, checkpoints, segments and tables of a store or a backup',
+      load: async () => (await import('./commands/inspection/inspect.ts')).inspectCommand,
+    },
+    upgrade: {
+      summary: 'show or upgrade the on-disk format of a store',
+      load: async () => (await import('./commands/upgrade.ts')).upgradeCommand,
+    },
   },
 }
 
@@ -152,16 +160,18 @@ export async function runCommand(args: readonly string[], terminal: Terminal): P
 async function programFor(args: readonly string[], terminal: Terminal): Promise<Command> {
   const program = new Command('millrace')
     .description('Durable event streams: run a server, and write, read and manage streams')
+    .commandsGroup('Get started:')
     .helpCommand('help [command]', 'show help for a command')
     .addHelpText('after', HELP)
     .hook('preAction', (_program, command) => checkPaths(command))
   if (args[0] === '--version' || args[0] === '-V') program.version(VERSION)
   else program.option('-V, --version', 'print the version')
   const wanted = args[0] === 'help' ? args[1] : args[0]
-  for (const [name, { summary, load }] of Object.entries(COMMANDS)) {
-    const command = name === wanted ? (await load())(terminal) : new Command(name).description(summary)
-    program.addCommand(command)
-  }
+  for (const [heading, commands] of Object.entries(COMMANDS))
+    for (const [name, { summary, load }] of Object.entries(commands)) {
+      const command = name === wanted ? (await load())(terminal) : new Command(name).description(summary)
+      program.addCommand(command.helpGroup(`${heading}:`))
+    }
   settle(program, {
     writeOut: (text) => void terminal.write(text).catch(() => undefined),
     writeErr: (text) => terminal.note(text.trimEnd()),

@@ -218,10 +218,12 @@ export async function withStore<T>(options: ServerOption, run: (store: Store) =>
 
 function unreachable(error: unknown, server: string): unknown {
   if (codeOf(error) !== 'unavailable' || !(error instanceof Error)) return error
+  // The library's own message would repeat the address and the advice.
+  const { message } = error.cause instanceof Error ? error.cause : error
   return new CommandError(
     Exit.unreachable,
     `Cannot reach ${server}: is millrace serve running? ` +
-      `Use --server or MILLRACE_SERVER for another address. (${error.message})`,
+      `Use --server or MILLRACE_SERVER for another address. (${message})`,
     { cause: error },
   )
 }

@@ -460,6 +460,7 @@ test('cli: exits with 3 for an unreachable server, and prints its address and a 
 
 test('cli: every command has help, and --version matches the package', async () => {
   match((await millrace(['--help'])).stdout, /serve .*\n *write .*\n *read /)
+  match((await millrace(['serve', '--help'])).stdout, /^Kafka:\n {2}--kafka-port /m)
   match((await millrace(['help', 'write'])).stdout, /Examples:\n {2}seq 1 1000/)
   match((await millrace(['stream', 'create', '--help'])).stdout, /--retain-for <duration>/)
   match((await millrace(['help', 'stream', 'scale'])).stdout, /^Usage: millrace stream scale /)

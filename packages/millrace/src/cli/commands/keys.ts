@@ -98,7 +98,8 @@ function textOf(bytes: Uint8Array): string {
 
 function parseField(text: string): number {
   const field = Number(text)
-  if (!/^\d{1,6}$/.test(text) || field < 1) throw new InvalidArgumentError('It must be a positive integer.')
+  if (!/^\d{1,6}$/.test(text) || field < 1)
+    throw new InvalidArgumentError('It must be a positive integer. For a field of JSON, use --key /NAME.')
   return field
 }
 

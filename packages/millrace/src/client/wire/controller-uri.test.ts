@@ -48,6 +48,7 @@ test('controller uri: an error names the problem and never a password', () => {
     ['tcp://a:0', /from 1 to 65535/],
     ['tcp://a:1,', /expected host:port/],
     ['tcp://::1:9090', /in brackets/],
+    ['./data', /Use open\(\)/],
     ['kafka://a:1', /expected tcp:\/\/host:port/],
     ['tcp://a:1,tcp://b:2', /List several servers as/],
     ['http://ada:secret@a:1', /'http:\/\/a:1'/],

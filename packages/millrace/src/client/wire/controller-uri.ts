@@ -33,6 +33,8 @@ export function parseControllerUri(uri: string): ControllerUri {
     const quoted = `${written === undefined ? '' : `${written}://`}${rest.replace(/([?#]).+/s, '$1...')}`
     throw new ControllerError('invalid-argument', `Invalid server address '${quoted}': ${problem}`)
   }
+  if (written === undefined && /^[./]/.test(rest))
+    refuse('it is a directory. Use open(), or --data on the command line')
   const scheme = written?.toLowerCase() ?? 'tcp'
   if (scheme !== 'tcp' && !SECURE.has(scheme) && !DISCOVERING.has(scheme))
     refuse('expected tcp://host:port, or the scheme tls, pravega or pravegas')
