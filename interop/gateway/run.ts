@@ -3,17 +3,17 @@
  * real clients, and compares the bytes with what our own client reads. The server has users.
  */
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
-import { execFile, execFileSync } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { codecs, connect } from 'millrace'
-import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { endOnSignals } from '../child.ts'
 import { hadoopClasspath, needHadoop } from '../hadoop/cluster.ts'
-import { freePorts, MILLRACE, ServerProcess, withDirectory } from '../server.ts'
+import { certify, freePorts, runMillrace, ServerProcess, withDirectory } from '../server.ts'
+import { casesOf, choose, runSuite } from '../suite.ts'
 import { bootLinux } from './linux.ts'
 import { needHdfsPython, needLibnfs, nfsUrl, startGateway } from './peers.ts'
 
@@ -51,7 +51,8 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       output(tool, [nfsUrl(scene.nfsPort, path)], env)
     const list = async (path: string): Promise<string[]> =>
       (String(await nfs('nfs-ls', path)).match(/\S+$/gm) ?? []).toSorted()
-    deepStrictEqual(await list('/shop'), ['live', 'orders'])
+    deepStrictEqual(await list('/shop'), ['current', 'live', 'orders'])
+    deepStrictEqual(await list('/shop/current'), await list('/shop/orders'))
     await rejects(nfs('nfs-ls', '/shop/secret'), /ACCES/)
     await rejects(output('nfs-cp', [import.meta.filename, nfsUrl(scene.nfsPort, '/shop/new')], env), /ROFS/)
     for (const [path, expected] of [
@@ -74,6 +75,7 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     const script = `say() { echo "{\\"event\\":\\"$1\\",\\"text\\":\\"$2\\"}"; }
 say listed "$(ls -lR shop | grep -c '^-r--r--r--.*events$')"
 say events "$(cat shop/orders/* | md5sum)"
+say linked "$(readlink shop/current) $(cat shop/current/* | md5sum)"
 say touched "$(touch shop/orders/new 2>&1)"
 exec 3< $(ls _jsonl/shop/orders/* | head -n 1)
 say opened
@@ -88,6 +90,7 @@ say followed "$(echo $(cat /followed))"`
     const said = async (name: string): Promise<string> => String((await linux.event(name, WAIT_MS))['text'])
     ok(Number(await said('listed')) > 4)
     strictEqual(await said('events'), `${checksum(scene.events)}  -`)
+    strictEqual(await said('linked'), `orders ${checksum(scene.events)}  -`)
     match(await said('touched'), /Read-only file system/)
     await said('opened')
     await scene.restart()
@@ -114,7 +117,7 @@ say followed "$(echo $(cat /followed))"`
     const fs = (...args: string[]): Promise<Buffer> =>
       output('java', [...jvm, 'org.apache.hadoop.fs.FsShell', ...args])
     match(String(await fs('-ls', '-R', `${root}/shop`)), /^-r--r--r-- .*\/shop\/secret\/[\d-]+\.events$/m)
-    strictEqual(checksum(await fs('-cat', `${root}/shop/orders/*`)), checksum(events))
+    strictEqual(checksum(await fs('-cat', `${root}/shop/current/*`)), checksum(events))
     await rejects(fs('-mkdir', `${root}/shop/new`), /read-only/)
     await rejects(
       fs('-D', 'dfs.webhdfs.oauth2.enabled=false', '-ls', `${root}/shop/orders`),
@@ -128,9 +131,8 @@ say followed "$(echo $(cat /followed))"`
   },
 
   async fsspec({ directory, uri, token, events }) {
-    const files = { ca: AUTHORITY.cert, ...serverCertificate() }
-    for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text)
-    const tls = ['--webhdfs-cert', join(directory, 'cert'), '--webhdfs-key', join(directory, 'key')]
+    const { ca, cert, key } = certify(directory, '127.0.0.1')
+    const tls = ['--webhdfs-cert', cert, '--webhdfs-key', key]
     const { child, webhdfsPort } = await startGateway(['--server', uri, '--webhdfs-port', '0', ...tls])
     await using _ = child
     const program = `import fsspec, os, sys
@@ -139,33 +141,21 @@ fs.session.trust_env = False
 fs.session.verify = sys.argv[1]
 fs.session.headers['Authorization'] = 'Bearer ' + os.environ['TOKEN']
 for path in fs.ls('/shop/orders'): sys.stdout.buffer.write(fs.cat_file(path))`
-    const read = await output(await needHdfsPython(), ['-c', program, join(directory, 'ca')], {
+    const read = await output(await needHdfsPython(), ['-c', program, ca], {
       TOKEN: token,
     })
     strictEqual(checksum(read), checksum(events))
   },
 }
 
-const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(CASES)
-ok(
-  names.every((name) => Object.hasOwn(CASES, name)),
-  `The cases are ${Object.keys(CASES).join(', ')}`,
-)
 endOnSignals()
 await withDirectory(async (directory) => {
   const users = join(directory, 'users')
   writeFileSync(users, userLine('ada', 'password', 'prn::*,READ_UPDATE'), { mode: 0o600 })
   const addToken = (name: string, ...resources: string[]): string =>
-    String(
-      execFileSync(
-        process.execPath,
-        [MILLRACE, 'token', 'add', name, 'read', ...resources, '--users', users],
-        { stdio: 'pipe' },
-      ),
-    ).trim()
+    runMillrace(['token', 'add', name, 'read', ...resources, '--users', users])
   const [own, token] = [addToken('ada/nfs', 'shop/orders', 'shop/live'), addToken('ada/jobs', 'shop')]
-  const server = new ServerProcess({ data: join(directory, 'data'), args: ['--users', users] })
-  await using _server = server.child
+  await using server = new ServerProcess({ data: join(directory, 'data'), args: ['--users', users] })
   const uri = await server.ready
   await using store = await connect(uri, { credentials: { user: 'ada', password: 'password' } })
   const stream = (name: string) =>
@@ -176,6 +166,7 @@ await withDirectory(async (directory) => {
   const texts = Array.from({ length: EVENTS }, (_, id) => JSON.stringify({ note: 'x'.repeat(id % 1500), id }))
   await orders.writeAll(texts.slice(0, EVENTS / 2))
   await orders.scale(2)
+  await store.alias('shop/current').point('shop/orders')
   await orders.writeAll(texts.slice(EVENTS / 2))
   const [events, lines]: [Buffer[], string[]] = [[], []]
   const segments = await orders.segments()
@@ -199,14 +190,8 @@ await withDirectory(async (directory) => {
     gateway = await start()
   }
   const expected = { events: Buffer.concat(events), lines: Buffer.from(lines.join('')) }
-  for (const name of names) {
-    try {
-      await CASES[name]!({ directory, uri, nfsPort, webhdfsPort, token, write, restart, ...expected })
-      console.log(`ok   ${name}`)
-    } catch (error) {
-      console.log(`FAIL ${name}`, error, gateway.child.lastOutput)
-      process.exitCode = 1
-    }
-  }
+  const scene = { directory, uri, nfsPort, webhdfsPort, token, write, restart, ...expected }
+  await runSuite(choose(casesOf(CASES, (run) => run(scene))))
+  if (process.exitCode !== undefined) console.log(`last output of the gateway:\n${gateway.child.lastOutput}`)
   strictEqual(await gateway.child.stop(), 0)
 })

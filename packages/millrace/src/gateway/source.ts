@@ -1,6 +1,7 @@
 /** The gateway's calls to the server, with one client's rights. Each has a timeout, and rejects with a `FileError`. */
 import { LruCache } from '../base/lru.ts'
 import { Mutex } from '../base/mutex.ts'
+import { withDeadline } from '../base/waiting.ts'
 import { namesIn, scopesOf } from '../client/metadata/listing.ts'
 import { StreamMetadata } from '../client/metadata/metadata.ts'
 import { boundaryAt } from '../client/parts/boundaries.ts'
@@ -8,6 +9,7 @@ import { contextOf, type Store } from '../client/store.ts'
 import { openPool, type StoreContext } from '../client/store-context.ts'
 import { isSegmentError, knownState, unlessMissing, type Wait } from '../client/wire/segment-calls.ts'
 import type { StorePool } from '../client/wire/store-pool.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import { type StreamName, scopedName } from '../protocol/names.ts'
 import { asFileError, FileError } from './errors.ts'
 
@@ -52,6 +54,19 @@ export class Source {
     })
   }
 
+  /** The target of each alias of a scope. Pravega has none. */
+  aliases(scope: string): Promise<ReadonlyMap<string, string>> {
+    return this.#recent(`aliases of ${scope}`, async (wait) => {
+      try {
+        const { aliases } = await this.#context.controller.listAliases({ scope }, wait)
+        return new Map(aliases.map(({ name, target }) => [name, target]))
+      } catch (error) {
+        if (error instanceof ControllerError && error.code === 'unimplemented') return new Map()
+        throw error
+      }
+    })
+  }
+
   /** The ids of a stream's retained segments in ascending order, each with the offset of the stream's head in it. */
   segments(name: StreamName): Promise<ReadonlyMap<bigint, number>> {
     return this.#recent(scopedName(name.scope, name.stream), (wait) => {
@@ -59,10 +74,7 @@ export class Source {
       return metadata.ofOneHistory(async () => {
         const head = (await metadata.heads(wait)).get(metadata.stream)
         if (head === undefined)
-          throw new FileError(
-            'not-found',
-            `${metadata.stream} is an alias or a set. Use the name of a stream`,
-          )
+          throw new FileError('not-found', `${metadata.stream} is a set. Use the name of a stream`)
         const ids = [...(await metadata.between(head, new Map(), wait))]
         return new Map(ids.toSorted((a, b) => (a < b ? -1 : 1)).map((id) => [id, head.get(id) ?? 0]))
       }, wait)
@@ -126,19 +138,11 @@ export class Source {
     return result
   }
 
-  async #call<T>(about: string, call: (wait: Wait) => Promise<T>): Promise<T> {
-    const late = new AbortController()
-    const timer = this.#context.host.clock.setTimer(TIMEOUT_MS, () =>
-      late.abort(
-        new FileError('unavailable', `The server did not respond for ${about} within ${TIMEOUT_MS / 1000} s`),
-      ),
-    )
-    try {
-      return await call({ signal: late.signal })
-    } catch (error) {
-      throw asFileError(error, about)
-    } finally {
-      timer.cancel()
-    }
+  #call<T>(about: string, call: (wait: Wait) => Promise<T>): Promise<T> {
+    const error = (): Error =>
+      new FileError('unavailable', `The server did not respond for ${about} within ${TIMEOUT_MS / 1000} s`)
+    return withDeadline(this.#context.host.clock, { ms: TIMEOUT_MS, error }, (signal) =>
+      call({ signal }),
+    ).catch((cause: unknown) => Promise.reject(asFileError(cause, about)))
   }
 }

@@ -3,6 +3,8 @@ import { X509Certificate } from 'node:crypto'
 import type { AdmissionControl } from '../../admission/control.ts'
 import type { KafkaFigures } from '../../kafka/figures.ts'
 import { visitInSlices } from '../../base/slices.ts'
+import { nextLoopIteration, orAborted } from '../../base/waiting.ts'
+import type { NameOverview } from '../../controller/names/overview.ts'
 import type { MirrorStatus } from '../../protocol/mirrors.ts'
 import { parentSegmentName, parseScopedName, userStreamOf } from '../../protocol/names.ts'
 import { showUuid } from '../../protocol/uuid.ts'
@@ -16,10 +18,13 @@ import type { GroupLags } from './group-lags.ts'
 import type { Requests, RouteCounts } from './requests.ts'
 import { type Labeled, OTHER } from './series.ts'
 import { type StreamSize, type Survey, surveyOf } from './survey.ts'
+import type { Utilization } from './utilization.ts'
 import type { Volume, VolumeWatch } from './volume-watch.ts'
 
 /** The protocol has no message for closing a writer, and its connection may be shared. So an idle writer counts as closed. */
 const WRITER_IDLE_MS = 60_000
+/** The longest that a collection spends on aliases and sets. */
+const NAMES_MS = 1000
 
 export interface Sources {
   readonly server: Server
@@ -27,6 +32,7 @@ export interface Sources {
   readonly archive: ArchiveStats | undefined
   readonly held: ServerStats
   readonly pools: ReturnType<AdmissionControl['stats']>
+  readonly utilization: number
   readonly volume: Volume | undefined
   readonly certificateExpiresMs: number | undefined
   readonly survey: Survey
@@ -35,6 +41,7 @@ export interface Sources {
   readonly readers: readonly Labeled<ReaderFigures>[]
   readonly writers: readonly Labeled<Readonly<WriterCounts>>[]
   readonly mirrors: readonly Labeled<MirrorStatus>[]
+  readonly names: readonly NameOverview[]
   readonly routes: readonly RouteCounts[]
   /** Undefined until the broker is loaded. */
   readonly kafka: KafkaFigures | undefined
@@ -48,6 +55,7 @@ export interface StreamFigures extends Readonly<StreamSize>, Readonly<Traffic> {
 export async function sourcesOf(parts: {
   readonly server: Server
   readonly lags: GroupLags
+  readonly utilization: Utilization
   readonly volume: VolumeWatch
   readonly requests: Requests
 }): Promise<Sources> {
@@ -62,12 +70,17 @@ export async function sourcesOf(parts: {
     for (const [id, reader] of figures.detail?.readers ?? []) readers.push([[...labels, id], reader])
   })
   const { writers, inFlight } = await writersOf(server, survey)
+  const store = server.store.stats()
   return {
     server,
-    store: server.store.stats(),
+    store,
     archive: server.store.archive?.stats(),
     held: server.stats(),
     pools: server.admission.stats(),
+    utilization: parts.utilization.measure({
+      ...performance.eventLoopUtilization(),
+      bytes: store.log.frameBytes,
+    }),
     volume: parts.volume.volume,
     certificateExpiresMs: expiryOf(server),
     survey,
@@ -76,6 +89,7 @@ export async function sourcesOf(parts: {
     readers,
     writers,
     mirrors: server.mirrors().map((mirror) => [[mirror.site, ...mirror.name.split('/')], mirror]),
+    names: await namesOf(server),
     routes: parts.requests.all(),
     kafka: await kafkaFiguresOf(server),
   }
@@ -129,6 +143,24 @@ function streamsOf({ store }: Server, survey: Survey, inFlight: InFlight): Label
   if (hasOthers || Object.values(traffic.others).some((count) => count > 0))
     all.push([OTHER, figures(others, traffic.others)])
   return all
+}
+
+/** Omits what it cannot read in time, so that a stalled or corrupt store does not hide the other metrics. */
+async function namesOf(server: Server): Promise<readonly NameOverview[]> {
+  const { clock } = server.host
+  const late = new AbortController()
+  const timer = clock.setTimer(NAMES_MS, () => late.abort(), { weak: true })
+  const found: NameOverview[] = []
+  const read = async (): Promise<void> => {
+    for await (const name of server.names()) {
+      if (late.signal.aborted) return
+      found.push(name)
+      await nextLoopIteration(clock)
+    }
+  }
+  await orAborted(read(), late.signal).catch(() => undefined)
+  timer.cancel()
+  return found
 }
 
 async function kafkaFiguresOf(server: Server): Promise<KafkaFigures | undefined> {

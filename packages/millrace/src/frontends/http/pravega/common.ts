@@ -1,12 +1,9 @@
 /** Schemas, errors and listings that several of Pravega's routes share. */
 import { setImmediate } from 'node:timers/promises'
-import { ListInScopeStatus } from '../../../protocol/controller/messages.ts'
+import { namePages } from '../../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
 import { object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-
-export { TEXT } from '../openapi.ts'
-export const INTEGER: Schema = { type: 'integer' }
 
 export const SCOPE_PATH = '/v1/scopes/:scopeName'
 export const STREAM_PATH: string = `${SCOPE_PATH}/streams/:streamName`
@@ -23,10 +20,6 @@ export interface OfStream {
 export const PATH_NAME: Schema = { type: 'string', minLength: 1 }
 export const IN_SCOPE: Schema = object({ scopeName: PATH_NAME })
 export const OF_STREAM: Schema = object({ scopeName: PATH_NAME, streamName: PATH_NAME })
-
-export function list(items: Schema): Schema {
-  return { type: 'array', items }
-}
 
 /** An object in a request. As in Pravega, unknown properties are ignored, and an optional one may be null. */
 export function input(
@@ -64,14 +57,9 @@ export async function streamNames(
   { scope, tag, signal }: { scope: string; tag?: string | undefined; signal: AbortSignal },
 ): Promise<string[]> {
   const names: string[] = []
-  for (let token = ''; ; await setImmediate()) {
-    const request = { scope: { scope }, continuationToken: { token } }
-    const page = await (tag === undefined
-      ? controller.listStreamsInScope(request, { signal })
-      : controller.listStreamsInScopeForTag({ ...request, tag }, { signal }))
-    if (page.status === ListInScopeStatus.SCOPE_NOT_FOUND) throw scopeNotFound(scope)
-    if (page.streams.length === 0) return names
-    names.push(...page.streams.map(({ stream }) => stream))
-    token = page.continuationToken?.token ?? ''
+  for await (const page of namePages(controller, { scope, tag, signal, noScope: scopeNotFound })) {
+    names.push(...page)
+    await setImmediate()
   }
+  return names
 }

@@ -1,20 +1,20 @@
 /** `/v1/scopes`. */
 import type { FastifyInstance } from 'fastify'
+import { toArray } from '../../../base/queues.ts'
+import { scopePages } from '../../../protocol/controller/listing.ts'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
 import { signalOf } from '../context.ts'
-import { object, response, SCOPE } from '../openapi.ts'
+import { arrayOf, object, response, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
   controllerFailed,
   IN_SCOPE,
   type InScope,
   input,
-  list,
   noContent,
   operation,
   SCOPE_PATH,
   scopeNotFound,
-  TEXT,
 } from './common.ts'
 
 const SCOPE_PROPERTY = object({ scopeName: TEXT })
@@ -26,19 +26,13 @@ export function scopeRoutes(app: FastifyInstance): void {
       response: {
         200: response(
           '`scopes` is absent if there are none',
-          object({ scopes: list(SCOPE_PROPERTY) }, ['scopes']),
+          object({ scopes: arrayOf(SCOPE_PROPERTY) }, ['scopes']),
         ),
       },
     }),
     async ({ session }, reply) => {
-      const signal = signalOf(reply)
-      const scopes: { scopeName: string }[] = []
-      for (let token = ''; ; ) {
-        const page = await session.controller.listScopes({ continuationToken: { token } }, { signal })
-        if (page.scopes.length === 0) return scopes.length === 0 ? {} : { scopes }
-        scopes.push(...page.scopes.map((scopeName) => ({ scopeName })))
-        token = page.continuationToken?.token ?? ''
-      }
+      const pages = await toArray(scopePages(session.controller, { signal: signalOf(reply) }))
+      return pages.length === 0 ? {} : { scopes: pages.flat().map((scopeName) => ({ scopeName })) }
     },
   )
 
