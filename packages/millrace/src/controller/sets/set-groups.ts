@@ -17,13 +17,14 @@ import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { GroupInit } from '../../protocol/reader-group/group-updates.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import type { GroupRecord, Joined } from '../group/record.ts'
+import { StoredGroupLog } from '../group/stored-log.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import type { Names } from '../names/names.ts'
 import { chainOf } from '../names/through-alias.ts'
 import type { Scopes } from '../scopes.ts'
 import { currentSegments, firstNumber } from '../stream/history.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
-import { emptyState, SetGroupLog, withStarts } from './group-log.ts'
+import { emptyState, withStarts } from './group-log.ts'
 import { type Member, membersOf, readFromHead, requireReadable, setsOf, successorsOf } from './members.ts'
 
 export interface SetGroupParts {
@@ -177,10 +178,10 @@ async function logOf(
   { streams, segments }: SetGroupParts,
   open: ScopeTable,
   group: string,
-): Promise<SetGroupLog> {
+): Promise<StoredGroupLog> {
   const stream = groupStreamOf(group)
   const [segment] = currentSegments(await streams.describe(open, { scope: open.scope, stream }))
-  return new SetGroupLog(segments, segmentNameOfId(open.scope, stream, segment!.id))
+  return new StoredGroupLog(segments, segmentNameOfId(open.scope, stream, segment!.id))
 }
 
 function headOf({ service }: SetGroupParts, { scope }: ScopeTable, stream: string): Promise<GroupInit> {

@@ -8,7 +8,7 @@ import { groupConfig, openController, streamConfig, streamInfo } from '../../tes
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { type EmbeddedStore, embeddedStore } from '../../testing/stores/embedded-store.ts'
-import { SetGroupLog } from './group-log.ts'
+import { StoredGroupLog } from '../group/stored-log.ts'
 
 const MINUTE = 60_000
 const GOLD = { tier: 'gold' }
@@ -221,7 +221,7 @@ test('sets: the next controller finishes a join that a crash interrupted, before
       await first.service.createScope({ scope: 'shop' })
       await first.service.createSet({ scope: 'shop', set: 'eu', settings: { prefix: 'eu-' } })
       await first.service.createReaderGroup(groupConfig('shop/billing', ['shop/eu']))
-      const log = new SetGroupLog(segments, 'shop/_RGbilling/0.#epoch.0')
+      const log = new StoredGroupLog(segments, 'shop/_RGbilling/0.#epoch.0')
       const unassigned = async (): Promise<unknown> => {
         await world.sleep(1000)
         await log.fetch()
