@@ -7,7 +7,13 @@ import { StreamMetadata } from '../client/metadata/metadata.ts'
 import { boundaryAt } from '../client/parts/boundaries.ts'
 import { contextOf, type Store } from '../client/store.ts'
 import { openPool, type StoreContext } from '../client/store-context.ts'
-import { isSegmentError, knownState, unlessMissing, type Wait } from '../client/wire/segment-calls.ts'
+import {
+  isSegmentError,
+  knownState,
+  readFully,
+  unlessMissing,
+  type Wait,
+} from '../client/wire/segment-calls.ts'
 import type { StorePool } from '../client/wire/store-pool.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { type StreamName, scopedName } from '../protocol/names.ts'
@@ -112,20 +118,9 @@ export class Source {
 
   /** Resolves with exactly these bytes. */
   read(segment: string, from: number, until: number): Promise<Buffer> {
-    return this.#call(segment, async (wait) => {
-      const pieces: Buffer[] = []
-      for (let offset = from; offset < until; ) {
-        const piece = await this.#context.segments.readSegment(
-          segment,
-          { offset, bytes: until - offset },
-          wait,
-        )
-        if (piece.length === 0) throw new FileError('io', `${segment} ends at ${offset}, before ${until}`)
-        pieces.push(piece.subarray(0, until - offset))
-        offset += piece.length
-      }
-      return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
-    })
+    return this.#call(segment, ({ signal }) =>
+      readFully(this.#context.segments, { segment, from, to: until }, signal),
+    )
   }
 
   /** The names of scopes, streams and segments differ in their number of slashes, so they share one cache. */

@@ -206,3 +206,19 @@ export async function unlessMissing<T>(call: Promise<T>): Promise<T | undefined>
     return undefined
   }
 }
+
+/** A read may return less than was asked for, and Pravega's may return more. */
+export async function readFully(
+  source: Pick<SegmentCalls, 'readSegment'>,
+  { segment, from, to }: { readonly segment: string; readonly from: number; readonly to: number },
+  signal: Wait['signal'],
+): Promise<Buffer> {
+  const pieces: Buffer[] = []
+  for (let offset = from; offset < to; ) {
+    const piece = await source.readSegment(segment, { offset, bytes: to - offset }, { signal })
+    if (piece.length === 0) throw new Error(`${segment} ends at ${offset}, before ${to}`)
+    pieces.push(piece.subarray(0, to - offset))
+    offset += piece.length
+  }
+  return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
+}

@@ -1,6 +1,6 @@
 /** Mirrors what makes a stream a Kafka topic: its partitions, order logs, bases and committed offsets. See docs/formats/kafka.md. */
 import { inParallel } from '../../base/queues.ts'
-import { unlessMissing } from '../../client/wire/segment-calls.ts'
+import { readFully, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { includes } from '../../protocol/access/resources.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import { KafkaError } from '../../protocol/kafka/errors.ts'
@@ -26,7 +26,7 @@ import { firstAttributesOf, segmentSettingsOf } from '../stream/segment-worker.t
 import { topicOf } from '../topics.ts'
 import type { CopierHooks, CopyContext } from './copier.ts'
 import type { MirrorParts } from './parts.ts'
-import { type Part, readFully, transfer } from './transfer.ts'
+import { type Part, transfer } from './transfer.ts'
 
 const OWN_CONFIGS: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
 

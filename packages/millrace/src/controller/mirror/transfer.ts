@@ -1,6 +1,6 @@
 /** Moves a range of bytes from a segment of the source to a local one, in whole events and with bounded memory. */
 import type { ByteBudget } from '../../base/byte-budget.ts'
-import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { readFully, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { type Arrival, batchesOf, type CopiedBatch, wholeEventBytes } from '../../protocol/segment-copy.ts'
 import type { MirrorSource } from './source.ts'
 
@@ -121,22 +121,6 @@ async function* piecesOf(source: Route['source'], range: Part, signal: AbortSign
       reads.push(handled(readFully(source, { ...range, from, to: Math.min(range.to, from + MIB) }, signal)))
     yield await reads.shift()!
   }
-}
-
-/** A read may return less than was asked for, and Pravega's may return more. */
-export async function readFully(
-  source: Pick<SegmentCalls, 'readSegment'>,
-  { segment, from, to }: Part,
-  signal: AbortSignal,
-): Promise<Buffer> {
-  const pieces: Buffer[] = []
-  for (let offset = from; offset < to; ) {
-    const piece = await source.readSegment(segment, { offset, bytes: to - offset }, { signal })
-    if (piece.length === 0) throw new Error(`${segment} ends at ${offset}, before ${to}`)
-    pieces.push(piece.subarray(0, to - offset))
-    offset += piece.length
-  }
-  return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
 }
 
 /** Whether two stores have the same last bytes of a range. */
