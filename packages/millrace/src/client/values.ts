@@ -1,8 +1,9 @@
 /** Encodes values as event bytes, and decodes them. */
 import { utf8Of, withoutByteOrderMark } from '../base/text.ts'
 import { orAborted } from '../base/waiting.ts'
+import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
-import { EVENT_BYTES_MAX, EVENT_HEADER_BYTES } from './write/event-queue.ts'
+import { EVENT_BYTES_MAX } from './write/event-queue.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'
 import type { Codec } from './value-types.ts'
 

@@ -1,6 +1,6 @@
 /** Reads files in cached blocks, reads ahead, and turns events into lines. */
 import { LruCache } from '../base/lru.ts'
-import { EVENT_HEADER_BYTES } from '../client/write/event-queue.ts'
+import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { FileError } from './errors.ts'
 import type { Source } from './source.ts'
 

@@ -3,6 +3,9 @@
 /** Segment numbers and epochs are signed 32-bit integers. */
 export const INT32_MAX: number = 2 ** 31 - 1
 
+/** What precedes each event in a segment: its type, which is 0, and its length. */
+export const EVENT_HEADER_BYTES = 8
+
 /** Maximum open segments per stream. The stream's record, including one full cut, must fit in one table value. */
 export const SEGMENTS_MAX = 10_000
 

@@ -1,7 +1,7 @@
 /** What a mirror needs to copy a segment with the same offsets, event counts and arrival times. */
 import { firstIndexWhere } from '../base/binary-search.ts'
+import { EVENT_HEADER_BYTES } from './limits.ts'
 
-const EVENT_HEADER_BYTES = 8
 /** The index of a segment has an entry for each MiB, but only where a batch begins. */
 const BATCH_BYTES = 1024 * 1024
 

@@ -7,6 +7,7 @@ import { LruCache } from '../base/lru.ts'
 import { CoalescedRuns } from '../base/queues.ts'
 import { cut, totalLength } from '../base/received-bytes.ts'
 import type { RegistryService, StreamSchemas } from '../protocol/controller/registry.ts'
+import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { parseScopedName } from '../protocol/names.ts'
 import { type EventsToCheck, type InvalidEvent, subjectOf, type Validator } from '../protocol/schemas.ts'
 import { engineOf } from './engine.ts'
@@ -15,7 +16,6 @@ import { ANY_JSON } from './jobs.ts'
 
 type UsableVersion = NonNullable<StreamSchemas['versions']>[number]
 
-const EVENT_HEADER_BYTES = 8
 /** By the first byte. */
 const PREFIX_BYTES = [5, 17]
 const HEAD_BYTES = EVENT_HEADER_BYTES + 17

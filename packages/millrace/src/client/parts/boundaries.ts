@@ -3,10 +3,10 @@
  * event headers from a known boundary. The segment index has one every few MiB. Pravega's server has no index, so there
  * the whole segment is read.
  */
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { isMillraceError } from '../errors.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
-import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
 import { SegmentReaders } from '../read/segment-readers.ts'
 
 export interface SegmentToSplit {

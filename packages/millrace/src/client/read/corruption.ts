@@ -3,7 +3,7 @@
  * sync markers. So an offset counts as an event boundary if a chain of valid headers starts there. A header starts with
  * four zero bytes, which text never contains, so the result is exact for JSON.
  */
-import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { StoreConnection } from '../wire/store-connection.ts'

@@ -1,9 +1,9 @@
 /** Decodes events one at a time from the batches that segment readers deliver. */
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Meter } from '../stats.ts'
 import { EventPointers } from '../../protocol/event-pointer.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import { decodeFailed } from '../errors.ts'
-import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
 import { isUnusableSchema } from '../schema.ts'
 import type { ValueForm } from '../values.ts'
 

@@ -6,13 +6,14 @@
  * attribute that says where to start reading. Everything before the previous mark is truncated.
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { parseUuid } from '../../protocol/uuid.ts'
 import { type ErrorCode, type ErrorDetails, MillraceError } from '../errors.ts'
 import { SegmentReader } from '../read/segment-reader.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { isSegmentError, type SegmentCalls, SegmentError } from '../wire/segment-calls.ts'
 import type { StoreConnection } from '../wire/store-connection.ts'
-import { EVENT_HEADER_BYTES, withHeaders } from '../write/event-queue.ts'
+import { withHeaders } from '../write/event-queue.ts'
 import { ANYWHERE, type Author, ConditionalWriter } from '../write/conditional-writer.ts'
 
 /** Java's `SegmentAttribute.RevisionStreamClientMark`. */

@@ -9,10 +9,9 @@
  *    the completion to tell. Event number n has index n modulo the length of the rings, which is a power of two.
  */
 import { assert } from '../../base/assert.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Completion } from './completion.ts'
 import type { Slab, SlabPool } from './slabs.ts'
-
-export const EVENT_HEADER_BYTES = 8
 
 /** Events as they are stored in a segment: each payload after its header. */
 export function withHeaders(payloads: readonly Uint8Array[]): Buffer {

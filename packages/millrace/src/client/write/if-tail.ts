@@ -1,5 +1,6 @@
 /** Writes with `ifTail`: one conditional append to the segment of the events' key. */
 import { orAborted } from '../../base/waiting.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikeStreamCut } from '../../protocol/stream-cut.ts'
 import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
@@ -10,7 +11,7 @@ import { routeOf } from '../wire/routes.ts'
 import { isSegmentError, type Wait } from '../wire/segment-calls.ts'
 import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
-import { EVENT_BYTES_MAX, EVENT_HEADER_BYTES, withHeaders } from './event-queue.ts'
+import { EVENT_BYTES_MAX, withHeaders } from './event-queue.ts'
 
 interface Parts {
   readonly context: StoreContext

@@ -31,6 +31,7 @@ import {
   SMALL_GROUP,
 } from '../../client/group/reader/heartbeats.ts'
 import { isMarked, runOf } from '../../client/group/reader/reader-id.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { openGroupChange } from '../../protocol/reader-group/group-changes.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -51,7 +52,6 @@ const GROUPS_MAX = 4096
 /** Across all groups. */
 const READERS_MAX = 20_000
 const READER_NAME_LENGTH_MAX = 512
-const EVENT_HEADER_BYTES = 8
 
 type ClientConnection = Pick<Connection, 'isAnswered'>
 /** `client` includes a dead client, whose operating system closes its connections. */

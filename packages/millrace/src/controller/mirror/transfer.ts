@@ -1,6 +1,7 @@
 /** Moves a range of bytes from a segment of the source to a local one, in whole events and with bounded memory. */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { readFully, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { type Arrival, batchesOf, type CopiedBatch, wholeEventBytes } from '../../protocol/segment-copy.ts'
 import type { MirrorSource } from './source.ts'
 
@@ -25,7 +26,6 @@ export interface Route {
 }
 
 const MIB = 1024 * 1024
-const HEADER_BYTES = 8
 const COMPARED_BYTES = 4096
 /** Reads in flight for one segment. At a round trip of 80 ms, 8 MiB allow 100 MB/s. */
 const READS_MAX = 8
@@ -76,8 +76,8 @@ export async function transfer(route: Route, part: Part, staging?: string): Prom
         write(batchesOf(pending.subarray(0, whole), offset, arrivals, part.weigh), whole)
         continue
       }
-      const hasHeader = pending.length >= HEADER_BYTES
-      const end = offset + HEADER_BYTES + (hasHeader ? pending.readUInt32BE(4) : 0)
+      const hasHeader = pending.length >= EVENT_HEADER_BYTES
+      const end = offset + EVENT_HEADER_BYTES + (hasHeader ? pending.readUInt32BE(4) : 0)
       const isEvent = end <= to && (!hasHeader || pending.readUInt32BE(0) === 0)
       // `weigh` reads the event's first bytes.
       if (isEvent && (end - offset <= EVENT_BYTES_MAX || pending.length < 1024)) break

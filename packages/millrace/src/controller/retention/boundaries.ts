@@ -1,7 +1,7 @@
 /** Finds event boundaries. A stream that is truncated in the middle of an event cannot be read from its head. */
 import type { SearchedStream } from '../../client/read/time-cut.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
-import { EVENT_HEADER_BYTES } from '../../client/write/event-queue.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { IndexQuery } from '../../protocol/segment-index.ts'
 
 const READ_BYTES = 64 * 1024

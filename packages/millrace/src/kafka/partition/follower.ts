@@ -4,10 +4,10 @@
  */
 import { CoalescedRuns } from '../../base/queues.ts'
 import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/waiting.ts'
-import { EVENT_HEADER_BYTES } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Continuation, PartitionSegment } from '../../protocol/kafka/topics.ts'
 import { overlap } from '../../protocol/key-range.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { Changes, isGone, unknownTopic } from '../site.ts'

@@ -3,12 +3,12 @@ import {
   batchOfEvents,
   decodeRecords,
   encodeBatch,
-  EVENT_HEADER_BYTES,
   headerOf,
   joinBatch,
   type KafkaRecord,
 } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { batchBytesOf, type Entry, Kind, type StoredEntry, TruncatedError } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 

@@ -3,12 +3,11 @@
  * https://kafka.apache.org/documentation/#recordbatch. Functions that get a client's bytes throw `KafkaError`.
  */
 import { createCRC32, type IHasher } from 'hash-wasm'
+import { EVENT_HEADER_BYTES } from '../limits.ts'
 import { decompress } from './compression.ts'
 import { Code, KafkaError } from './errors.ts'
 
 export const BATCH_HEADER_BYTES = 61
-/** The type, which is 0, and the length. */
-export const EVENT_HEADER_BYTES = 8
 /** Pravega's readers accept no larger event, unless it was written in parts. */
 const VALUE_BYTES_MAX = 8 * 1024 * 1024
 /** A record or a header can take a few bits when compressed, and hundreds of bytes when decoded. */

@@ -9,6 +9,7 @@
  */
 import { readLatin16, readLatin8, readSafeInt64 } from '../../base/bytes.ts'
 import { cut, totalLength } from '../../base/received-bytes.ts'
+import { EVENT_HEADER_BYTES } from '../limits.ts'
 import { ProtocolError } from '../protocol-error.ts'
 import { decodeAs, type WireFrame } from './codec.ts'
 import type { Long, Message } from './commands.ts'
@@ -16,7 +17,6 @@ import type { Long, Message } from './commands.ts'
 const WRITER_BYTES = 16
 const PADDING = -1
 const PARTIAL_EVENT = -2
-const HEADER_BYTES = 8
 
 /** The common form of all append commands. */
 export interface Append {
@@ -60,13 +60,13 @@ function countEvents(data: readonly Buffer[]): number {
   const length = totalLength(data)
   let [count, next, pieceStart] = [0, 0, 0]
   for (const piece of data) {
-    while (next < pieceStart + piece.length && next + HEADER_BYTES <= length) {
-      const isSplit = next + HEADER_BYTES > pieceStart + piece.length
-      const header = isSplit ? Buffer.concat(cut(data, next, next + HEADER_BYTES)) : piece
+    while (next < pieceStart + piece.length && next + EVENT_HEADER_BYTES <= length) {
+      const isSplit = next + EVENT_HEADER_BYTES > pieceStart + piece.length
+      const header = isSplit ? Buffer.concat(cut(data, next, next + EVENT_HEADER_BYTES)) : piece
       const at = isSplit ? 0 : next - pieceStart
       const eventBytes = header.readUInt32BE(at + 4)
       if (header.readInt32BE(at) !== 0) return 1
-      next += HEADER_BYTES + eventBytes
+      next += EVENT_HEADER_BYTES + eventBytes
       count++
     }
     pieceStart += piece.length
@@ -135,17 +135,17 @@ function blockData(block: readonly Buffer[], end: Message<'append-block-end'>, e
 function partialEvent(rest: readonly Buffer[]): Buffer[] | undefined {
   const restBytes = totalLength(rest)
   if (restBytes === 0) return undefined
-  if (restBytes < HEADER_BYTES)
+  if (restBytes < EVENT_HEADER_BYTES)
     throw malformed(`An append block ends with ${restBytes} bytes that are no command`)
-  const header = Buffer.concat(cut(rest, 0, HEADER_BYTES))
+  const header = Buffer.concat(cut(rest, 0, EVENT_HEADER_BYTES))
   const kind = header.readInt32BE()
   const length = header.readInt32BE(4)
-  if (length < 0 || length > restBytes - HEADER_BYTES)
+  if (length < 0 || length > restBytes - EVENT_HEADER_BYTES)
     throw malformed(`The last ${restBytes} bytes of an append block cannot have a command of ${length} bytes`)
   if (kind === PADDING) return undefined
   if (kind !== PARTIAL_EVENT)
     throw malformed(`An append block ends with command ${kind}, not with padding or a partial event`)
-  return cut(rest, HEADER_BYTES, HEADER_BYTES + length)
+  return cut(rest, EVENT_HEADER_BYTES, EVENT_HEADER_BYTES + length)
 }
 
 function malformed(message: string): ProtocolError {

@@ -1,11 +1,10 @@
 /** Which segments have their events checked against a schema. */
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { parentSegmentName } from '../../protocol/names.ts'
 import type { EventsToCheck } from '../../protocol/schemas.ts'
 import { VALIDATE, VALIDATIONS } from '../../protocol/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
 import type { Segment } from '../state/segment.ts'
-
-const EVENT_HEADER_BYTES = 8
 
 /** The segment with the stream's settings: the parent of a transaction's segment, unless a truncation has deleted it. */
 export function policySegmentOf(container: Container, segment: Segment): Segment {
