@@ -3,7 +3,7 @@ import { unreachable } from '../base/assert.ts'
 import type { Random } from '../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
-import { Directory, type ListedName } from './records/directory.ts'
+import { Directory, scanOf } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/queues.ts'
 import { LISTED_NAMES_MAX } from './limits.ts'
@@ -93,7 +93,7 @@ export class Scopes {
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
     this.#groups = groupsOf(this)
-    this.#directory = new Directory({ scan: () => listedScopes(records) }, { namesMax: LISTED_NAMES_MAX })
+    this.#directory = new Directory({ scan: scanOf(records, '') }, { namesMax: LISTED_NAMES_MAX })
     this.#workflow = new Workflow(
       { records, queue },
       {
@@ -317,13 +317,6 @@ export class Scopes {
       if ((await this.tables.read(open, table)) !== undefined) return false
     return (await this.clientTablesIn(open.scope)).length === 0
   }
-}
-
-async function* listedScopes(records: Records<ScopeRecord>): AsyncGenerator<readonly ListedName[]> {
-  for await (const page of records.list(SCOPES_TABLE, ''))
-    yield page
-      .filter(({ record }) => record.state.kind !== 'deleting')
-      .map(({ key }) => ({ name: key, tags: [] }))
 }
 
 function keyOf(scope: string): RecordKey {

@@ -15,6 +15,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { NEVER, VALIDATIONS } from '../../protocol/segment-attributes.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
+import { requireUpgrade } from '../records/codec.ts'
 import type { StreamSettings } from '../stream/lifecycle.ts'
 import type { TableSettings } from '../table/record.ts'
 
@@ -64,11 +65,7 @@ export function requireUpgradeFor(
   { validate }: Pick<StreamSettings, 'validate'>,
   isUpgraded: () => boolean,
 ): void {
-  if (validate !== undefined && !isUpgraded())
-    throw new ControllerError(
-      'unimplemented',
-      'Validation needs format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
-    )
+  if (validate !== undefined) requireUpgrade({ isUpgraded }, 'Validation needs')
 }
 
 /** An empty policy is not stored. */

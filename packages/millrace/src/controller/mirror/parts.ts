@@ -2,9 +2,10 @@
 import type { Host } from '../../base/host.ts'
 import type { KeyedQueue } from '../../base/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
-import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
 import type { Names } from '../names/names.ts'
+import { requireUpgrade } from '../records/codec.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Streams } from '../stream/streams.ts'
@@ -45,10 +46,6 @@ export interface MirrorParts extends SiteOptions {
 }
 
 /** Mirrors write records that an older version cannot read, also at their source. */
-export function requireFormat({ isUpgraded }: MirrorParts): void {
-  if (isUpgraded()) return
-  throw new ControllerError(
-    'unimplemented',
-    'Sites and mirrors need format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
-  )
+export function requireFormat(parts: MirrorParts): void {
+  requireUpgrade(parts, 'Sites and mirrors need')
 }

@@ -7,7 +7,7 @@ import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
 import type { SetSettings } from '../../protocol/sets.ts'
-import { plainCodec, type RecordCodec } from '../records/codec.ts'
+import { plainCodec, type RecordCodec, requireUpgrade } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 
@@ -120,11 +120,7 @@ export class Names {
       const found = await records.get(keyOf(open))
       const next = change(found?.record ?? NONE)
       if (next === (found?.record ?? NONE)) return
-      if (!isUpgraded())
-        throw new ControllerError(
-          'unimplemented',
-          'Aliases and sets need format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
-        )
+      requireUpgrade({ isUpgraded }, 'Aliases and sets need')
       this.#hasEntry.set(open.scope, true)
       if ((await records.put(keyOf(open), next, found)) !== undefined) return
     }

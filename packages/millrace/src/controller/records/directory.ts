@@ -7,6 +7,7 @@
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 import { PAGE_NAMES } from '../limits.ts'
+import type { Records } from './records.ts'
 
 export interface ListedName {
   readonly name: string
@@ -20,6 +21,24 @@ export interface PageRequest {
 }
 
 type Scan = (table: string) => AsyncIterable<readonly ListedName[]>
+
+interface Listed {
+  readonly state: { readonly kind: string }
+}
+
+/** The scan of the records whose keys have this prefix, without those that are being deleted. */
+export function scanOf<T extends Listed>(
+  records: Pick<Records<T>, 'list'>,
+  prefix: string,
+  tagsOf: (record: T) => readonly string[] = () => [],
+): Scan {
+  return async function* (table) {
+    for await (const page of records.list(table, prefix))
+      yield page
+        .filter(({ record }) => record.state.kind !== 'deleting')
+        .map(({ key, record }) => ({ name: key.slice(prefix.length), tags: tagsOf(record) }))
+  }
+}
 
 export class Directory {
   readonly #scan: Scan

@@ -13,7 +13,7 @@ import { registryError } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Schema, SchemaReference } from '../../protocol/schemas.ts'
 import { NEW_SEGMENT_BYTES, RECORD_CACHE_BYTES } from '../limits.ts'
-import { plainCodec } from '../records/codec.ts'
+import { plainCodec, requireUpgrade } from '../records/codec.ts'
 import { idOf, pagesOf, Records, type StoredRecord } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { HEAD_KEY } from './head-key.ts'
@@ -158,11 +158,7 @@ export class Catalog {
   }
 
   async #write(key: string, record: AnyRecord | undefined): Promise<void> {
-    if (!this.#with.isUpgraded())
-      throw new ControllerError(
-        'unimplemented',
-        'Schemas need format 4. Run `millrace upgrade --finish`, or finish the upgrade of the cluster',
-      )
+    requireUpgrade(this.#with, 'Schemas need')
     const at = { table: this.#open.table, key }
     const version = this.#entryVersions.get(key)
     // The compare-and-set looks only at the version.

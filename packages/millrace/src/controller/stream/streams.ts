@@ -12,7 +12,7 @@ import {
   type StreamName,
   SUBSCRIBERS_SUFFIX,
 } from '../../protocol/names.ts'
-import { Directory, type ListedName } from '../records/directory.ts'
+import { Directory, scanOf } from '../records/directory.ts'
 import { type KeyedQueue, inParallel } from '../../base/queues.ts'
 import { CALL_CONCURRENCY, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import { idOf, type RecordKey } from '../records/records.ts'
@@ -173,7 +173,7 @@ export class Streams {
     this.#sets = dependencies.sets
     this.#retention = dependencies.retention
     this.#directory = new Directory(
-      { scan: (table) => listedStreams(records, table) },
+      { scan: scanOf(records, STREAM_PREFIX, ({ settings }) => settings.tags) },
       { namesMax: LISTED_NAMES_MAX },
     )
     this.#workflow = new Workflow(
@@ -711,17 +711,6 @@ export class Streams {
 
 function changesRetention(before: StreamRecord, after: StreamRecord): boolean {
   return after.settings.retentionPolicy !== undefined && !haveSameRetention(before, after)
-}
-
-/** In no order. */
-async function* listedStreams(records: StreamRecords, table: string): AsyncGenerator<readonly ListedName[]> {
-  for await (const page of records.list(table, STREAM_PREFIX))
-    yield page
-      .filter(({ record }) => record.state.kind !== 'deleting')
-      .map(({ key, record }) => ({
-        name: key.slice(STREAM_PREFIX.length),
-        tags: record.settings.tags,
-      }))
 }
 
 function keyOf({ scope, table }: ScopeTable, stream: string): StreamKey {

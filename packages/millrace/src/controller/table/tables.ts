@@ -12,7 +12,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { scopedName, segmentName, type StreamName, tableStreamOf } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY, LISTED_NAMES_MAX } from '../limits.ts'
-import { Directory, type ListedName } from '../records/directory.ts'
+import { Directory, scanOf } from '../records/directory.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { RecordKey, Records } from '../records/records.ts'
 import { Workflow } from '../records/workflow.ts'
@@ -51,7 +51,7 @@ export class Tables {
   constructor(dependencies: Dependencies) {
     this.#dependencies = dependencies
     this.#directory = new Directory(
-      { scan: (table) => listedTables(dependencies.records, table) },
+      { scan: scanOf(dependencies.records, TABLE_PREFIX) },
       { namesMax: LISTED_NAMES_MAX },
     )
     this.#workflow = new Workflow(dependencies, {
@@ -179,16 +179,6 @@ async function onEach(
     if ((await unlessCorrupt(work(number))) === undefined) blocked.add(number)
   })
   return blocked
-}
-
-async function* listedTables(
-  records: Records<TableRecord>,
-  table: string,
-): AsyncGenerator<readonly ListedName[]> {
-  for await (const page of records.list(table, TABLE_PREFIX))
-    yield page
-      .filter(({ record }) => record.state.kind !== 'deleting')
-      .map(({ key }) => ({ name: key.slice(TABLE_PREFIX.length), tags: [] }))
 }
 
 function keyOf({ scope, table }: ScopeTable, name: string): TableKey {
