@@ -124,6 +124,23 @@ export function untilAborted<T>(
   })
 }
 
+/** Each iterator gets a signal that aborts when its loop is left. A generator alone would first finish its pending `next`. */
+export function untilLeft<T>(generate: (left: AbortSignal) => AsyncGenerator<T, void>): AsyncIterable<T> {
+  return {
+    [Symbol.asyncIterator]() {
+      const left = new AbortController()
+      const items = generate(left.signal)
+      return {
+        next: () => items.next(),
+        return: () => {
+          left.abort()
+          return items.return(undefined)
+        },
+      }
+    },
+  }
+}
+
 export interface Deadline {
   readonly ms: number
   /** Creates the error for when the time is up. */

@@ -247,3 +247,12 @@ function fromControllerError(error: ControllerError, stream: string): MillraceEr
   if (code === 'stream-not-found') return streamNotFound(stream)
   return new MillraceError(code, error.message, { stream, cause: error })
 }
+
+/** Converts the errors of lower layers. `name` says what the call is about. */
+export async function called<T>(name: string, work: () => Promise<T>): Promise<T> {
+  try {
+    return await work()
+  } catch (error) {
+    throw asMillraceError(error, name)
+  }
+}

@@ -1,6 +1,6 @@
 /** Hands out a group's segments to an application that reads them with its own workers. */
 import { assert } from '../../base/assert.ts'
-import { anyOf, orAborted } from '../../base/waiting.ts'
+import { anyOf, orAborted, untilLeft } from '../../base/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { asMillraceError, invalidArgument } from '../errors.ts'
 import type { EventBatch } from '../read/events.ts'
@@ -40,19 +40,7 @@ export interface HandoutParts {
 
 /** Each iterator is a member of the group for as long as it runs. */
 export function handOut(parts: HandoutParts, { signal }: Wait): AsyncIterable<GroupSegment> {
-  return {
-    [Symbol.asyncIterator]() {
-      const left = new AbortController()
-      const segments = follow(parts, anyOf(parts.identity.context.closing, left.signal, signal), left.signal)
-      return {
-        next: () => segments.next(),
-        return: () => {
-          left.abort()
-          return segments.return(undefined)
-        },
-      }
-    },
-  }
+  return untilLeft((left) => follow(parts, anyOf(parts.identity.context.closing, left, signal), left))
 }
 
 async function* follow(

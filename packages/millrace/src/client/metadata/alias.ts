@@ -2,7 +2,7 @@
 import type { AliasInfo } from '../../protocol/aliases.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName } from '../../protocol/names.ts'
-import { asMillraceError, invalidArgument, MillraceError } from '../errors.ts'
+import { asMillraceError, called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { scopesOf } from './listing.ts'
@@ -50,10 +50,7 @@ export interface AliasOptions extends Wait {
 export function aliasHandle(controller: ControllerService, text: string): Alias {
   const { scope, stream: alias } = parseStreamName(text)
   const name = scopedName(scope, alias)
-  const call = <T>(work: () => Promise<T>): Promise<T> =>
-    work().catch((error: unknown) => {
-      throw asMillraceError(error, name)
-    })
+  const call = <T>(work: () => Promise<T>): Promise<T> => called(name, work)
 
   function streamOf(given: string): string {
     const named = parseStreamName(

@@ -11,7 +11,7 @@ import {
   type SiteSettings,
 } from '../../protocol/mirrors.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
-import { asMillraceError, invalidArgument, MillraceError } from '../errors.ts'
+import { called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { parseStreamName } from './stream-name.ts'
@@ -84,14 +84,6 @@ export interface MirrorOptions extends Wait {
   readonly from: string
   /** Also copies the positions of all groups, or of those named as `group` or `scope/group`. Default: true. */
   readonly groups?: boolean | readonly string[] | undefined
-}
-
-async function called<T>(name: string, work: () => Promise<T>): Promise<T> {
-  try {
-    return await work()
-  } catch (error) {
-    throw asMillraceError(error, name)
-  }
 }
 
 function checkSite(name: string): string {

@@ -12,7 +12,7 @@ import {
   type SchemaVersion,
   subjectOf,
 } from '../../protocol/schemas.ts'
-import { asMillraceError, invalidArgument, isMillraceError, schemaIncompatible } from '../errors.ts'
+import { asMillraceError, called, invalidArgument, isMillraceError, schemaIncompatible } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { StandardSchemaV1 } from '../schema.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -82,10 +82,7 @@ export function subjectNamed(controller: ControllerService, name: string): Subje
 }
 
 function subjectHandle(controller: ControllerService, subject: SubjectName, name: string): Subject {
-  const call = <T>(work: () => Promise<T>): Promise<T> =>
-    work().catch((error: unknown) => {
-      throw asMillraceError(error, name)
-    })
+  const call = <T>(work: () => Promise<T>): Promise<T> => called(name, work)
 
   /** Creates the scope only on demand, because that needs a further permission. */
   async function inScope<T>(change: () => Promise<T>, wait: Wait): Promise<T> {

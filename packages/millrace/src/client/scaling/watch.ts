@@ -1,6 +1,6 @@
 /** Watches the segments of a stream. The controller is polled, and epochs that passed between two polls are fetched as well. */
 import type { Host } from '../../base/host.ts'
-import { anyOf, sleep } from '../../base/waiting.ts'
+import { anyOf, sleep, untilLeft } from '../../base/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { asMillraceError, isMillraceError } from '../errors.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -27,20 +27,7 @@ const POLL_MS = 1000
 
 /** Each iterator polls on its own, and only while a `next` call is pending. */
 export function watchTopology(parts: WatchParts, { signal }: Wait): AsyncIterable<Topology> {
-  return {
-    [Symbol.asyncIterator]() {
-      const left = new AbortController()
-      const wait = { signal: anyOf(parts.closing, left.signal, signal) }
-      const topologies = follow(parts, wait, left.signal)
-      return {
-        next: () => topologies.next(),
-        return: () => {
-          left.abort()
-          return topologies.return(undefined)
-        },
-      }
-    },
-  }
+  return untilLeft((left) => follow(parts, { signal: anyOf(parts.closing, left, signal) }, left))
 }
 
 /** Ends when the stream is deleted or the application leaves the loop. */

@@ -2,7 +2,7 @@
 import { inParallel } from '../../base/queues.ts'
 import { parseScopedName, type StreamName } from '../../protocol/names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest, SetSettings, SetUpdate } from '../../protocol/sets.ts'
-import { asMillraceError, isMillraceError } from '../errors.ts'
+import { called, isMillraceError } from '../errors.ts'
 import type { Group, GroupOptions } from '../group/group.ts'
 import { checkOptions } from '../options.ts'
 import type { ReadOptions, StreamReader } from '../read/reader.ts'
@@ -144,11 +144,7 @@ export class SetHandle<T> implements StreamSet<T> {
     return { ...this.#set, settings, dryRun: options.dryRun ?? false }
   }
 
-  async #call<R>(call: (context: StoreContext) => Promise<R>): Promise<R> {
-    try {
-      return await call(this.#context)
-    } catch (error) {
-      throw asMillraceError(error, this.name)
-    }
+  #call<R>(call: (context: StoreContext) => Promise<R>): Promise<R> {
+    return called(this.name, () => call(this.#context))
   }
 }
