@@ -207,9 +207,9 @@ async function describe(terminal: Terminal, text: string, options: DescribeOptio
     topic: await controller
       .getTopicOfStream({ scope: name.scope, stream: name.name })
       .then(({ topic }) => topic, unlessUnimplemented)
-      .catch(
-        (error: Error) => void terminal.note(`Cannot show the partitions of ${stream}: ${error.message}`),
-      ),
+      .catch((error: Error): undefined => {
+        terminal.note(`Cannot show the partitions of ${stream}: ${error.message}`)
+      }),
   }))
   const parts = [showInfo(info), topic && showTopic(topic), epochs && showEpochs(epochs)]
   await terminal.result(
