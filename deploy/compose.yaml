@@ -73,7 +73,13 @@ services:
       - 127.0.0.1:9292:9292
 
   minio:
-    image: quay.io/minio/minio:RELEASE.2025-01-20T14-49-07Z
+    # This is conda-forge's build of MinIO, which the tests use too.
+    build:
+      dockerfile_inline: |
+        FROM mambaorg/micromamba:2
+        USER root
+        RUN micromamba install --yes --name base --channel conda-forge minio-server minio-client
+        ENV PATH=/opt/conda/bin:/usr/bin:/bin
     # A directory in MinIO's volume is a bucket.
     entrypoint: [sh, -c, mkdir -p /data/millrace && exec minio server /data --address 0.0.0.0:9000]
     environment:
