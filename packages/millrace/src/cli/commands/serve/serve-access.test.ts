@@ -104,12 +104,12 @@ const TELLS_LOADS = {
   NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(HOOK).replaceAll("'", '%27')}`,
 }
 
-test('serve: does not load the logger until there is something to log', () =>
+test('serve: loads neither the client, nor the logger until there is something to log', () =>
   inDirectory(async (directory) => {
     const { server } = await serveProcess(join(directory, 'data'), ['--log-level', 'error'], TELLS_LOADS)
     await server.end('SIGTERM')
     match(server.stderr, /loads .*server-log/)
-    doesNotMatch(server.stderr, /loads .*pino/)
+    doesNotMatch(server.stderr, /loads .*(pino|client\/store)/)
   }))
 
 slowTest('serve: loads access control only once a valid users file appears', () =>
