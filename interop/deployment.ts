@@ -51,12 +51,14 @@ async function deployServer({
   env = {},
   kafka = false,
 }: DeploymentOptions): Promise<Deployment> {
-  const [kafkaPort] = await freePorts(1)
+  const [controllerPort = 0, segmentStorePort = 0, kafkaPort] = await freePorts(3)
   const args = kafka ? [...more, '--kafka-port', `${kafkaPort}`] : more
   const data = join(directory, 'data')
   const server = new ServerProcess({
     data,
     env,
+    controllerPort,
+    segmentStorePort,
     args: archive === undefined ? args : [...args, '--archive', archive],
   })
   return {

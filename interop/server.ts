@@ -1,8 +1,9 @@
 /** Runs a Millrace server as a process of its own. */
 import { execFileSync } from 'node:child_process'
+import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { type AddressInfo, createServer, type Server } from 'node:net'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { AUTHORITY, serverCertificate } from '../packages/millrace/src/testing/harness/certificates.ts'
@@ -155,16 +156,19 @@ export async function withDirectory<T>(
   }
 }
 
+/** Below the ephemeral ports, which any connection may take while a server is down. */
+const PORTS = { from: 20_000, to: 32_000 }
+let lastPort = randomInt(PORTS.from, PORTS.to)
+
 /** Finds free ports, for servers that have to come back at the same address or cannot choose a port themselves. */
 export async function freePorts(count: number): Promise<number[]> {
-  const servers = await Promise.all(Array.from({ length: count }, listen))
-  const ports = servers.map((server) => (server.address() as AddressInfo).port)
-  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))))
+  const ports: number[] = []
+  while (ports.length < count) {
+    const port = (lastPort = lastPort < PORTS.to ? lastPort + 1 : PORTS.from)
+    const server = createServer().listen(port, '127.0.0.1')
+    if (!(await once(server, 'listening').catch(() => false))) continue
+    await new Promise((resolve) => server.close(resolve))
+    ports.push(port)
+  }
   return ports
-}
-
-async function listen(): Promise<Server> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  return server
 }
