@@ -11,7 +11,8 @@ final class Events {
     private static final int INTENDED = 8;
     private static final int WRITER = 16;
     private static final int KEYS = 1000;
-    private static final int BODIES = 1024;
+    private static final int BODIES_MAX = 1024;
+    private static final int BODIES_BYTES_MAX = 16 * 1024 * 1024;
     private static final byte FILLER = 0x61;
     private static final String[] KEY_NAMES = new String[KEYS];
 
@@ -24,8 +25,8 @@ final class Events {
     private final byte[][] bodies;
 
     Events(int eventBytes) {
-        bodies = new byte[BODIES][];
-        for (int index = 0; index < BODIES; index++) {
+        bodies = new byte[Math.min(BODIES_MAX, BODIES_BYTES_MAX / eventBytes)][];
+        for (int index = 0; index < bodies.length; index++) {
             bodies[index] = body(index, eventBytes - HEADER_BYTES);
         }
     }
@@ -36,7 +37,7 @@ final class Events {
 
     /** Returns a new buffer, since the client keeps it until it is sent. */
     ByteBuffer make(int writer, long sequence, double intendedMs) {
-        byte[] body = bodies[(int) (sequence % BODIES)];
+        byte[] body = bodies[(int) (sequence % bodies.length)];
         ByteBuffer event = ByteBuffer.allocate(HEADER_BYTES + body.length).order(ByteOrder.LITTLE_ENDIAN);
         event.putDouble(SEQUENCE, sequence);
         event.putDouble(INTENDED, intendedMs);
@@ -74,7 +75,7 @@ final class Events {
                 note("event " + sequence + " came where " + expected[key] + " belongs");
             }
             expected[key] = sequence + KEYS;
-            byte[] body = bodies[(int) (sequence % BODIES)];
+            byte[] body = bodies[(int) (sequence % bodies.length)];
             ByteBuffer rest = event.duplicate().position(start + HEADER_BYTES);
             if (!rest.equals(ByteBuffer.wrap(body))) {
                 note("event " + sequence + " has other bytes than were sent");
