@@ -3,7 +3,7 @@
  * streams, with one segment each, and then writes one event a second to each. Reports `result`.
  */
 import { createHistogram } from 'node:perf_hooks'
-import { inParallel } from '../../packages/millrace/src/base/queues.ts'
+import { inParallel } from '../../packages/millrace/src/base/concurrency/queues.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource, KEYS } from './events.ts'

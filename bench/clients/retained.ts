@@ -3,7 +3,7 @@
  * creates streams that keep events for `ageMs`, or for ever with 0, and writes to some of them at a fixed rate. Reports `measuring` and `result`.
  */
 import { createHistogram } from 'node:perf_hooks'
-import { inParallel } from '../../packages/millrace/src/base/queues.ts'
+import { inParallel } from '../../packages/millrace/src/base/concurrency/queues.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource } from './events.ts'

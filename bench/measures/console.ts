@@ -1,8 +1,8 @@
 /** Measures what an open console costs a server with 10,000 streams, of which 100 get an event every second. */
 import { setTimeout } from 'node:timers/promises'
 import { connect } from 'millrace'
-import { inParallel } from '../../packages/millrace/src/base/queues.ts'
-import type { Activity } from '../../packages/millrace/src/protocol/activity.ts'
+import { inParallel } from '../../packages/millrace/src/base/concurrency/queues.ts'
+import type { Activity } from '../../packages/millrace/src/protocol/admin/activity.ts'
 import { buildConsole } from '../../scripts/build-console.ts'
 import type { Results } from '../results.ts'
 import { MillraceServer } from '../servers/millrace.ts'

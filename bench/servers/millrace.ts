@@ -8,7 +8,7 @@ import { digestOfToken, newToken } from '../../packages/millrace/src/access/toke
 import { withEntry } from '../../packages/millrace/src/access/users.ts'
 import { nodeRandom } from '../../packages/millrace/src/base/node/random.ts'
 import { FULL_ACCESS } from '../../packages/millrace/src/protocol/access/access-list.ts'
-import { deferred } from '../../packages/millrace/src/base/deferred.ts'
+import { deferred } from '../../packages/millrace/src/base/concurrency/deferred.ts'
 import { ownProgram } from '../program.ts'
 import { makeDirectory, ROOT, removeDirectory } from './directories.ts'
 import { guessPasswords } from './guesses.ts'

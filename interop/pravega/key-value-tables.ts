@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { deferred } from '../../packages/millrace/src/base/deferred.ts'
+import { deferred } from '../../packages/millrace/src/base/concurrency/deferred.ts'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'

@@ -8,7 +8,7 @@ import { Gate } from './client/wire/gate.ts'
 import { connectLocalController } from './client/wire/local-controller.ts'
 import { createStore, type EngineStats, type Store } from './client/store.ts'
 import { CONTROLLER_ADDRESS, type Server, type ServerOptions, startServer } from './server/server.ts'
-import { JOIN_MS_MAX, RETRY_MS, socketFiles } from './server/socket-files.ts'
+import { JOIN_MS_MAX, RETRY_MS, socketFiles } from './server/directory/socket-files.ts'
 import {
   type Address,
   type Connection,
@@ -21,7 +21,7 @@ import {
 } from './base/host.ts'
 import { overlayNetwork } from './base/memory-network.ts'
 import { ObjectStoreError, type ObjectStoreErrorCode } from './base/object-store.ts'
-import { orAborted, sleep } from './base/waiting.ts'
+import { orAborted, sleep } from './base/concurrency/waiting.ts'
 import type { ControllerClient } from './protocol/controller/service.ts'
 import type { ArchiveEvent } from './segment-store/archive/archive.ts'
 import { LogError, type LogErrorCode } from './segment-store/log/durable-log.ts'

@@ -27,7 +27,7 @@ export type {
 export { registryCodec, type RegistryCodecOptions } from './client/registry/codec.ts'
 export type { SchemaSource, Subject } from './client/registry/subject.ts'
 export type { CompatibilityLevel } from './protocol/controller/registry.ts'
-export type { SchemaProblem, SchemaReference, SchemaType, SchemaVersion } from './protocol/schemas.ts'
+export type { SchemaProblem, SchemaReference, SchemaType, SchemaVersion } from './protocol/admin/schemas.ts'
 export type { Scope } from './client/scope.ts'
 export type {
   ExceededLimit,
@@ -36,15 +36,15 @@ export type {
   ScopeUpdate,
   ScopeUsage,
   SoftLimit,
-} from './protocol/tenants.ts'
+} from './protocol/admin/tenants.ts'
 export type { SetChangeOptions, SetOptions, StreamSet } from './client/set/set.ts'
-export type { SetChange, SetInfo, SetPolicy, SetSettings, SetUpdate } from './protocol/sets.ts'
+export type { SetChange, SetInfo, SetPolicy, SetSettings, SetUpdate } from './protocol/admin/sets.ts'
 export type { State, StateOptions } from './client/state/state.ts'
 export type { Credentials, CredentialsSource } from './client/wire/credentials.ts'
 export type { Wait } from './client/wire/segment-calls.ts'
 export type { EngineStats, ListOptions, Store, StoreStats } from './client/store.ts'
 export type { Alias, AliasOptions } from './client/metadata/alias.ts'
-export type { AliasInfo } from './protocol/aliases.ts'
+export type { AliasInfo } from './protocol/admin/aliases.ts'
 export type { Mirror, MirrorOptions, Site } from './client/metadata/mirror.ts'
 export type {
   MirrorStatus,
@@ -53,7 +53,7 @@ export type {
   RejoinOptions,
   SiteInfo,
   SiteSettings,
-} from './protocol/mirrors.ts'
+} from './protocol/admin/mirrors.ts'
 export type { StreamInfo, Tiers } from './client/metadata/info.ts'
 export type { Stream, StreamOptions } from './client/stream.ts'
 export type { EntriesOptions, Entry, Table, TableOptions } from './client/table/table.ts'

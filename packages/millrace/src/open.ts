@@ -1,7 +1,7 @@
 /** Opens a store in a directory, embedded in the calling process. */
 import { join as joined, resolve } from 'node:path'
 import { type ServerTls, showAddress } from './base/host.ts'
-import { parseOrigin } from './base/origin.ts'
+import { parseOrigin } from './base/parsing/origin.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './server/archive-url.ts'
 import { halfOfHeap } from './base/node/heap.ts'
 import { nodeHost } from './base/node/host.ts'
@@ -15,7 +15,7 @@ import { checkOptions } from './client/options.ts'
 import { userNameProblem } from './protocol/names.ts'
 import { parseTargets, REPORT_INTERVAL_MS, type ReportTarget } from './server/reporters/targets.ts'
 import type { ServerOptions } from './server/server.ts'
-import { mayHaveUsers, lacksUsers } from './server/users.ts'
+import { mayHaveUsers, lacksUsers } from './server/security/users.ts'
 
 /** Options of {@link open}. */
 export interface OpenOptions {

@@ -1,16 +1,16 @@
 /** The JSON of the HTTP API. */
-import type { MirrorStatus } from '../../../millrace/src/protocol/mirror-health.ts'
+import type { MirrorStatus } from '../../../millrace/src/protocol/admin/mirror-health.ts'
 
-export type * from '../../../millrace/src/protocol/activity.ts'
-export type * from '../../../millrace/src/protocol/aliases.ts'
-export type * from '../../../millrace/src/protocol/cluster-status.ts'
+export type * from '../../../millrace/src/protocol/admin/activity.ts'
+export type * from '../../../millrace/src/protocol/admin/aliases.ts'
+export type * from '../../../millrace/src/protocol/admin/cluster-status.ts'
 export { readerGroupOfId } from '../../../millrace/src/protocol/kafka/group-name.ts'
-export { healthOf } from '../../../millrace/src/protocol/mirror-health.ts'
-export type * from '../../../millrace/src/protocol/mirror-health.ts'
-export type * from '../../../millrace/src/protocol/resource-views.ts'
-export type * from '../../../millrace/src/protocol/sets.ts'
-export type * from '../../../millrace/src/protocol/stream-history.ts'
-export type * from '../../../millrace/src/protocol/tenants.ts'
+export { healthOf } from '../../../millrace/src/protocol/admin/mirror-health.ts'
+export type * from '../../../millrace/src/protocol/admin/mirror-health.ts'
+export type * from '../../../millrace/src/protocol/admin/resource-views.ts'
+export type * from '../../../millrace/src/protocol/admin/sets.ts'
+export type * from '../../../millrace/src/protocol/admin/stream-history.ts'
+export type * from '../../../millrace/src/protocol/admin/tenants.ts'
 
 /** One page of a list. Pass `next` as `after`. */
 export interface Listed<T> {

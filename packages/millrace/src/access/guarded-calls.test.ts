@@ -1,6 +1,6 @@
 import { deepEqual, equal, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../base/deferred.ts'
+import { deferred } from '../base/concurrency/deferred.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { parseAccessList, permissionOn } from '../protocol/access/access-list.ts'
 import type { Claim } from '../protocol/access/claims.ts'

@@ -1,6 +1,6 @@
 /** Authorizes and audits calls to the controller, and issues delegation tokens for the segment store. */
 import type { Address, Clock } from '../base/host.ts'
-import { nextLoopIteration } from '../base/waiting.ts'
+import { nextLoopIteration } from '../base/concurrency/waiting.ts'
 import { showRight } from '../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'

@@ -3,7 +3,7 @@
  * recent failed login are throttled: together they get a tenth of one thread.
  */
 import type { Clock, Timer } from '../base/host.ts'
-import { untilAborted } from '../base/waiting.ts'
+import { untilAborted } from '../base/concurrency/waiting.ts'
 import { RecentKeys } from './recent-keys.ts'
 
 const QUEUED_MAX = 1000

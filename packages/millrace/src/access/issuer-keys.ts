@@ -1,7 +1,7 @@
 /** Fetches and caches the signing keys (JWKS) of an OIDC issuer, using OpenID Connect Discovery. */
 import { createLocalJWKSet, type JSONWebKeySet } from 'jose'
 import type { Clock, Timer } from '../base/host.ts'
-import { pause } from '../base/waiting.ts'
+import { pause } from '../base/concurrency/waiting.ts'
 
 /** Keys are refetched at this interval, to notice withdrawn ones. */
 const FRESH_MS = 10 * 60_000

@@ -1,6 +1,6 @@
 import { deepEqual, equal, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { sleep } from '../base/waiting.ts'
+import { sleep } from '../base/concurrency/waiting.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
 import { PasswordChecks } from './password-checks.ts'

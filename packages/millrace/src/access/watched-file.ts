@@ -1,6 +1,6 @@
 /** Polls a small configuration file that operators edit while the server runs. */
 import { type Disk, DiskError, type Host, type Timer } from '../base/host.ts'
-import { textOfFile } from '../base/text.ts'
+import { textOfFile } from '../base/parsing/text.ts'
 
 const POLL_MS = 1000
 /** An editor may write a file in several steps, so a change counts only once it has been stable for this long. */

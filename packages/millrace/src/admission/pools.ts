@@ -1,5 +1,5 @@
 /** Accounts for connections and memory by principal, and decides who is over its share. */
-import { isWithinFairShare } from '../base/fair-share.ts'
+import { isWithinFairShare } from '../base/concurrency/fair-share.ts'
 import {
   ANONYMOUS_IN_FLIGHT_BYTES_MAX,
   ANONYMOUS_SESSION_BYTES_MAX,

@@ -3,9 +3,9 @@
  * protocol's appends and reads, and in Kafka's partitions. Internal streams are never charged, delayed or refused.
  */
 import type { Clock } from '../base/host.ts'
-import { untilAborted } from '../base/waiting.ts'
+import { untilAborted } from '../base/concurrency/waiting.ts'
 import { isInternalName, primarySegmentName, scopedName, type StreamName } from '../protocol/names.ts'
-import type { ScopeDemand, ScopeRules, TenantDemand, TenantRules } from '../protocol/tenants.ts'
+import type { ScopeDemand, ScopeRules, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
 import { MClock, Rate, type Write, WriteQueue } from './mclock.ts'
 
 /** A write within its guarantee that takes longer than this to become durable has missed it. */

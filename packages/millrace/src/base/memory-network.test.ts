@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { networkSuite } from '../testing/acceptance/network-suite.ts'
-import { deferred } from './deferred.ts'
+import { deferred } from './concurrency/deferred.ts'
 import type { Connection, Network } from './host.ts'
 import { memoryNetwork, overlayNetwork } from './memory-network.ts'
 import { nodeClock } from './node/clock.ts'

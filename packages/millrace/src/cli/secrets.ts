@@ -1,5 +1,5 @@
 /** Reads passwords and tokens. They are never passed as arguments, which other users of the host can see. */
-import { textOfFile } from '../base/text.ts'
+import { textOfFile } from '../base/parsing/text.ts'
 import { CommandError, Exit } from './exit.ts'
 import type { Terminal } from './terminal.ts'
 

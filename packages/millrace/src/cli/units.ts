@@ -1,6 +1,6 @@
 /** Parsers for the arguments of options. */
 import { InvalidArgumentError } from 'commander'
-import { readRate, readSize, readSpan } from '../base/units.ts'
+import { readRate, readSize, readSpan } from '../base/parsing/units.ts'
 import { looksLikeStreamCut } from '../protocol/stream-cut.ts'
 import type { Position } from '../client/read/positions.ts'
 

@@ -1,5 +1,5 @@
 /** The built-in codecs, for events that are not JSON. */
-import { utf8Of } from '../base/text.ts'
+import { utf8Of } from '../base/parsing/text.ts'
 import type { Codec } from './values.ts'
 
 const LONE_SURROGATE = /\p{Surrogate}/u

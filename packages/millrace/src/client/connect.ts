@@ -1,6 +1,6 @@
 import { type ClientTls, type Host, TlsError } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
-import { orAborted } from '../base/waiting.ts'
+import { orAborted } from '../base/concurrency/waiting.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
 import { connectController } from './wire/controller-client.ts'
 import { parseControllerUri } from './wire/controller-uri.ts'

@@ -1,7 +1,7 @@
 /** The `Scope` handle that `store.scope` returns. */
 import { userNameProblem } from '../protocol/names.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
-import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../protocol/tenants.ts'
+import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../protocol/admin/tenants.ts'
 import { asMillraceError, invalidArgument } from './errors.ts'
 import { checkOptions } from './options.ts'
 import type { Wait } from './wire/segment-calls.ts'

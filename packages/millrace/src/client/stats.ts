@@ -1,5 +1,5 @@
 /** What the client measures about its own writers and readers. */
-import { Histogram } from '../base/histogram.ts'
+import { Histogram } from '../base/collections/histogram.ts'
 
 /** The result of `writer.stats()`. Counts start when the writer is created. Bytes include an 8-byte header per event. */
 export interface WriterStats {

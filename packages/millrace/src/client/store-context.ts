@@ -1,6 +1,6 @@
 /** State shared by all streams, readers, writers and transactions of one store. */
 import type { Host } from '../base/host.ts'
-import type { KeyedQueue } from '../base/queues.ts'
+import type { KeyedQueue } from '../base/concurrency/queues.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import type { Report } from './diagnostics.ts'
 import type { Meter } from './stats.ts'

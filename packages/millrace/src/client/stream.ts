@@ -1,7 +1,7 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
-import { orAborted } from '../base/waiting.ts'
+import { orAborted } from '../base/concurrency/waiting.ts'
 import { type StreamName, streamOfSegment } from '../protocol/names.ts'
-import type { IndexQuery } from '../protocol/segment-index.ts'
+import type { IndexQuery } from '../protocol/segment/segment-index.ts'
 import { StreamChanges } from './metadata/changes.ts'
 import { Completion } from './write/completion.ts'
 import { showCut, showCuts, type StreamCut } from './read/cuts.ts'

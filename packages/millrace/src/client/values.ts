@@ -1,6 +1,6 @@
 /** Encodes values as event bytes, and decodes them. */
-import { utf8Of, withoutByteOrderMark } from '../base/text.ts'
-import { orAborted } from '../base/waiting.ts'
+import { utf8Of, withoutByteOrderMark } from '../base/parsing/text.ts'
+import { orAborted } from '../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from './write/event-queue.ts'

@@ -1,6 +1,6 @@
 /** Adopts and releases containers, until this node has exactly those that the roster gives it. */
 import type { Clock, Timer } from '../base/host.ts'
-import { orAborted } from '../base/waiting.ts'
+import { orAborted } from '../base/concurrency/waiting.ts'
 import { userStreamOf } from '../protocol/names.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'

@@ -7,7 +7,7 @@
  */
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Host } from '../base/host.ts'
-import { Backoff, orAborted, pause, within } from '../base/waiting.ts'
+import { Backoff, orAborted, pause, within } from '../base/concurrency/waiting.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerSite, ControllerStats } from '../controller/controller.ts'
 import type { NameOverview } from '../controller/names/overview.ts'
@@ -21,9 +21,9 @@ import {
   serviceOf,
 } from '../protocol/controller/service.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
-import type { SegmentGrowth } from '../protocol/segment-load.ts'
-import type { MirrorStatus } from '../protocol/mirrors.ts'
-import type { ScopeUsage, TenantDemand, TenantRules } from '../protocol/tenants.ts'
+import type { SegmentGrowth } from '../protocol/segment/segment-load.ts'
+import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
+import type { ScopeUsage, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { SharedLog } from '../segment-store/shared-log/shared-log.ts'

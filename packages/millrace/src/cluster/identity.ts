@@ -1,5 +1,5 @@
 /** The object that makes an archive a cluster's. It never changes. See docs/formats/cluster.md. */
-import { inParallel } from '../base/queues.ts'
+import { inParallel } from '../base/concurrency/queues.ts'
 import type { Certificate, Host } from '../base/host.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
 import {

@@ -1,6 +1,6 @@
 /** Opens what a node needs before it can join: its scratch directory, the archive, the back end, and a store without containers. */
 import { crc32 } from 'node:zlib'
-import { Histogram } from '../base/histogram.ts'
+import { Histogram } from '../base/collections/histogram.ts'
 import type { Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
 import { Archive, type NodeClaim } from '../segment-store/archive/archive.ts'

@@ -13,7 +13,7 @@ import {
   NetworkError,
   showAddress,
 } from '../base/host.ts'
-import { anyOf, orAborted } from '../base/waiting.ts'
+import { anyOf, orAborted } from '../base/concurrency/waiting.ts'
 import { encodeLocalFrame, LocalFrameReader } from '../protocol/controller/local-messages.ts'
 import { type ClusterIdentity, PEER_NAME } from './identity.ts'
 

@@ -4,8 +4,8 @@
  */
 import { LocalCalls } from '../client/wire/local-controller.ts'
 import { type Host, NetworkError, type Timer } from '../base/host.ts'
-import { CoalescedRuns } from '../base/queues.ts'
-import { anyOf, sleep } from '../base/waiting.ts'
+import { CoalescedRuns } from '../base/concurrency/queues.ts'
+import { anyOf, sleep } from '../base/concurrency/waiting.ts'
 import { type CallContext, ControllerError } from '../protocol/controller/service.ts'
 import type { ClusterBackend, MemberId } from '../segment-store/shared-log/backend.ts'
 import type { ClusterEvent } from './options.ts'

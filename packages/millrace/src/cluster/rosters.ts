@@ -1,7 +1,7 @@
 /** A node's view of the roster. It learns of new versions from its peers, from its own proposals, and by polling. */
-import { Mutex } from '../base/mutex.ts'
-import { CoalescedRuns } from '../base/queues.ts'
-import { untilAborted } from '../base/waiting.ts'
+import { Mutex } from '../base/concurrency/mutex.ts'
+import { CoalescedRuns } from '../base/concurrency/queues.ts'
+import { untilAborted } from '../base/concurrency/waiting.ts'
 import type { Membership } from '../segment-store/shared-log/backend.ts'
 import { type Roster, settled } from './roster.ts'
 

@@ -1,6 +1,6 @@
 /** Finds the node of a segment, for clients and for the parts of this node. */
 import { type Address, type Host, isSocketFile } from '../base/host.ts'
-import { orAborted, sleep, within } from '../base/waiting.ts'
+import { orAborted, sleep, within } from '../base/concurrency/waiting.ts'
 import type { Locate } from '../client/wire/locations.ts'
 import type { Endpoints } from '../controller/calls/segments.ts'
 import type { NodeUri } from '../protocol/controller/messages.ts'

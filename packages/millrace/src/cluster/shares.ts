@@ -1,5 +1,5 @@
 /** Divides the rate limits of tenants among the nodes. */
-import type { ScopeDemand, TenantDemand, TenantRules } from '../protocol/tenants.ts'
+import type { ScopeDemand, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
 
 /** This part of a limit is divided equally, so that a client on an idle node can start before the next report. */
 const RESERVE = 0.05

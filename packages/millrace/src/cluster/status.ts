@@ -1,7 +1,12 @@
 /** Describes the cluster for its operator. Any node can, also while there is no controller. */
 import { type Clock, showAddress } from '../base/host.ts'
-import { within } from '../base/waiting.ts'
-import type { ClusterStatus, DependencyHealth, NodeHealth, NodeStatus } from '../protocol/cluster-status.ts'
+import { within } from '../base/concurrency/waiting.ts'
+import type {
+  ClusterStatus,
+  DependencyHealth,
+  NodeHealth,
+  NodeStatus,
+} from '../protocol/admin/cluster-status.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { Dependency } from './open.ts'

@@ -17,7 +17,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../testing/harness/controller.ts'
-import { deferred } from '../base/deferred.ts'
+import { deferred } from '../base/concurrency/deferred.ts'
 import { FakeSegments } from '../testing/fakes/segments.ts'
 import { AdmissionControl } from '../admission/control.ts'
 import { nodeClock } from '../base/node/clock.ts'

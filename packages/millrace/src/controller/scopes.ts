@@ -5,7 +5,7 @@ import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
 import { Directory, scanOf } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
-import { inParallel, type KeyedQueue } from '../base/queues.ts'
+import { inParallel, type KeyedQueue } from '../base/concurrency/queues.ts'
 import { LISTED_NAMES_MAX } from './limits.ts'
 import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'

@@ -1,8 +1,8 @@
 /** Streams as Kafka's topics. A topic's name, configs and partitions are part of its stream's record. */
 import type { Clock } from '../base/host.ts'
-import { mapInParallel } from '../base/queues.ts'
+import { mapInParallel } from '../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
-import type { AliasInfo } from '../protocol/aliases.ts'
+import type { AliasInfo } from '../protocol/admin/aliases.ts'
 import { type RetentionPolicy, RetentionType, ScaleType } from '../protocol/controller/messages.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {

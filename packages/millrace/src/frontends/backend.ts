@@ -6,10 +6,10 @@ import type { ObjectStore } from '../base/object-store.ts'
 import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Right } from '../protocol/access/resources.ts'
-import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
+import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
 import type { ControllerService, Identify } from '../protocol/controller/service.ts'
 import type { StreamName } from '../protocol/names.ts'
-import type { Arrivals, ArrivalsQuery } from '../protocol/stream-history.ts'
+import type { Arrivals, ArrivalsQuery } from '../protocol/admin/stream-history.ts'
 
 export interface Backend {
   /**

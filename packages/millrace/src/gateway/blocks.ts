@@ -1,5 +1,5 @@
 /** Reads files in cached blocks, reads ahead, and turns events into lines. */
-import { LruCache } from '../base/lru.ts'
+import { LruCache } from '../base/collections/lru.ts'
 import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { FileError } from './errors.ts'
 import type { Source } from './source.ts'

@@ -7,7 +7,7 @@
  * The handle of a directory ends early. A handle grants nothing: the server checks the gateway's rights for every path.
  */
 import { hash } from 'node:crypto'
-import { LruCache } from '../base/lru.ts'
+import { LruCache } from '../base/collections/lru.ts'
 import { FileError } from './errors.ts'
 import {
   type Entry,

@@ -1,6 +1,6 @@
 /** A read-only NFS version 3 server, with its MOUNT protocol on the same port (RFC 1813). It keeps no state for clients. */
 import type { Listener } from '../base/host.ts'
-import { totalLength } from '../base/received-bytes.ts'
+import { totalLength } from '../base/parsing/received-bytes.ts'
 import { BLOCK_BYTES } from './blocks.ts'
 import { asFileError, FileError, type FileErrorCode } from './errors.ts'
 import { fileIdOf, Handles, handleOf } from './handles.ts'

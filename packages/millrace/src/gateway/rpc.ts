@@ -1,6 +1,6 @@
 /** An ONC RPC server on TCP (RFC 5531). It ignores credentials: AUTH_SYS states a user, but proves nothing. */
 import type { Address, Connection, Listener, Network } from '../base/host.ts'
-import { ReceivedBytes, totalLength } from '../base/received-bytes.ts'
+import { ReceivedBytes, totalLength } from '../base/parsing/received-bytes.ts'
 import { encode, paddingOf, sizeOf, type Xdr, XdrError, XdrReader } from './xdr.ts'
 
 export const CALL_BYTES_MAX: number = 64 * 1024

@@ -1,7 +1,7 @@
 /** The gateway's calls to the server, with one client's rights. Each has a timeout, and rejects with a `FileError`. */
-import { LruCache } from '../base/lru.ts'
-import { Mutex } from '../base/mutex.ts'
-import { withDeadline } from '../base/waiting.ts'
+import { LruCache } from '../base/collections/lru.ts'
+import { Mutex } from '../base/concurrency/mutex.ts'
+import { withDeadline } from '../base/concurrency/waiting.ts'
 import { namesIn, scopesOf } from '../client/metadata/listing.ts'
 import { StreamMetadata } from '../client/metadata/metadata.ts'
 import { boundaryAt } from '../client/parts/boundaries.ts'

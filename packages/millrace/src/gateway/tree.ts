@@ -5,7 +5,7 @@
  * A file holds the events that start between two multiples of the file size in one segment. So its name and its bytes
  * depend only on the segment: they are the same after a restart, at every gateway and at every site.
  */
-import { LruCache } from '../base/lru.ts'
+import { LruCache } from '../base/collections/lru.ts'
 import type { Store } from '../client/store.ts'
 import { INT32_MAX } from '../protocol/limits.ts'
 import {

@@ -1,6 +1,6 @@
 import { deepStrictEqual, equal, match, notEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { toArray } from '../base/queues.ts'
+import { toArray } from '../base/concurrency/queues.ts'
 import { codecs } from '../client/codecs.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import { batchOf } from '../testing/kafka/batches.ts'

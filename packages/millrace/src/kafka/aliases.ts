@@ -2,7 +2,7 @@
  * Opens partitions by the name of a topic or an alias. After a switch, each partition of the new stream takes over from its
  * predecessor before the alias uses it. That can be repeated after a crash, because the predecessor is sealed.
  */
-import { orAborted, sleep } from '../base/waiting.ts'
+import { orAborted, sleep } from '../base/concurrency/waiting.ts'
 import { headerOf } from '../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import { Kind } from './partition/entries.ts'

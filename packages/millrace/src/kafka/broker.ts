@@ -2,11 +2,11 @@
  * The Kafka broker of one node, without its port: the partitions that it leads, and the groups and transactions that it
  * coordinates. Nothing here checks rights.
  */
-import { mapInParallel } from '../base/queues.ts'
-import { pause } from '../base/waiting.ts'
+import { mapInParallel } from '../base/concurrency/queues.ts'
+import { pause } from '../base/concurrency/waiting.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import { isBrokerSegment } from '../protocol/kafka/topics.ts'
-import type { OpenTransaction } from '../protocol/resource-views.ts'
+import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import { Aliases, type SwitchCalls } from './aliases.ts'
 import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'

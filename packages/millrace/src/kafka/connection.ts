@@ -4,8 +4,8 @@
  */
 import { EVERYONE } from '../admission/flow.ts'
 import type { Address, Connection } from '../base/host.ts'
-import { Fifo } from '../base/queues.ts'
-import { pause } from '../base/waiting.ts'
+import { Fifo } from '../base/concurrency/queues.ts'
+import { pause } from '../base/concurrency/waiting.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
   type ApiName,

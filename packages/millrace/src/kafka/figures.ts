@@ -1,6 +1,6 @@
 /** What the metrics show of a broker. */
-import type { Histogram } from '../base/histogram.ts'
-import { mapInParallel } from '../base/queues.ts'
+import type { Histogram } from '../base/collections/histogram.ts'
+import { mapInParallel } from '../base/concurrency/queues.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import type { Broker } from './broker.ts'
 import { withTimeout } from './site.ts'

@@ -1,6 +1,6 @@
 /** The broker's part in mirrors: cuts and offsets for the controller, and the transactions that a promotion leaves open. */
-import { mapInParallel } from '../base/queues.ts'
-import { Backoff, sleep } from '../base/waiting.ts'
+import { mapInParallel } from '../base/concurrency/queues.ts'
+import { Backoff, sleep } from '../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kafka/mirrors.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'

@@ -1,5 +1,5 @@
 /** Implements `TopicService`. It checks the same rights as Kafka's APIs, and calls the leaders and coordinators on all nodes. */
-import { mapInParallel } from '../base/queues.ts'
+import { mapInParallel } from '../base/concurrency/queues.ts'
 import { type ErrorCode, MillraceError } from '../client/errors.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
 import { includes, type Permission, scopeResource, streamResource } from '../protocol/access/resources.ts'
@@ -16,7 +16,7 @@ import type {
   TopicService,
 } from '../protocol/kafka/service.ts'
 import { mirrorProblem, streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
-import type { KafkaReset, OpenTransaction } from '../protocol/resource-views.ts'
+import type { KafkaReset, OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { KafkaSettings } from './apis/call.ts'
 import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'

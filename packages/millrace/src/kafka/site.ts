@@ -1,12 +1,12 @@
 /** What a broker needs from its server, and the helpers that all its parts share. */
 import type { Tenants } from '../admission/tenants.ts'
 import type { Address, Clock, Host } from '../base/host.ts'
-import { untilAborted, withDeadline } from '../base/waiting.ts'
+import { untilAborted, withDeadline } from '../base/concurrency/waiting.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
-import type { Validator } from '../protocol/schemas.ts'
+import type { Validator } from '../protocol/admin/schemas.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 

@@ -1,5 +1,5 @@
 /** A broker's view of topics. The controller has their records, and this keeps them briefly. */
-import { LruCache } from '../base/lru.ts'
+import { LruCache } from '../base/collections/lru.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import { isGone, type Site } from './site.ts'

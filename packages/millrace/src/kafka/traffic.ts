@@ -1,5 +1,5 @@
 /** What a broker counts for the metrics. It counts per request and per batch. */
-import { Histogram } from '../base/histogram.ts'
+import { Histogram } from '../base/collections/histogram.ts'
 import type { ApiName } from '../protocol/kafka/codec.ts'
 
 /** Of the partitions that this node leads. Bytes are those of batches, compressed as the producer has sent them. */

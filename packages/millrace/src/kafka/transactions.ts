@@ -5,9 +5,9 @@
  * Each transaction has a number, which participants learn when they join. So a late marker cannot end a later transaction.
  */
 import type { Host } from '../base/host.ts'
-import { Backoff, orAborted } from '../base/waiting.ts'
+import { Backoff, orAborted } from '../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
-import type { OpenTransaction } from '../protocol/resource-views.ts'
+import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { StoreTime } from '../segment-store/store-time.ts'
 import type { Marker } from './partition/partition.ts'
 import type { Shard } from './shards.ts'

@@ -1,6 +1,6 @@
 /** A stream cut is a position in a stream: an offset in each of a set of segments that covers all keys. */
 import { gunzipSync, gzipSync } from 'node:zlib'
-import { ByteReader } from './byte-reader.ts'
+import { ByteReader } from './serialization/byte-reader.ts'
 import {
   encodeVersioned,
   readCompactLong,
@@ -11,7 +11,7 @@ import {
   writeCompactLong,
   writeCompactSignedLong,
   writeMap,
-} from './java-serializer.ts'
+} from './serialization/java-serializer.ts'
 import { parseScopedName, scopedName, segmentIdOf, splitSegmentId } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
 

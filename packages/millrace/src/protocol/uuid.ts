@@ -3,7 +3,7 @@
  * without parsing. Users and controller messages see the usual text form.
  */
 import { assert } from '../base/assert.ts'
-import { writeSafeInt64 } from '../base/bytes.ts'
+import { writeSafeInt64 } from '../base/parsing/bytes.ts'
 import type { Random } from '../base/host.ts'
 import { ProtocolError } from './protocol-error.ts'
 

@@ -4,7 +4,7 @@
  */
 import { Buffer } from 'node:buffer'
 import avsc, { type ForSchemaOptions, type Schema, type Type, type types } from 'avsc'
-import type { ResolvedSchema, SchemaProblem } from '../protocol/schemas.ts'
+import type { ResolvedSchema, SchemaProblem } from '../protocol/admin/schemas.ts'
 import { AvroReader } from './avro-reader.ts'
 import {
   checkSize,

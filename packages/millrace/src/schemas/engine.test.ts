@@ -2,7 +2,7 @@ import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clock } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
-import type { ResolvedSchema } from '../protocol/schemas.ts'
+import type { ResolvedSchema } from '../protocol/admin/schemas.ts'
 import { workerEngine } from './engine.ts'
 import type { Payloads } from './jobs.ts'
 

@@ -2,7 +2,7 @@
  * How a server works with its clients' schemas. A schema or a value can be built to take any amount of time and memory, so
  * the work runs in a child process with limits. Load this file on first use.
  */
-import { type Deferred, deferred } from '../base/deferred.ts'
+import { type Deferred, deferred } from '../base/concurrency/deferred.ts'
 import type { Host, WorkerProcess, Timer } from '../base/host.ts'
 import { SchemaError } from './format.ts'
 import { inlineEngine, type Job, type JobAnswer, type SchemaEngine } from './jobs.ts'

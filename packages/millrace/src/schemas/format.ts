@@ -1,6 +1,6 @@
 /** What Avro, JSON Schema and Protobuf each provide. A format does no I/O, and its library loads on first use. */
 import { Buffer } from 'node:buffer'
-import type { ResolvedSchema, SchemaProblem, SchemaType } from '../protocol/schemas.ts'
+import type { ResolvedSchema, SchemaProblem, SchemaType } from '../protocol/admin/schemas.ts'
 
 /** A schema does not parse, or a value does not fit it. */
 export class SchemaError extends Error implements SchemaProblem {

@@ -1,6 +1,6 @@
 /** The work on clients' schemas. It runs in the worker process, so arguments and results are plain data. */
-import { LruCache } from '../base/lru.ts'
-import { JSON_LENGTH_MAX, type ResolvedSchema, type SchemaProblem } from '../protocol/schemas.ts'
+import { LruCache } from '../base/collections/lru.ts'
+import { JSON_LENGTH_MAX, type ResolvedSchema, type SchemaProblem } from '../protocol/admin/schemas.ts'
 import { type ParsedSchema, SCHEMA_BYTES_MAX, SchemaError } from './format.ts'
 import { FORMATS } from './formats.ts'
 

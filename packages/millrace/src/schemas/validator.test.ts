@@ -1,7 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { withHeaders } from '../client/write/event-queue.ts'
-import type { Validator } from '../protocol/schemas.ts'
+import type { Validator } from '../protocol/admin/schemas.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { createValidator } from './validator.ts'
 

@@ -3,13 +3,18 @@
  * do: a 0 and the id in four bytes, or a 1 and the GUID in sixteen. A Kafka record can have that in a header instead.
  */
 import type { Host } from '../base/host.ts'
-import { LruCache } from '../base/lru.ts'
-import { CoalescedRuns } from '../base/queues.ts'
-import { cut, totalLength } from '../base/received-bytes.ts'
+import { LruCache } from '../base/collections/lru.ts'
+import { CoalescedRuns } from '../base/concurrency/queues.ts'
+import { cut, totalLength } from '../base/parsing/received-bytes.ts'
 import type { RegistryService, StreamSchemas } from '../protocol/controller/registry.ts'
 import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { parseScopedName } from '../protocol/names.ts'
-import { type EventsToCheck, type InvalidEvent, subjectOf, type Validator } from '../protocol/schemas.ts'
+import {
+  type EventsToCheck,
+  type InvalidEvent,
+  subjectOf,
+  type Validator,
+} from '../protocol/admin/schemas.ts'
 import { engineOf } from './engine.ts'
 import { SchemaError } from './format.ts'
 import { ANY_JSON } from './jobs.ts'

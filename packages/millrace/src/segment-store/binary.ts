@@ -1,6 +1,6 @@
 /** The encoding of operations and checkpoints: compact and big-endian. */
 import { assert } from '../base/assert.ts'
-import { readLatin16, readSafeInt64, writeLatin, writeSafeInt64 } from '../base/bytes.ts'
+import { readLatin16, readSafeInt64, writeLatin, writeSafeInt64 } from '../base/parsing/bytes.ts'
 import type { Long } from '../protocol/wire/commands.ts'
 
 /** Malformed input. The caller adds where it was read. */

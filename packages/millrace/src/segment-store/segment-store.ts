@@ -2,13 +2,13 @@
  * All containers of a process, and what they share: the log and the cache. A
  * segment's container is chosen by the hash of its name.
  */
-import { Histogram } from '../base/histogram.ts'
+import { Histogram } from '../base/collections/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
-import { visitInSlices } from '../base/slices.ts'
-import { within } from '../base/waiting.ts'
+import { visitInSlices } from '../base/concurrency/slices.ts'
+import { within } from '../base/concurrency/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
-import { TABLE_ID } from '../protocol/segment-attributes.ts'
+import { TABLE_ID } from '../protocol/segment/segment-attributes.ts'
 import type { BlockCache, CacheCounts } from './container/block-cache.ts'
 import type { Archive } from './archive/archive.ts'
 import { Compaction } from './container/compaction.ts'

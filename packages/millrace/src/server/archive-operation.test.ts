@@ -9,8 +9,8 @@ import { sized, slowTest } from '../testing/size.ts'
 import type { World } from '../testing/sim/world.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { chunksIn, eventOf, HOUR, KIB, play, reasonOf, start, URL } from '../testing/stores/archived-store.ts'
-import { backUp, restoreStore } from './backup.ts'
-import { verify } from './inspection.ts'
+import { backUp, restoreStore } from './maintenance/backup.ts'
+import { verify } from './maintenance/inspection.ts'
 import { Metrics } from './monitoring/metrics.ts'
 
 const RESTORED = { data: 'restored' }

@@ -1,7 +1,7 @@
 /** Starts and stops the controller of a server. */
 import type { Tenants } from '../admission/tenants.ts'
 import type { Clock, Host } from '../base/host.ts'
-import { pause } from '../base/waiting.ts'
+import { pause } from '../base/concurrency/waiting.ts'
 import { type Retention, retentionPolicyOf } from '../client/metadata/policy.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
 import type { AutoScaleSettings } from '../controller/autoscale/settings.ts'
@@ -13,7 +13,7 @@ import {
 } from '../controller/controller.ts'
 import { NAMES_VERSION } from '../segment-store/identity.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
-import type { ServerEvent } from './events.ts'
+import type { ServerEvent } from './logging/events.ts'
 import type { Listeners } from './listeners.ts'
 import { CONTROLLER_ADDRESS, locator, STORE_ADDRESS } from './locate.ts'
 

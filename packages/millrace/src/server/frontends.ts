@@ -5,11 +5,11 @@ import type { ClusterNode } from '../cluster/node.ts'
 import type { Backend } from '../frontends/backend.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
-import type { Arrivals } from '../protocol/stream-history.ts'
+import type { Arrivals } from '../protocol/admin/stream-history.ts'
 import { arrivalsIn } from '../segment-store/container/arrivals.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
-import type { AccessControl } from './access-control.ts'
+import type { AccessControl } from './security/access-control.ts'
 
 export { startHttpServer } from '../frontends/http/http-server.ts'
 

@@ -4,7 +4,7 @@
  * 1,000 ms, but then only after 10 s.
  */
 import type { AdmissionControl } from '../admission/control.ts'
-import { deferred } from '../base/deferred.ts'
+import { deferred } from '../base/concurrency/deferred.ts'
 import type { Address, Connection, Host, ServerTls } from '../base/host.ts'
 import { startLocalServer } from '../controller/calls/local-server.ts'
 import {

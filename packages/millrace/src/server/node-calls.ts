@@ -9,10 +9,10 @@ import {
   GROUP_SORTS,
   ROWS_MAX,
   STREAM_SORTS,
-} from '../protocol/activity.ts'
+} from '../protocol/admin/activity.ts'
 import { type CallContext, ControllerError, type ControllerService } from '../protocol/controller/service.ts'
 import type { TopicService } from '../protocol/kafka/service.ts'
-import type { AccessControl } from './access-control.ts'
+import type { AccessControl } from './security/access-control.ts'
 
 interface Parts {
   readonly node: ClusterNode | undefined

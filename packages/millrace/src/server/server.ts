@@ -6,7 +6,7 @@ import { hostname } from 'node:os'
 import { type Budget, budgetOf } from '../admission/budget.ts'
 import { AdmissionControl } from '../admission/control.ts'
 import type { Capacity } from '../admission/tenants.ts'
-import { deferred } from '../base/deferred.ts'
+import { deferred } from '../base/concurrency/deferred.ts'
 import { type Address, type Host, type ServerTls, showAddress } from '../base/host.ts'
 import { LoopDelay } from './monitoring/loop-delay.ts'
 import { memoryNetwork, overlayNetwork } from '../base/memory-network.ts'
@@ -32,13 +32,13 @@ import type { ActivityService } from './activity/service.ts'
 import { transactionLimits } from '../controller/transaction/lifecycle.ts'
 import { withNodeCalls } from './node-calls.ts'
 import { closeController, type ControllerSettings, siteOf, startController } from './controller.ts'
-import { EventCounts, type ServerEvent } from './events.ts'
+import { EventCounts, type ServerEvent } from './logging/events.ts'
 import { type Listeners, type ListenersOptions, openListeners } from './listeners.ts'
-import { shareFiles } from './held-files.ts'
-import type { AccessControl, LoginSource } from './access-control.ts'
+import { shareFiles } from './directory/held-files.ts'
+import type { AccessControl, LoginSource } from './security/access-control.ts'
 import type { HttpOptions } from '../frontends/http/context.ts'
 import type { Caller } from '../frontends/backend.ts'
-import type { Activity, ActivityQuery } from '../protocol/activity.ts'
+import type { Activity, ActivityQuery } from '../protocol/admin/activity.ts'
 import type { TopicService } from '../protocol/kafka/service.ts'
 import type { Broker } from '../kafka/broker.ts'
 import type { KafkaListener, KafkaOptions } from '../kafka/listener.ts'
@@ -47,12 +47,12 @@ import type { Reporters } from './reporters/reporters.ts'
 import type { ReportTarget } from './reporters/targets.ts'
 import type { Measures, Server } from './running.ts'
 import { CONTROLLER_ADDRESS, STORE_ADDRESS } from './locate.ts'
-import { listenForRequests, socketFiles, startHolding } from './socket-files.ts'
-import { LOCAL_ISSUER, StreamTokens } from './stream-tokens.ts'
+import { listenForRequests, socketFiles, startHolding } from './directory/socket-files.ts'
+import { LOCAL_ISSUER, StreamTokens } from './security/stream-tokens.ts'
 import { validatorOf } from './validator.ts'
 
 export { CONTROLLER_ADDRESS, STORE_ADDRESS } from './locate.ts'
-export type { ServerEvent } from './events.ts'
+export type { ServerEvent } from './logging/events.ts'
 export type { Server } from './running.ts'
 
 /** Options of {@link startServer}. */
@@ -207,7 +207,7 @@ async function start(options: ServerOptions): Promise<Server> {
   const onHeld = async (): Promise<void> => {
     if (listen?.logins !== undefined) {
       // Loaded only if authentication can be enabled.
-      const { AccessControl } = await import('./access-control.ts')
+      const { AccessControl } = await import('./security/access-control.ts')
       const opened = await AccessControl.open({
         host,
         logins: listen.logins,

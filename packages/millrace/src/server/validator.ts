@@ -1,7 +1,7 @@
 /** The validator of a process. It is loaded by the first append to a stream that validates. */
 import type { Host } from '../base/host.ts'
 import type { RegistryService } from '../protocol/controller/registry.ts'
-import type { Validator } from '../protocol/schemas.ts'
+import type { Validator } from '../protocol/admin/schemas.ts'
 
 export function validatorOf(host: Host, registry: () => RegistryService): Validator {
   let loaded: Validator | undefined

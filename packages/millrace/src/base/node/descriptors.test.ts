@@ -74,7 +74,7 @@ if (existsSync('/bin/sh')) {
   }
 
   test('descriptors: the audit log is written at the descriptor limit', (t) => {
-    const modules = ['descriptors.ts', '../../server/audit-log.ts'].map(urlOf)
+    const modules = ['descriptors.ts', '../../server/security/audit-log.ts'].map(urlOf)
     strictEqual(runWithFewFiles(AUDIT, ...modules, newPath(t)), '{"call":"sealStream"}')
   })
 

@@ -15,7 +15,7 @@ import * as fs from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { assert } from '../assert.ts'
 import { type Disk, DiskError, type DiskErrorCode, type File } from '../host.ts'
-import { Mutex } from '../mutex.ts'
+import { Mutex } from '../concurrency/mutex.ts'
 import { useReservedDescriptor } from './descriptors.ts'
 import { lockDirectory, OTHER_OWNER } from './lock.ts'
 

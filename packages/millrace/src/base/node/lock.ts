@@ -41,7 +41,7 @@ import { DiskError, HOLDER_NAME, type Lock, LOCK_NAME } from '../host.ts'
 import { nodeClock } from './clock.ts'
 import { markExited, processName } from './processes.ts'
 import { nodeRandom } from './random.ts'
-import { sleep } from '../waiting.ts'
+import { sleep } from '../concurrency/waiting.ts'
 
 export const OTHER_OWNER = 'If another user owns it, run this as that user, or change the owner with chown -R'
 

@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../deferred.ts'
+import { deferred } from '../concurrency/deferred.ts'
 import type { Connection } from '../host.ts'
 import { nodeNetwork } from './network.ts'
 import { statesIn } from './tcp-table.ts'

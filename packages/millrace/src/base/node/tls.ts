@@ -13,7 +13,7 @@ import {
   TlsError,
   type TlsErrorCode,
 } from '../host.ts'
-import { untilAborted } from '../waiting.ts'
+import { untilAborted } from '../concurrency/waiting.ts'
 import { nodeClock } from './clock.ts'
 
 /** AES-128 is as secure in practice as AES-256, and takes a tenth less CPU. */

@@ -1,6 +1,6 @@
 /** `millrace alias`: second names for streams. */
 import { Command, Option } from 'commander'
-import type { AliasInfo } from '../../protocol/aliases.ts'
+import type { AliasInfo } from '../../protocol/admin/aliases.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'

@@ -46,7 +46,7 @@ export function backupCommand(terminal: Terminal): Command {
       await checkStore(from)
       if (users !== undefined && !existsSync(users))
         throw new CommandError(Exit.notFound, `Users file ${users} not found. Nothing was backed up.`)
-      const { backUp } = await import('../../server/backup.ts')
+      const { backUp } = await import('../../server/maintenance/backup.ts')
       const onCorruption = (error: Error): void => terminal.note(`Warning: ${error.message}`)
       const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
         warnIfUnresponsive(from, answer, (text) => terminal.note(text))
@@ -83,7 +83,7 @@ export function restoreCommand(terminal: Terminal): Command {
     .addHelpText('after', RESTORE_HELP)
     .action(async (from: string, options: Options & { readonly damaged?: true }) => {
       const { data: to } = options
-      const { restoreStore } = await import('../../server/backup.ts')
+      const { restoreStore } = await import('../../server/maintenance/backup.ts')
       const warn = (error: Error): void => terminal.note(`Warning: ${error.message}`)
       const onCorruption = options.damaged === true ? warn : undefined
       const { atMs, bytes, users, archive } = await copying(terminal, (shown) =>

@@ -1,5 +1,5 @@
 /** Converts between JSON lines and events that begin with a schema's id. */
-import { withoutByteOrderMark } from '../../base/text.ts'
+import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Event } from '../../client/read/events.ts'
 import { framed, idOf, payloadOf, SchemaCache } from '../../client/registry/schema-cache.ts'

@@ -1,7 +1,7 @@
 /** Finds the routing key in an event that is a line of text or a JSON document. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import { parsePointer, textAt } from '../../base/json-pointer.ts'
-import { byteOrderMarkBytes, withoutByteOrderMark } from '../../base/text.ts'
+import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
+import { byteOrderMarkBytes, withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showCount } from '../show.ts'
 

@@ -1,10 +1,10 @@
 /** `millrace site` and `millrace mirror`: copies of streams from other sites. */
 import { readFileSync } from 'node:fs'
 import { Command, Option } from 'commander'
-import { textOfFile } from '../../base/text.ts'
+import { textOfFile } from '../../base/parsing/text.ts'
 import type { Mirror } from '../../client/metadata/mirror.ts'
 import { parseControllerUri } from '../../client/wire/controller-uri.ts'
-import type { MirrorStatus, Promotion, Rejoining, SiteSettings } from '../../protocol/mirrors.ts'
+import type { MirrorStatus, Promotion, Rejoining, SiteSettings } from '../../protocol/admin/mirrors.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { readSecret } from '../secrets.ts'
 import { withStore } from '../session.ts'

@@ -1,6 +1,6 @@
 /** Parses and formats the scaling, retention and tiering policies of a stream. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import { readSpan } from '../../base/units.ts'
+import { readSpan } from '../../base/parsing/units.ts'
 import {
   type Retention,
   type Scaling,

@@ -1,7 +1,7 @@
 /** `millrace scope quota` and `millrace scope usage`. */
 import { type Command, InvalidArgumentError } from 'commander'
-import { readRate, readSize, readSpan } from '../../base/units.ts'
-import type { Quota, ScopeUsage, SoftLimit } from '../../protocol/tenants.ts'
+import { readRate, readSize, readSpan } from '../../base/parsing/units.ts'
+import type { Quota, ScopeUsage, SoftLimit } from '../../protocol/admin/tenants.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withStore } from '../session.ts'
 import { showAbout, showBytes, showDuration, showNumber, showRate, showTable } from '../show.ts'

@@ -1,6 +1,6 @@
 /** Streams whose events are plain bytes, without a conversion to values. */
 import { isUtf8 } from 'node:buffer'
-import { oneLineJson } from '../../base/text.ts'
+import { oneLineJson } from '../../base/parsing/text.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'

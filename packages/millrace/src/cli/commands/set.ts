@@ -2,7 +2,7 @@
 import { Command } from 'commander'
 import type { StreamSet } from '../../client/set/set.ts'
 import { scopedName } from '../../protocol/names.ts'
-import type { SetChange, SetInfo, SetSettings, SetUpdate } from '../../protocol/sets.ts'
+import type { SetChange, SetInfo, SetSettings, SetUpdate } from '../../protocol/admin/sets.ts'
 import type { Retention } from '../../client/metadata/policy.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { parseName } from '../names.ts'

@@ -1,7 +1,7 @@
 /** `millrace table`: the tables of `store.table()` and their entries. */
 import { buffer } from 'node:stream/consumers'
 import { Command, Option } from 'commander'
-import { withoutByteOrderMark } from '../../base/text.ts'
+import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Entry, Table } from '../../client/table/table.ts'
 import { namePages } from '../../protocol/controller/listing.ts'

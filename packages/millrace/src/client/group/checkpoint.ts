@@ -1,6 +1,6 @@
 /** Reader group checkpoints: cuts that separate the events a group has acknowledged from all others. */
-import { mapInParallel } from '../../base/queues.ts'
-import { orAborted, pause } from '../../base/waiting.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { orAborted, pause } from '../../base/concurrency/waiting.ts'
 import { GroupRetention, UpdateSubscriberStatus } from '../../protocol/controller/messages.ts'
 import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'
 import { segmentIdOfName, streamOfSegment } from '../../protocol/names.ts'

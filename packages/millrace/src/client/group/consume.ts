@@ -1,5 +1,5 @@
 /** `group.consume()`: a reader loop with retries and a dead-letter stream. */
-import { Backoff, type Pauses, throwIfAborted } from '../../base/waiting.ts'
+import { Backoff, type Pauses, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import { codecs } from '../codecs.ts'
 import { decodeFailed, invalidArgument } from '../errors.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { aroundCalls, connect, CONTROLLER, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { createStore, type Store } from '../store.ts'

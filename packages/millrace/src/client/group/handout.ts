@@ -1,6 +1,6 @@
 /** Hands out a group's segments to an application that reads them with its own workers. */
 import { assert } from '../../base/assert.ts'
-import { anyOf, orAborted, untilLeft } from '../../base/waiting.ts'
+import { anyOf, orAborted, untilLeft } from '../../base/concurrency/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { asMillraceError, invalidArgument } from '../errors.ts'
 import type { EventBatch } from '../read/events.ts'

@@ -1,12 +1,17 @@
 /** Computes a reader group's lag. */
 import { dateOf } from '../../base/date.ts'
-import { greatestOf } from '../../base/extremes.ts'
-import { inParallel, mapInParallel } from '../../base/queues.ts'
+import { greatestOf } from '../../base/collections/extremes.ts'
+import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { segmentIdOfName, showSegmentId, streamOfSegment } from '../../protocol/names.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
-import type { AssignedSegment, Assignment, ResetPreview, Unread } from '../../protocol/resource-views.ts'
+import type {
+  AssignedSegment,
+  Assignment,
+  ResetPreview,
+  Unread,
+} from '../../protocol/admin/resource-views.ts'
 import { isMillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
 import { allSuccessors, SEGMENTS_AT_ONCE } from '../read/segment-order.ts'

@@ -6,7 +6,7 @@
  * finish the reset from the controller's configuration. If that is unchanged, they clear the flag. The first step can
  * still arrive late, so readers also check the controller at startup and periodically.
  */
-import { Backoff } from '../../base/waiting.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import { CreateReaderGroupResponse, UpdateReaderGroupResponse } from '../../protocol/controller/messages.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, UUID_ZERO } from '../../protocol/uuid.ts'

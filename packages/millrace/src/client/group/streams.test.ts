@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { toArray } from '../../base/queues.ts'
+import { toArray } from '../../base/concurrency/queues.ts'
 import { randomUuid } from '../../protocol/uuid.ts'
 import { failsWith } from '../../testing/harness/client.ts'
 import { groupHarness, type GroupHarness } from '../../testing/harness/group.ts'

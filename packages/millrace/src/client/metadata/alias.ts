@@ -1,5 +1,5 @@
 /** `store.alias()` and `store.aliases()`. */
-import type { AliasInfo } from '../../protocol/aliases.ts'
+import type { AliasInfo } from '../../protocol/admin/aliases.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName } from '../../protocol/names.ts'
 import { asMillraceError, called, invalidArgument, MillraceError } from '../errors.ts'

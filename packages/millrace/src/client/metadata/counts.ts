@@ -1,5 +1,5 @@
 /** Counts events without reading them. */
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
 
 /** The events of a segment between two offsets. */

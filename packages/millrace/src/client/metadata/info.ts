@@ -1,7 +1,7 @@
 /** Describes a stream: its policy, segments, head, tail and size. */
 import { dateOf } from '../../base/date.ts'
-import { leastOf } from '../../base/extremes.ts'
-import type { MirrorStatus } from '../../protocol/mirrors.ts'
+import { leastOf } from '../../base/collections/extremes.ts'
+import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { showCut, type StreamCut, tailOf } from '../read/cuts.ts'
 import { type Counted, countEvents, type Part } from './counts.ts'

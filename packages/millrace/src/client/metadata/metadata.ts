@@ -1,7 +1,7 @@
 /** Controller lookups about the segments of one stream, for readers and writers. */
 import type { Host } from '../../base/host.ts'
-import { CoalescedRuns } from '../../base/queues.ts'
-import { Backoff, orAborted } from '../../base/waiting.ts'
+import { CoalescedRuns } from '../../base/concurrency/queues.ts'
+import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import type { NameKind } from '../../protocol/controller/admin.ts'
 import type { SegmentRange, StreamConfig } from '../../protocol/controller/messages.ts'
 import {
@@ -13,7 +13,7 @@ import {
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
-import type { MirrorStatus } from '../../protocol/mirrors.ts'
+import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import {
   parseScopedName,
   scopedName,

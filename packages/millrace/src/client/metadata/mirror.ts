@@ -9,7 +9,7 @@ import {
   type SiteInfo,
   siteNameProblem,
   type SiteSettings,
-} from '../../protocol/mirrors.ts'
+} from '../../protocol/admin/mirrors.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import { called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'

@@ -9,8 +9,8 @@ import {
   type StreamConfig,
   type TieringPolicy,
 } from '../../protocol/controller/messages.ts'
-import type { Validation } from '../../protocol/schemas.ts'
-import { NEVER, VALIDATIONS } from '../../protocol/segment-attributes.ts'
+import type { Validation } from '../../protocol/admin/schemas.ts'
+import { NEVER, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 

@@ -2,7 +2,7 @@
  * Finds the streams behind a name, which may be that of a stream, an alias or a set. The controller's answers name the
  * real stream of every segment, and all further lookups go to that stream.
  */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { NameKind } from '../../protocol/controller/admin.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { isMillraceError } from '../errors.ts'

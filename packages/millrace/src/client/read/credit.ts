@@ -1,4 +1,4 @@
-import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 
 /**
  * One segment reader's credit from the memory budget that all segments of a reader share. Waiting for more credit while

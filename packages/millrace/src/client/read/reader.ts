@@ -2,7 +2,7 @@
 import type { StreamCut } from './cuts.ts'
 import type { Position } from './positions.ts'
 import type { Clock } from '../../base/host.ts'
-import { anyOf, nextLoopIteration, orAborted } from '../../base/waiting.ts'
+import { anyOf, nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
 import {
   asMillraceError,
   invalidArgument,

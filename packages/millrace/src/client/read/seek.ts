@@ -1,5 +1,5 @@
 /** Resolves a position to cuts: one for a stream or an alias, and one for each member of a set. */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { chainOf, type Link, resolve, unlessNotFound } from '../metadata/resolve.ts'
 import type { StoreContext } from '../store-context.ts'

@@ -6,7 +6,7 @@
  * (keys of both) and C (keys of 1). A reader that has finished 1 but not 0 continues with C, while B waits for 0. A cut
  * at that moment names 0, C, and also the end of 1, because of B. This is called a mid-merge cut.
  */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Cut, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
 

@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteBudget } from '../../base/byte-budget.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Address, Host } from '../../base/host.ts'
 import { encodeSegmentRead } from '../../protocol/wire/bulk.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'

@@ -8,9 +8,9 @@
  * Segments share a memory budget. A read that may wait at the tail reserves nothing, so any number of idle segments can
  * be read. If its reply does not fit the budget, the reply is dropped and read again later.
  */
-import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { NetworkError } from '../../base/host.ts'
-import { Backoff } from '../../base/waiting.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import { decodeFailed, MillraceError } from '../errors.ts'

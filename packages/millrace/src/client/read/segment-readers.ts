@@ -2,8 +2,8 @@
  * Reads several segments concurrently. Chunks are taken in arrival order, so no segment blocks another. One memory
  * budget covers all events that the application has not taken yet.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
-import { throwIfAborted } from '../../base/waiting.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
+import { throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { type Chunk, SegmentReader, type SegmentReaderOptions } from './segment-reader.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 

@@ -3,8 +3,8 @@
  * place of the switch, so its position is always a cut of one stream. The members of a set are read side by side,
  * and each is followed through its switches.
  */
-import { mapInParallel } from '../../base/queues.ts'
-import { orAborted, pause } from '../../base/waiting.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { orAborted, pause } from '../../base/concurrency/waiting.ts'
 import type { NameKind } from '../../protocol/controller/admin.ts'
 import { invalidArgument } from '../errors.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'

@@ -1,8 +1,8 @@
 /** Resolves a time to a stream cut, using the time index of each segment. */
 import type { Clock } from '../../base/host.ts'
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
-import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
+import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import { MillraceError } from '../errors.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { SEGMENTS_AT_ONCE } from './segment-order.ts'

@@ -1,8 +1,8 @@
 /** `registryCodec()`, and the option `register` of a stream. */
-import { utf8Of, withoutByteOrderMark } from '../../base/text.ts'
+import { utf8Of, withoutByteOrderMark } from '../../base/parsing/text.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { StreamName } from '../../protocol/names.ts'
-import type { Schema } from '../../protocol/schemas.ts'
+import type { Schema } from '../../protocol/admin/schemas.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Codec, FormOptions } from '../values.ts'

@@ -1,5 +1,5 @@
 /** Confluent's framing of an event: a zero byte, the schema's id as a big-endian int32, and the payload. */
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { ParsedSchema } from '../../schemas/format.ts'

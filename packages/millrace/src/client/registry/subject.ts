@@ -1,5 +1,5 @@
 /** `store.schemas()` and `store.subject()`. */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { CompatibilityLevel, SchemaRequest, SubjectName } from '../../protocol/controller/registry.ts'
 import { parseRegistryError } from '../../protocol/controller/rejection.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
@@ -11,7 +11,7 @@ import {
   type SchemaType,
   type SchemaVersion,
   subjectOf,
-} from '../../protocol/schemas.ts'
+} from '../../protocol/admin/schemas.ts'
 import { asMillraceError, called, invalidArgument, isMillraceError, schemaIncompatible } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { StandardSchemaV1 } from '../schema.ts'

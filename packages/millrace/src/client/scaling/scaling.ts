@@ -1,6 +1,6 @@
 /** Manual scaling. If the segments change before the controller accepts a plan, the scale is planned again. */
 import type { Host } from '../../base/host.ts'
-import { Backoff, UNTIL_DONE } from '../../base/waiting.ts'
+import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import { ScaleResponse, ScaleStatusResponse } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { splitSegmentId } from '../../protocol/names.ts'

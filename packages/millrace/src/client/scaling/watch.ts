@@ -1,6 +1,6 @@
 /** Watches the segments of a stream. The controller is polled, and epochs that passed between two polls are fetched as well. */
 import type { Host } from '../../base/host.ts'
-import { anyOf, sleep, untilLeft } from '../../base/waiting.ts'
+import { anyOf, sleep, untilLeft } from '../../base/concurrency/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { asMillraceError, isMillraceError } from '../errors.ts'
 import type { Wait } from '../wire/segment-calls.ts'

@@ -1,7 +1,14 @@
 /** The handle that `store.set` returns. It does no I/O until it is used. */
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import { parseScopedName, type StreamName } from '../../protocol/names.ts'
-import type { SetChange, SetInfo, SetName, SetRequest, SetSettings, SetUpdate } from '../../protocol/sets.ts'
+import type {
+  SetChange,
+  SetInfo,
+  SetName,
+  SetRequest,
+  SetSettings,
+  SetUpdate,
+} from '../../protocol/admin/sets.ts'
 import { called, isMillraceError } from '../errors.ts'
 import type { Group, GroupOptions } from '../group/group.ts'
 import { checkOptions } from '../options.ts'

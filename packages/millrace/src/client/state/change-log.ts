@@ -5,7 +5,7 @@
  * Occasionally a process writes a full snapshot and moves the mark to it. The mark (Pravega's term) is a segment
  * attribute that says where to start reading. Everything before the previous mark is truncated.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { parseUuid } from '../../protocol/uuid.ts'
 import { type ErrorCode, type ErrorDetails, MillraceError } from '../errors.ts'

@@ -1,6 +1,10 @@
 /** The JSON form of a shared state and of its changes. */
-import { ByteReader } from '../../protocol/byte-reader.ts'
-import { decodeStateChange, encodeStateChange, type StateChange } from '../../protocol/state-changes.ts'
+import { ByteReader } from '../../protocol/serialization/byte-reader.ts'
+import {
+  decodeStateChange,
+  encodeStateChange,
+  type StateChange,
+} from '../../protocol/serialization/state-changes.ts'
 import { encodeFailed, eventTooLarge } from '../errors.ts'
 import { EVENT_BYTES_MAX } from '../write/event-queue.ts'
 

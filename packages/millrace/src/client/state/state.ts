@@ -1,8 +1,8 @@
 /** The `State` handle that `store.state` returns. It does no I/O until it is used. */
-import { Mutex } from '../../base/mutex.ts'
-import { anyOf, orAborted, pause, throwIfAborted } from '../../base/waiting.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { anyOf, orAborted, pause, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import type { StreamName } from '../../protocol/names.ts'
-import { STATE_TAG } from '../../protocol/state-changes.ts'
+import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import {
   asMillraceError,
   invalidArgument,

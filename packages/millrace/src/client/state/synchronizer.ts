@@ -7,9 +7,9 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Host } from '../../base/host.ts'
-import { Backoff } from '../../base/waiting.ts'
-import { Mutex } from '../../base/mutex.ts'
-import type { StateChange } from '../../protocol/state-changes.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import type { StateChange } from '../../protocol/serialization/state-changes.ts'
 import { isMillraceError } from '../errors.ts'
 import { type ChangeLog, type ChangeRange, type News, readChanges } from './change-log.ts'
 

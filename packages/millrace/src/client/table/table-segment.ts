@@ -1,7 +1,7 @@
 /** The table segment behind a `Table`: finds, creates and reads it, and writes to it at most once per call. */
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { scopedName, type ScopedName, segmentNameOfId, tableStreamOf } from '../../protocol/names.ts'
-import { TABLE_ID } from '../../protocol/segment-attributes.ts'
+import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { invalidArgument, MillraceError, tableNotFound } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'

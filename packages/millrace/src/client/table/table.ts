@@ -1,5 +1,5 @@
 /** The `Table` handle that `store.table` returns. It does no I/O until it is used. */
-import { anyOf, Backoff, orAborted, type Pauses } from '../../base/waiting.ts'
+import { anyOf, Backoff, orAborted, type Pauses } from '../../base/concurrency/waiting.ts'
 import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import type { ScopedName } from '../../protocol/names.ts'
 import type { Long } from '../../protocol/wire/commands.ts'

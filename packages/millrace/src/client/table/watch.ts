@@ -1,5 +1,5 @@
 /** Watches a range of keys. It polls the table's length, and lists the range again when that has changed. */
-import { pause, sleep } from '../../base/waiting.ts'
+import { pause, sleep } from '../../base/concurrency/waiting.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { tableNotFound } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'

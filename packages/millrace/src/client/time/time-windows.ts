@@ -1,8 +1,8 @@
 /** Follows the watermarks of a stream, and compares them with a reader's position. */
 import { dateOf } from '../../base/date.ts'
-import { pause } from '../../base/waiting.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { markStreamOf, parseScopedName, splitSegmentId } from '../../protocol/names.ts'
-import { decodeWatermark } from '../../protocol/watermark.ts'
+import { decodeWatermark } from '../../protocol/serialization/watermark.ts'
 import { asMillraceError } from '../errors.ts'
 import { type Cut, type Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { readMarks } from './marks.ts'

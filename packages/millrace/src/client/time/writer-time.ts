@@ -1,8 +1,8 @@
 /** Tells the controller which event time a writer has reached, for watermarks. */
 import { isDate } from '../../base/date.ts'
 import type { Host, Timer } from '../../base/host.ts'
-import { CoalescedRuns } from '../../base/queues.ts'
-import { anyOf, nextLoopIteration, orAborted, pause } from '../../base/waiting.ts'
+import { CoalescedRuns } from '../../base/concurrency/queues.ts'
+import { anyOf, nextLoopIteration, orAborted, pause } from '../../base/concurrency/waiting.ts'
 import { type TimestampFromWriter, TimestampResponse } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'

@@ -3,7 +3,7 @@
  * rejects a retry, the transaction's status shows whether the first attempt succeeded.
  */
 import type { Host } from '../../base/host.ts'
-import { Backoff, UNTIL_DONE } from '../../base/waiting.ts'
+import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import {
   type CreateTxnResponse,
   type Idempotency,

@@ -1,5 +1,5 @@
 /** Writes with `idempotencyKey`: a transaction that the controller commits only if none with that key was committed. */
-import { Backoff, UNTIL_DONE } from '../../base/waiting.ts'
+import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { type ErrorCode, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'

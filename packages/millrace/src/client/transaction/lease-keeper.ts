@@ -3,7 +3,7 @@
  * process alive. Failed pings are retried here, so `ping` itself must not retry.
  */
 import type { Host, Timer } from '../../base/host.ts'
-import { Backoff } from '../../base/waiting.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import { PingTxnStatus } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 

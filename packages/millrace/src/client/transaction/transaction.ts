@@ -1,5 +1,5 @@
 /** The public `Transaction` handle. */
-import { orAborted, withDeadline } from '../../base/waiting.ts'
+import { orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
 import { Completion } from '../write/completion.ts'

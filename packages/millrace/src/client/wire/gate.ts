@@ -1,6 +1,6 @@
 /** Disconnects a client from an in-process server that has failed permanently. */
 import type { Host } from '../../base/host.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { callByName, type ControllerClient, serviceOf } from '../../protocol/controller/service.ts'
 
 /**

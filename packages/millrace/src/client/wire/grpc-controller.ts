@@ -9,7 +9,7 @@ import * as grpc from '@grpc/grpc-js'
 import { type Address, showAddress, TlsError } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { nodeNetwork } from '../../base/node/network.ts'
-import { anyOf, orAborted, untilAborted } from '../../base/waiting.ts'
+import { anyOf, orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import type { ServerResponse } from '../../protocol/controller/messages.ts'
 import {

@@ -3,7 +3,7 @@
  * connection broke. Calls in flight then reject with `unavailable`, and their callers decide whether to retry.
  */
 import type { Address, Connection, Host } from '../../base/host.ts'
-import { untilAborted } from '../../base/waiting.ts'
+import { untilAborted } from '../../base/concurrency/waiting.ts'
 import {
   encodeLocalFrame,
   LocalFrameReader,

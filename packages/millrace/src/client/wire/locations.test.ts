@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Address } from '../../base/host.ts'
 import { transactionSegmentName } from '../../protocol/names.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'

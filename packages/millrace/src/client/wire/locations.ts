@@ -3,8 +3,8 @@
  * that will be merged into another lives in the same store, and is located by its parent's name (pravega.md 31).
  */
 import { type Address, type Clock, showAddress } from '../../base/host.ts'
-import { LruCache } from '../../base/lru.ts'
-import { pause } from '../../base/waiting.ts'
+import { LruCache } from '../../base/collections/lru.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { parentSegmentName } from '../../protocol/names.ts'
 import type { Wait } from './segment-calls.ts'
 

@@ -1,6 +1,6 @@
 /** Retries controller calls after a lost response or a transient error. Callers retry only rejections and pings. */
 import type { Host } from '../../base/host.ts'
-import { Backoff, orAborted, throwIfAborted } from '../../base/waiting.ts'
+import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import {
   CALL_ID,
   callByName,

@@ -1,5 +1,5 @@
 /** Finds the segment for a routing key among segments that cover all keys. */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 
 /** Takes the hashes above the previous route's `high`, up to and including its own: the rule of Pravega's clients. */
 export interface Route {

@@ -7,8 +7,8 @@
  * `unknown-outcome`.
  */
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
-import type { Arrival, Copy } from '../../protocol/segment-copy.ts'
-import type { IndexQuery } from '../../protocol/segment-index.ts'
+import type { Arrival, Copy } from '../../protocol/segment/segment-copy.ts'
+import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
 import type { Long, WireTiering } from '../../protocol/wire/commands.ts'
 
 /** The option that makes a call cancellable. Calls have no timeout of their own. */

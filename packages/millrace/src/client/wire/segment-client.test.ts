@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Address, Connection, ConnectionHandler, Host, Network } from '../../base/host.ts'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'

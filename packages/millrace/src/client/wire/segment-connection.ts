@@ -1,6 +1,6 @@
 /** Connects to the store that has a segment. */
 import { type Host, NetworkError, TlsError } from '../../base/host.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { Meter } from '../stats.ts'
 import type { Location, Locations } from './locations.ts'
 import { ADVERTISE_ADVICE } from './reachability.ts'

@@ -6,8 +6,8 @@
  * keep-alives: a firewall may have dropped it, in which case a new one works.
  */
 import { assert } from '../../base/assert.ts'
-import { ByteBudget } from '../../base/byte-budget.ts'
-import { type Deferred, deferred } from '../../base/deferred.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
+import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
 import {
   type Address,
   type Connection,
@@ -16,7 +16,7 @@ import {
   showAddress,
   type Timer,
 } from '../../base/host.ts'
-import { orAborted, untilAborted } from '../../base/waiting.ts'
+import { orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/wire/codec.ts'
 import {

@@ -6,7 +6,7 @@
  * The pool backs off between attempts, so callers can call `connect` again immediately after a failure.
  */
 import { type Host, NetworkError, showAddress } from '../../base/host.ts'
-import { Backoff, orAborted, throwIfAborted } from '../../base/waiting.ts'
+import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import type { PoolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import type { Report } from '../diagnostics.ts'
 import type { Location } from './locations.ts'

@@ -3,7 +3,7 @@
  * issues them. When one expires, the store closes the connection or says so, and the client reconnects with new tokens.
  */
 import type { Clock } from '../../base/host.ts'
-import { LruCache } from '../../base/lru.ts'
+import { LruCache } from '../../base/collections/lru.ts'
 import { AccessOperation, type StreamInfo } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'

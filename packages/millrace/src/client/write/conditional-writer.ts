@@ -7,7 +7,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { type Host, NetworkError } from '../../base/host.ts'
-import { Backoff } from '../../base/waiting.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import { NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'

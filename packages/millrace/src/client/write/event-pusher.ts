@@ -1,5 +1,5 @@
 /** Checks and encodes values, and pushes them into a sink with the hashes of their keys. */
-import { isSignal } from '../../base/waiting.ts'
+import { isSignal } from '../../base/concurrency/waiting.ts'
 import type { Completion } from './completion.ts'
 import { invalidArgument } from '../errors.ts'
 import type { EventSink, WaitingEvent } from './event-sink.ts'

@@ -1,7 +1,7 @@
 /** Routes encoded events to per-segment queues, and applies backpressure when too many bytes are not yet durable. */
 import { assert } from '../../base/assert.ts'
-import { type Deferred, deferred } from '../../base/deferred.ts'
-import { isSignal, untilAborted } from '../../base/waiting.ts'
+import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
+import { isSignal, untilAborted } from '../../base/concurrency/waiting.ts'
 import { storeClosed } from '../errors.ts'
 import type { Completion } from './completion.ts'
 import type { EventQueue } from './event-queue.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { failsWith, withClient } from '../../testing/harness/client.ts'
 import { codecs } from '../codecs.ts'
 import type { Stream } from '../stream.ts'

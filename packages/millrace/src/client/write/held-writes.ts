@@ -1,6 +1,6 @@
 /** Holds writes back while their codec prepares or their schema is registered, and then starts them in order. */
 import { dateOf, isDate } from '../../base/date.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { ValueForm } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 

@@ -1,5 +1,5 @@
 /** Writes with `ifTail`: one conditional append to the segment of the events' key. */
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikeStreamCut } from '../../protocol/stream-cut.ts'
 import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'

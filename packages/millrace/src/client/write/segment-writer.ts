@@ -12,8 +12,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { type Clock, type Host, NetworkError } from '../../base/host.ts'
-import { Fifo } from '../../base/queues.ts'
-import { Backoff } from '../../base/waiting.ts'
+import { Fifo } from '../../base/concurrency/queues.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import { encodeAppendBlockEnd } from '../../protocol/wire/bulk.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { LONG_MIN, type Long, NEVER_APPENDED } from '../../protocol/wire/commands.ts'

@@ -8,9 +8,9 @@
  * Through an alias, the writer stays with the stream that it found first. A switch seals that stream, and the writer
  * treats the segments of the next one as those of a scale.
  */
-import { firstIndexWhere } from '../../base/binary-search.ts'
-import { CoalescedRuns } from '../../base/queues.ts'
-import { Backoff } from '../../base/waiting.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import { CoalescedRuns } from '../../base/concurrency/queues.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import {
   afterLostResponse,

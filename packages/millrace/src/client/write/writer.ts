@@ -1,6 +1,6 @@
 /** Writes many events without a promise for each. */
 import { dateOf } from '../../base/date.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { Completion } from './completion.ts'
 import { asMillraceError, invalidArgument, isMillraceError, storeClosed } from '../errors.ts'
 import { checkOptions, hasPlainKey } from '../options.ts'

@@ -7,7 +7,7 @@ import { segmentIdOf, segmentName, type StreamName } from '../../protocol/names.
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { SegmentLoads } from '../../segment-store/load/segment-loads.ts'
 import { fixed } from '../../testing/harness/controller.ts'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { byEvents } from '../../testing/models/load.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { IS_FULL } from '../../testing/size.ts'

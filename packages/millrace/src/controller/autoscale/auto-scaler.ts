@@ -8,8 +8,8 @@
  * backoff. Decisions and failures are reported as events, never thrown.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { FairShare } from '../../base/fair-share.ts'
-import type { SegmentLoad } from '../../protocol/segment-load.ts'
+import { FairShare } from '../../base/concurrency/fair-share.ts'
+import type { SegmentLoad } from '../../protocol/segment/segment-load.ts'
 import {
   parseSegmentName,
   scopedName,

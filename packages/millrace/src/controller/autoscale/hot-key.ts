@@ -8,7 +8,7 @@
  * 2-way splits or one 8-way split, and is wrong for two equal keys in at most one case in eight. Because it can be
  * wrong, and because hot keys change, another split is tried later, with exponential backoff.
  */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import type { SegmentHistory, LoadHistory } from './load-history.ts'
 
 /** Fraction of the load that one part must have for the split to count as useless. */

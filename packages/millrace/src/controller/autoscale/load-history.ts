@@ -10,7 +10,7 @@
  *   seconds apart, which `hotMs` misses.
  * - `peaks` are the highest 2 s rates, one per sixth of `coldMs`, so that a merge can consider that whole period.
  */
-import type { Rates, SegmentLoad } from '../../protocol/segment-load.ts'
+import type { Rates, SegmentLoad } from '../../protocol/segment/segment-load.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { eachOverlap, type KeyRange } from '../../protocol/key-range.ts'
 import type { DescribedSegment } from './scalable-streams.ts'

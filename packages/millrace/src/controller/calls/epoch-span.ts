@@ -1,8 +1,8 @@
 /** The epochs and segments of a stream between two times, for `/history` of the HTTP API. */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { byKey } from '../../protocol/key-range.ts'
 import { showSegmentId } from '../../protocol/names.ts'
-import type { EpochSpan } from '../../protocol/stream-history.ts'
+import type { EpochSpan } from '../../protocol/admin/stream-history.ts'
 import {
   currentEpoch,
   findEpoch,

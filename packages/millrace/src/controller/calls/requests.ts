@@ -12,7 +12,7 @@ import {
 } from '../../protocol/controller/messages.ts'
 import { FIXED_KEY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { NEVER, VALIDATIONS } from '../../protocol/segment-attributes.ts'
+import { NEVER, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 import { requireUpgrade } from '../records/codec.ts'

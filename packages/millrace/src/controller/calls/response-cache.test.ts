@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { RESPONSE_CACHE_BYTES } from '../limits.ts'
 import { ResponseCache } from './response-cache.ts'

@@ -22,7 +22,7 @@ import {
 } from '../../protocol/controller/service.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
-import { NEVER } from '../../protocol/segment-attributes.ts'
+import { NEVER } from '../../protocol/segment/segment-attributes.ts'
 import type { Aliases } from '../names/aliases.ts'
 import { NoTableError } from '../records/records.ts'
 import { requireUpgradeFor, settingsOf } from './requests.ts'

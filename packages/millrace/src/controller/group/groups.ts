@@ -8,7 +8,7 @@ import {
 } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import { type GroupRecord, type Joined, subscribedMembers, subscriptionsOf, updateGroup } from './record.ts'
-import { type KeyedQueue, toArray } from '../../base/queues.ts'
+import { type KeyedQueue, toArray } from '../../base/concurrency/queues.ts'
 import { GROUP_STREAM_ROLLOVER_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import type { Names } from '../names/names.ts'
 import type { RecordKey, Records } from '../records/records.ts'

@@ -4,10 +4,10 @@
  * Any member of a group can write arbitrary bytes to its log. A replica therefore drops a state that is invalid or too
  * large, and has none until the next snapshot in the log.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Host } from '../../base/host.ts'
-import { Mutex } from '../../base/mutex.ts'
-import { Backoff } from '../../base/waiting.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import { GroupLog } from '../../client/group/state/log.ts'
 import type { Locations } from '../../client/wire/locations.ts'
 import { segmentCalls } from '../../client/wire/segment-client.ts'

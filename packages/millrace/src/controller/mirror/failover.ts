@@ -3,16 +3,16 @@
  * becomes a mirror. The successor takes over after the first full round that says so, even without a caller. A forced
  * promotion fences the old source as soon as it can be reached.
  */
-import { Backoff, pause } from '../../base/waiting.ts'
+import { Backoff, pause } from '../../base/concurrency/waiting.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { Round, StepDownRequest } from '../../protocol/mirror-rounds.ts'
+import type { Round, StepDownRequest } from '../../protocol/admin/mirror-rounds.ts'
 import {
   type Promotion,
   type Rejoining,
   type RejoinOptions,
   UNREPLICATED_SUFFIX,
-} from '../../protocol/mirrors.ts'
+} from '../../protocol/admin/mirrors.ts'
 import { scopedName, segmentNameOfId } from '../../protocol/names.ts'
 import {
   currentEpoch,
@@ -24,14 +24,14 @@ import {
 import { changeStream, type StreamRecord, withAttributesPending } from '../stream/lifecycle.ts'
 import type { MirrorRecord } from '../stream/mirror.ts'
 import type { ScopeTable } from '../stream/streams.ts'
-import type { Copier, CopierHooks } from './copier.ts'
-import { beginningOf, type Copiers } from './copiers.ts'
+import type { Copier, CopierHooks } from './copying/copier.ts'
+import { beginningOf, type Copiers } from './copying/copiers.ts'
 import { compareRange, type Divergence, divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
 import { type MirrorParts, requireFormat } from './parts.ts'
-import { pravegaSourceOf } from './pravega-source.ts'
+import { pravegaSourceOf } from './sources/pravega-source.ts'
 import { checkGroups } from './selection.ts'
 import type { Sites } from './sites.ts'
-import { SourceLost } from './source.ts'
+import { SourceLost } from './sources/source.ts'
 import { SourceTopics, TopicCopies, withTopicPromoted } from './topics.ts'
 
 interface Parts extends MirrorParts {

@@ -2,14 +2,14 @@
  * A forced promotion forks a stream: the new source and the old one continue from the same events with different ones.
  * This module finds what lies beyond a fork, and saves it in the stream `<name>.unreplicated`.
  */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
-import type { Fork, Round } from '../../protocol/mirror-rounds.ts'
-import { UNREPLICATED_SUFFIX } from '../../protocol/mirrors.ts'
+import type { Fork, Round } from '../../protocol/admin/mirror-rounds.ts'
+import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
 import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
-import { batchesOf, wholeEventBytes } from '../../protocol/segment-copy.ts'
+import { batchesOf, wholeEventBytes } from '../../protocol/segment/segment-copy.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { currentEpoch, currentSegments, segmentsBetweenEpochs } from '../stream/history.ts'
@@ -18,7 +18,7 @@ import type { Rescue } from '../stream/mirror.ts'
 import { isUnmergeable } from '../stream/segment-worker.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { MirrorParts } from './parts.ts'
-import { endsAlike } from './transfer.ts'
+import { endsAlike } from './copying/transfer.ts'
 
 type Parts = Pick<MirrorParts, 'segments' | 'streams'>
 

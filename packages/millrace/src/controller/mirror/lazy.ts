@@ -2,7 +2,7 @@
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import { MIRROR_CALLS } from '../../protocol/controller/admin.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
-import type { MirrorRpcName, MirrorService } from '../../protocol/mirrors.ts'
+import type { MirrorRpcName, MirrorService } from '../../protocol/admin/mirrors.ts'
 import type { Mirroring } from './calls.ts'
 import { type MirrorParts, SITES_TABLE } from './parts.ts'
 

@@ -1,6 +1,6 @@
 /** What the controller gives to the code of mirrors. */
 import type { Host } from '../../base/host.ts'
-import type { KeyedQueue } from '../../base/queues.ts'
+import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'

@@ -2,11 +2,11 @@
  * A rule creates mirrors that cannot be created at once: for the later streams of a set or a scope, or for one stream
  * whose source does not exist yet. Each rule polls its site. The mirrors that it creates are ordinary ones.
  */
-import { inParallel, toArray } from '../../base/queues.ts'
-import { anyOf, orAborted, pause } from '../../base/waiting.ts'
+import { inParallel, toArray } from '../../base/concurrency/queues.ts'
+import { anyOf, orAborted, pause } from '../../base/concurrency/waiting.ts'
 import { namesIn } from '../../client/metadata/listing.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
-import type { MirrorName, MirrorStatus } from '../../protocol/mirrors.ts'
+import type { MirrorName, MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { isInternalName, parseScopedName, scopedName } from '../../protocol/names.ts'
 import { RECORD_CACHE_BYTES } from '../limits.ts'
 import { plainCodec } from '../records/codec.ts'

@@ -2,8 +2,8 @@
 import { ownerOfSubject } from '../../protocol/controller/registry.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { subjectOf } from '../../protocol/schemas.ts'
-import type { CopierHooks } from './copier.ts'
+import { subjectOf } from '../../protocol/admin/schemas.ts'
+import type { CopierHooks } from './copying/copier.ts'
 import type { MirrorParts } from './parts.ts'
 import type { Sites } from './sites.ts'
 

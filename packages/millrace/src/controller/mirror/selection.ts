@@ -1,5 +1,5 @@
 /** Answers the admin calls on the name of a stream, a set or a scope, by applying them to each stream. */
-import { mapInParallel, toArray } from '../../base/queues.ts'
+import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import { scopeResource, streamResource } from '../../protocol/access/resources.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -10,7 +10,7 @@ import type {
   Promotion,
   Rejoining,
   RejoinOptions,
-} from '../../protocol/mirrors.ts'
+} from '../../protocol/admin/mirrors.ts'
 import { isInternalName, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
 import { membersOf, setsOf } from '../sets/members.ts'
 import type { ScopeTable } from '../stream/streams.ts'

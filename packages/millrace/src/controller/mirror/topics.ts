@@ -1,5 +1,5 @@
 /** Mirrors what makes a stream a Kafka topic: its partitions, order logs, bases and committed offsets. See docs/formats/kafka.md. */
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import { readFully, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { includes } from '../../protocol/access/resources.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
@@ -16,17 +16,17 @@ import {
   type TopicRound,
 } from '../../protocol/kafka/mirrors.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
-import type { Round } from '../../protocol/mirror-rounds.ts'
+import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
-import { batchesOf } from '../../protocol/segment-copy.ts'
+import { batchesOf } from '../../protocol/segment/segment-copy.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { TopicRecord } from '../stream/partitions.ts'
 import { firstAttributesOf, segmentSettingsOf } from '../stream/segment-worker.ts'
 import { topicOf } from '../topics.ts'
-import type { CopierHooks, CopyContext } from './copier.ts'
+import type { CopierHooks, CopyContext } from './copying/copier.ts'
 import type { MirrorParts } from './parts.ts'
-import { type Part, transfer } from './transfer.ts'
+import { type Part, transfer } from './copying/transfer.ts'
 
 const OWN_CONFIGS: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
 

@@ -6,12 +6,12 @@
  * record does not change, so a crash leaves either no switch, or one that the next call on the old stream finishes.
  */
 import type { Clock } from '../../base/host.ts'
-import { mapInParallel, toArray } from '../../base/queues.ts'
-import type { AliasChange, AliasInfo } from '../../protocol/aliases.ts'
+import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
+import type { AliasChange, AliasInfo } from '../../protocol/admin/aliases.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { userNameProblem } from '../../protocol/names.ts'
-import { STATE_TAG } from '../../protocol/state-changes.ts'
+import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import { requireNoCommonSet } from '../sets/members.ts'

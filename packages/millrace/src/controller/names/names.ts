@@ -2,11 +2,11 @@
  * Stores the aliases and sets of a scope. They share one name space with its streams. All of them are in one entry of
  * the scope's table, so one cached read tells whether a name is a stream's, and a change can check all other names.
  */
-import type { KeyedQueue } from '../../base/queues.ts'
+import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
-import type { SetSettings } from '../../protocol/sets.ts'
+import type { SetSettings } from '../../protocol/admin/sets.ts'
 import { plainCodec, type RecordCodec, requireUpgrade } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'

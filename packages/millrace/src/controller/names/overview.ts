@@ -1,5 +1,5 @@
 /** Lists what the aliases and sets of all scopes stand for. The metrics show it. */
-import { toArray } from '../../base/queues.ts'
+import { toArray } from '../../base/concurrency/queues.ts'
 import type { Scopes } from '../scopes.ts'
 import { membersOf } from '../sets/members.ts'
 import type { Streams } from '../stream/streams.ts'

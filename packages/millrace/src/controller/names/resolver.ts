@@ -2,10 +2,10 @@
  * Turns a call on an alias or a set into calls on streams. It runs before authorization, so the rights that count are
  * those on the streams. The responses name the streams too, and clients take segment names from them.
  */
-import { toArray } from '../../base/queues.ts'
+import { toArray } from '../../base/concurrency/queues.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
-import type { AliasChange } from '../../protocol/aliases.ts'
+import type { AliasChange } from '../../protocol/admin/aliases.ts'
 import { REGISTRY_CALLS } from '../../protocol/controller/admin.ts'
 import type { ReaderGroupConfiguration, StreamInfo } from '../../protocol/controller/messages.ts'
 import { ownerOfSubject, type SubjectName } from '../../protocol/controller/registry.ts'
@@ -18,7 +18,7 @@ import {
   STREAM_TOKEN,
 } from '../../protocol/controller/service.ts'
 import { markStreamOf, type StreamName, streamOfMarks } from '../../protocol/names.ts'
-import type { SetName } from '../../protocol/sets.ts'
+import type { SetName } from '../../protocol/admin/sets.ts'
 import type { Scopes } from '../scopes.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { NameRecord, Names } from './names.ts'

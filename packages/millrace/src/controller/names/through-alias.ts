@@ -1,5 +1,5 @@
 /** Decides which of an alias's streams gets a call. */
-import { toArray } from '../../base/queues.ts'
+import { toArray } from '../../base/concurrency/queues.ts'
 import type { SegmentRanges, TxnRequest } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { uuidOfLongs } from '../../protocol/uuid.ts'

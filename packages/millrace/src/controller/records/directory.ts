@@ -5,7 +5,7 @@
  * The names of recently listed tables are cached and updated on every write. A table that is too large for the cache is
  * scanned in full for each page, holding only a few pages of names in memory.
  */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { PAGE_NAMES } from '../limits.ts'
 import type { Records } from './records.ts'
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { type SegmentCalls, SegmentError } from '../../client/wire/segment-calls.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { encodeRecord, type RecordCodec } from './codec.ts'
 import { NoTableError, Records } from './records.ts'
 

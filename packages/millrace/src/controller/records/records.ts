@@ -7,7 +7,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Random } from '../../base/host.ts'
-import { LruCache } from '../../base/lru.ts'
+import { LruCache } from '../../base/collections/lru.ts'
 import {
   isSegmentError,
   type SegmentCalls,

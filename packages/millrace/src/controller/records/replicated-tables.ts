@@ -11,7 +11,7 @@
  * applied must not be reported as rejected.
  */
 import type { Random } from '../../base/host.ts'
-import { LruCache } from '../../base/lru.ts'
+import { LruCache } from '../../base/collections/lru.ts'
 import {
   isSegmentError,
   type SegmentCalls,

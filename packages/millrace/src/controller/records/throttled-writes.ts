@@ -2,7 +2,7 @@
  * On a full disk the controller's writes use the reserved space. Replacing a record frees the old value only at the
  * next checkpoint, so hundreds of concurrent large writes would exhaust the reserve even though no data grows.
  */
-import { KeyedQueue } from '../../base/queues.ts'
+import { KeyedQueue } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 
 /** Most stream, group and transaction records are smaller than this. */

@@ -7,7 +7,7 @@
  * compare-and-set.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { KeyedQueue } from '../../base/queues.ts'
+import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { CONFLICTS_MAX } from '../limits.ts'
 import { idOf, type RecordKey, type Records, type StoredRecord } from './records.ts'
 

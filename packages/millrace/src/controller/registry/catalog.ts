@@ -6,12 +6,12 @@
  * So a crash skips an id, or leaves a schema that no version has. The retry uses that schema, or a deletion removes it.
  */
 import type { Host } from '../../base/host.ts'
-import type { KeyedQueue } from '../../base/queues.ts'
+import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { ownerOfSubject, type SchemaSettings, type VersionInfo } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { Schema, SchemaReference } from '../../protocol/schemas.ts'
+import type { Schema, SchemaReference } from '../../protocol/admin/schemas.ts'
 import { NEW_SEGMENT_BYTES, RECORD_CACHE_BYTES } from '../limits.ts'
 import { plainCodec, requireUpgrade } from '../records/codec.ts'
 import { idOf, pagesOf, Records, type StoredRecord } from '../records/records.ts'

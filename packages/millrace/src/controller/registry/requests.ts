@@ -8,7 +8,7 @@ import {
 } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
-import type { Schema, SchemaReference } from '../../protocol/schemas.ts'
+import type { Schema, SchemaReference } from '../../protocol/admin/schemas.ts'
 
 export const SUBJECTS_MAX = 10_000
 export const VERSIONS_MAX = 20_000

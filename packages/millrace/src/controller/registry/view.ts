@@ -7,7 +7,7 @@ import {
   type VersionInfo,
 } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
-import type { ResolvedSchema, Schema, SchemaReference } from '../../protocol/schemas.ts'
+import type { ResolvedSchema, Schema, SchemaReference } from '../../protocol/admin/schemas.ts'
 import { type Catalog, keyOfSubject, refersTo } from './catalog.ts'
 import { checkVersion, invalidSchema } from './requests.ts'
 

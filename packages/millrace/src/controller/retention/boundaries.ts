@@ -2,7 +2,7 @@
 import type { SearchedStream } from '../../client/read/time-cut.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
-import type { IndexQuery } from '../../protocol/segment-index.ts'
+import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
 
 const READ_BYTES = 64 * 1024
 

@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { GroupRetention, RetentionType } from '../../protocol/controller/messages.ts'

@@ -1,13 +1,13 @@
 /** Applies retention to streams: measures what they hold and truncates them. */
-import { greatestOf } from '../../base/extremes.ts'
-import { inParallel, mapInParallel } from '../../base/queues.ts'
+import { greatestOf } from '../../base/collections/extremes.ts'
+import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { RetentionType } from '../../protocol/controller/messages.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import { STATE_TAG } from '../../protocol/state-changes.ts'
+import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import {

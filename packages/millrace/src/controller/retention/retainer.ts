@@ -9,7 +9,7 @@
  * Outcomes and failures are reported as events, never thrown.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { pause } from '../../base/waiting.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { isSegmentError } from '../../client/wire/segment-calls.ts'
 import {
   isInternalName,
@@ -19,8 +19,8 @@ import {
   type StreamName,
 } from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
-import type { SegmentGrowth } from '../../protocol/segment-load.ts'
-import type { SetName } from '../../protocol/sets.ts'
+import type { SegmentGrowth } from '../../protocol/segment/segment-load.ts'
+import type { SetName } from '../../protocol/admin/sets.ts'
 import { isFast } from './decide.ts'
 import { retryDelayMs } from '../autoscale/settings.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'

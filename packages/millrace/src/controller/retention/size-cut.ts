@@ -1,6 +1,6 @@
 /** Finds the newest position in a stream that retains a given number of bytes. */
-import { greatestOf, leastOf } from '../../base/extremes.ts'
-import { inParallel, mapInParallel } from '../../base/queues.ts'
+import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
+import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { cutSince, type SearchedStream } from '../../client/read/time-cut.ts'

@@ -1,9 +1,9 @@
 /** Finds the members of a set. Membership is never stored: it follows from the names and tags of the streams. */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { SET_MEMBERS_MAX, type SetSettings } from '../../protocol/sets.ts'
+import { SET_MEMBERS_MAX, type SetSettings } from '../../protocol/admin/sets.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Names } from '../names/names.ts'
 import { matchesIncarnation, type StreamRecord } from '../stream/lifecycle.ts'

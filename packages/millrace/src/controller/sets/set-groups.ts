@@ -6,7 +6,7 @@
  * with those that continue them, until they are deleted. That list is written after the state. A crash in between
  * leaves a stream that is recognized by its segments, or, if it is sealed and finished by then, delivered again.
  */
-import { type KeyedQueue, mapInParallel, toArray } from '../../base/queues.ts'
+import { type KeyedQueue, mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import { fromMessage, newGroupConfig, startOf } from '../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'

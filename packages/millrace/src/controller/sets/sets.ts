@@ -5,8 +5,8 @@
  * also runs when a member changes and when the controller starts, so a crash loses nothing.
  */
 import type { Host } from '../../base/host.ts'
-import { CoalescedRuns, inParallel } from '../../base/queues.ts'
-import { pause } from '../../base/waiting.ts'
+import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { includes, streamResource } from '../../protocol/access/resources.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
@@ -16,7 +16,7 @@ import {
   type ControllerService,
 } from '../../protocol/controller/service.ts'
 import { isInternalName, markStreamOf, scopedName, userNameProblem } from '../../protocol/names.ts'
-import type { SetChange, SetName, SetSettings } from '../../protocol/sets.ts'
+import type { SetChange, SetName, SetSettings } from '../../protocol/admin/sets.ts'
 import type { Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { FORMER_MAX } from '../names/aliases.ts'

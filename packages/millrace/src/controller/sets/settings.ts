@@ -5,8 +5,8 @@ import { checkOptions } from '../../client/options.ts'
 import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { isInternalName, userNameProblem } from '../../protocol/names.ts'
-import type { SetPolicy, SetSettings, SetUpdate } from '../../protocol/sets.ts'
-import { STATE_TAG } from '../../protocol/state-changes.ts'
+import type { SetPolicy, SetSettings, SetUpdate } from '../../protocol/admin/sets.ts'
+import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 
 /** Internal streams and shared states are never members, because they hold no events of an application. */

@@ -1,5 +1,5 @@
 /** Answers Pravega's calls on the name of a set. */
-import { mapInParallel, toArray } from '../../base/queues.ts'
+import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import type { SegmentsAtTime } from '../../protocol/controller/messages.ts'
 import { ControllerError, type RpcName } from '../../protocol/controller/service.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'

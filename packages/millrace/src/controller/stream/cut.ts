@@ -10,7 +10,7 @@
  * themselves.
  */
 import type { CutMap } from '../../protocol/controller/messages.ts'
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { byKey, eachOverlap, type KeyRange } from '../../protocol/key-range.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import {

@@ -8,7 +8,7 @@
  * - Segment ids are unique. Of two segments with overlapping ranges, the one with the greater id is later.
  */
 import { assert } from '../../base/assert.ts'
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { byKey, type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 import { contentsOf, type PastContent, type PastPage } from './past-page.ts'
 import { type Epoch, newSegment, type StreamSegment } from './segment.ts'

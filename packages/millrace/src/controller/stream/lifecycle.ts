@@ -27,7 +27,7 @@ import type {
   TieringPolicy,
 } from '../../protocol/controller/messages.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
-import type { Fork } from '../../protocol/mirror-rounds.ts'
+import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'

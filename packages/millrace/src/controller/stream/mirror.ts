@@ -1,5 +1,5 @@
 /** The part of a stream's record that makes it a mirror. `controller/mirror/` does the copying. */
-import type { RoundEpoch, RoundSegment } from '../../protocol/mirror-rounds.ts'
+import type { RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'
 
 /** Says why a mirror refuses a change. */
 export function readOnlyReason({ site }: MirrorRecord, refused: string): string {

@@ -3,7 +3,7 @@
  * that begins at a border, the partition's home, stays in one container, so that a broker can append to it and to the
  * partition's order log atomically.
  */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { containerOf } from '../../protocol/hash.ts'
 import type { Continuation, PartitionRange } from '../../protocol/kafka/topics.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'

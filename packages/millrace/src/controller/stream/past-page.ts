@@ -5,7 +5,7 @@
  * once they are loaded.
  */
 import { assert } from '../../base/assert.ts'
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { type Epoch, newSegment, type StreamSegment } from './segment.ts'
 
 export interface PageBounds {

@@ -3,7 +3,7 @@
  * after a restart if its file is restored or if a software fault took it offline. The stream continues without the
  * work, and the next controller executes it.
  */
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'

@@ -6,7 +6,7 @@
  * write produces the same page and never overwrites another. Pages are loaded on demand (`ask`), and writers never need
  * them.
  */
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import type { Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'

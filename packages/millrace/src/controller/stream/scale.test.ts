@@ -17,7 +17,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../../testing/harness/controller.ts'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { FakeSegments, isChange } from '../../testing/fakes/segments.ts'
 import { decodeRecord } from '../records/codec.ts'
 import type { StreamRecord } from './lifecycle.ts'

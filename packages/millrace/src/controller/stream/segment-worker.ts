@@ -1,5 +1,5 @@
 /** Performs the segment store operations that a stream record requires. All are idempotent. */
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import { unreachable } from '../../base/assert.ts'
 import {
   isSegmentError,
@@ -10,9 +10,9 @@ import {
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
-import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
+import { CREATION_TIME } from '../../protocol/segment/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
-import { VALIDATIONS } from '../../protocol/segment-attributes.ts'
+import { VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long, type WireTiering } from '../../protocol/wire/commands.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'

@@ -8,7 +8,7 @@ import {
   ScaleType,
   UpdateStreamStatus,
 } from '../../protocol/controller/messages.ts'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { SEGMENT_NUMBER } from '../../protocol/controller/service.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { begin, commit } from '../../testing/harness/transaction.ts'

@@ -13,7 +13,7 @@ import {
   SUBSCRIBERS_SUFFIX,
 } from '../../protocol/names.ts'
 import { Directory, scanOf } from '../records/directory.ts'
-import { type KeyedQueue, inParallel } from '../../base/queues.ts'
+import { type KeyedQueue, inParallel } from '../../base/concurrency/queues.ts'
 import { CALL_CONCURRENCY, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import { idOf, type RecordKey } from '../records/records.ts'
 import {

@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { GroupRetention, ScaleResponse } from '../../protocol/controller/messages.ts'

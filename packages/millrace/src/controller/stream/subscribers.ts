@@ -4,8 +4,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
-import { nextLoopIteration } from '../../base/waiting.ts'
-import { LruCache } from '../../base/lru.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
+import { LruCache } from '../../base/collections/lru.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { type StreamName, SUBSCRIBERS_SUFFIX } from '../../protocol/names.ts'

@@ -10,8 +10,8 @@
  * Every new stream needs the tombstone table. While its container is corrupt, a high-water mark in another table is
  * used instead.
  */
-import { greatestOf } from '../../base/extremes.ts'
-import { inParallel } from '../../base/queues.ts'
+import { greatestOf } from '../../base/collections/extremes.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { isInternalName, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'

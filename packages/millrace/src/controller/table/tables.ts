@@ -5,8 +5,8 @@
  * version nor a handle of a deleted table matches its successor.
  */
 import { unreachable } from '../../base/assert.ts'
-import { greatestOf } from '../../base/extremes.ts'
-import { inParallel, type KeyedQueue } from '../../base/queues.ts'
+import { greatestOf } from '../../base/collections/extremes.ts'
+import { inParallel, type KeyedQueue } from '../../base/concurrency/queues.ts'
 import { type SegmentCalls, type TableEntry, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'

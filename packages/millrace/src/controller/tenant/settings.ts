@@ -1,6 +1,6 @@
 /** A scope's quota and weight: how they change, and what they allow. Pure functions. */
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { Quota, ScopeSettings, ScopeUpdate, SoftLimit } from '../../protocol/tenants.ts'
+import type { Quota, ScopeSettings, ScopeUpdate, SoftLimit } from '../../protocol/admin/tenants.ts'
 
 /** Part of the scope's record. */
 export interface TenantRecord extends ScopeSettings {

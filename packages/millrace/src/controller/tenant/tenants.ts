@@ -5,7 +5,7 @@
  * neither counted nor measured, so a store without tenants does no work here.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { CoalescedRuns } from '../../base/queues.ts'
+import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type {
@@ -14,7 +14,7 @@ import type {
   ScopeUsage,
   SoftLimit,
   TenantRules,
-} from '../../protocol/tenants.ts'
+} from '../../protocol/admin/tenants.ts'
 import type { Scopes } from '../scopes.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'

@@ -7,8 +7,8 @@
  * none is leaked. While the index is corrupt, new slices go into a fallback index and earlier ones are found by time.
  */
 import { assert } from '../../base/assert.ts'
-import { LruCache } from '../../base/lru.ts'
-import { Mutex } from '../../base/mutex.ts'
+import { LruCache } from '../../base/collections/lru.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
 import {
   isSegmentError,
   type SegmentCalls,

@@ -5,7 +5,7 @@
  * Each write expires the keys of its stream. An index lists the tables, so that a timer also reaches idle streams.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { KeyedQueue } from '../../base/queues.ts'
+import { KeyedQueue } from '../../base/concurrency/queues.ts'
 import {
   type SegmentCalls,
   type TableEntry,

@@ -5,7 +5,7 @@ import { UpdateStreamStatus } from '../../protocol/controller/messages.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { byEvents } from '../../testing/models/load.ts'
 import { openController, streamConfig } from '../../testing/harness/controller.ts'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import {

@@ -5,7 +5,7 @@
  * client.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { pause } from '../../base/waiting.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { epochOfTransaction } from '../../protocol/names.ts'
 import { uuidHex } from '../../protocol/uuid.ts'

@@ -1,6 +1,6 @@
 /** The unfinished transactions of one stream, in memory. */
 import type { Clock } from '../../base/host.ts'
-import { pause } from '../../base/waiting.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import type { Idempotency } from '../../protocol/controller/messages.ts'
 import { epochOfTransaction } from '../../protocol/names.ts'
 import type { Scheduled } from './deadlines.ts'

@@ -13,7 +13,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../../testing/harness/controller.ts'
-import { type Deferred, deferred } from '../../base/deferred.ts'
+import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
 import { type FakeCall, FakeSegments, isChange } from '../../testing/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import {

@@ -23,12 +23,12 @@ import {
   scopedName,
   segmentIdOf,
 } from '../../protocol/names.ts'
-import type { OpenTransaction } from '../../protocol/resource-views.ts'
+import type { OpenTransaction } from '../../protocol/admin/resource-views.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import { Deadlines } from './deadlines.ts'
 import { type FinishedTransaction, FinishedTransactions, type Time } from './finished.ts'
 import { IdempotencyKeys } from './idempotency-keys.ts'
-import { type KeyedQueue, inParallel, mapInParallel } from '../../base/queues.ts'
+import { type KeyedQueue, inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
 import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'

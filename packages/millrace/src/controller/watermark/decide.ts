@@ -1,7 +1,7 @@
 /** Pure functions that decide a stream's next watermark. */
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
-import type { Watermark, WatermarkSegment } from '../../protocol/watermark.ts'
+import type { Watermark, WatermarkSegment } from '../../protocol/serialization/watermark.ts'
 import { currentEpoch, firstKnownEpoch, type History, segmentsOfEpoch } from '../stream/history.ts'
 
 export interface NotedTime {

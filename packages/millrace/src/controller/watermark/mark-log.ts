@@ -4,7 +4,7 @@ import { readMarks, type StoredMark } from '../../client/time/marks.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { withHeaders } from '../../client/write/event-queue.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { decodeWatermark, encodeWatermark, type Watermark } from '../../protocol/watermark.ts'
+import { decodeWatermark, encodeWatermark, type Watermark } from '../../protocol/serialization/watermark.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 
 /**

@@ -3,8 +3,8 @@
  * while it has such writers. The rounds also forget the writers that have gone, and those of deleted streams.
  */
 import type { Clock } from '../../base/host.ts'
-import { inParallel, mapInParallel } from '../../base/queues.ts'
-import { pause } from '../../base/waiting.ts'
+import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { knownState, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'

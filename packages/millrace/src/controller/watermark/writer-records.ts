@@ -1,5 +1,5 @@
 /** Stores the last note of each writer, so that a restarted controller waits for the same writers. */
-import { inParallel, KeyedQueue } from '../../base/queues.ts'
+import { inParallel, KeyedQueue } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import type { StreamName } from '../../protocol/names.ts'

@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
-import { withoutByteOrderMark } from '../../base/text.ts'
+import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { DISCONNECTED, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'
 

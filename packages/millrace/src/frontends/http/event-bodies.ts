@@ -1,8 +1,8 @@
 /** Events in the bodies of requests and responses. */
 import { isUtf8 } from 'node:buffer'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
-import { parsePointer, textAt } from '../../base/json-pointer.ts'
-import { byteOrderMarkBytes, oneLineJson } from '../../base/text.ts'
+import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
+import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
 import type { StreamOptions } from '../../client/stream.ts'
 import type { Codec } from '../../client/values.ts'
 import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'

@@ -4,7 +4,7 @@
  * others leaves, and starts a new feed from its own position once its client has read the rest.
  */
 import { nodeClock } from '../../base/node/clock.ts'
-import { nextLoopIteration } from '../../base/waiting.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import type { Session } from '../sessions.ts'
 import { EventText, type Sender } from './event-text.ts'
 import { positionOf } from './positions.ts'

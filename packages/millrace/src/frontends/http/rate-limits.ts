@@ -4,7 +4,7 @@
  */
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Direction } from '../../admission/tenants.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { groupResource, scopeResource, streamResource } from '../../protocol/access/resources.ts'
 import type { RouteContext } from './context.ts'
 import { HttpError } from './problems.ts'

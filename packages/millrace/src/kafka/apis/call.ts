@@ -2,7 +2,7 @@
 import type { Flow } from '../../admission/flow.ts'
 import type { Direction } from '../../admission/tenants.ts'
 import type { Address } from '../../base/host.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import type { Backend, Caller } from '../../frontends/backend.ts'
 import { accountOf } from '../../protocol/access/identity.ts'

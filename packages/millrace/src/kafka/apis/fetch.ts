@@ -1,5 +1,5 @@
 /** Fetch and ListOffsets. There are no fetch sessions: clients then send full requests (KIP-227). */
-import { untilAborted } from '../../base/waiting.ts'
+import { untilAborted } from '../../base/concurrency/waiting.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { isSwitchedAway } from '../aliases.ts'

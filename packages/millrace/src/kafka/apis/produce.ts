@@ -1,5 +1,5 @@
 /** Produce. A request's batches get their offsets before the next request begins, but it does not wait for their fsync. */
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, InvalidRecordsError, KafkaError } from '../../protocol/kafka/errors.ts'

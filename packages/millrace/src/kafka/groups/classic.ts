@@ -5,7 +5,7 @@
  *
  * Any change of the members leads back to PreparingRebalance. Each step is stored, so members do not notice a new coordinator.
  */
-import { type Deferred, deferred } from '../../base/deferred.ts'
+import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
 import type { Timer } from '../../base/host.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { partitionsOfAssignment, topicsOfSubscription } from './consumer-protocol.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { succeeded } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'

@@ -3,7 +3,7 @@
  * `[group id, kind, name]`. Heartbeats are not stored: sessions begin again when the table is loaded.
  */
 import type { Host } from '../../base/host.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { GroupOffsets } from '../../protocol/kafka/mirrors.ts'
 import type { StoreTime } from '../../segment-store/store-time.ts'

@@ -1,6 +1,6 @@
 /** Finds the topics that a subscription of KIP-848 stands for. */
 import type { Clock } from '../../base/host.ts'
-import { LruCache } from '../../base/lru.ts'
+import { LruCache } from '../../base/collections/lru.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Topic } from '../../protocol/kafka/topics.ts'
 import { FRESH_MS, type Topics } from '../topics.ts'

@@ -4,7 +4,7 @@
  */
 import { encodeBatch, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
 import { BASE_ID_ATTRIBUTE } from '../../protocol/kafka/mirrors.ts'
-import { ARCHIVE_AFTER, KEEP_LOCAL } from '../../protocol/segment-attributes.ts'
+import { ARCHIVE_AFTER, KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { type EntryLog, Kind } from './entries.ts'
 import type { OrderLog } from './order-log.ts'

@@ -2,8 +2,8 @@
  * Removes records from a partition: by retention, by DeleteRecords and by compaction. The stream's head and the log start
  * follow each other. Compaction rewrites the order log into a base, and never the stream.
  */
-import { Mutex } from '../../base/mutex.ts'
-import { nextLoopIteration } from '../../base/waiting.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import { decodeRecords, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
 import { BaseWriter } from './base-writer.ts'
 import { batchBytesOf, type Entry, type EntryLog, Kind, TruncatedError } from './entries.ts'

@@ -1,5 +1,5 @@
 /** The entries of an order log, and a segment of them. See docs/formats/kafka.md. */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { countOfEntry, offsetOfEntry } from '../../protocol/kafka/mirrors.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../../segment-store/container/container.ts'

@@ -2,8 +2,8 @@
  * Gives offsets to the events that other protocols write to a partition's segments. It reads only durable bytes, and finishes a
  * segment before it begins its successors, so each routing key keeps its order.
  */
-import { CoalescedRuns } from '../../base/queues.ts'
-import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/waiting.ts'
+import { CoalescedRuns } from '../../base/concurrency/queues.ts'
+import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Continuation, PartitionSegment } from '../../protocol/kafka/topics.ts'
 import { overlap } from '../../protocol/key-range.ts'

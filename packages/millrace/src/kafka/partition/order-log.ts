@@ -1,5 +1,5 @@
 /** A partition's order log, which assigns its offsets, with the state that follows from it. */
-import { CoalescedRuns } from '../../base/queues.ts'
+import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { BASE_ID_ATTRIBUTE, SNAPSHOT_ATTRIBUTE as SNAPSHOT } from '../../protocol/kafka/mirrors.ts'

@@ -3,8 +3,8 @@
  * behind an open transaction are held in the order log, and their values are copied once they are committed.
  */
 import type { Turn } from '../../admission/tenants.ts'
-import { CoalescedRuns } from '../../base/queues.ts'
-import { orAborted, sleep } from '../../base/waiting.ts'
+import { CoalescedRuns } from '../../base/concurrency/queues.ts'
+import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import {
   type BatchHeader,
   checkBatch,

@@ -1,5 +1,5 @@
 /** The partitions that this node leads. Once opened, a partition stays open and follows its stream. */
-import { orAborted, sleep } from '../../base/waiting.ts'
+import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'

@@ -1,5 +1,5 @@
 /** What a leader does for callers that are not Kafka's clients, on any node. Batches travel as base64. */
-import { orAborted } from '../../base/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { headerOf } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { From, PartitionOffsets } from '../../protocol/kafka/service.ts'

@@ -1,8 +1,8 @@
 /** Reads the segments of a stream. Those on this node are read directly, and others as a client does. */
-import { pause } from '../../base/waiting.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { isSegmentError, type SegmentState, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
+import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import type { Site } from '../site.ts'

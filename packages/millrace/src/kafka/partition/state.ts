@@ -2,7 +2,7 @@
  * A partition's state, without I/O. It follows from the entries of the order log, so it is atomic with the records. One `apply`
  * serves new entries and replayed ones.
  */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { type BatchHeader, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'

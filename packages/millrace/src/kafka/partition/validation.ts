@@ -1,7 +1,7 @@
 /** Checks a producer's records against the schemas of their stream. Tombstones pass, and keys are not checked. */
 import { decodeRecords, splitBatch } from '../../protocol/kafka/batch.ts'
 import { InvalidRecordsError } from '../../protocol/kafka/errors.ts'
-import type { EventsToCheck } from '../../protocol/schemas.ts'
+import type { EventsToCheck } from '../../protocol/admin/schemas.ts'
 import type { Site } from '../site.ts'
 
 /** Confluent's serializers can put the schema's id here instead of before the value. */

@@ -1,4 +1,4 @@
-/** What clients, front ends and the server share about stream tokens. server/stream-tokens.ts issues and verifies them. */
+/** What clients, front ends and the server share about stream tokens. server/security/stream-tokens.ts issues and verifies them. */
 import { ControllerError } from '../controller/service.ts'
 
 /** Lets the server tell a stream token from other credentials, and secret scanners recognize it. */

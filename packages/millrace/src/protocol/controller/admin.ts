@@ -2,14 +2,14 @@
  * The controller's calls that Pravega does not have. Over gRPC they form a second service, whose messages are plain
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
-import type { Activity, ActivityQuery } from '../activity.ts'
-import type { AliasChange, AliasInfo, AliasName } from '../aliases.ts'
-import type { ClusterStatus } from '../cluster-status.ts'
+import type { Activity, ActivityQuery } from '../admin/activity.ts'
+import type { AliasChange, AliasInfo, AliasName } from '../admin/aliases.ts'
+import type { ClusterStatus } from '../admin/cluster-status.ts'
 import type { GroupInfo, GroupName, TopicInfo } from '../kafka/service.ts'
-import type { MirrorRpcName, MirrorService } from '../mirrors.ts'
+import type { MirrorRpcName, MirrorService } from '../admin/mirrors.ts'
 import type { StreamName } from '../names.ts'
-import type { SetChange, SetInfo, SetName, SetRequest } from '../sets.ts'
-import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../tenants.ts'
+import type { SetChange, SetInfo, SetName, SetRequest } from '../admin/sets.ts'
+import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts'
 import type { CallContext } from './call-context.ts'
 import type { RegistryRpcName, RegistryService } from './registry.ts'
 

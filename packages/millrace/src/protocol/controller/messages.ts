@@ -7,8 +7,8 @@
  * - A field is optional only if its absence has a meaning.
  * - A constant that has the name of a message holds the values of that message's status.
  */
-import type { OpenTransaction } from '../resource-views.ts'
-import type { EpochSpan } from '../stream-history.ts'
+import type { OpenTransaction } from '../admin/resource-views.ts'
+import type { EpochSpan } from '../admin/stream-history.ts'
 
 type ValueOf<T> = T[keyof T]
 

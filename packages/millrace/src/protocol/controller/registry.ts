@@ -7,7 +7,7 @@ import type {
   SchemaReference,
   SchemaType,
   SchemaVersion,
-} from '../schemas.ts'
+} from '../admin/schemas.ts'
 import type { CallContext } from './call-context.ts'
 
 export const COMPATIBILITY_LEVELS = [

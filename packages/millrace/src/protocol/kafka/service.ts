@@ -1,8 +1,8 @@
 /** Topics and Kafka's groups, as the HTTP API and the command line use them. */
-import type { GroupInfo, KafkaReset, OpenTransaction, TopicInfo } from '../resource-views.ts'
+import type { GroupInfo, KafkaReset, OpenTransaction, TopicInfo } from '../admin/resource-views.ts'
 import type { KafkaRecord } from './batch.ts'
 
-export type { GroupInfo, GroupOffset, PartitionOffsets, TopicInfo } from '../resource-views.ts'
+export type { GroupInfo, GroupOffset, PartitionOffsets, TopicInfo } from '../admin/resource-views.ts'
 
 export interface TopicName {
   readonly scope: string

@@ -1,6 +1,11 @@
 /** An event of a group's stream: either an initial state, or updates that are applied together. */
-import { ByteReader } from '../byte-reader.ts'
-import { decodeStateChange, encodeStateChange, INIT, type StateChange } from '../state-changes.ts'
+import { ByteReader } from '../serialization/byte-reader.ts'
+import {
+  decodeStateChange,
+  encodeStateChange,
+  INIT,
+  type StateChange,
+} from '../serialization/state-changes.ts'
 import {
   decodeGroupUpdate,
   encodeGroupUpdate,

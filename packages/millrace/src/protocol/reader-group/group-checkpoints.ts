@@ -1,5 +1,5 @@
-import { ByteReader } from '../byte-reader.ts'
-import type { ByteWriter } from '../byte-writer.ts'
+import { ByteReader } from '../serialization/byte-reader.ts'
+import type { ByteWriter } from '../serialization/byte-writer.ts'
 import {
   encodeVersioned,
   readList,
@@ -11,9 +11,9 @@ import {
   writeMap,
   writeOffset,
   writeText,
-} from '../java-serializer.ts'
+} from '../serialization/java-serializer.ts'
 import { ProtocolError } from '../protocol-error.ts'
-import { readSegmentName } from '../segment-fields.ts'
+import { readSegmentName } from '../serialization/segment-fields.ts'
 
 /** Offsets by segment name. */
 export type Offsets = ReadonlyMap<string, number>

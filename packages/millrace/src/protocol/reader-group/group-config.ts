@@ -1,6 +1,6 @@
 /** The configuration of a reader group, as the group's state holds it. The controller keeps a second copy, in its own format. */
-import { ByteReader } from '../byte-reader.ts'
-import type { ByteWriter } from '../byte-writer.ts'
+import { ByteReader } from '../serialization/byte-reader.ts'
+import type { ByteWriter } from '../serialization/byte-writer.ts'
 import { GroupRetention } from '../controller/messages.ts'
 import {
   encodeVersioned,
@@ -13,7 +13,7 @@ import {
   writeMap,
   writeSizedBytes,
   writeText,
-} from '../java-serializer.ts'
+} from '../serialization/java-serializer.ts'
 import { decodeStreamCut, encodeStreamCut, type StreamCut } from '../stream-cut.ts'
 import { UUID_ZERO } from '../uuid.ts'
 import type { Long } from '../wire/commands.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { encodeVersioned } from '../java-serializer.ts'
+import { encodeVersioned } from '../serialization/java-serializer.ts'
 import { showUuid, UUID_ZERO } from '../uuid.ts'
 import { decodeGroupChange, encodeGroupChange } from './group-changes.ts'
 import { decodeCheckpoints } from './group-checkpoints.ts'

@@ -2,8 +2,8 @@
  * The updates that readers write to the stream of their group, in Java's format. `group-state.ts` applies them. Segments are
  * given by their full names, with the epoch.
  */
-import { ByteReader } from '../byte-reader.ts'
-import type { ByteWriter } from '../byte-writer.ts'
+import { ByteReader } from '../serialization/byte-reader.ts'
+import type { ByteWriter } from '../serialization/byte-writer.ts'
 import {
   encodeVersioned,
   readList,
@@ -20,9 +20,9 @@ import {
   writeOffset,
   writeSizedBytes,
   writeText,
-} from '../java-serializer.ts'
+} from '../serialization/java-serializer.ts'
 import type { KeyRange } from '../key-range.ts'
-import { readKeyRange, readSegmentName, writeKeyRange } from '../segment-fields.ts'
+import { readKeyRange, readSegmentName, writeKeyRange } from '../serialization/segment-fields.ts'
 import type { Long } from '../wire/commands.ts'
 import {
   type CheckpointsRecord,

@@ -7,8 +7,8 @@
  *     partial    = int32 -2, int32 length, bytes
  *     block end  = sizeOfWholeEvents, the remainder of the partial event
  */
-import { readLatin16, readLatin8, readSafeInt64 } from '../../base/bytes.ts'
-import { cut, totalLength } from '../../base/received-bytes.ts'
+import { readLatin16, readLatin8, readSafeInt64 } from '../../base/parsing/bytes.ts'
+import { cut, totalLength } from '../../base/parsing/received-bytes.ts'
 import { EVENT_HEADER_BYTES } from '../limits.ts'
 import { ProtocolError } from '../protocol-error.ts'
 import { decodeAs, type WireFrame } from './codec.ts'

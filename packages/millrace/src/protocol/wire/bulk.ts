@@ -3,8 +3,8 @@
  * to be passed to `Connection.write` one by one, and must not change until they are sent.
  */
 import { assert } from '../../base/assert.ts'
-import { totalLength } from '../../base/received-bytes.ts'
-import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../primitives.ts'
+import { totalLength } from '../../base/parsing/received-bytes.ts'
+import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../serialization/primitives.ts'
 import { checkedPayloadLength } from './codec.ts'
 import { type CommandKind, COMMANDS, FRAME_HEADER_BYTES, type Message } from './commands.ts'
 

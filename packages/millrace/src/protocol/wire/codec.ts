@@ -3,9 +3,9 @@
  * `bulk.ts` encodes the commands that carry much data, without copying it.
  */
 import { assert } from '../../base/assert.ts'
-import { cut } from '../../base/received-bytes.ts'
-import { ByteReader } from '../byte-reader.ts'
-import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../primitives.ts'
+import { cut } from '../../base/parsing/received-bytes.ts'
+import { ByteReader } from '../serialization/byte-reader.ts'
+import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../serialization/primitives.ts'
 import { ProtocolError } from '../protocol-error.ts'
 import {
   type AnyMessage,

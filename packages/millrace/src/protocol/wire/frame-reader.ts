@@ -1,4 +1,4 @@
-import { cut, ReceivedBytes } from '../../base/received-bytes.ts'
+import { cut, ReceivedBytes } from '../../base/parsing/received-bytes.ts'
 import { ProtocolError } from '../protocol-error.ts'
 import type { WireFrame } from './codec.ts'
 import {

@@ -1,6 +1,6 @@
 /** Converts between the client's sequence numbers and request ids, which the store echoes as eight opaque bytes. */
 import { assert } from '../../base/assert.ts'
-import { readSafeInt64, writeSafeInt64 } from '../../base/bytes.ts'
+import { readSafeInt64, writeSafeInt64 } from '../../base/parsing/bytes.ts'
 
 const scratch = Buffer.alloc(8)
 

@@ -2,7 +2,7 @@
  * Proves that a reader's schema accepts every value of a writer's. What cannot be proved is a problem.
  * A problem's path is a JSON Pointer into the value, where `*` stands for any other item or property.
  */
-import type { SchemaProblem } from '../../protocol/schemas.ts'
+import type { SchemaProblem } from '../../protocol/admin/schemas.ts'
 import { pointerTo } from '../format.ts'
 import {
   allows,

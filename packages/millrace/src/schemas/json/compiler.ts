@@ -1,7 +1,7 @@
 /** Runs nodes with ajv, and their patterns with RE2. */
 import { Ajv2020, type ErrorObject, type ValidateFunction } from 'ajv/dist/2020.js'
 import { RE2JS } from 're2js'
-import type { SchemaProblem } from '../../protocol/schemas.ts'
+import type { SchemaProblem } from '../../protocol/admin/schemas.ts'
 import { pointerTo } from '../format.ts'
 import { type Compiler, isMultiple, type Keywords, type Node } from './node.ts'
 

@@ -1,7 +1,7 @@
 /** JSON Schema, drafts 4 to 2020-12. A payload is one JSON value in UTF-8. */
 import { Buffer, isUtf8 } from 'node:buffer'
 import type { ValidateFunction } from 'ajv'
-import type { ResolvedSchema, SchemaProblem } from '../../protocol/schemas.ts'
+import type { ResolvedSchema, SchemaProblem } from '../../protocol/admin/schemas.ts'
 import { checkSize, type ParsedSchema, SCHEMA_DEPTH_MAX, SchemaError } from '../format.ts'
 import { problemsReading } from './compatibility.ts'
 import { AjvCompiler, problemOf } from './compiler.ts'

@@ -1,7 +1,7 @@
 /** Whether one schema can read the messages of another, after "Updating A Message Type" in Protobuf's language guide. */
 import { type DescField, type DescFile, type DescMessage, ScalarType } from '@bufbuild/protobuf'
 import { nestedTypes } from '@bufbuild/protobuf/reflect'
-import type { SchemaProblem } from '../../protocol/schemas.ts'
+import type { SchemaProblem } from '../../protocol/admin/schemas.ts'
 import { scalarName } from './language.ts'
 import { isRequired } from './wire.ts'
 

@@ -15,7 +15,7 @@ import {
 } from '@bufbuild/protobuf'
 import { nestedTypes } from '@bufbuild/protobuf/reflect'
 import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
-import type { ResolvedSchema, SchemaProblem } from '../../protocol/schemas.ts'
+import type { ResolvedSchema, SchemaProblem } from '../../protocol/admin/schemas.ts'
 import { checkSize, orSchemaError, type ParsedSchema, problemIn, SchemaError } from '../format.ts'
 import { builtIn } from './built-in.ts'
 import { problemsReading } from './compatibility.ts'

@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { visitInSlices } from '../../base/slices.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import { streamOfPrefix } from './chunk-format.ts'
 import type { Objects } from './objects.ts'

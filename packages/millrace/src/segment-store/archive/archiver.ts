@@ -2,13 +2,13 @@
  * Uploads the bytes of segments as chunks, and evicts them from the local log. Bytes are evicted only after the archive
  * has answered for their chunk, and the operation that records the chunk precedes the eviction in the log.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Clock } from '../../base/host.ts'
-import { visitInSlices } from '../../base/slices.ts'
-import { nextLoopIteration, pause } from '../../base/waiting.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
+import { nextLoopIteration, pause } from '../../base/concurrency/waiting.ts'
 import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { userStreamOf } from '../../protocol/names.ts'
-import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment-attributes.ts'
+import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
 import { type DurableLog, LogError } from '../log/durable-log.ts'
 import type { Chunk } from '../state/chunks.ts'

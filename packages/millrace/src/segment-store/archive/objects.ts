@@ -1,5 +1,5 @@
 /** The archive's object store, with every request repeated until it is answered. */
-import { Histogram } from '../../base/histogram.ts'
+import { Histogram } from '../../base/collections/histogram.ts'
 import type { Host } from '../../base/host.ts'
 import {
   type ByteRange,
@@ -7,7 +7,7 @@ import {
   type ObjectStore,
   ObjectStoreError,
 } from '../../base/object-store.ts'
-import { Backoff, pause } from '../../base/waiting.ts'
+import { Backoff, pause } from '../../base/concurrency/waiting.ts'
 
 const OPERATIONS = ['create', 'read', 'list', 'remove', 'acl'] as const
 export type ObjectOperation = (typeof OPERATIONS)[number]

@@ -2,7 +2,7 @@
  * Reads archived bytes in pieces of up to 4 MiB, with read-ahead. The pieces have their own cache, so that a reader of
  * history does not push the tail out of the block cache.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Clock } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
 import type { ArchivedPiece } from '../container/reader.ts'

@@ -6,8 +6,8 @@
  * become durable. Its name is never used again, so it stays safe to remove however late the request arrives.
  */
 import type { Clock } from '../../base/host.ts'
-import { inParallel } from '../../base/queues.ts'
-import { pause } from '../../base/waiting.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import type { Container } from '../container/container.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'

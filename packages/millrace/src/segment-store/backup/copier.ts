@@ -1,7 +1,7 @@
 /** Copies between files in sequential pieces, pausing to leave disk bandwidth to the store. */
 import { crc32 } from 'node:zlib'
 import type { Clock, File } from '../../base/host.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 
 const PIECE_BYTES = 1024 * 1024
 /** One large fsync would stall the store's writes. */

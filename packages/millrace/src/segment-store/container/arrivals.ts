@@ -1,5 +1,5 @@
 /** What arrived in segments over time, from their sparse indexes. It reads only memory. */
-import type { Arrivals, ArrivalsQuery } from '../../protocol/stream-history.ts'
+import type { Arrivals, ArrivalsQuery } from '../../protocol/admin/stream-history.ts'
 import { eventsBefore } from '../state/segment-index.ts'
 import type { Container } from './container.ts'
 

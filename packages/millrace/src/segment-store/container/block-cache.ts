@@ -8,8 +8,8 @@
  * 3. An extent's blocks are sorted by offset and do not overlap.
  */
 import { assert } from '../../base/assert.ts'
-import { firstIndexWhere } from '../../base/binary-search.ts'
-import type { LongList } from '../../base/long-list.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import type { LongList } from '../../base/collections/long-list.ts'
 import { CacheBlock, type Extent } from './extent.ts'
 import { BLOCK_BYTES_MAX } from '../log/durable-log.ts'
 

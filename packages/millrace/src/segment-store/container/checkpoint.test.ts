@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { allDurable, appendTo } from '../../testing/stores/segments.ts'

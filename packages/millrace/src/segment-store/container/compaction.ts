@@ -6,7 +6,7 @@
  * compaction terminates even if events are so small that their overhead exceeds their size.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { nextLoopIteration, pause } from '../../base/waiting.ts'
+import { nextLoopIteration, pause } from '../../base/concurrency/waiting.ts'
 import type { Container } from './container.ts'
 import { MOVE_BYTES_TARGET } from '../limits.ts'
 import {

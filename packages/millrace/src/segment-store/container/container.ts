@@ -10,7 +10,7 @@
  * 4. A failed container rejects all requests. A quarantined one still serves reads of what was durable.
  */
 import { assert } from '../../base/assert.ts'
-import { Fifo, mapInParallel } from '../../base/queues.ts'
+import { Fifo, mapInParallel } from '../../base/concurrency/queues.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, runInline, type WorkKind } from '../background.ts'

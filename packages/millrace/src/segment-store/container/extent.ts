@@ -1,5 +1,5 @@
 /** The bytes of one segment: which log files and which blocks in memory hold them. */
-import type { LongList } from '../../base/long-list.ts'
+import type { LongList } from '../../base/collections/long-list.ts'
 import type { Ranges } from './ranges.ts'
 
 /**

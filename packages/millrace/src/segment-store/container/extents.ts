@@ -2,7 +2,7 @@
  * Maps a container's bytes to log files. Memory grows with extents times files, not with bytes, because the log's own
  * index locates a byte within a file.
  */
-import { LongList } from '../../base/long-list.ts'
+import { LongList } from '../../base/collections/long-list.ts'
 import type { CacheBlock, Extent, ExtentRange } from './extent.ts'
 import { type Range, Ranges } from './ranges.ts'
 import { OPERATION_BYTES } from '../limits.ts'

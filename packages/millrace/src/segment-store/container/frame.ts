@@ -1,5 +1,5 @@
 /** Builds log frames from a container's operations, and replays them in recovery. See docs/formats/operations.md. */
-import { shortLived } from '../../base/bytes.ts'
+import { shortLived } from '../../base/parsing/bytes.ts'
 import { BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
 import type { Effects } from '../state/state.ts'
 import type { Segment } from '../state/segment.ts'

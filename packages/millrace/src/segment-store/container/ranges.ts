@@ -1,5 +1,5 @@
-import { firstIndexWhere } from '../../base/binary-search.ts'
-import { LongList } from '../../base/long-list.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import { LongList } from '../../base/collections/long-list.ts'
 import type { FileNumber } from '../log/durable-log.ts'
 
 /** Bytes of an extent that one log file holds. */

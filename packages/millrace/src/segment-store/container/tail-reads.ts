@@ -1,5 +1,5 @@
 /** A container's reads that are parked at the end of their segments. */
-import { Fifo } from '../../base/queues.ts'
+import { Fifo } from '../../base/concurrency/queues.ts'
 import type { Segment } from '../state/segment.ts'
 
 /** Reads woken per loop iteration. Their replies take a few milliseconds, and one client may park tens of thousands. */

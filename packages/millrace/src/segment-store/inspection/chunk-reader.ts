@@ -1,7 +1,7 @@
 /** Reads and checks the chunks that a snapshot names. It sends only reads and listings. */
 import type { Host } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import { type ArchiveFile, readArchiveFile } from '../archive/archive-file.ts'
 import { CHUNK_BLOCK_BYTES, ChunkFormat, type NamedChunk, storedBytesOf } from '../archive/chunk-format.ts'
 import { Objects } from '../archive/objects.ts'

@@ -2,7 +2,7 @@
  * Tracks which segments are growing, because a stream can exceed its size-based retention limit only when it grows. An
  * append costs one map lookup.
  */
-import type { SegmentGrowth } from '../../protocol/segment-load.ts'
+import type { SegmentGrowth } from '../../protocol/segment/segment-load.ts'
 import type { Segment } from '../state/segment.ts'
 
 export class GrownSegments {

@@ -9,7 +9,7 @@
  * at a steady rate, 63 % of it show after one horizon, and 95 % after three.
  */
 import { assert } from '../../base/assert.ts'
-import type { Rates } from '../../protocol/segment-load.ts'
+import type { Rates } from '../../protocol/segment/segment-load.ts'
 
 /** A step of time with its weight for each horizon, so that it is computed once for many rates. */
 export interface TimeStep {

@@ -12,11 +12,11 @@
  * events. Rates restart at zero with the process.
  */
 import type { Clock } from '../../base/host.ts'
-import { FairShare } from '../../base/fair-share.ts'
-import type { SegmentLoad } from '../../protocol/segment-load.ts'
+import { FairShare } from '../../base/concurrency/fair-share.ts'
+import type { SegmentLoad } from '../../protocol/segment/segment-load.ts'
 import { userStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../state/attributes.ts'
-import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
+import { CREATION_TIME } from '../../protocol/segment/segment-attributes.ts'
 import type { Segment } from '../state/segment.ts'
 import { scopeOf } from '../state/state-memory.ts'
 import { GrownSegments } from './growth.ts'

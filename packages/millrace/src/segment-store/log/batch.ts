@@ -1,5 +1,5 @@
 /** Frames that share one write and one fsync. */
-import { roundUp } from '../../base/bytes.ts'
+import { roundUp } from '../../base/parsing/bytes.ts'
 import type { Frame } from './durable-log.ts'
 import { HEADER_BYTES, PAGE_BYTES } from './format/frame.ts'
 import type { LogFile } from './files/log-file.ts'

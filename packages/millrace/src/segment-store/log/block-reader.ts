@@ -1,5 +1,5 @@
 /** Reads blocks from log files, with bounded LRU caches of open files, stored indexes and read-ahead data. */
-import { ByteBudget } from '../../base/byte-budget.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { type Disk, DiskError, type File } from '../../base/host.ts'
 import { tolerantRead } from '../tolerant-read.ts'
 import { blockCrc } from './format/block-crc.ts'

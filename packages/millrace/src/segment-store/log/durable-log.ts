@@ -7,7 +7,7 @@
  * queued frames of all containers and writes them together (group commit). Batches grow with the load, and no write
  * waits for a timer.
  */
-import type { Histogram } from '../../base/histogram.ts'
+import type { Histogram } from '../../base/collections/histogram.ts'
 
 /** The unit in which an extent's bytes are checksummed and read. */
 export interface Block {

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import { ModelContainer } from '../../testing/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { type Disk, DiskError } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import { GatedDisk } from '../../testing/disks/gated-disk.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'

@@ -10,9 +10,9 @@
  * 3. A container's frames are written in the order in which they were taken.
  * 4. Nothing is written after the first failure.
  */
-import { Histogram } from '../../base/histogram.ts'
+import { Histogram } from '../../base/collections/histogram.ts'
 import { assert } from '../../base/assert.ts'
-import { roundUp } from '../../base/bytes.ts'
+import { roundUp } from '../../base/parsing/bytes.ts'
 import type { Clock, Timer } from '../../base/host.ts'
 import { Batch } from './batch.ts'
 import { asLogError, isFull } from './files/disk-failure.ts'

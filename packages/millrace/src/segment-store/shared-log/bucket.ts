@@ -4,8 +4,8 @@
  */
 import { crc32 } from 'node:zlib'
 import type { Host } from '../../base/host.ts'
-import { inParallel } from '../../base/queues.ts'
-import { orAborted, sleep } from '../../base/waiting.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
+import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { padded } from '../archive/chunk-format.ts'
 import type { Objects } from '../archive/objects.ts'
 import { type FileNumber, LogError } from '../log/durable-log.ts'

@@ -1,5 +1,5 @@
 /** Removes the checkpoints and journal files that no container needs (rule F6). It has no state, so any node may run it. */
-import { inParallel, mapInParallel } from '../../base/queues.ts'
+import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { type Journals, type MemberId, memberOfFile, OPEN_FILES_MAX } from './backend.ts'
 import type { Checkpoints } from './checkpoints.ts'
 

@@ -3,8 +3,8 @@
  * are never fsynced, and one that is missing or corrupt is downloaded again.
  */
 import type { File, Host } from '../../base/host.ts'
-import { LruCache } from '../../base/lru.ts'
-import { Mutex } from '../../base/mutex.ts'
+import { LruCache } from '../../base/collections/lru.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
 import { BlockSweep } from '../log/block-sweep.ts'
 import {
   type Block,

@@ -1,6 +1,6 @@
 /** A record of a journal: the frames that the containers of a node had queued at one moment. See docs/formats/cluster.md. */
 import { crc32 } from 'node:zlib'
-import { writeSafeInt64 } from '../../base/bytes.ts'
+import { writeSafeInt64 } from '../../base/parsing/bytes.ts'
 import { type Frame, LogError, type RecoveredFrame } from '../log/durable-log.ts'
 import { blockCrc } from '../log/format/block-crc.ts'
 import { ENTRY_BYTES, readEntry } from '../log/format/frame.ts'

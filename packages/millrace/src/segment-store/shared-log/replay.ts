@@ -1,5 +1,5 @@
 /** Rebuilds containers from their newest checkpoints and the journals of their previous owners (rule F5). */
-import { inParallel } from '../../base/queues.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
 import { type ContainerRecovery, type FileNumber, LogError } from '../log/durable-log.ts'
 import { isBefore, type Journals, type MemberId, memberOfFile, type Position } from './backend.ts'
 import type { CheckpointId, Checkpoints, FileSize } from './checkpoints.ts'

@@ -2,10 +2,10 @@
  * The log of a cluster node. Frames go to the node's journal, checkpoints to the object store, and reads are served from
  * local copies. So the node has no state of its own, and any other can adopt its containers.
  */
-import { Histogram } from '../../base/histogram.ts'
+import { Histogram } from '../../base/collections/histogram.ts'
 import type { Host } from '../../base/host.ts'
-import { inParallel } from '../../base/queues.ts'
-import { sleep } from '../../base/waiting.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import {
   type Block,
   type BlockAddress,

@@ -1,5 +1,5 @@
 /** Attributes of segments, as in Pravega's Attributes and AttributeUpdateType. Each has an id of 16 bytes and a number. */
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 
 export const UpdateType = {

@@ -1,5 +1,5 @@
 /** The chunks of a segment: consecutive ranges of its bytes that are objects in the archive. */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 
 export interface Chunk {
   readonly from: number

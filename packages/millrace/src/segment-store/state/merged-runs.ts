@@ -1,5 +1,5 @@
 /** Maps a segment's offsets to extents: its own, and those that merges have linked in. */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import type { ExtentRange } from '../container/extent.ts'
 
 /** Merged bytes that stay in another extent. The bytes between runs are in the segment's own extent. */

@@ -1,6 +1,6 @@
 /** Read-only segments: those of a mirror, which take only what the server copies from its source. */
 import { parentSegmentName } from '../../protocol/names.ts'
-import { READ_ONLY, sourceAttribute } from '../../protocol/segment-attributes.ts'
+import { READ_ONLY, sourceAttribute } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { AttributeValue } from './operation.ts'
 import type { Segment } from './segment.ts'

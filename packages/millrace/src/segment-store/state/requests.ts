@@ -1,7 +1,7 @@
 /** The requests that a container accepts, and their validation. An accepted request becomes an operation. */
 import { unreachable } from '../../base/assert.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { ATTRIBUTES_PER_SEGMENT_MAX, RUNS_OF_SOURCE_MAX, TABLE_KEYS_MAX } from '../limits.ts'
 import { type AttributeUpdate, sumOf, updated } from './attributes.ts'

@@ -1,6 +1,6 @@
 /** Answers queries against a segment's sparse index. */
 import { unreachable } from '../../base/assert.ts'
-import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
+import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
 import type { Segment } from './segment.ts'

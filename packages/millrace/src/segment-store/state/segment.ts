@@ -1,7 +1,7 @@
 /** The in-memory state of a segment. `Extents` tracks where its bytes are. */
 import { FIXED_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
-import { EVENT_COUNT, KEY_LENGTH } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT, KEY_LENGTH } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
 import type { Attributes } from './attributes.ts'

@@ -1,4 +1,4 @@
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 
 /** Bounds the number of keys that one insertion or removal moves. */
 const PAGE_KEYS_MAX = 512

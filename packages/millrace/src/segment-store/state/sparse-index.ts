@@ -9,7 +9,7 @@
  * An idle segment keeps the share it had when it was last written, so each doubling of a container's segments may add
  * up to 4 MiB. No memory limit covers that.
  */
-import { firstIndexWhere } from '../../base/binary-search.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 
 export interface IndexedRange {
   /** Start offset. */

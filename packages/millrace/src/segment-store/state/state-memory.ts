@@ -5,7 +5,7 @@
  *
  * Memory is charged per scope, so that one greedy scope cannot take all of it.
  */
-import { FairShare } from '../../base/fair-share.ts'
+import { FairShare } from '../../base/concurrency/fair-share.ts'
 import { SUBSCRIBERS_SUFFIX, SYSTEM_SCOPE } from '../../protocol/names.ts'
 
 export class StateMemory {

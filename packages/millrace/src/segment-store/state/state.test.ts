@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import { slowTest } from '../../testing/size.ts'
 import { UpdateType } from './attributes.ts'
 import type { Chunk } from './chunks.ts'

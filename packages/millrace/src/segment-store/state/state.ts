@@ -9,8 +9,8 @@
  * a segment's `durableLength` and `durablySealed` follow the disk. They decide what readers see.
  */
 import { unreachable } from '../../base/assert.ts'
-import { ChurnMap } from '../../base/churn-map.ts'
-import { COPYING, EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { ChurnMap } from '../../base/collections/churn-map.ts'
+import { COPYING, EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
 import type { ExtentRange } from '../container/extent.ts'

@@ -3,8 +3,8 @@
  * follow that model. Each change adds to the table's length, and an entry's version is the length before it was put. So
  * versions only increase, and the changes since a version are the entries from that version on.
  */
-import { firstIndexWhere } from '../../base/binary-search.ts'
-import { ChurnMap } from '../../base/churn-map.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import { ChurnMap } from '../../base/collections/churn-map.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { TABLE_ENTRY_BYTES } from '../limits.ts'
 import { SortedKeys } from './sorted-keys.ts'

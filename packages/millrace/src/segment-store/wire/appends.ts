@@ -4,12 +4,12 @@
  * created, only its writer waits. While appends are validated, the connection reads on, and later appends queue behind them.
  */
 import type { Turn } from '../../admission/tenants.ts'
-import { Fifo } from '../../base/queues.ts'
-import { cut, totalLength } from '../../base/received-bytes.ts'
+import { Fifo } from '../../base/concurrency/queues.ts'
+import { cut, totalLength } from '../../base/parsing/received-bytes.ts'
 import { isTransactionSegment, userStreamOf } from '../../protocol/names.ts'
-import type { InvalidEvent, Validator } from '../../protocol/schemas.ts'
-import { isOwnAttribute, VALIDATE } from '../../protocol/segment-attributes.ts'
-import { readOnlyText } from '../../protocol/segment-copy.ts'
+import type { InvalidEvent, Validator } from '../../protocol/admin/schemas.ts'
+import { isOwnAttribute, VALIDATE } from '../../protocol/segment/segment-attributes.ts'
+import { readOnlyText } from '../../protocol/segment/segment-copy.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
 import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { poolingAdvice } from '../../protocol/wire/pooling-advice.ts'

@@ -1,6 +1,6 @@
 /** Answers the two requests of a mirror: for arrival times at its source, and to store what it has read there. */
 import { changesStream, needsToken, segmentsOf } from '../../protocol/access/rights.ts'
-import { COPYING } from '../../protocol/segment-attributes.ts'
+import { COPYING } from '../../protocol/segment/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import { readOnlySourceOf } from '../state/read-only.ts'

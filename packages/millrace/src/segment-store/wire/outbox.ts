@@ -3,7 +3,7 @@
  * have a reply of megabytes. Replies count as memory until they are sent.
  */
 import type { Clock, Connection, Timer } from '../../base/host.ts'
-import { Fifo } from '../../base/queues.ts'
+import { Fifo } from '../../base/concurrency/queues.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import { ITEM_BYTES } from '../limits.ts'

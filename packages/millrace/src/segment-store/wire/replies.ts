@@ -1,5 +1,5 @@
 /** Replies to requests that were refused. */
-import { readOnlyText } from '../../protocol/segment-copy.ts'
+import { readOnlyText } from '../../protocol/segment/segment-copy.ts'
 import { codedMessage, type IntactPart } from '../../protocol/wire/coded-message.ts'
 import { LONG_MIN, type AnyMessage, type Long } from '../../protocol/wire/commands.ts'
 import type { Refusal } from '../state/requests.ts'

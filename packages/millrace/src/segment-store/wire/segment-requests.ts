@@ -1,6 +1,6 @@
 /** Answers requests about segments, except appends and reads. */
 import { transientSegmentName } from '../../protocol/names.ts'
-import { queryOfAttribute } from '../../protocol/segment-index.ts'
+import { queryOfAttribute } from '../../protocol/segment/segment-index.ts'
 import { randomUuid } from '../../protocol/uuid.ts'
 import { type AnyMessage, LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
 import {
@@ -12,7 +12,7 @@ import {
   SCALE_RATE,
   SCALE_TYPE,
   VALIDATE,
-} from '../../protocol/segment-attributes.ts'
+} from '../../protocol/segment/segment-attributes.ts'
 import { UpdateType } from '../state/attributes.ts'
 import type { Container } from '../container/container.ts'
 import { answerOfIndex, answerOfTime } from '../state/segment-index.ts'

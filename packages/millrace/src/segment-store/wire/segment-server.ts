@@ -2,7 +2,7 @@
 import type { AdmissionControl } from '../../admission/control.ts'
 import type { Address, Connection, Host } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
-import type { Validator } from '../../protocol/schemas.ts'
+import type { Validator } from '../../protocol/admin/schemas.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { Authorizer } from './authorizer.ts'
 import { PausedConnections } from './paused-connections.ts'

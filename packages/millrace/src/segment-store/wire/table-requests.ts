@@ -1,6 +1,6 @@
 /** Answers requests about tables. */
 import { FIXED_KEY_BYTES_MAX, TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
-import { KEY_LENGTH, TABLE_ID } from '../../protocol/segment-attributes.ts'
+import { KEY_LENGTH, TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import { keyLengthOf } from '../state/segment.ts'

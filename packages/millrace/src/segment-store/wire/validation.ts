@@ -1,8 +1,8 @@
 /** Which segments have their events checked against a schema. */
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { parentSegmentName } from '../../protocol/names.ts'
-import type { EventsToCheck } from '../../protocol/schemas.ts'
-import { VALIDATE, VALIDATIONS } from '../../protocol/segment-attributes.ts'
+import type { EventsToCheck } from '../../protocol/admin/schemas.ts'
+import { VALIDATE, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
 import type { Segment } from '../state/segment.ts'
 

@@ -2,7 +2,7 @@
  * One writer of one segment on a connection. An acknowledgement covers all events up to its number, so plain appends that become
  * durable together get one acknowledgement. Each conditional append gets an answer of its own.
  */
-import { Fifo } from '../../base/queues.ts'
+import { Fifo } from '../../base/concurrency/queues.ts'
 import { encodeDataAppended } from '../../protocol/wire/bulk.ts'
 import { groupOfSegment } from '../../protocol/names.ts'
 import type { AnyMessage, Long } from '../../protocol/wire/commands.ts'

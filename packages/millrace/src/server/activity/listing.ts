@@ -1,6 +1,6 @@
 /** The streams and groups of the whole cluster at one time. All viewers share it, and each sees a part. */
 import type { Clock } from '../../base/host.ts'
-import { visitInSlices } from '../../base/slices.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
 import type {
@@ -10,7 +10,7 @@ import type {
   Problem,
   StreamActivity,
   Totals,
-} from '../../protocol/activity.ts'
+} from '../../protocol/admin/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
 import { bySeverity, problemOfGroup } from './problems.ts'
 

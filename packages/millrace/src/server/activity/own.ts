@@ -2,12 +2,18 @@
  * What one server knows of its own activity. The totals are sampled on a timer, which costs the same for any number of
  * streams. Streams and groups are listed only on request. Nodes send each other these types, so only add to them.
  */
-import { Histogram } from '../../base/histogram.ts'
+import { Histogram } from '../../base/collections/histogram.ts'
 import type { Timer } from '../../base/host.ts'
-import { visitInSlices } from '../../base/slices.ts'
-import { sleep } from '../../base/waiting.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { subscriberResource } from '../../protocol/access/resources.ts'
-import type { GroupActivity, Problem, Sample, StreamActivity, Throughput } from '../../protocol/activity.ts'
+import type {
+  GroupActivity,
+  Problem,
+  Sample,
+  StreamActivity,
+  Throughput,
+} from '../../protocol/admin/activity.ts'
 import { streamOfTopic } from '../../protocol/kafka/topics.ts'
 import type { RecentTraffic } from '../../segment-store/load/traffic.ts'
 import { GroupLags } from '../monitoring/group-lags.ts'

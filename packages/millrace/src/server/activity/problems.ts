@@ -1,7 +1,7 @@
 /** The conditions of deploy/prometheus-alerts.yaml that a server can see by itself. */
-import type { GroupActivity, Problem } from '../../protocol/activity.ts'
-import { healthOf } from '../../protocol/mirror-health.ts'
-import type { MirrorStatus } from '../../protocol/mirrors.ts'
+import type { GroupActivity, Problem } from '../../protocol/admin/activity.ts'
+import { healthOf } from '../../protocol/admin/mirror-health.ts'
+import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { expiryOf } from '../monitoring/sources.ts'
 import { showVolume, type Volume } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'

@@ -2,7 +2,7 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import { newGroupConfig, toMessage } from '../../client/group/state/configuration.ts'
 import { createStore, type Store } from '../../client/store.ts'
-import type { Activity, ActivityQuery } from '../../protocol/activity.ts'
+import type { Activity, ActivityQuery } from '../../protocol/admin/activity.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'

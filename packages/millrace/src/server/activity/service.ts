@@ -3,7 +3,7 @@
  * and only on request.
  */
 import { EVERYTHING, includes } from '../../protocol/access/resources.ts'
-import type { Activity, ActivityQuery, Sample } from '../../protocol/activity.ts'
+import type { Activity, ActivityQuery, Sample } from '../../protocol/admin/activity.ts'
 import type { Server } from '../running.ts'
 import { Listing, type Viewer } from './listing.ts'
 import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'

@@ -2,7 +2,7 @@
  * The figures of one reader group and its readers. A read request does not name its reader, so everything follows from
  * the group's state: what a reader has read is how far the saved positions of its segments have advanced.
  */
-import { mapInParallel } from '../../base/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { totalOf, type UnreadPart } from '../../client/group/lag.ts'
 import { shownReader } from '../../client/group/reader/reader-id.ts'
 import { countEvents } from '../../client/metadata/counts.ts'

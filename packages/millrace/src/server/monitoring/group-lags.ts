@@ -3,7 +3,7 @@
  * first scrape and closes after a minute without one, so a server that is not scraped pays nothing.
  */
 import type { Host, Timer } from '../../base/host.ts'
-import { nextLoopIteration, orAborted } from '../../base/waiting.ts'
+import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
 import { unreadOfGroup } from '../../client/group/lag.ts'
 import { progressOf } from '../../client/group/state/progress.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { codecs } from '../../client/codecs.ts'
 import { newGroupConfig } from '../../client/group/state/configuration.ts'
 import { callByName, serviceOf } from '../../protocol/controller/service.ts'

@@ -1,6 +1,6 @@
 /** Renders metrics in the Prometheus text format, version 0.0.4. */
 import type { Clock } from '../../base/host.ts'
-import { visitInSlices } from '../../base/slices.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { Family, Sample } from './snapshot.ts'
 
 export async function prometheusPage(clock: Clock, families: readonly Family[]): Promise<Buffer> {

@@ -1,4 +1,4 @@
-import { Histogram } from '../../base/histogram.ts'
+import { Histogram } from '../../base/collections/histogram.ts'
 
 export interface RouteCounts {
   readonly method: string

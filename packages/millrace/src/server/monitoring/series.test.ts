@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { Histogram } from '../../base/histogram.ts'
+import { Histogram } from '../../base/collections/histogram.ts'
 import type { Clock } from '../../base/host.ts'
 import { prometheusPage } from './prometheus.ts'
 import { Series, SERIES_MAX } from './series.ts'

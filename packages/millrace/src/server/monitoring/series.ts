@@ -1,6 +1,6 @@
 /** Turns a row of the table into samples, and limits their number. */
 import type { Clock } from '../../base/host.ts'
-import { visitInSlices } from '../../base/slices.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { Family, HistogramValue, Sample } from './snapshot.ts'
 
 /** Label sets per metric, besides `other`. */

@@ -2,7 +2,7 @@
  * Computes per-stream sizes and finds reader groups by scanning all segments. The scan runs on each scrape, so nothing
  * is maintained on the write path. It yields to the event loop between time slices.
  */
-import { visitInSlices } from '../../base/slices.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { groupOfSegment, isInternalName, streamOfMarks, userStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'

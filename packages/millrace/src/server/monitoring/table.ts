@@ -5,7 +5,7 @@
 import { totalBytesOf } from '../../admission/budget.ts'
 import { VERSION } from '../../base/version.ts'
 import { SOFT_LIMITS } from '../../controller/tenant/settings.ts'
-import { healthOf } from '../../protocol/mirror-health.ts'
+import { healthOf } from '../../protocol/admin/mirror-health.ts'
 import type { Labeled, Metric } from './series.ts'
 import type { HistogramValue, Sample } from './snapshot.ts'
 import type { Sources } from './sources.ts'

@@ -1,6 +1,6 @@
 /** Turns snapshots into the exports of one reporter. */
 import type { Clock } from '../../base/host.ts'
-import { visitInSlices } from '../../base/slices.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { Family } from '../monitoring/snapshot.ts'
 import type { ExportedSample, MetricsExport } from './reporter.ts'
 

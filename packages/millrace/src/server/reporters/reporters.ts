@@ -1,7 +1,7 @@
 /** Pushes metrics to several receivers. A receiver that is down or slow costs one pending export, and delays no other. */
 import type { Clock, Timer } from '../../base/host.ts'
 import { importOptional } from '../../base/node/optional-package.ts'
-import { pause } from '../../base/waiting.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import type { Family } from '../monitoring/snapshot.ts'
 import { Exports } from './exports.ts'
 import type { ExportCounts, OtlpPackage, Reporter } from './reporter.ts'

@@ -3,7 +3,7 @@ import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import type { Address, Clock } from '../../base/host.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import type { HistogramValue } from '../monitoring/snapshot.ts'
 import type { MetricsExport, Reporter } from './reporter.ts'
 

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import type { HostRunner } from './host-runner.ts'
 
 /** Tests that every `Clock` must pass. */

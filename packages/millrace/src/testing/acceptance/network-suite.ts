@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { type Connection, type Host, isSocketFile, type Listener, NetworkError } from '../../base/host.ts'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { HostRunner } from './host-runner.ts'
 
 /** Tests that every `Network` must pass while no connection breaks by itself. */

@@ -4,10 +4,10 @@
  * failure or corruption.
  */
 import { ok } from 'node:assert/strict'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import type { ObjectStore } from '../../base/object-store.ts'
-import { orAborted, sleep } from '../../base/waiting.ts'
+import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import type { Server, ServerEvent } from '../../server/server.ts'
 import { hurried, namedBy, onObjects, withWeakTimers } from '../archive/archive-checks.ts'
 import type { Planted } from '../product/crashing-server.ts'

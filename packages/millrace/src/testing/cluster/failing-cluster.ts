@@ -1,7 +1,7 @@
 /** A cluster with an operator who restarts its nodes, and the faults that can hit it. Each fault ends by itself. */
 import { DiskError } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { ClusterError } from '../../cluster/options.ts'
 import { Objects } from '../../segment-store/archive/objects.ts'
 import { bucketBackend } from '../../segment-store/shared-log/bucket.ts'

@@ -5,7 +5,7 @@
  */
 import { posix } from 'node:path'
 import { type Disk, DiskError } from '../../base/host.ts'
-import { Mutex } from '../../base/mutex.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
 import type { SimRandom } from '../sim/sim-random.ts'
 
 const { basename, dirname, join } = posix

@@ -1,5 +1,5 @@
 import type { File, Host } from '../../base/host.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { wrapDisk, wrapFile } from './wrapped-disk.ts'
 
 /**

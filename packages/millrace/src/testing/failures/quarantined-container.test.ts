@@ -1,7 +1,7 @@
 /** Containers that are quarantined after corruption or an internal error, and recover after a restart. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import type { Diagnostic } from '../../client/diagnostics.ts'
 import type { GroupSegment } from '../../client/group/handout.ts'

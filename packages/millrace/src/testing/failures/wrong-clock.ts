@@ -4,7 +4,7 @@
  * and retention deletes events older than a few hours.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'

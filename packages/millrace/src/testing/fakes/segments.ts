@@ -8,7 +8,7 @@ import {
   type SegmentState,
   type TableEntry,
 } from '../../client/wire/segment-calls.ts'
-import type { IndexQuery } from '../../protocol/segment-index.ts'
+import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
 import type { Long, WireTiering } from '../../protocol/wire/commands.ts'
 
 export interface FakeSegment {

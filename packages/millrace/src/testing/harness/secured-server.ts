@@ -5,7 +5,7 @@ import { withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { type AccessList, parseAccessList, permissionOn } from '../../protocol/access/access-list.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
-import type { LoginSource } from '../../server/access-control.ts'
+import type { LoginSource } from '../../server/security/access-control.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import type { World } from '../sim/world.ts'
 

@@ -3,7 +3,7 @@ import type { Address, Connection, Network } from '../../base/host.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/wire/codec.ts'
 import type { AnyMessage, CommandKind, Message } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 
 /** Sends bytes and overwrites them on release, to catch a peer that keeps using the buffer. */
 export function writeOnce(connection: Connection, bytes: Buffer): void {

@@ -1,5 +1,5 @@
 /** A Kafka client for tests: one connection, and no retries. It runs on any `Host`. */
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import {
   type Address,
   type Connection,

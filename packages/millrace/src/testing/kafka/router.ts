@@ -1,6 +1,6 @@
 /** Finds leaders and coordinators, and retries as Kafka's clients do. */
 import { type Host, NetworkError } from '../../base/host.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { KafkaClient } from './client.ts'
 

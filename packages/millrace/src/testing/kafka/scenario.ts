@@ -5,7 +5,7 @@
  * `KafkaHistory` has the rules. Once the faults stop, every client must finish and every transaction must end.
  */
 import { ok } from 'node:assert/strict'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'

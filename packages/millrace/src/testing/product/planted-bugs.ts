@@ -3,7 +3,7 @@
  * is planted through the host or the controller if possible, and otherwise by temporarily patching a method.
  */
 import { crc32 } from 'node:zlib'
-import { writeSafeInt64 } from '../../base/bytes.ts'
+import { writeSafeInt64 } from '../../base/parsing/bytes.ts'
 import { type Disk, DiskError, type File, type Host, type Processes } from '../../base/host.ts'
 import { StorePool } from '../../client/wire/store-pool.ts'
 import { callByName, type ControllerClient, serviceOf } from '../../protocol/controller/service.ts'

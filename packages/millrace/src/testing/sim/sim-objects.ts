@@ -7,7 +7,7 @@ import {
   ObjectStoreError,
   type ObjectStores,
 } from '../../base/object-store.ts'
-import { untilAborted } from '../../base/waiting.ts'
+import { untilAborted } from '../../base/concurrency/waiting.ts'
 import { SimProcess, type Timeline } from './sim-clock.ts'
 import type { SimRandom } from './sim-random.ts'
 

@@ -1,6 +1,6 @@
 /** The writer of the `elastic` scenario. Its processes are killed, and successors commit what they left open. */
 import type { Host } from '../../base/host.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'

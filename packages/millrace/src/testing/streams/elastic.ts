@@ -7,7 +7,7 @@
  */
 import { rejects } from 'node:assert/strict'
 import type { Host } from '../../base/host.ts'
-import { pause, sleep } from '../../base/waiting.ts'
+import { pause, sleep } from '../../base/concurrency/waiting.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import type { Event } from '../../client/read/events.ts'
 import type { Topology } from '../../client/metadata/topology.ts'

@@ -4,7 +4,7 @@
  * truncated events.
  */
 import { ok } from 'node:assert/strict'
-import { deferred } from '../../base/deferred.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Group } from '../../client/group/group.ts'
 import type { StreamCut } from '../../client/read/cuts.ts'
 import type { Event } from '../../client/read/events.ts'

@@ -7,7 +7,7 @@
  * a kill, only uncommitted events are redelivered.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Reader } from '../../client/read/reader.ts'
 import type { ScaleTo } from '../../client/scaling/plan.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { toArray } from '../../base/queues.ts'
+import { toArray } from '../../base/concurrency/queues.ts'
 import { createStore } from '../../client/store.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'

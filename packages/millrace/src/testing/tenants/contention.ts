@@ -1,6 +1,6 @@
 /** Tenants that compete for a slow disk. It runs in the simulator and, for the benchmark, on a real host. */
 import type { Host } from '../../base/host.ts'
-import { sleep } from '../../base/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Diagnostic } from '../../client/diagnostics.ts'
 import { createStore, type Store } from '../../client/store.ts'

@@ -2,8 +2,8 @@
  * One run of `crashTest`. The application runs on simulated machines, is killed and restarted while faults are
  * injected, and must finish once they stop. The seed determines every fault and its timing.
  */
-import { deferred } from '../../base/deferred.ts'
-import { sleep } from '../../base/waiting.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import type { Diagnostic } from '../../client/diagnostics.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import { nodeReport } from '../../client/node-diagnostics.ts'

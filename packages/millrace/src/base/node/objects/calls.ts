@@ -1,6 +1,6 @@
 /** What the object stores share: the timeout of a call, and objects as files in a tree of directories. */
 import { randomUUID } from 'node:crypto'
-import { deferred } from '../../deferred.ts'
+import { deferred } from '../../concurrency/deferred.ts'
 import { type ListedObject, ObjectStoreError } from '../../object-store.ts'
 
 /** Enough for 32 MiB at 300 KB/s. */

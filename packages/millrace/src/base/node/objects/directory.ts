@@ -1,7 +1,7 @@
 /** An `ObjectStore` in a local or mounted directory. Its files are accessible only to their owner. */
 import * as fs from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { ByteBudget } from '../../byte-budget.ts'
+import { ByteBudget } from '../../concurrency/byte-budget.ts'
 import { type ObjectStore, ObjectStoreError, type ObjectStoreErrorCode } from '../../object-store.ts'
 import { nodeDisk } from '../disk.ts'
 import {

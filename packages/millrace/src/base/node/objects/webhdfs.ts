@@ -5,7 +5,7 @@
  * and its content is open to anyone who passes. So one request grants or revokes access to all chunks, old and new.
  * Everything else is private. Directories are made with mode 700 and opened later, so that no crash exposes a chunk.
  */
-import { Mutex } from '../../mutex.ts'
+import { Mutex } from '../../concurrency/mutex.ts'
 import { type ObjectStore, ObjectStoreError } from '../../object-store.ts'
 import {
   type Entry,

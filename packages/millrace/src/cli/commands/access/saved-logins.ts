@@ -2,7 +2,7 @@
 import { chmodSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { textOfFile } from '../../../base/text.ts'
+import { textOfFile } from '../../../base/parsing/text.ts'
 import type { Credentials } from '../../../client/wire/credentials.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
 

@@ -57,7 +57,7 @@ export function convertCommand(terminal: Terminal): Command {
           'Choose a back end: --cluster archive, or --cluster zk://HOST:PORT/ledgers',
         )
       if (!existsSync(join(data, 'moved'))) await checkStore(data)
-      const { convertStore } = await import('../../../server/convert.ts')
+      const { convertStore } = await import('../../../server/maintenance/convert.ts')
       const signal = terminal.stopSignal()
       let [progress, problem] = ['Opening the store', '']
       // Also keeps the process alive, which the pauses between retries do not.

@@ -1,6 +1,6 @@
 /** `millrace cluster status`. */
 import { Command } from 'commander'
-import type { ClusterStatus, NodeStatus } from '../../../protocol/cluster-status.ts'
+import type { ClusterStatus, NodeStatus } from '../../../protocol/admin/cluster-status.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'
 import { showBytes, showCount, showNumber, showTable } from '../../show.ts'

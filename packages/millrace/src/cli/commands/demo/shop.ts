@@ -1,6 +1,6 @@
 /** The demo's load, written with the public API. Its rates are low, and so are the scaling targets, to spare the CPU. */
 import type { Host } from '../../../base/host.ts'
-import { sleep } from '../../../base/waiting.ts'
+import { sleep } from '../../../base/concurrency/waiting.ts'
 import { registryCodec } from '../../../client/registry/codec.ts'
 import type { Store } from '../../../client/store.ts'
 import type { Stream } from '../../../client/stream.ts'

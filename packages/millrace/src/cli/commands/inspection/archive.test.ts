@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
-import type { Latency } from '../../../server/archive-check.ts'
+import type { Latency } from '../../../server/maintenance/archive-check.ts'
 import { millrace } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
 

@@ -1,7 +1,7 @@
 /** `millrace archive test`. */
 import { Command } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
-import { checkArchive } from '../../../server/archive-check.ts'
+import { checkArchive } from '../../../server/maintenance/archive-check.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showBytes, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'

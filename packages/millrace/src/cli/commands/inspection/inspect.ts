@@ -17,7 +17,7 @@ import {
   type Snapshot,
   type StoredSegment,
   summarizeSegment,
-} from '../../../server/inspection.ts'
+} from '../../../server/maintenance/inspection.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'

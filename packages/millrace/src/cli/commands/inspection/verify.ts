@@ -1,6 +1,6 @@
 /** `millrace verify`. */
 import { Command } from 'commander'
-import { verify } from '../../../server/inspection.ts'
+import { verify } from '../../../server/maintenance/inspection.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showBytes, showCount, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'

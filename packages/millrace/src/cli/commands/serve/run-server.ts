@@ -1,18 +1,18 @@
 /** Runs a server until it is stopped, and logs its events. */
 import { once } from 'node:events'
 import { flushCompileCache } from 'node:module'
-import { deferred } from '../../../base/deferred.ts'
+import { deferred } from '../../../base/concurrency/deferred.ts'
 import { NetworkError } from '../../../base/host.ts'
 import { halfOfHeap } from '../../../base/node/heap.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { parentSegmentName, userStreamOf } from '../../../protocol/names.ts'
 import { type ServerConfig, SETTINGS } from '../../../server/config.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../../server/server.ts'
-import type { TlsEvent, TlsFiles } from '../../../server/tls-files.ts'
+import type { TlsEvent, TlsFiles } from '../../../server/security/tls-files.ts'
 import { showVolume, VolumeWatch } from '../../../server/monitoring/volume-watch.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { releaseStartupMemory, shrinkBufferPool, tuneCompilers } from '../../v8-settings.ts'
-import { LogLimiter } from '../../../server/log-limiter.ts'
+import { LogLimiter } from '../../../server/logging/log-limiter.ts'
 import { announce, type Recovery } from './announce.ts'
 import { logCluster } from './cluster-log.ts'
 import { clusterOptionsOf, drain } from './serve-cluster.ts'
@@ -123,7 +123,7 @@ export async function serve(
 async function openTls(config: ServerConfig, log: ServerLog): Promise<TlsFiles | undefined> {
   const { tlsCert: cert, tlsKey: key, tlsClientCa: clientCa } = config
   if (cert === undefined || key === undefined) return undefined
-  const { TlsFiles } = await import('../../../server/tls-files.ts')
+  const { TlsFiles } = await import('../../../server/security/tls-files.ts')
   return TlsFiles.open({
     host: nodeHost(),
     paths: { cert, key, clientCa },

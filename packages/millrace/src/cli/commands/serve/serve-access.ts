@@ -6,14 +6,14 @@ import type { IdentityProvider, Refusal } from '../../../access/identity.ts'
 import type { LoginEvent } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
-import { textOfFile } from '../../../base/text.ts'
-import { holdsStore, refuseIfOfCluster } from '../../../server/cluster-directory.ts'
-import type { AuditLine, AuditLog } from '../../../server/audit-log.ts'
+import { textOfFile } from '../../../base/parsing/text.ts'
+import { holdsStore, refuseIfOfCluster } from '../../../server/directory/cluster-directory.ts'
+import type { AuditLine, AuditLog } from '../../../server/security/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
-import type { LoginSource } from '../../../server/access-control.ts'
+import type { LoginSource } from '../../../server/security/access-control.ts'
 import type { Server } from '../../../server/server.ts'
 import { isLoopback } from '../../../base/host.ts'
-import { mayHaveUsers, lacksUsers } from '../../../server/users.ts'
+import { mayHaveUsers, lacksUsers } from '../../../server/security/users.ts'
 import type { Terminal } from '../../terminal.ts'
 import type { ServerLog } from './server-log.ts'
 
@@ -128,7 +128,7 @@ async function openAudit({
   readonly log: ServerLog
   readonly server: Promise<Server>
 }): Promise<AuditLog> {
-  const { auditFile, AuditLog, auditStream } = await import('../../../server/audit-log.ts')
+  const { auditFile, AuditLog, auditStream } = await import('../../../server/security/audit-log.ts')
   const { auditLog: where } = config
   const onFailure = (error: Error, lost: number): void =>
     log.write('error', { err: error, lost }, 'cannot write the audit log')

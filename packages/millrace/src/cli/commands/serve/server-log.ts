@@ -3,7 +3,7 @@
  * delay startup.
  */
 import { LOG_LEVELS, type LogLevel } from '../../../server/config.ts'
-import type { Logger } from '../../../server/logger.ts'
+import type { Logger } from '../../../server/logging/logger.ts'
 import type { Terminal } from '../../terminal.ts'
 
 type Level = 'info' | 'warn' | 'error' | 'fatal'
@@ -23,7 +23,9 @@ export class ServerLog {
   write(level: Level, fields: object, message: string): void {
     if (this.#level === 'silent' || LOG_LEVELS.indexOf(level) > LOG_LEVELS.indexOf(this.#level)) return
     if (this.#reader !== undefined) return this.#reader.note(sentenceOf(fields, message))
-    this.#logger ??= import('../../../server/logger.ts').then(({ createLogger }) => createLogger(this.#level))
+    this.#logger ??= import('../../../server/logging/logger.ts').then(({ createLogger }) =>
+      createLogger(this.#level),
+    )
     void this.#logger.then((logger) => logger[level](fields, message))
   }
 

@@ -1,8 +1,13 @@
 /** `millrace top`. */
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
-import { anyOf, pause } from '../../../base/waiting.ts'
-import { type Activity, type ActivityQuery, GROUP_SORTS, STREAM_SORTS } from '../../../protocol/activity.ts'
+import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
+import {
+  type Activity,
+  type ActivityQuery,
+  GROUP_SORTS,
+  STREAM_SORTS,
+} from '../../../protocol/admin/activity.ts'
 import { ControllerError, type ControllerService } from '../../../protocol/controller/service.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Activity, GroupActivity, Problem, StreamActivity } from '../../../protocol/activity.ts'
+import type { Activity, GroupActivity, Problem, StreamActivity } from '../../../protocol/admin/activity.ts'
 import { press, render, type View } from './view.ts'
 
 const VIEW: View = { list: 'both', sort: 'written', groupSort: 'lag', filter: '', isTyping: false }

@@ -6,7 +6,7 @@ import {
   type Page,
   STREAM_SORTS,
   type StreamActivity,
-} from '../../../protocol/activity.ts'
+} from '../../../protocol/admin/activity.ts'
 import { showBytes, showCount, showInLine, showNumber } from '../../show.ts'
 import type { Line, Size } from './screen.ts'
 

@@ -1,5 +1,5 @@
 /** Where a group reader with an `until` position stops. */
-import { mapInParallel } from '../../../base/queues.ts'
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
 import {
   parseSegmentName,
   segmentIdOf,

@@ -8,9 +8,9 @@
  * 3. A segment is not read between proposing its release and learning the outcome.
  * 4. Nothing is delivered while other readers may have removed this one.
  */
-import { ByteBudget } from '../../../base/byte-budget.ts'
+import { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
 import type { Host, Run } from '../../../base/host.ts'
-import { orAborted, sleep } from '../../../base/waiting.ts'
+import { orAborted, sleep } from '../../../base/concurrency/waiting.ts'
 import { segmentIdOfName, streamOfSegment } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'

@@ -4,7 +4,7 @@
  */
 import type { ReaderGroupConfiguration, StreamCut as SentCut } from '../../../protocol/controller/messages.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
-import { mapInParallel } from '../../../base/queues.ts'
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
 import type { KeyRange } from '../../../protocol/key-range.ts'
 import {
   segmentIdOfName,

@@ -2,7 +2,7 @@
  * The streams of a group. Its configuration has names: streams, aliases or sets. Its state has segments, which show the
  * streams that it reads now.
  */
-import { mapInParallel } from '../../../base/queues.ts'
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
 import type { GroupConfig } from '../../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { Cuts, StreamMetadata } from '../../metadata/metadata.ts'

@@ -1,6 +1,6 @@
 /** `/v1/scopes`. */
 import type { FastifyInstance } from 'fastify'
-import { toArray } from '../../../base/queues.ts'
+import { toArray } from '../../../base/concurrency/queues.ts'
 import { scopePages } from '../../../protocol/controller/listing.ts'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
 import { signalOf } from '../context.ts'

@@ -17,7 +17,7 @@ import {
 } from '../../../protocol/controller/service.ts'
 import { INT32_MAX, SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import { isInternalName, scopedName } from '../../../protocol/names.ts'
-import { STATE_TAG } from '../../../protocol/state-changes.ts'
+import { STATE_TAG } from '../../../protocol/serialization/state-changes.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, INTEGER, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'

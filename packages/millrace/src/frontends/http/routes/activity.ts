@@ -1,6 +1,6 @@
 /** `GET /api/activity`: what the console's live views and `millrace top` show. */
 import type { FastifyInstance } from 'fastify'
-import { type ActivityQuery, GROUP_SORTS, ROWS_MAX, STREAM_SORTS } from '../../../protocol/activity.ts'
+import { type ActivityQuery, GROUP_SORTS, ROWS_MAX, STREAM_SORTS } from '../../../protocol/admin/activity.ts'
 import type { RouteContext } from '../context.ts'
 import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 

@@ -1,6 +1,6 @@
 /** `/api/streams/{scope}/{stream}/events`: writes events, reads them, and follows a stream. */
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
-import { anyOf, pause } from '../../../base/waiting.ts'
+import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'

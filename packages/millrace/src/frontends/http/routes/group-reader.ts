@@ -4,7 +4,7 @@
  */
 import { EVERYONE, type Flow } from '../../../admission/flow.ts'
 import type { Timer } from '../../../base/host.ts'
-import { orAborted } from '../../../base/waiting.ts'
+import { orAborted } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { Group } from '../../../client/group/group.ts'
 import type { Event } from '../../../client/read/events.ts'

@@ -9,7 +9,7 @@ import {
   type ReaderGroupConfiguration,
 } from '../../../protocol/controller/messages.ts'
 import { parseScopedName, scopedName } from '../../../protocol/names.ts'
-import type { TruncatePreview } from '../../../protocol/resource-views.ts'
+import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { contentOf, EVENT_CONTENT } from '../event-bodies.ts'
 import { EVENT_STREAM, streamMember } from '../event-text.ts'

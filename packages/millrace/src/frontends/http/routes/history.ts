@@ -9,7 +9,7 @@ import type {
   EpochSpan,
   HistorySegment,
   StreamHistory,
-} from '../../../protocol/stream-history.ts'
+} from '../../../protocol/admin/stream-history.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'

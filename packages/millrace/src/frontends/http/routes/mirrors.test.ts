@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { MirrorStatus, SiteInfo } from '../../../protocol/mirrors.ts'
+import type { MirrorStatus, SiteInfo } from '../../../protocol/admin/mirrors.ts'
 import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
 
 test('http: sites and mirrors are created, listed and deleted', async (t) => {

@@ -1,7 +1,7 @@
 /** `/api/sites` and `/api/mirrors`. */
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Mirror, MirrorOptions } from '../../../client/metadata/mirror.ts'
-import type { SiteSettings } from '../../../protocol/mirrors.ts'
+import type { SiteSettings } from '../../../protocol/admin/mirrors.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { arrayOf, BOOLEAN, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import type { SchemaVersion } from '../../../protocol/schemas.ts'
+import type { SchemaVersion } from '../../../protocol/admin/schemas.ts'
 import { answer, type HttpTestOptions, serveHttp } from '../../../testing/harness/http.ts'
 
 const record = (name: string, fields: object[] = []): { schema: string } => ({

@@ -14,7 +14,7 @@ import {
 } from '../../../protocol/controller/registry.ts'
 import { parseRegistryError, registryError } from '../../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../../protocol/controller/service.ts'
-import type { SchemaVersion } from '../../../protocol/schemas.ts'
+import type { SchemaVersion } from '../../../protocol/admin/schemas.ts'
 import { parseJson, readBody } from '../bodies.ts'
 import { DISCONNECTED, type RouteContext } from '../context.ts'
 import { HttpError, problemOf } from '../problems.ts'

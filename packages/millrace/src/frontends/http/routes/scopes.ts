@@ -1,7 +1,7 @@
 /** `/api/scopes`. */
 import type { FastifyInstance } from 'fastify'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
-import type { ScopeUpdate } from '../../../protocol/tenants.ts'
+import type { ScopeUpdate } from '../../../protocol/admin/tenants.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { digestOfToken, newToken, showTokenKey } from '../../../access/tokens.ts'
-import type { Login, SessionInfo } from '../../../protocol/activity.ts'
+import type { Login, SessionInfo } from '../../../protocol/admin/activity.ts'
 import { answer, refusal, type ServedHttp, serveHttp } from '../../../testing/harness/http.ts'
 import { userLine } from '../../../testing/harness/users.ts'
 

@@ -2,7 +2,7 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { StreamSet } from '../../../client/set/set.ts'
 import { scopedName } from '../../../protocol/names.ts'
-import type { SetSettings, SetUpdate } from '../../../protocol/sets.ts'
+import type { SetSettings, SetUpdate } from '../../../protocol/admin/sets.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
 import { addNameList, COUNT, DRY_RUN, ok, optional, type Params, routesOf } from './resources.ts'

@@ -1,7 +1,7 @@
 /** `/api/topics`: a stream as Kafka has it, with whole records and offsets. `/api/kafka-groups`: Kafka's groups. */
 import { isUtf8 } from 'node:buffer'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
-import { oneLineJson, withoutByteOrderMark } from '../../../base/text.ts'
+import { oneLineJson, withoutByteOrderMark } from '../../../base/parsing/text.ts'
 import { streamResource } from '../../../protocol/access/resources.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { From, NewRecord } from '../../../protocol/kafka/service.ts'

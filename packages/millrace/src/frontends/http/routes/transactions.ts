@@ -3,7 +3,7 @@
  * client's pings keep it alive.
  */
 import type { FastifyInstance, FastifyRequest } from 'fastify'
-import { KeyedQueue } from '../../../base/queues.ts'
+import { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import { isMillraceError, txnAborted, txnCommitted, txnNotFound } from '../../../client/errors.ts'
 import { StreamHandle } from '../../../client/stream.ts'
 import {

@@ -1,5 +1,5 @@
 /** The administrative APIs that a partition's leader answers. */
-import { orAborted } from '../../../base/waiting.ts'
+import { orAborted } from '../../../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { withTimeout } from '../../site.ts'
 import type { Handlers } from '../call.ts'

@@ -3,7 +3,7 @@
  * files, because the log may no longer hold the operations needed to rebuild it.
  */
 import { crc32 } from 'node:zlib'
-import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
+import { readSafeInt64, writeSafeInt64 } from '../../../base/parsing/bytes.ts'
 import type { File } from '../../../base/host.ts'
 import { tolerantRead } from '../../tolerant-read.ts'
 import { LogError } from '../durable-log.ts'

@@ -5,9 +5,9 @@
  * log files removed. An idle container needs no new checkpoint: each manifest advances its replay point.
  */
 import { assert } from '../../../base/assert.ts'
-import { CoalescedRuns } from '../../../base/queues.ts'
+import { CoalescedRuns } from '../../../base/concurrency/queues.ts'
 import type { Clock, Timer } from '../../../base/host.ts'
-import { Mutex } from '../../../base/mutex.ts'
+import { Mutex } from '../../../base/concurrency/mutex.ts'
 import { CheckpointCopies, type Copy } from './checkpoint-copies.ts'
 import { lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
 import { CheckpointHeadroom, headroomFor } from './checkpoint-headroom.ts'

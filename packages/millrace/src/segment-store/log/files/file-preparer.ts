@@ -8,9 +8,9 @@
  * reserve and a file fit again. Any failure other than ENOSPC stops the log.
  */
 import { assert } from '../../../base/assert.ts'
-import { roundUp } from '../../../base/bytes.ts'
+import { roundUp } from '../../../base/parsing/bytes.ts'
 import type { Clock } from '../../../base/host.ts'
-import { pause } from '../../../base/waiting.ts'
+import { pause } from '../../../base/concurrency/waiting.ts'
 import { isFull } from './disk-failure.ts'
 import { PAGE_BYTES } from '../format/frame.ts'
 import {

@@ -1,7 +1,7 @@
 /** A log file, its header, and its creation. */
 import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/assert.ts'
-import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
+import { readSafeInt64, writeSafeInt64 } from '../../../base/parsing/bytes.ts'
 import type { Disk, File } from '../../../base/host.ts'
 import { isFull } from './disk-failure.ts'
 import { MemoryIndex } from '../format/block-index.ts'

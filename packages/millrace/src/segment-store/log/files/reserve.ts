@@ -3,9 +3,9 @@
  * full volume it is truncated step by step to make space for frames already accepted and for operations that free
  * space, such as truncations and checkpoints. The log refuses appends until the reserve is back at full size.
  */
-import { roundUp } from '../../../base/bytes.ts'
+import { roundUp } from '../../../base/parsing/bytes.ts'
 import { DiskError, type File, type Random } from '../../../base/host.ts'
-import { Mutex } from '../../../base/mutex.ts'
+import { Mutex } from '../../../base/concurrency/mutex.ts'
 import { isFull } from './disk-failure.ts'
 import { PAGE_BYTES } from '../format/frame.ts'
 import { RESERVE_NAME } from '../format/names.ts'

@@ -1,5 +1,5 @@
 import type { Clock } from '../../../base/host.ts'
-import { pause } from '../../../base/waiting.ts'
+import { pause } from '../../../base/concurrency/waiting.ts'
 import { isFull } from './disk-failure.ts'
 
 const RETRY_MS = 500

@@ -3,7 +3,7 @@
  * harmless. Two separate files would not work: after a crash they could differ, and the older one could refer to files
  * that have since been removed. Older versions wrote a single copy.
  */
-import { roundUp } from '../../../base/bytes.ts'
+import { roundUp } from '../../../base/parsing/bytes.ts'
 import { isFull } from './disk-failure.ts'
 import { type HeldFile, LogError } from '../durable-log.ts'
 import { PAGE_BYTES } from '../format/frame.ts'

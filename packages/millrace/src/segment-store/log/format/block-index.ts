@@ -4,8 +4,8 @@
  */
 import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/assert.ts'
-import { firstIndexWhere } from '../../../base/binary-search.ts'
-import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
+import { firstIndexWhere } from '../../../base/collections/binary-search.ts'
+import { readSafeInt64, writeSafeInt64 } from '../../../base/parsing/bytes.ts'
 import { BLOCK_BYTES_MAX, FILE_BLOCKS_MAX, FRAME_BLOCKS_MAX, type LogError } from '../durable-log.ts'
 import { ENTRY_BYTES, readEntry } from './frame.ts'
 import { PREFACE_BYTES, writePreface } from './preface.ts'

@@ -7,7 +7,7 @@
  */
 import { crc32 } from 'node:zlib'
 import { AssertionError, assert } from '../../../base/assert.ts'
-import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from '../../../base/bytes.ts'
+import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from '../../../base/parsing/bytes.ts'
 import { blockCrc } from './block-crc.ts'
 import { BLOCK_BYTES_MAX, type Frame, FRAME_BLOCKS_MAX, FRAME_BYTES_MAX } from '../durable-log.ts'
 

@@ -3,7 +3,7 @@
  * replay its frames. A checkpoint or log file may be removed only once a manifest that no longer needs it is durable.
  */
 import { crc32 } from 'node:zlib'
-import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
+import { readSafeInt64, writeSafeInt64 } from '../../../base/parsing/bytes.ts'
 import type { FileNumber } from '../durable-log.ts'
 import { FORMAT_VERSION, PREFACE_BYTES, readPreface, writePreface } from './preface.ts'
 

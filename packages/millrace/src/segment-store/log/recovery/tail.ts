@@ -9,7 +9,7 @@
  * If the last file has only a few frames, all of them are rewritten and the file is removed. Otherwise a short-lived
  * application would leave one mostly empty file per run.
  */
-import { roundUp } from '../../../base/bytes.ts'
+import { roundUp } from '../../../base/parsing/bytes.ts'
 import type { Disk, File } from '../../../base/host.ts'
 import { tolerantRead } from '../../tolerant-read.ts'
 import { isFull } from '../files/disk-failure.ts'

@@ -1,0 +1,415 @@
+/** Copies one stream in rounds, checks that the source is still the same stream, and knows how far behind it is. */
+import { isDeepStrictEqual } from '../../../base/equal.ts'
+import type { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
+import { inParallel } from '../../../base/concurrency/queues.ts'
+import { anyOf, Backoff, orAborted, pause } from '../../../base/concurrency/waiting.ts'
+import { isSegmentError, unlessMissing } from '../../../client/wire/segment-calls.ts'
+import type { CutMap, ScalingPolicy } from '../../../protocol/controller/messages.ts'
+import { parseRejection } from '../../../protocol/controller/rejection.ts'
+import type { Round, RoundSegment } from '../../../protocol/admin/mirror-rounds.ts'
+import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
+import { scopedName, type StreamName } from '../../../protocol/names.ts'
+import { CALL_CONCURRENCY } from '../../limits.ts'
+import { cutOf, frontierOf, laterOf, withFinished } from '../../stream/cut.ts'
+import { currentEpoch, currentSegments, firstNumber } from '../../stream/history.ts'
+import { changeStream, headOf, type StreamRecord } from '../../stream/lifecycle.ts'
+import type { ScopeTable } from '../../stream/streams.ts'
+import type { MirrorParts } from '../parts.ts'
+import { type MirroredRecord, NotMirrored, Replica } from './replica.ts'
+import type { SiteConnection } from '../sites.ts'
+import { type MirrorSource, SourceLost } from '../sources/source.ts'
+import { endsAlike, type Part } from './transfer.ts'
+
+export interface CopyContext {
+  readonly open: ScopeTable
+  readonly name: StreamName
+  readonly connection: SiteConnection
+  readonly source: MirrorSource
+  readonly record: MirroredRecord
+  readonly replica: Replica
+  readonly budget: ByteBudget
+  readonly signal: AbortSignal
+}
+
+/** Copies what belongs to a stream besides its events. A failure is shown in the status, and the call is repeated. */
+export interface CopierHooks {
+  /** Runs before a round's bytes are appended. May return hidden segments, from the source's start to its end. */
+  beforeRound?(context: CopyContext, round: Round): Promise<readonly Part[] | void>
+  afterRound?(context: CopyContext, round: Round): Promise<void>
+  /** Runs every 5 s, beside the rounds, with the cut at which the last complete one ended. */
+  periodic?(context: CopyContext, cut: CutMap): Promise<void>
+}
+
+export interface CopierParts extends MirrorParts {
+  readonly hooks: readonly CopierHooks[]
+  /** The calls of the source have time limits. */
+  connect(
+    site: string,
+    name: StreamName,
+  ): Promise<Pick<CopyContext, 'connection' | 'source'> & { budget: ByteBudget }>
+  /** Called when the stream turns out not to be a mirror any more, or the mirror has stopped. */
+  onEnd(copier: Copier): void
+}
+
+interface RoundOptions {
+  readonly signal?: AbortSignal
+  /** Lets the source wait for news. */
+  readonly waits?: boolean
+}
+
+const RETRIES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
+const PERIOD_MS = 5000
+/** During a long round, the source's tail is asked for this often. */
+const PROBE_MS = 2000
+/** A source that works answers at least once a second. */
+const SILENT_MS = 5000
+/** Between rounds that bring nothing, for a source that does not wait for news. */
+const IDLE_MS = 200
+/** How often `caughtUpAtMs` is saved. After a restart, the lag is too high by at most this. */
+const SAVE_MS = 60_000
+
+export class Copier {
+  readonly replica: Replica
+  readonly #with: CopierParts
+  #record: MirroredRecord
+  #loops: { readonly stop: AbortController; readonly ended: Promise<unknown> } | undefined
+  /** The last round that was copied in full, and its cut unless it was partial. */
+  #last: Round | undefined
+  #cut: CutMap | undefined
+  #failure: string | undefined
+  #periodicFailure: string | undefined
+  /** The last round's check that the source still has the mirror's bytes is valid for this run of the source. */
+  #compared: { readonly run: string | undefined } | undefined
+  #isIdle = false
+  #lagBytes: number | undefined
+  #copiedBytes = 0
+  /** On the monotonic clock. */
+  #contactMs: number | undefined
+  #caughtUpMs: number
+
+  constructor(parts: CopierParts, open: ScopeTable, stream: string, record: MirroredRecord) {
+    this.#with = parts
+    this.#record = record
+    this.replica = new Replica(parts, open, stream)
+    const nowMs = parts.host.clock.now()
+    this.#caughtUpMs = this.#nowMs - Math.max(0, nowMs - (record.mirror.caughtUpAtMs ?? nowMs))
+  }
+
+  get site(): string {
+    return this.#record.mirror.site
+  }
+
+  /** Whether the record continues the mirror that this copier knows. */
+  isOf(open: ScopeTable, { mirror, createdAtMs }: MirroredRecord): boolean {
+    const isSame = open.table === this.replica.open.table && createdAtMs === this.#record.createdAtMs
+    return isSame && mirror.site === this.site && (mirror.isComplete || !this.#record.mirror.isComplete)
+  }
+
+  status(): MirrorStatus {
+    const { mirror, term } = this.#record
+    const { scope, stream } = this.replica.name
+    const silentMs = Math.round(this.#nowMs - (this.#contactMs ?? this.#caughtUpMs))
+    const silence = silentMs > SILENT_MS ? `Site ${mirror.site} does not answer` : undefined
+    const upstream = this.#last?.isStalled
+      ? `The source is itself a mirror, and is failing or stopped. See its status at site ${mirror.site}`
+      : undefined
+    const failure = this.#failure ?? silence ?? upstream ?? this.#periodicFailure
+    const working = mirror.isComplete && this.#cut !== undefined ? 'following' : 'copying'
+    const isCurrent = this.#isIdle && this.#failure === undefined && silentMs <= PROBE_MS && !mirror.stop
+    return {
+      name: scopedName(scope, stream),
+      site: mirror.site,
+      state: mirror.stop ? 'stopped' : failure === undefined ? working : 'failing',
+      reason: mirror.stop?.reason ?? failure,
+      term: term ?? 0,
+      isComplete: mirror.isComplete,
+      lagBytes: this.#lagBytes,
+      lagMs: isCurrent ? 0 : Math.round(this.#nowMs - this.#caughtUpMs),
+      lastContactAgoMs: this.#contactMs === undefined ? undefined : silentMs,
+      copiedBytes: this.#copiedBytes,
+    }
+  }
+
+  /** Copies in the background, unless the mirror has stopped. */
+  start(record: MirroredRecord = this.#record): void {
+    this.#record = record
+    if (record.mirror.stop !== undefined || this.#loops !== undefined) return
+    this.replica.forgetLengths()
+    const stop = new AbortController()
+    const signal = anyOf(stop.signal, this.#with.closing)
+    const ended = Promise.all([this.#follow(signal).finally(() => stop.abort()), this.#tend(signal)])
+    this.#loops = { stop, ended }
+  }
+
+  /** Resolves when nothing is copied any more. */
+  async halt(): Promise<void> {
+    this.#loops?.stop.abort()
+    await this.#loops?.ended
+    this.#loops = undefined
+  }
+
+  async context(signal: AbortSignal = this.#with.closing): Promise<CopyContext> {
+    const { open, name } = this.replica
+    const record = await this.replica.record()
+    return {
+      open,
+      name,
+      record,
+      signal,
+      replica: this.replica,
+      ...(await this.#with.connect(record.mirror.site, name)),
+    }
+  }
+
+  /** Copies what the source has now. Rejects with `SourceLost` after it has recorded the stop. */
+  async round({ signal = this.#with.closing, waits = false }: RoundOptions = {}): Promise<Round> {
+    const attempt = new AbortController()
+    try {
+      const round = await this.#round(anyOf(signal, attempt.signal), waits)
+      this.#failure = undefined
+      return round
+    } catch (error) {
+      this.replica.forgetLengths()
+      this.#compared = undefined
+      if (!signal.aborted) this.#failure = messageOf(error)
+      if (error instanceof SourceLost) {
+        const { scope, stream } = this.replica.name
+        const reason = `${scopedName(scope, stream)} at site ${this.site} ${error.message}`
+        await this.replica.settle()
+        await this.replica.update({ stop: { code: error.code, reason } })
+        this.#record = await this.replica.record()
+        this.#with.onFailure(new Error(`A mirror has stopped: ${reason}`))
+      }
+      throw error
+    } finally {
+      attempt.abort()
+    }
+  }
+
+  async #follow(signal: AbortSignal): Promise<void> {
+    const { host, onEnd } = this.#with
+    const backoff = new Backoff(host, RETRIES)
+    while (!signal.aborted) {
+      const copied = this.#copiedBytes
+      let delayMs = 0
+      try {
+        const { digest } = await this.round({ signal, waits: true })
+        backoff.reset()
+        if (digest === undefined && this.#copiedBytes === copied) delayMs = IDLE_MS
+      } catch (error) {
+        if (error instanceof NotMirrored || this.#record.mirror.stop !== undefined) return onEnd(this)
+        if (this.#copiedBytes > copied) backoff.reset()
+        delayMs = backoff.nextDelayMs()
+      }
+      if (delayMs > 0) await pause(host.clock, delayMs, signal, { weak: true })
+    }
+  }
+
+  /** Moves the hold on the source's retention, and runs the periodic hooks. */
+  async #tend(signal: AbortSignal): Promise<void> {
+    let held: CutMap | 'head' | undefined
+    for (; !signal.aborted; await pause(this.#with.host.clock, PERIOD_MS, signal, { weak: true }))
+      try {
+        const cut = this.#cut
+        const context = await this.context(signal)
+        const hold = cut ?? (context.record.mirror.isComplete ? undefined : 'head')
+        if (hold !== undefined && !isDeepStrictEqual(hold, held)) await context.source.hold(hold, { signal })
+        held = hold
+        if (cut !== undefined) for (const hook of this.#with.hooks) await hook.periodic?.(context, cut)
+        this.#periodicFailure = undefined
+      } catch (error) {
+        if (!signal.aborted) this.#periodicFailure = messageOf(error)
+      }
+  }
+
+  async #round(signal: AbortSignal, waits: boolean): Promise<Round> {
+    const { replica } = this
+    const { segments, hooks } = this.#with
+    await replica.settle()
+    const context = await this.context(signal)
+    const { record, source, budget } = context
+    this.#record = record
+    if (record.mirror.stop !== undefined) throw new Error(record.mirror.stop.reason)
+    // The lengths come first. Another controller may copy beyond this round, which is no sign of a restore.
+    const lengths = new Map<string, number>()
+    await inParallel(currentSegments(record), CALL_CONCURRENCY, async (segment) => {
+      lengths.set(replica.nameOf(segment), await replica.lengthOf(replica.nameOf(segment)))
+    })
+    const sinceEpoch = currentEpoch(record)
+    const unless = waits && this.#failure === undefined ? this.#last?.digest : undefined
+    const round = await source.round({ sinceEpoch, unless }, { signal })
+    const takenMs = (this.#contactMs = this.#nowMs)
+    await this.#check(context, round, lengths)
+
+    const progress = new Map(lengths)
+    const events = this.#partsOf(round)
+    this.#noteLag(events, progress)
+    void this.#probe(context, sinceEpoch, progress)
+    const gone = new Set(round.segments.filter(({ bytes }) => !bytes).map((one) => replica.nameOf(one)))
+    const hasGap = gone.size > 0 || events.some(({ segment, from }) => from > (lengths.get(segment) ?? 0))
+    // Skipping a gap deletes the events before it. Kafka's cleaner makes gaps routinely, and a topic follows its source.
+    if (hasGap && record.mirror.isComplete && round.topic === undefined)
+      throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
+    if ((hasGap && !record.mirror.hasGap) || (round.isPartial && record.mirror.isComplete))
+      await replica.update({ isComplete: false, hasGap: hasGap || record.mirror.hasGap })
+    this.#record = await replica.record()
+    const parts = [...events]
+    for (const hook of hooks)
+      for (const part of (await orAborted(Promise.resolve(hook.beforeRound?.(context, round)), signal)) ?? [])
+        parts.push({ ...part, isHidden: true })
+
+    const onCopied = (segment: string, bytes: number): void => {
+      progress.set(segment, (progress.get(segment) ?? 0) + bytes)
+      this.#lagBytes = Math.max(0, (this.#lagBytes ?? 0) - bytes)
+      this.#copiedBytes += bytes
+    }
+    const route = { source: source.segments, segments, budget, signal, onCopied }
+    for (const { segment, from } of events) progress.set(segment, Math.max(from, lengths.get(segment) ?? 0))
+    const added = {
+      epochs: round.epochs.slice(1),
+      segments: round.segments
+        .filter(({ epoch }) => epoch > sinceEpoch)
+        .map(({ number, epoch, low, high }) => ({ number, epoch, low, high })),
+    }
+    const mayCommit = round.commits !== undefined && round.commits !== this.#last?.commits
+    if (mayCommit && this.#record.mirror.isComplete && (await replica.missing(parts)).length > 0) {
+      // Hidden segments may have been truncated without a gap in the events. Staging cannot skip.
+      const starts = parts.flatMap((part) => (part.isHidden ? [{ ...part, to: part.from }] : []))
+      await replica.copy(route, starts, { epochs: [], segments: [] }, gone)
+      await replica.stage(route, parts, added)
+    } else await replica.copy(route, parts, added, gone)
+
+    if (!round.isPartial) await this.#complete(round)
+    for (const hook of hooks) await hook.afterRound?.({ ...context, record: this.#record }, round)
+    this.#last = round
+    if (!round.isPartial) await this.#noteCaughtUp(takenMs)
+    this.#isIdle = !round.isPartial && this.#lagBytes === 0
+    return round
+  }
+
+  async #noteCaughtUp(takenMs: number): Promise<void> {
+    this.#caughtUpMs = takenMs
+    const caughtUpAtMs = Math.floor(this.#with.host.clock.now() - (this.#nowMs - takenMs))
+    if (Math.abs(caughtUpAtMs - (this.#record.mirror.caughtUpAtMs ?? -Infinity)) >= SAVE_MS)
+      await this.replica.update({ caughtUpAtMs })
+  }
+
+  /** Takes over what the source has decided besides epochs, now that all its events have arrived. */
+  async #complete(round: Round): Promise<void> {
+    const { replica } = this
+    if (this.#record.mirror.hasGap)
+      await replica.change((record) => {
+        const truncated = truncatedTo(record, new Map(round.head.map(([id, offset]) => [BigInt(id), offset])))
+        return { ...truncated, mirror: { ...record.mirror, hasGap: undefined } }
+      })
+    const completed = (record: MirroredRecord): StreamRecord => {
+      const scalingPolicy = round.settings.scalingPolicy as ScalingPolicy
+      const isSamePolicy = isDeepStrictEqual(scalingPolicy, record.settings.scalingPolicy)
+      const next = {
+        ...record,
+        ...(round.term !== undefined && { term: round.term }),
+        ...(!isSamePolicy && { settings: { ...record.settings, scalingPolicy } }),
+        ...(round.isSealed &&
+          !record.mirror.isMigrating &&
+          record.state.kind === 'active' && { state: { kind: 'sealing' } as const }),
+        mirror: { ...record.mirror, isComplete: true },
+      }
+      return isDeepStrictEqual(next, record) ? record : next
+    }
+    const before = await replica.record()
+    if (completed(before) !== before) await replica.change(completed)
+    this.#record = await replica.record()
+    const ends = new Map(round.segments.map((segment) => [replica.nameOf(segment), segment.bytes?.end]))
+    const cut = currentSegments(this.#record).map((one) => [one.id, ends.get(replica.nameOf(one))] as const)
+    if (cut.every(([, end]) => end !== undefined)) this.#cut = new Map(cut) as CutMap
+  }
+
+  /** Throws `SourceLost` unless the source's stream continues the mirror. */
+  async #check(context: CopyContext, round: Round, lengths: ReadonlyMap<string, number>): Promise<void> {
+    const { record, source, signal } = context
+    const epoch = record.epochs.at(-1)!
+    const first = round.epochs[0]!
+    const restored = (how: string): Error =>
+      round.isPartial
+        ? new Error(`The source is incomplete: ${how}`)
+        : new SourceLost('restored', `was restored, or has taken another course: ${how}`)
+    if (
+      round.firstNumber !== firstNumber(record) ||
+      (round.createdAtMs ?? record.createdAtMs) !== record.createdAtMs
+    )
+      throw new SourceLost('recreated', 'was deleted and created again')
+    if (round.isMirror && (round.term ?? 0) < (record.term ?? 0))
+      throw new Error(`Site ${this.site} has not taken over yet`)
+    if (first.epoch > epoch.epoch)
+      throw new SourceLost('forgotten', `was truncated so far that it no longer knows epoch ${epoch.epoch}`)
+    if (first.epoch < epoch.epoch) throw restored(`it has no epoch ${epoch.epoch}`)
+    const shapeOf = (segments: readonly RoundSegment[]): readonly string[] =>
+      segments.map(({ number, epoch, low, high }) => [number, epoch, low, high].join()).toSorted()
+    const open = round.segments.filter((segment) => segment.epoch <= epoch.epoch)
+    const isSameStart = round.run === undefined || first.startedAtMs === epoch.startedAtMs
+    if (!isSameStart || !isDeepStrictEqual(shapeOf(open), shapeOf(currentSegments(record))))
+      throw restored(`its epoch ${epoch.epoch} differs`)
+    if (record.state.kind === 'sealed' && !round.isSealed) throw restored('it is no longer sealed')
+    const isCompared = this.#compared !== undefined && this.#compared.run === round.run
+    await inParallel(this.#partsOf({ segments: open }), CALL_CONCURRENCY, async ({ segment, from, to }) => {
+      const length = lengths.get(segment)!
+      if (to < length) throw restored(`${segment} has ${to} bytes, and the mirror has ${length}`)
+      if (isCompared) return
+      // A source that was restored may have grown beyond its earlier length again.
+      const start = (await unlessMissing(this.#with.segments.segmentState(segment)))?.startOffset ?? length
+      const shared = { segment, from: Math.max(from, start), to: length }
+      if (!(await endsAlike([this.#with.segments, source.segments], shared, signal)))
+        throw restored(`${segment} has other bytes before offset ${length}`)
+    })
+    this.#compared = { run: round.run }
+  }
+
+  /** Measures the lag against the source's present tail, until the round ends. */
+  async #probe(
+    { source, signal }: CopyContext,
+    sinceEpoch: number,
+    progress: Map<string, number>,
+  ): Promise<void> {
+    for (;;) {
+      const copied = this.#copiedBytes
+      await pause(this.#with.host.clock, PROBE_MS, signal, { weak: true })
+      if (signal.aborted) return
+      // The round itself reports failures, and silence shows in the status.
+      const round = await source.round({ sinceEpoch }, { signal }).catch(() => undefined)
+      if (round === undefined || signal.aborted) continue
+      this.#contactMs = this.#nowMs
+      this.#noteLag(this.#partsOf(round), progress)
+      if (this.#copiedBytes > copied) this.#failure = undefined
+    }
+  }
+
+  #noteLag(parts: readonly Part[], progress: ReadonlyMap<string, number>): void {
+    const missing = ({ segment, from, to }: Part): number => to - Math.max(from, progress.get(segment) ?? 0)
+    this.#lagBytes = parts.reduce((sum, part) => sum + Math.max(0, missing(part)), 0)
+    if (this.#lagBytes > 0) this.#isIdle = false
+  }
+
+  #partsOf({ segments }: Pick<Round, 'segments'>): readonly Part[] {
+    return segments.flatMap((one) =>
+      one.bytes ? [{ segment: this.replica.nameOf(one), from: one.bytes.start, to: one.bytes.end }] : [],
+    )
+  }
+
+  get #nowMs(): number {
+    return this.#with.host.clock.monotonicMs()
+  }
+}
+
+/** The mirror's own retention may be further for some keys. */
+function truncatedTo(record: StreamRecord, head: CutMap): StreamRecord {
+  const theirs = frontierOf(record, head)
+  if ('refused' in theirs) return record
+  const cut = cutOf(withFinished(record, laterOf(headOf(record), theirs)))
+  const change = changeStream(record, { kind: 'truncate', cut, inUseSince: Infinity })
+  return 'refused' in change ? record : change.record
+}
+
+function messageOf(error: unknown): string {
+  if (isSegmentError(error, 'data-loss')) return `The mirror's own copy is corrupt: ${error.message}`
+  return parseRejection(error)?.text ?? (error instanceof Error ? error.message : String(error))
+}

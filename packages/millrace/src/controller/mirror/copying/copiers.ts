@@ -1,0 +1,247 @@
+/** Creates and deletes single mirrors, and runs a copier for each. */
+import { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
+import { Backoff, pause, withDeadline } from '../../../base/concurrency/waiting.ts'
+import { isSegmentError, type Wait } from '../../../client/wire/segment-calls.ts'
+import type { ScalingPolicy } from '../../../protocol/controller/messages.ts'
+import { parseRejection, rejection } from '../../../protocol/controller/rejection.ts'
+import type { Round } from '../../../protocol/admin/mirror-rounds.ts'
+import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
+import { scopedName, type StreamName } from '../../../protocol/names.ts'
+import type { History } from '../../stream/history.ts'
+import type { StreamRecord } from '../../stream/lifecycle.ts'
+import type { MirrorRecord } from '../../stream/mirror.ts'
+import { newSegment } from '../../stream/segment.ts'
+import type { ScopeTable } from '../../stream/streams.ts'
+import { Copier, type CopierHooks, type CopierParts } from './copier.ts'
+import type { MirrorParts } from '../parts.ts'
+import type { MirroredRecord } from './replica.ts'
+import type { SiteConnection, Sites } from '../sites.ts'
+import { type MirrorSource, SourceLost } from '../sources/source.ts'
+
+interface Parts extends MirrorParts {
+  readonly sites: Sites
+  readonly hooks: readonly CopierHooks[]
+  sourceOf(connection: SiteConnection, name: StreamName): MirrorSource
+}
+
+/** Reads in flight from one site. */
+const SITE_BYTES_MAX = 32 * 1024 * 1024
+const CALL_MS_MAX = 10_000
+/** A read may queue behind all others of its site. */
+const READ_MS_MAX = 60_000
+const RELEASE_RETRIES = { delayMsMin: 1000, delayMsMax: 60_000, growth: 2 }
+
+export class Copiers {
+  readonly #with: Parts & CopierParts
+  /** By `scope/stream`, also the stopped ones. */
+  readonly #copiers = new Map<string, Copier>()
+  readonly #budgets = new Map<string, ByteBudget>()
+
+  constructor(parts: Parts) {
+    this.#with = {
+      ...parts,
+      connect: (site, name) => this.#connect(site, name),
+      onEnd: ({ replica }) =>
+        void this.paused(replica.open, replica.name.stream, async () => undefined).catch(() => undefined),
+    }
+  }
+
+  /** Sorted by name. */
+  statuses(): MirrorStatus[] {
+    return [...this.#copiers.keys()].toSorted().map((name) => this.#copiers.get(name)!.status())
+  }
+
+  isStalled(name: string): boolean {
+    const state = this.#copiers.get(name)?.status().state
+    return state === 'failing' || state === 'stopped'
+  }
+
+  /** Continues a mirror of an earlier controller. */
+  resume(open: ScopeTable, stream: string): Promise<void> {
+    return this.#locked(open, stream, () => this.#reconcile(open, stream))
+  }
+
+  /** Rejects if the source is unreachable or has no such stream, or if the name is taken here by anything but this mirror. */
+  create(
+    open: ScopeTable,
+    stream: string,
+    { site, groups }: Pick<MirrorRecord, 'site' | 'groups'>,
+  ): Promise<'created' | 'exists'> {
+    const { streams, closing } = this.#with
+    const name = scopedName(open.scope, stream)
+    const taken = rejection(
+      'conflict',
+      `${name} exists here, and is not a mirror of site ${site}. Delete it first`,
+    )
+    return this.#locked(open, stream, async () => {
+      try {
+        const known = await streams.read(open, stream)
+        if (known?.mirror?.site === site) return 'exists'
+        if (known !== undefined) throw taken
+        const { source } = await this.#connect(site, { scope: open.scope, stream })
+        const round = await source.round({}, { signal: closing }).catch((error: unknown) => {
+          const code = error instanceof SourceLost && error.code === 'deleted' ? 'not-found' : 'unavailable'
+          const text = parseRejection(error)?.text ?? (error as Error).message
+          throw rejection(
+            code,
+            code === 'not-found'
+              ? `Site ${site} has no stream ${name}`
+              : `Cannot copy ${name} from site ${site}: ${text}`,
+          )
+        })
+        const { scalingPolicy, tags, validate } = round.settings
+        const settings = {
+          scalingPolicy: scalingPolicy as ScalingPolicy,
+          retentionPolicy: undefined,
+          tags,
+          timestampAggregationTimeout: 0n,
+          rolloverSizeBytes: 0n,
+          ...(validate && { validate }),
+        }
+        const fields = { ...beginningOf(round), mirror: { site, groups, isComplete: false } }
+        if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
+        return 'created'
+      } finally {
+        await this.#reconcile(open, stream)
+      }
+    })
+  }
+
+  /** Deletes the local copy. Resolves with false if the stream is not a mirror. */
+  delete(open: ScopeTable, stream: string): Promise<boolean> {
+    const { streams, transactions } = this.#with
+    return this.#halted(open, stream, async () => {
+      if ((await streams.peek(open, stream))?.mirror === undefined) return false
+      await transactions.endStream(open, stream, { kind: 'delete', force: true })
+      return true
+    })
+  }
+
+  /**
+   * Runs `work` while nothing is copied and no round is staged. `copier` is undefined if the stream is not a mirror.
+   * `work` may add or remove the record's `mirror`, and copying then goes on as the record says.
+   */
+  paused<T>(open: ScopeTable, stream: string, work: (copier: Copier | undefined) => Promise<T>): Promise<T> {
+    return this.#halted(open, stream, async () => {
+      const copier = (await this.#find(open, stream))?.copier
+      await copier?.replica.settle()
+      return work(copier)
+    })
+  }
+
+  /** Call after `closing` has aborted. */
+  async close(): Promise<void> {
+    await Promise.all([...this.#copiers.values()].map((copier) => copier.halt()))
+  }
+
+  #locked<T>(open: ScopeTable, stream: string, work: () => Promise<T>): Promise<T> {
+    return this.#with.queue.run(`copier\0${scopedName(open.scope, stream)}`, work)
+  }
+
+  #halted<T>(open: ScopeTable, stream: string, work: () => Promise<T>): Promise<T> {
+    return this.#locked(open, stream, async () => {
+      await this.#copiers.get(scopedName(open.scope, stream))?.halt()
+      try {
+        return await work()
+      } finally {
+        await this.#reconcile(open, stream).catch((error: unknown) => {
+          // The copier reads the record itself, and retries.
+          this.#copiers.get(scopedName(open.scope, stream))?.start()
+          throw error
+        })
+      }
+    })
+  }
+
+  /** Makes the copier match the record. */
+  async #reconcile(open: ScopeTable, stream: string): Promise<void> {
+    const found = await this.#find(open, stream)
+    found?.copier.start(found.record)
+    if (found?.record.mirror.stop !== undefined) void this.#release(found.copier)
+  }
+
+  /** Replaces a copier whose stream is no longer the same mirror. */
+  async #find(
+    open: ScopeTable,
+    stream: string,
+  ): Promise<{ copier: Copier; record: MirroredRecord } | undefined> {
+    const name = scopedName(open.scope, stream)
+    const found = await this.#with.streams.peek(open, stream)
+    const record = found?.mirror && found.state.kind !== 'deleting' ? (found as MirroredRecord) : undefined
+    const known = this.#copiers.get(name)
+    if (record && known?.isOf(open, record)) return { copier: known, record }
+    await known?.halt()
+    this.#copiers.delete(name)
+    const copier = record && new Copier(this.#with, open, stream, record)
+    if (copier !== undefined) this.#copiers.set(name, copier)
+    if (known !== undefined) void this.#release(known)
+    return record && copier && { copier, record }
+  }
+
+  /** Ends the hold on the source's retention, unless a running mirror needs it. Retries while the site is known. */
+  async #release({ site, replica: { name } }: Copier): Promise<void> {
+    const { host, closing } = this.#with
+    const backoff = new Backoff(host, RELEASE_RETRIES)
+    for (; !closing.aborted; await pause(host.clock, backoff.nextDelayMs(), closing, { weak: true })) {
+      const next = this.#copiers.get(scopedName(name.scope, name.stream))
+      if (next?.site === site && next.status().state !== 'stopped') return
+      try {
+        return await (await this.#connect(site, name)).source.hold('none', { signal: closing })
+      } catch (error) {
+        if (parseRejection(error)?.code === 'not-found') return
+      }
+    }
+  }
+
+  async #connect(site: string, name: StreamName): ReturnType<CopierParts['connect']> {
+    const { sites, host } = this.#with
+    const connection = await sites.connect(site)
+    const source = this.#with.sourceOf(connection, name)
+    const budget = this.#budgets.get(site) ?? new ByteBudget({ bytesMax: SITE_BYTES_MAX })
+    this.#budgets.set(site, budget)
+    const timed = <T>(ms: number, wait: Wait | undefined, call: (wait: Wait) => Promise<T>): Promise<T> => {
+      const error = (): Error => new Error(`Site ${site} has not answered within ${ms / 1000} s`)
+      const deadline = { ms, error, signal: wait?.signal, weak: true }
+      return withDeadline(host.clock, deadline, (signal) => call({ signal })).catch((cause: unknown) => {
+        throw isSegmentError(cause, 'data-loss')
+          ? new SourceLost('corrupt', `is corrupt: ${cause.message}`)
+          : cause
+      })
+    }
+    const { segments } = source
+    return {
+      connection,
+      budget,
+      source: {
+        round: (request, wait) => timed(CALL_MS_MAX, wait, (limit) => source.round(request, limit)),
+        hold: (cut, wait) => timed(CALL_MS_MAX, wait, (limit) => source.hold(cut, limit)),
+        segments: {
+          readSegment: (segment, part, wait) =>
+            timed(READ_MS_MAX, wait, (limit) => segments.readSegment(segment, part, limit)),
+          arrivals: (segment, part, wait) =>
+            timed(READ_MS_MAX, wait, (limit) => segments.arrivals(segment, part, limit)),
+          ask: (segment, query, wait) =>
+            timed(READ_MS_MAX, wait, (limit) => segments.ask(segment, query, limit)),
+        },
+      },
+    }
+  }
+}
+
+/** A mirror begins with the first epoch that its source knows. */
+export function beginningOf(round: Round): History & Partial<StreamRecord> {
+  const { firstNumber, createdAtMs, term } = round
+  const first = round.epochs[0]!
+  const segments = round.segments.filter(({ epoch }) => epoch <= first.epoch).map(newSegment)
+  const isWhole = first.epoch === 0 && segments.some(({ number }) => number === firstNumber)
+  return {
+    ...(createdAtMs !== undefined && { createdAtMs }),
+    ...(term !== undefined && { term }),
+    ...(round.forks && { forks: round.forks }),
+    forgotten: isWhole ? undefined : { before: first.epoch, firstNumber },
+    past: [],
+    segments: segments.toSorted((one, other) => (one.id < other.id ? -1 : 1)),
+    epochs: [first],
+    truncatedAt: first.epoch === 0 ? undefined : new Map(segments.map(({ id }) => [id, 0])),
+  }
+}

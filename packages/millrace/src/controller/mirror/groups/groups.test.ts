@@ -1,0 +1,103 @@
+import { deepStrictEqual, rejects } from 'node:assert/strict'
+import { test } from 'node:test'
+import { newGroupConfig, startingAt, toMessage } from '../../../client/group/state/configuration.ts'
+import type { Stream } from '../../../client/stream.ts'
+import { randomUuid } from '../../../protocol/uuid.ts'
+import { type SimSite, SimSites } from '../../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../../testing/sim/simulate.ts'
+import { listGroups } from './groups.ts'
+
+const NAME = 'shop/orders'
+/** Two periods, because a position may have to wait for its events. */
+const COPIED_MS = 11_000
+
+function withSites(run: (eu: SimSite, us: SimSite, sites: SimSites) => Promise<void>): () => Promise<void> {
+  return async () => {
+    await simulate(1, async (world) => {
+      const sites = await SimSites.start(world, ['eu', 'us'])
+      const [eu, us] = [sites.at('eu'), sites.at('us')]
+      await eu.store.site('us').add({ uri: us.uri })
+      await us.store.site('eu').add({ uri: eu.uri })
+      await write(eu, [0, 1, 2, 3])
+      await run(eu, us, sites)
+      await sites.close()
+    })
+  }
+}
+
+function streamAt({ store }: SimSite, name = NAME): Stream<number> {
+  return store.stream<number>(name, { key: () => 'one' })
+}
+
+async function write(site: SimSite, values: readonly number[], name = NAME): Promise<void> {
+  for (const value of values) await streamAt(site, name).write(value)
+}
+
+/** The last event is not completed, so the next reader gets it again. */
+async function take(site: SimSite, count: number, group = 'team'): Promise<number[]> {
+  const values: number[] = []
+  await using reader = streamAt(site).group(group).reader()
+  for await (const { value } of reader) if (values.push(value) === count) break
+  return values
+}
+
+test(
+  'mirrored groups: a position follows through a scale, until the group has a reader at the mirror',
+  withSites(async (eu, us, { world }) => {
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await take(eu, 2)
+    await world.sleep(COPIED_MS)
+    await streamAt(eu).scale(3)
+    await write(eu, [4, 5, 6, 7, 8])
+    await take(eu, 5)
+    await world.sleep(COPIED_MS)
+    deepStrictEqual(await take(us, 2), [5, 6])
+    await take(eu, 4)
+    await world.sleep(COPIED_MS)
+    deepStrictEqual(await take(us, 1), [6])
+  }),
+)
+
+test(
+  'mirrored groups: a group continues after each planned promotion, also back at its first site',
+  withSites(async (eu, us, sites) => {
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await write(eu, [4, 5])
+    for (const [nth, [from, to]] of (
+      [
+        [eu, us],
+        [us, eu],
+        [eu, us],
+      ] as const
+    ).entries()) {
+      deepStrictEqual(await take(from, 2), [nth, nth + 1])
+      await sites.until(async () => (await to.store.mirror(NAME).status())[0]?.state === 'following')
+      await to.store.mirror(NAME).promote()
+    }
+    deepStrictEqual(await take(us, 3), [3, 4, 5])
+  }),
+)
+
+test(
+  'mirrored groups: a list limits the groups, and a group of several streams keeps the mirrored ones',
+  withSites(async (eu, us, { world }) => {
+    await write(eu, [10, 11], 'shop/returns')
+    await write(eu, [20], 'shop/local')
+    const config = {
+      ...newGroupConfig(NAME, {}, randomUuid(world.random)),
+      ...startingAt([NAME, 'shop/returns', 'shop/local'], undefined),
+    }
+    await eu.controller.createReaderGroup(toMessage('shop/team', config))
+    await streamAt(eu).group('team').reset('tail')
+    await take(eu, 1, 'other')
+    await rejects(us.store.mirror(NAME).create({ from: 'eu', groups: ['a b'] }), { code: 'invalid-argument' })
+    for (const name of [NAME, 'shop/returns'])
+      await us.store.mirror(name).create({ from: 'eu', groups: ['team'] })
+    await write(eu, [4])
+    await write(eu, [12], 'shop/returns')
+    await write(eu, [21], 'shop/local')
+    await world.sleep(COPIED_MS)
+    deepStrictEqual(await listGroups(us.controller, 'shop', {}), ['team'])
+    deepStrictEqual(new Set(await take(us, 2)), new Set([4, 12]))
+  }),
+)

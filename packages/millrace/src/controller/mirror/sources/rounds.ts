@@ -1,0 +1,165 @@
+/** The source's side of a mirror: it takes cuts between commits, and holds retention back. */
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
+import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
+import { unlessMissing } from '../../../client/wire/segment-calls.ts'
+import { type CallContext, ControllerError } from '../../../protocol/controller/service.ts'
+import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
+import type {
+  HoldRequest,
+  MirrorSourceService,
+  Round,
+  RoundRequest,
+} from '../../../protocol/admin/mirror-rounds.ts'
+import { murmur3OfText } from '../../../protocol/murmur3.ts'
+import { scopedName, segmentName, type StreamName } from '../../../protocol/names.ts'
+import { randomUuid, uuidHex } from '../../../protocol/uuid.ts'
+import { CALL_CONCURRENCY } from '../../limits.ts'
+import { cutOf } from '../../stream/cut.ts'
+import {
+  currentEpoch,
+  findEpoch,
+  firstKnownEpoch,
+  firstNumber,
+  segmentsBetweenEpochs,
+} from '../../stream/history.ts'
+import { headOf, type StreamRecord } from '../../stream/lifecycle.ts'
+import { MIRROR_SUBSCRIBER } from '../../stream/subscribers.ts'
+import { type MirrorParts, requireFormat } from '../parts.ts'
+import { SourceTopics } from '../topics.ts'
+
+interface Parts extends MirrorParts {
+  /** Whether this store's mirror of that name is failing or stopped. */
+  isStalled(name: string): boolean
+}
+
+const WAIT_MS = 1000
+const POLL_MS_FIRST = 5
+const POLL_MS_MAX = 200
+/** A longer history takes several rounds. A staged round must also fit into the mirror's record. */
+const EPOCHS_MAX = 256
+const CREATED_MAX = 2000
+
+export class Rounds {
+  readonly topics: SourceTopics
+  readonly #with: Parts
+  readonly #run: string
+
+  constructor(parts: Parts) {
+    this.#with = parts
+    this.topics = new SourceTopics(parts)
+    this.#run = uuidHex(randomUuid(parts.host.random))
+  }
+
+  readonly calls: Omit<MirrorSourceService, 'stepDown'> = {
+    getMirrorRound: (request, call) => this.#next(request, call),
+    getTopicOffsets: ({ scope, stream }, call) => this.topics.offsets({ scope, stream }, call),
+    holdForMirror: (request) => this.#hold(request),
+  }
+
+  async #next(request: StreamName & RoundRequest, call?: CallContext): Promise<{ round?: Round }> {
+    const { scope, stream, sinceEpoch = 0, unless } = request
+    const { host, scopes, streams, closing } = this.#with
+    if (!Number.isSafeInteger(sinceEpoch))
+      throw new ControllerError('invalid-argument', '`sinceEpoch` must be an integer')
+    const signal = anyOf(closing, call?.signal)
+    const endMs = host.clock.monotonicMs() + WAIT_MS
+    for (let delayMs = POLL_MS_FIRST; ; delayMs = Math.min(2 * delayMs, POLL_MS_MAX)) {
+      const open = await scopes.open(scope)
+      await this.topics.open({ scope, stream })
+      // Commits, scales and truncations take the same lock.
+      const round =
+        open &&
+        (await streams.hold(
+          open,
+          stream,
+          async (record) => record && this.#take({ scope, stream }, record, sinceEpoch),
+        ))
+      if (round === undefined) return {}
+      const isLate = host.clock.monotonicMs() >= endMs || signal.aborted
+      if (round !== 'committing' && (isLate || round.digest !== unless)) return { round }
+      if (isLate)
+        throw new ControllerError('unavailable', `A commit to ${scopedName(scope, stream)} is unfinished`)
+      await pause(host.clock, delayMs, signal)
+    }
+  }
+
+  async #take(name: StreamName, record: StreamRecord, sinceEpoch: number): Promise<Round | 'committing'> {
+    const { segments, transactions } = this.#with
+    const current = currentEpoch(record)
+    const first = Math.min(Math.max(sinceEpoch, firstKnownEpoch(record)), current)
+    const bound = Math.min(current, first + EPOCHS_MAX)
+    const near = [...segmentsBetweenEpochs(record, { first, last: bound })].toSorted(
+      (a, b) => a.epoch - b.epoch,
+    )
+    const excess = near.filter(({ epoch }) => epoch > first)[CREATED_MAX]
+    const last = excess === undefined ? bound : Math.max(excess.epoch - 1, first + 1)
+    const epochs = Array.from({ length: last - first + 1 }, (_, i) => findEpoch(record, first + i)!)
+    const head = [...cutOf(headOf(record))].map(([id, offset]) => [String(id), offset] as const)
+    const listed = near.filter(({ epoch }) => epoch <= last)
+    const isPartial = last < current || record.mirror?.isComplete === false
+    const topic = isPartial ? undefined : await this.topics.cut(name, record)
+    if (topic === 'retry') return 'committing'
+    // A value must not arrive without its entry, or a promotion would take it for another protocol's event.
+    const homes = new Map(topic?.cuts.map(({ home }) => [home?.id, home?.length]))
+    const measured = await mapInParallel(
+      listed,
+      CALL_CONCURRENCY,
+      async ({ id, number, epoch, low, high, sealedIn }) => {
+        const segment = { number, epoch, low, high }
+        const state = await unlessMissing(segments.segmentState(segmentName({ ...name, ...segment })))
+        if (state === undefined && sealedIn === undefined)
+          throw new ControllerError('data-loss', `Segment ${segmentName({ ...name, ...segment })} is missing`)
+        return {
+          ...segment,
+          ...(state && {
+            bytes: { start: state.startOffset, end: homes.get(String(id)) ?? state.writeOffset },
+          }),
+        }
+      },
+    )
+    const commits = transactions.countCommits(name)
+    if (commits === undefined || record.mirror?.staged?.filled !== undefined) return 'committing'
+    const { scalingPolicy, tags, validate } = record.settings
+    const round: Round = {
+      createdAtMs: record.createdAtMs,
+      firstNumber: firstNumber(record),
+      term: record.term,
+      forks: record.forks,
+      isMirror: record.mirror !== undefined,
+      isStalled: record.mirror && this.#with.isStalled(scopedName(name.scope, name.stream)),
+      successor: record.mirror?.successor,
+      epochs,
+      segments: measured,
+      head,
+      isSealed: record.state.kind === 'sealed' && last === current,
+      isPartial,
+      topic,
+      run: this.#run,
+      commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
+      settings: { scalingPolicy, tags, validate },
+    }
+    return { ...round, digest: Object.values(murmur3OfText(JSON.stringify(round), 0)).join() }
+  }
+
+  async #hold({ scope, stream, holder, cut }: HoldRequest): Promise<object> {
+    const { scopes, streams } = this.#with
+    const isEntry = (entry: unknown): boolean =>
+      Array.isArray(entry) && /^\d{1,19}$/.test(String(entry[0])) && Number.isSafeInteger(entry[1])
+    const isCut = Array.isArray(cut) && cut.length <= SEGMENTS_MAX && cut.every(isEntry)
+    if (!/^[\w-]{1,64}$/.test(holder) || !(isCut || cut === 'head' || cut === 'none'))
+      throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and a cut')
+    requireFormat(this.#with)
+    const open = await scopes.open(scope)
+    if (open === undefined) return {}
+    const name = MIRROR_SUBSCRIBER + holder
+    await streams.subscribers(open, { stream }, async (subscribers, exists) => {
+      if (!exists) return
+      if (cut === 'none') return subscribers.remove(name)
+      const held = cut === 'head' ? undefined : new Map(cut.map(([id, offset]) => [BigInt(id), offset]))
+      await subscribers.set({ name, groupId: holder, generation: 0n, cut: held }, () =>
+        streams.requireForCut(scope),
+      )
+    })
+    return {}
+  }
+}

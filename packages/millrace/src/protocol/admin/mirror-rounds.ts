@@ -1,0 +1,105 @@
+/** What a mirror asks its source. A round tells the mirror how far to copy. All of it is plain JSON. */
+import type { CallContext } from '../controller/call-context.ts'
+import type { GroupOffsets, TopicRound } from '../kafka/mirrors.ts'
+import type { KeyRange } from '../key-range.ts'
+import type { StreamName } from '../names.ts'
+
+export interface RoundRequest {
+  /** The mirror's current epoch. Absent before the mirror exists. */
+  readonly sinceEpoch?: number | undefined
+  /** The `digest` of an earlier round. The source then waits up to a second for a round that differs. */
+  readonly unless?: string | undefined
+}
+
+export interface RoundEpoch {
+  readonly epoch: number
+  readonly startedAtMs: number
+  readonly cause: 'created' | 'manual' | 'load' | 'policy' | 'commit'
+  readonly detail?: string | undefined
+}
+
+export interface RoundSegment extends KeyRange {
+  readonly number: number
+  /** The epoch that created it. It replaces the earlier segments that have some of its keys. */
+  readonly epoch: number
+  /** The offsets of the bytes that the source has. Absent if truncation has deleted the segment. */
+  readonly bytes?: { readonly start: number; readonly end: number } | undefined
+}
+
+export interface Round {
+  /** With `firstNumber`, tells the stream from others that have had its name. Absent if the source does not know it. */
+  readonly createdAtMs?: number | undefined
+  /** The lowest segment number that the stream has had. */
+  readonly firstNumber: number
+  readonly term?: number | undefined
+  readonly forks?: readonly Fork[] | undefined
+  readonly isMirror?: boolean | undefined
+  /** The source is itself a mirror, and is failing or stopped. */
+  readonly isStalled?: boolean | undefined
+  /** The id of the store that the source has stepped down for. */
+  readonly successor?: string | undefined
+  /** Consecutive, from `sinceEpoch`, or from the first one that the source still knows if that is later. */
+  readonly epochs: readonly RoundEpoch[]
+  /** The segments that were open in any of these epochs. */
+  readonly segments: readonly RoundSegment[]
+  /** Where the stream begins, as segment ids in decimal with their offsets. -1 is the end of a segment. */
+  readonly head: readonly (readonly [id: string, offset: number])[]
+  /** The last of `epochs` is sealed, and its lengths are final. */
+  readonly isSealed: boolean
+  /** The round may end inside a transaction: later epochs did not fit, or the source is an incomplete mirror. */
+  readonly isPartial?: boolean | undefined
+  /** Changes when the source's controller does. A restore may have come in between. */
+  readonly run?: string | undefined
+  /** Changes with every commit of a transaction, and with `run`. Absent if the source cannot cut between commits. */
+  readonly commits?: string | undefined
+  /** Changes with any other field. Without it, the mirror pauses between rounds that bring nothing. */
+  readonly digest?: string | undefined
+  /** Present if Kafka's clients have used the stream, and the round is not partial. */
+  readonly topic?: TopicRound | undefined
+  /** What a new mirror takes over. The scaling policy applies once it is promoted. */
+  readonly settings: {
+    readonly scalingPolicy: {
+      readonly scaleType: number
+      readonly targetRate: number
+      readonly scaleFactor: number
+      readonly minNumSegments: number
+    }
+    readonly tags: readonly string[]
+    readonly validate?: 'id' | 'full' | undefined
+  }
+}
+
+export interface HoldRequest extends StreamName {
+  /** The id of the mirror's store. */
+  readonly holder: string
+  readonly cut: Round['head'] | 'head' | 'none'
+}
+
+/* biome-ignore format: one line an RPC */
+export interface MirrorSourceService {
+  /** Takes a cut between commits. Without `round`, there is no such stream. */
+  getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round }>
+  /** Makes the source a mirror of its successor. Idempotent. `isReversed` is false if that is none of its sites. */
+  stepDown(request: StepDownRequest, call?: CallContext): Promise<{ readonly refusal?: string; readonly isReversed?: boolean }>
+  /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read. */
+  getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[] }>
+  /** Subscribes a mirror to the stream, moves its position, or removes it. */
+  holdForMirror(request: HoldRequest, call?: CallContext): Promise<object>
+}
+
+/** Where a forced promotion left the old source: the last shared epoch, and its segment ids with their lengths. */
+export interface Fork {
+  readonly id: string
+  readonly epoch: number
+  readonly lengths: Round['head']
+}
+
+export interface StepDownRequest extends StreamName {
+  /** The id of the store that takes over. */
+  readonly successor: string
+  /** One more than the source's. */
+  readonly term: number
+  readonly groups: boolean | readonly string[]
+  /** The successor has already taken over the stream that was created then. `term` may be any higher one. */
+  readonly forced?: { readonly createdAtMs: number } | undefined
+}

@@ -1,0 +1,149 @@
+/**
+ * Lets another process copy a store's files. The directory's owner keeps them intact while a connection to
+ * `backup.socket` is open.
+ *
+ * The owner sends the file list as one line of JSON. The backup sends a keep-alive byte periodically while it reads.
+ * When done it sends a newline, and the owner replies with one if the files were held throughout. If the disk is full,
+ * the owner drops a stalled backup, which would otherwise prevent it from freeing space.
+ */
+import { deferred } from '../../base/concurrency/deferred.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
+import type { Connection, Host, Listener, Timer } from '../../base/host.ts'
+import { type HeldFiles, LogError } from '../../segment-store/log/durable-log.ts'
+import type { SegmentStore } from '../../segment-store/segment-store.ts'
+import { socketFiles } from './socket-files.ts'
+
+const LINE_END = Buffer.from('\n')
+
+/** `users` is the absolute path of the server's users file, if it may be outside the directory. */
+export async function shareFiles(
+  { network }: Pick<Host, 'network'>,
+  data: string,
+  store: Promise<SegmentStore>,
+  users?: string,
+): Promise<Pick<Listener, 'close'>> {
+  const connections = new Set<Connection>()
+  const onConnection = (connection: Connection): void => {
+    connections.add(connection)
+    hold(connection, { opening: store, users }, () => connections.delete(connection))
+  }
+  // Some file systems do not support Unix sockets.
+  const listener = await network.listen(socketFiles(data).backup, onConnection).catch(() => undefined)
+  return {
+    async close() {
+      await listener?.close()
+      // The files can change from now on, so running backups must stop.
+      for (const connection of connections) connection.destroy()
+    },
+  }
+}
+
+const PROGRESS = Buffer.from(' ')
+const PROGRESS_MS = 10_000
+const STILL_MS_MAX = 120_000
+
+function hold(
+  connection: Connection,
+  { opening, users }: { opening: Promise<SegmentStore>; users: string | undefined },
+  onClosed: () => void,
+): void {
+  let isMoving = true
+  let isClosed = false
+  let timer: Timer | undefined
+  const watch = (store: SegmentStore): void => {
+    // The backup may have disconnected while the store was opening.
+    if (isClosed) return
+    timer = store.host.clock.setTimer(
+      STILL_MS_MAX,
+      () => {
+        if (store.isDiskFull && !isMoving)
+          return connection.destroy(new Error('The backup has stalled, and the disk is full'))
+        isMoving = false
+        watch(store)
+      },
+      { weak: true },
+    )
+  }
+  opening.then(watch, () => undefined)
+  const holding = opening.then((store) => store.holdFiles())
+  const send = (value: object | undefined): boolean =>
+    connection.write(Buffer.concat([Buffer.from(value === undefined ? '' : JSON.stringify(value)), LINE_END]))
+  const fail = (error: unknown): void =>
+    connection.destroy(error instanceof Error ? error : new Error(String(error)))
+  // `JSON.stringify` omits the `release` function.
+  holding.then((held) => send({ ...held, users }), fail)
+  connection.start({
+    data(chunk) {
+      isMoving = true
+      if (chunk.includes(LINE_END)) holding.then(({ release }) => release()).then(() => send(undefined), fail)
+    },
+    // The backup exited or was dropped.
+    closed() {
+      isClosed = true
+      timer?.cancel()
+      onClosed()
+      holding.then(({ release }) => release()).catch(() => undefined)
+    },
+  })
+}
+
+export interface RemoteHold {
+  readonly held: HeldFiles
+  /** The owner's users file, if it may be outside the directory. */
+  readonly users: string | undefined
+  /** Aborted when the owner no longer holds the files. */
+  readonly lost: AbortSignal
+  /** Call while reading the files, to send keep-alives. */
+  noteProgress(): void
+}
+
+/** Asks the directory's owner to hold its files. Resolves with undefined if no process is listening. */
+export async function requestHold(
+  { network, clock }: Pick<Host, 'network' | 'clock'>,
+  data: string,
+  signal?: AbortSignal,
+): Promise<RemoteHold | undefined> {
+  const connection = await network.connect(socketFiles(data).backup, { signal }).catch(() => undefined)
+  signal?.throwIfAborted()
+  if (connection === undefined) return undefined
+  const lost = new AbortController()
+  const list = deferred<string>()
+  const released = deferred<void>()
+  released.promise.catch(() => undefined)
+  const pieces: Buffer[] = []
+  connection.start({
+    data(chunk) {
+      // The connection reuses the chunk's memory.
+      pieces.push(Buffer.from(chunk))
+      if (!chunk.includes(LINE_END)) return
+      list.resolve(Buffer.concat(pieces.splice(0)).toString())
+      if (isAsked) released.resolve()
+    },
+    closed(cause) {
+      const message = `The process that owned ${data} exited or closed it. Try again`
+      const error = new LogError('closed', message, { cause })
+      list.reject(error)
+      released.reject(error)
+      lost.abort(error)
+    },
+  })
+  let isAsked = false
+  // The owner may be suspended and never respond.
+  const answer = orAborted(list.promise, signal)
+  answer.catch(() => connection.destroy())
+  const { users, ...held } = JSON.parse(await answer) as Pick<HeldFiles, 'atMs' | 'storeId' | 'files'> &
+    Pick<RemoteHold, 'users'>
+  const release = (): Promise<void> => {
+    if (!isAsked) connection.write(LINE_END)
+    isAsked = true
+    return released.promise.finally(() => connection.end())
+  }
+  let notedMs = clock.monotonicMs()
+  const noteProgress = (): void => {
+    if (isAsked || clock.monotonicMs() - notedMs < PROGRESS_MS) return
+    notedMs = clock.monotonicMs()
+    connection.write(PROGRESS)
+  }
+  // Earlier versions do not send `missing` and `shutThrough`.
+  return { held: { missing: [], shutThrough: 0, ...held, release }, users, lost: lost.signal, noteProgress }
+}

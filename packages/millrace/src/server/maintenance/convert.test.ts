@@ -1,0 +1,220 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Store } from '../../client/store.ts'
+import { CLUSTER_ARCHIVE, SimCluster } from '../../testing/cluster/sim-cluster.ts'
+import { loginsWith } from '../../testing/harness/users.ts'
+import { range } from '../../testing/harness/values.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
+import { chunksIn, copyDirectory, eventOf, HOUR, start } from '../../testing/stores/archived-store.ts'
+import { backUp, restoreStore } from './backup.ts'
+import { type ConvertOptions, convertStore } from './convert.ts'
+import { verify } from './inspection.ts'
+import { startServer } from '../server.ts'
+
+const ARCHIVE = { url: CLUSTER_ARCHIVE }
+const NO_ARCHIVE = { url: undefined, localBytesMax: undefined }
+
+function convert(world: World, options: Partial<ConvertOptions> = {}): ReturnType<typeof convertStore> {
+  const machine = world.node('a')
+  const host = machine.running ? machine.host : machine.restart()
+  return convertStore({
+    host,
+    directory: 'data',
+    archive: CLUSTER_ARCHIVE,
+    cluster: { backend: 'archive' },
+    ...options,
+  })
+}
+
+async function numbersIn(store: Store, name: string): Promise<number[]> {
+  const numbers: number[] = []
+  for await (const { value } of store.stream<string>(name, { key: null }).read({ until: 'tail' }))
+    numbers.push(Number.parseInt(value, 10))
+  return numbers
+}
+
+/** Gives a store something of every kind. Resolves with a check of all that, for a client of the cluster. */
+async function fill(
+  running: Awaited<ReturnType<typeof start>>,
+  count: number,
+): Promise<(store: Store) => Promise<void>> {
+  const { store, orders } = running
+  await running.write(0, count)
+  const sessions = store.stream<string>('shop/sessions', { key: () => '' })
+  await sessions.writeAll(range(0, 10).map(eventOf))
+  if (running.server.store.archive !== undefined)
+    await sessions.update({ tiering: { archiveAfterMs: 'never' } })
+  await sessions.writeAll(range(10, 30).map(eventOf))
+  await store.table('shop/prices').put('tea', 3)
+  {
+    await using reader = orders.group('billing').reader()
+    for await (const event of reader) {
+      event.ack()
+      if (event.value === eventOf(4)) break
+    }
+  }
+  const { id } = await orders.transaction({ leaseMs: 600_000 }).then(async (transaction) => {
+    await transaction.write(eventOf(count))
+    await transaction.flush()
+    return transaction
+  })
+  return async (client) => {
+    const stream = client.stream<string>('shop/orders', { key: () => '' })
+    await (await stream.openTransaction(id)).commit()
+    deepStrictEqual(await numbersIn(client, 'shop/orders'), range(0, count + 1))
+    deepStrictEqual(await numbersIn(client, 'shop/sessions'), range(0, 30))
+    strictEqual((await client.table('shop/prices').get('tea'))?.value, 3)
+    await using reader = stream.group('billing').reader()
+    for await (const { value } of reader) return strictEqual(value, eventOf(5))
+  }
+}
+
+/** Closing the client would abort its transaction. */
+const stop = ({ server }: Awaited<ReturnType<typeof start>>, world: World): Promise<void> =>
+  server.close().then(() => world.node('a').crash())
+
+test('convert: streams, groups, tables and open transactions move to the cluster, and history is not copied', () =>
+  simulate(
+    1,
+    async (world) => {
+      const cluster = new SimCluster(world)
+      const single = await start(world, ARCHIVE)
+      const check = await fill(single, 200)
+      await stop(single, world)
+      const before = chunksIn(cluster.bucket)
+      ok(before.length > 5)
+      let copiedBytes = 0
+      await convert(world, {
+        archive: undefined,
+        onProgress: (step, _, total) => step === 'journal' && (copiedBytes = total),
+      })
+      ok(copiedBytes > 200_000 && copiedBytes < 400_000, `${copiedBytes} bytes`)
+      deepStrictEqual(world.node('a').held, [])
+
+      for (const name of 'bc') await cluster.start(name)
+      const client = cluster.client('client')
+      await check(client)
+      await client.close()
+      // The collector and the removal of unused chunks must leave all that the cluster has inherited.
+      await world.sleep(130_000)
+      for (const name of 'bc') cluster.kill(name)
+      await cluster.start('d')
+      deepStrictEqual(await numbersIn(cluster.client('later'), 'shop/sessions'), range(0, 30))
+      deepStrictEqual(await numbersIn(cluster.client('last'), 'shop/orders'), range(0, 201))
+      deepStrictEqual(
+        cluster.events.filter(({ event }) => JSON.stringify(event).includes('"failed"')),
+        [],
+      )
+    },
+    { limitMs: HOUR },
+  ).then(() => undefined))
+
+/** The changes of the archive, in their order. */
+const STEPS = [
+  /^probes/,
+  /^store/,
+  /^rosters/,
+  /^streams/,
+  /^cluster.conversions/,
+  /^cluster.journals/,
+  /^cluster.checkpoints.0001/,
+  /^rosters.*cluster/,
+  /^cluster.rosters/,
+  /^cluster.identity/,
+]
+
+test('convert: it continues after a crash at any point, also if the server has run in between', async () => {
+  for (let seed = 1; seed <= sized(1, 40); seed++)
+    await simulate(
+      seed,
+      async (world) => {
+        const cluster = new SimCluster(world)
+        const single = await start(world, seed % 2 === 0 ? ARCHIVE : NO_ARCHIVE)
+        const check = await fill(single, 20)
+        await stop(single, world)
+        let notes = 0
+        for (const step of STEPS) {
+          const reached = new Promise<void>((resolve) => {
+            cluster.bucket.onChange = (name, content) =>
+              step.test(`${name} ${String(content?.subarray(0, 40))}`) && resolve()
+          })
+          // The first seed stops exactly at each step, and the others anywhere.
+          const due =
+            seed === 1
+              ? reached
+              : Promise.race([reached, world.sleep(1500)]).then(() => world.sleep(world.random.integer(150)))
+          const isDone = await Promise.race([convert(world).then(() => true), due.then(() => false)])
+          ok(seed > 1 || !isDone, `${step} was not reached`)
+          world.node('a').crash({ power: world.random.integer(2) === 0 })
+          const again = await start(world, NO_ARCHIVE).catch(({ message }: Error) =>
+            ok(/has moved to a cluster/.test(message), message),
+          )
+          if (again === undefined) continue
+          ok(!isDone)
+          await again.store.stream<string>('shop/notes', { key: () => '' }).write(String(notes++))
+          await stop(again, world)
+        }
+        await convert(world)
+        await cluster.start('b')
+        const client = cluster.client('client')
+        await check(client)
+        deepStrictEqual(await numbersIn(client, 'shop/notes'), range(0, notes))
+      },
+      { limitMs: HOUR },
+    )
+})
+
+test('convert: the old directory, its copies and its backups are fenced, and nodes need the users', () =>
+  simulate(
+    1,
+    async (world) => {
+      const cluster = new SimCluster(world)
+      const { host } = world.node('a')
+      const { disk } = host
+      const single = await start(world, ARCHIVE)
+      await single.write(0, 10)
+      await rejects(convert(world), { code: 'locked' })
+      await single.close()
+      await backUp({ host, from: 'data', to: 'backup' })
+      await restoreStore({ host, from: 'backup', to: 'restored' })
+      await copyDirectory({ disk, directory: 'data' }, { disk, directory: 'copy' })
+      await rejects(convert(world, { directory: 'restored' }), /restored is a restored backup or an old copy/)
+      await rejects(cluster.start('early'), /is the archive of a single server/)
+      await (await disk.open('data/users', 'create')).close()
+      const converted = await convert(world)
+      deepStrictEqual(converted, { archive: CLUSTER_ARCHIVE, containers: 2, hasAuthentication: true })
+      deepStrictEqual(await convert(world), converted)
+      await rejects(convert(world, { archive: 's3://other' }), /has already moved to another cluster/)
+
+      const moved = /has moved to a cluster.* --cluster archive --archive s3:\/\/cluster/
+      await rejects(startServer({ host, data: 'data' }), moved)
+      await rejects(verify({ host, directory: 'data' }), moved)
+      // Like a block-level snapshot, this copy learns only from the archive that it is one.
+      const copy = await start(world, ARCHIVE, { data: 'copy' })
+      await world.sleep(1000)
+      ok(copy.server.store.archive!.stats().isReadOnly)
+      await copy.close()
+      for (const data of ['restored', 'copy', 'new'])
+        for (const takeOver of [false, true])
+          await rejects(
+            startServer({ host, data, archive: { ...ARCHIVE, takeOver } }),
+            /is the archive of a cluster/,
+          )
+
+      // A start does not wait for the archive, so only the rosters stop this take-over.
+      cluster.bucket.conditions.lossChance = 1
+      const late = await start(world, { ...ARCHIVE, takeOver: true }, { data: 'restored' })
+      cluster.bucket.conditions.lossChance = 0
+      await world.sleep(120_000)
+      strictEqual(late.server.store.archive!.isOwner, false)
+      await late.close()
+
+      await rejects(cluster.start('b'), /The cluster requires authentication, but this node has none/)
+      await cluster.start('c', {
+        listen: { logins: { open: async () => loginsWith(async () => undefined) } },
+      })
+    },
+    { limitMs: HOUR },
+  ).then(() => undefined))

@@ -1,0 +1,239 @@
+/**
+ * Turns the store of a single server into a cluster. See docs/formats/cluster.md.
+ *
+ * The file `moved` is the commit point. Before it exists, the directory is still a complete store, and a new attempt starts
+ * over under new names. Afterwards the directory is refused, and only idempotent steps remain.
+ */
+import type { Host } from '../../base/host.ts'
+import { anyOf, sleep } from '../../base/concurrency/waiting.ts'
+import {
+  type ClusterIdentity,
+  createIdentity,
+  lockCluster,
+  noRoster,
+  readIdentity,
+} from '../../cluster/identity.ts'
+import { kindOf, openBackend } from '../../cluster/open.ts'
+import { ClusterError, type ClusterOptions } from '../../cluster/options.ts'
+import type { Roster } from '../../cluster/roster.ts'
+import { readArchiveFile, readOwnArchiveFile } from '../../segment-store/archive/archive-file.ts'
+import { padded } from '../../segment-store/archive/chunk-format.ts'
+import { Objects } from '../../segment-store/archive/objects.ts'
+import { checkIdentity, endRosters, Ownership } from '../../segment-store/archive/ownership.ts'
+import {
+  ARCHIVE_NAME,
+  MOVED_NAME,
+  openIdentity,
+  readMoved,
+  USERS_NAME,
+} from '../../segment-store/identity.ts'
+import { replaceFile } from '../../segment-store/log/files/files.ts'
+import { openSegmentStore } from '../../segment-store/open-store.ts'
+import { type ClusterBackend, type MemberId, memberOfFile } from '../../segment-store/shared-log/backend.ts'
+import { Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
+import { exportStore } from '../../segment-store/shared-log/export-store.ts'
+
+const HOLDER = 'millrace cluster convert'
+const ATTEMPTS = 'cluster/conversions/'
+const POLL_MS = 200
+
+export interface ConvertOptions {
+  readonly host: Host
+  readonly directory: string
+  /** Default: the archive that the store has. */
+  readonly archive?: string | undefined
+  readonly cluster: Pick<ClusterOptions, 'backend' | 'quorum' | 'tls'>
+  /** The server had authentication from outside its directory: another users file, or an OIDC provider. */
+  readonly hasAuthentication?: boolean | undefined
+  readonly signal?: AbortSignal | undefined
+  /** `archive` uploads the events that are not archived yet. `journal` copies the bytes that cannot be archived. */
+  readonly onProgress?: (step: 'archive' | 'journal', doneBytes: number, totalBytes: number) => void
+  /** A request has failed, and is retried. */
+  readonly onRetry?: (error: Error) => void
+}
+
+export interface Converted {
+  readonly archive: string
+  readonly containers: number
+  /** Nodes without authentication are refused. */
+  readonly hasAuthentication: boolean
+}
+
+/** The content of the file `moved`. */
+interface Moved {
+  readonly archive: string
+  readonly cluster: string
+  readonly identity: Omit<ClusterIdentity, 'peers'>
+  /** Wrote the journal. */
+  readonly member: MemberId
+  readonly hasAuthentication: boolean
+}
+
+interface Parts extends ConvertOptions {
+  readonly archive: string
+  readonly signal: AbortSignal
+  readonly objects: Objects
+  readonly backend: ClusterBackend<Roster>
+}
+
+/**
+ * After a failure or a crash, call it again with the same options. Rejects with `ClusterError`, `ObjectStoreError`,
+ * `LogError`, or `DiskError` `locked` if the store is in use.
+ */
+export async function convertStore(options: ConvertOptions): Promise<Converted> {
+  const { host, directory, cluster } = options
+  const names = await host.disk.list(directory)
+  const target = { disk: host.disk, directory }
+  const known = names.includes(MOVED_NAME) ? await readMoved<Moved>(target) : undefined
+  const archive =
+    options.archive ??
+    known?.archive ??
+    (names.includes(ARCHIVE_NAME) ? (await readArchiveFile(target)).url : undefined)
+  if (archive === undefined)
+    throw new ClusterError(
+      `A cluster needs an archive that all its nodes reach, but the store in ${directory} has none. Add --archive URL`,
+    )
+  if (known !== undefined && (known.archive !== archive || known.cluster !== cluster.backend))
+    throw new ClusterError(
+      `The store in ${directory} has already moved to another cluster: --cluster ${known.cluster} --archive ${known.archive}`,
+    )
+  const closing = new AbortController()
+  const signal = anyOf(options.signal, closing.signal)
+  const bucket = await host.objectStores.open(archive)
+  let backend: ClusterBackend<Roster> | undefined
+  try {
+    const objects = new Objects({ host, store: bucket, closing: signal, failsFast: true })
+    backend = await openBackend(
+      host,
+      { ...cluster, intervalMs: 0 },
+      { objects, closing: signal, onRequest: ({ error }) => error && options.onRetry?.(error) },
+    )
+    const parts = { ...options, archive, signal, objects, backend }
+    const moved = known ?? (await move(parts))
+    await finish(parts, moved)
+    return { archive, containers: moved.identity.containers, hasAuthentication: moved.hasAuthentication }
+  } finally {
+    closing.abort(new ClusterError('The conversion has ended'))
+    await backend?.close()
+    bucket.close()
+  }
+}
+
+async function move(parts: Parts): Promise<Moved> {
+  const { host, directory, archive, cluster, objects, backend } = parts
+  const target = { disk: host.disk, directory }
+  if ((await backend.membership.read()) !== undefined) throw takenError(parts)
+  await archiveAll(parts)
+  const lock = await host.disk.lock(directory, HOLDER)
+  try {
+    const identity = await openIdentity(host, { directory, mustExist: true })
+    const ownership = new Ownership(parts, await readOwnArchiveFile(target), () => undefined)
+    await ownership.claim()
+    if (!ownership.isOwner) throw oldCopyError(parts)
+    const { store, term } = ownership.file
+    // A request of a killed attempt may still arrive, so no attempt reuses a name.
+    let member = 1
+    await objects.list(ATTEMPTS, () => member++)
+    while ((await objects.create(ATTEMPTS + padded(member, 10), [])) === 'exists') member++
+    await exportStore({
+      ...parts,
+      identity,
+      member,
+      journals: backend.journals,
+      checkpoints: new Checkpoints(objects, identity.version),
+      number: term,
+      onProgress: (doneBytes, totalBytes) => parts.onProgress?.('journal', doneBytes, totalBytes),
+    })
+    // BookKeeper keeps the last file of a journal that is not fenced.
+    const written = new Set((await backend.journals.list()).map(memberOfFile))
+    for (const one of written) if (one <= member) await backend.journals.fence(one)
+    const { containers, version: format } = identity
+    const moved: Moved = {
+      archive,
+      cluster: cluster.backend,
+      // The term after this directory's is that of the last roster of the single server.
+      identity: { store, containers, backend: kindOf(cluster), format, firstVersion: term + 2 },
+      member,
+      hasAuthentication:
+        parts.hasAuthentication === true || (await host.disk.list(directory)).includes(USERS_NAME),
+    }
+    await replaceFile(target, MOVED_NAME, [Buffer.from(`${JSON.stringify(moved)}\n`)])
+    return moved
+  } finally {
+    await lock.release()
+  }
+}
+
+/** Runs the store until its archive has all events that it can take. The archiver also finds old copies and lost chunks. */
+async function archiveAll(parts: Parts): Promise<void> {
+  const { host, directory, archive: url } = parts
+  const failed = new AbortController()
+  const store = await openSegmentStore({
+    host,
+    directory,
+    mustExist: true,
+    holder: HOLDER,
+    archive: { url },
+    onFailure: (error) => failed.abort(error),
+    onArchive(event) {
+      if (event.kind === 'read-only') failed.abort(oldCopyError(parts))
+      else if (event.kind === 'failing' && event.error.code === 'unavailable') parts.onRetry?.(event.error)
+      else if (event.kind === 'failing' || event.kind === 'failed') failed.abort(event.error)
+    },
+  })
+  try {
+    const archive = store.archive!
+    const { waitingBytes: totalBytes } = archive.stats()
+    archive.flush()
+    for (let isDone = false; !isDone; ) {
+      const quarantined = store.containers.find(({ failure }) => failure !== undefined)
+      if (quarantined !== undefined)
+        throw new ClusterError(
+          `Container ${quarantined.id} is quarantined, so the store cannot be converted. Run \`millrace verify --data ${directory}\`, and restore a backup`,
+        )
+      await sleep(host.clock, POLL_MS, parts.signal, failed.signal)
+      const { waitingBytes } = archive.stats()
+      parts.onProgress?.('archive', totalBytes - waitingBytes, totalBytes)
+      isDone = archive.isStarted && waitingBytes === 0
+    }
+  } finally {
+    await store.close()
+  }
+}
+
+/** No node starts before the identity exists, so that comes last. */
+async function finish(parts: Parts, { identity, member, hasAuthentication }: Moved): Promise<void> {
+  const { host, directory, objects, backend } = parts
+  // A killed attempt may have left the file `moved` undurable.
+  await host.disk.syncDirectory(directory)
+  await checkIdentity(objects, identity.store, (name) => objects.read(name))
+  if (!(await endRosters(objects, identity.firstVersion - 1))) {
+    await host.disk.remove(`${directory}/${MOVED_NAME}`)
+    throw oldCopyError(parts)
+  }
+  if ((await readIdentity(objects)) !== undefined) return
+  if (hasAuthentication) await lockCluster(objects)
+  // The roster tells the nodes that this back end is the one with the journal.
+  if ((await backend.membership.read()) === undefined)
+    await backend.membership.propose({
+      ...noRoster(identity),
+      version: identity.firstVersion,
+      lastMember: member,
+    })
+  if ((await backend.membership.read())?.store !== identity.store) throw takenError(parts)
+  await createIdentity(objects, identity)
+}
+
+function takenError({ cluster, archive }: Parts): ClusterError {
+  return new ClusterError(
+    kindOf(cluster) === 'archive'
+      ? `${archive} already belongs to a cluster. Start nodes on it, or convert into an empty --archive`
+      : `${cluster.backend} already has a cluster. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
+  )
+}
+
+function oldCopyError({ directory }: Parts): ClusterError {
+  return new ClusterError(
+    `${directory} is a restored backup or an old copy, and does not own its archive. If it is the one to keep, run \`millrace serve --data ${directory} --take-over\` once, and then convert it`,
+  )
+}

@@ -1,0 +1,29 @@
+/** Reports and upgrades the on-disk format of a store. */
+import type { Host } from '../../base/host.ts'
+import { IDENTITY_NAME, openIdentity, readIdentity, VERSION } from '../../segment-store/identity.ts'
+
+export interface UpgradeOptions {
+  readonly host: Host
+  readonly directory: string
+  /** Upgrade to the newest format. Earlier versions of Millrace then refuse the store. */
+  readonly finish: boolean
+}
+
+export interface StoreFormat {
+  readonly format: number
+  /** The newest format that this version of Millrace writes. */
+  readonly newest: number
+}
+
+/** Rejects with `DiskError` `locked` if the store needs an upgrade but another process has it open. */
+export async function upgradeStore({ host, directory, finish }: UpgradeOptions): Promise<StoreFormat> {
+  const { version } = await readIdentity({ disk: host.disk, directory }, IDENTITY_NAME)
+  if (version === VERSION || !finish) return { format: version, newest: VERSION }
+  const lock = await host.disk.lock(directory, 'millrace upgrade')
+  try {
+    await openIdentity(host, { directory, mustExist: true, upgrades: true })
+  } finally {
+    await lock.release()
+  }
+  return upgradeStore({ host, directory, finish: false })
+}

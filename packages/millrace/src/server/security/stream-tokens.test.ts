@@ -1,0 +1,308 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { OidcUser } from '../../access/identity.ts'
+import { openLogins } from '../../access/logins.ts'
+import { digestOfToken, newToken } from '../../access/tokens.ts'
+import { createStore, type Store } from '../../client/store.ts'
+import type { Stream } from '../../client/stream.ts'
+import type { TokenOptions } from '../../client/token.ts'
+import { type Credentials, withCredentials } from '../../client/wire/credentials.ts'
+import { connectLocalController } from '../../client/wire/local-controller.ts'
+import { parseSessionToken } from '../../protocol/access/stream-token.ts'
+import { STREAM_TOKEN } from '../../protocol/controller/service.ts'
+import { CONTROLLER, SEGMENT_STORE } from '../../testing/harness/secured-server.ts'
+import { userLine } from '../../testing/harness/users.ts'
+import { readAll } from '../../testing/harness/values.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { type Server, startServer } from '../server.ts'
+import { StreamTokens } from './stream-tokens.ts'
+
+const MINUTE = 60_000
+const FULL = 'prn::*,READ_UPDATE'
+const READ: TokenOptions = { stream: 'shop/orders', permission: 'read', ttlMs: 10 * MINUTE }
+const WRITE: TokenOptions = { ...READ, permission: 'write' }
+const ADMIN = { user: 'admin', password: 'admin' }
+const refused = { name: 'MillraceError', code: 'unauthorized' }
+const ended = { ...refused, message: 'The token has expired or was revoked' }
+
+interface Site {
+  readonly world: World
+  readonly server: () => Server
+  /** A client in the server's process. */
+  readonly local: () => Store
+  readonly connect: (credentials?: Credentials) => Store
+  /** The orders, for a new client that presents this token. */
+  readonly ordersWith: (token: string) => Stream<number>
+  /** Replaces the users file, and waits until it is in effect. */
+  readonly setUsers: (text: string) => Promise<void>
+  readonly restart: () => Promise<void>
+}
+
+/** Starts without authentication, unless there is an OIDC user. The stream has one event. */
+function withSite(
+  scenario: (site: Site) => Promise<void>,
+  oidcUser?: (world: World) => OidcUser,
+): () => Promise<void> {
+  return async () => {
+    await simulate('stream tokens', async (world) => {
+      const { host } = world.node('server')
+      const provider = oidcUser && { find: async () => oidcUser(world), close: () => undefined }
+      let logins: Awaited<ReturnType<typeof openLogins>>
+      const start = (): Promise<Server> =>
+        startServer({
+          host,
+          data: 'data',
+          containers: 2,
+          listen: {
+            controller: CONTROLLER,
+            segmentStore: SEGMENT_STORE,
+            transport: 'local',
+            logins: {
+              open: async (given) =>
+                (logins = await openLogins({ host, file: 'data/users', provider, ...given })),
+            },
+          },
+        })
+      let server = await start()
+      const stores: Store[] = []
+      const kept = (store: Store): Store => (stores.push(store), store)
+      const local = (): Store =>
+        kept(createStore({ host: server.host, controller: server.connectController() }))
+      const connect = (credentials?: Credentials): Store => {
+        const client = world.node('client').host
+        const plain = connectLocalController(client, CONTROLLER)
+        const controller = credentials === undefined ? plain : withCredentials(plain, credentials)
+        return kept(createStore({ host: client, controller, hasCredentials: credentials !== undefined }))
+      }
+      const stop = async (): Promise<void> => {
+        for (const store of stores.splice(0)) await store.close()
+        await server.close()
+      }
+      await ordersOf(local()).write(1)
+      await scenario({
+        world,
+        server: () => server,
+        local,
+        connect,
+        ordersWith: (token) => ordersOf(connect({ token })),
+        async setUsers(text) {
+          const file = await host.disk.open('data/users.next', 'create')
+          await file.write([Buffer.from(text)], 0)
+          await file.close()
+          await host.disk.rename('data/users.next', 'data/users')
+          await logins.refresh()
+        },
+        async restart() {
+          await stop()
+          server = await start()
+        },
+      })
+      await stop()
+    })
+  }
+}
+
+function ordersOf(store: Store): Stream<number> {
+  return store.stream<number>('shop/orders', { key: null })
+}
+
+test(
+  'stream tokens: allow one permission on one stream, and nothing else',
+  withSite(async ({ connect, setUsers }) => {
+    await setUsers(userLine('admin', 'admin', FULL))
+    const admin = connect(ADMIN)
+    await admin.stream('shop/other', { key: null }).write(1)
+    const reader = connect({ token: await admin.token(READ) })
+    const writer = connect({ token: await admin.token(WRITE) })
+    await ordersOf(writer).write(2, { idempotencyKey: 'two' })
+    deepStrictEqual(await readAll(ordersOf(reader)), [1, 2])
+    await rejects(ordersOf(reader).write(3), refused)
+    await rejects(readAll(ordersOf(writer)), refused)
+    for (const store of [reader, writer]) {
+      await rejects(store.stream('shop/other', { key: null }).info(), {
+        ...refused,
+        message: /this token allows only/,
+      })
+      await rejects(ordersOf(store).group('mine').create(), refused)
+      await rejects(ordersOf(store).seal(), refused)
+      await rejects(store.table('shop/orders').put('key', 1), refused)
+    }
+    await rejects(reader.token(READ), { ...refused, message: /a stream token cannot issue tokens/ })
+    await rejects(writer.token(WRITE), refused)
+    const early = connect({ token: await admin.token({ ...WRITE, stream: 'shop/missing' }) })
+    await rejects(early.stream('shop/missing', { key: null }).write(1), refused)
+  }),
+)
+
+test(
+  'stream tokens: survive a restart, and expire on time',
+  withSite(async ({ world, server, local, ordersWith, setUsers, restart }) => {
+    await setUsers(userLine('admin', 'admin', FULL))
+    const table = '_system/_tables/token-secret'
+    await rejects(ordersWith(`millrace_stream_e30.${'A'.repeat(43)}`).info(), refused)
+    strictEqual(server().store.containerOf(table).find(table), undefined)
+    const tokens = await Promise.all([local().token(READ), local().token(READ)])
+    ok(server().store.containerOf(table).find(table) !== undefined)
+    await restart()
+    await world.sleep(9 * MINUTE)
+    for (const token of tokens) deepStrictEqual(await readAll(ordersWith(token)), [1])
+    const following = rejects(async () => {
+      for await (const _ of ordersWith(tokens[0]).read());
+    }, ended)
+    await world.sleep(MINUTE)
+    await rejects(ordersWith(tokens[0]).info(), ended)
+    await following
+  }),
+)
+
+test(
+  'stream tokens: changed claims are refused',
+  withSite(async ({ local, ordersWith, setUsers }) => {
+    await setUsers(userLine('admin', 'admin', FULL))
+    const [read, write] = [await local().token(READ), await local().token(WRITE)]
+    const forged = `${write.split('.')[0]}.${read.split('.')[1]}`
+    await rejects(ordersWith(forged).write(2), {
+      ...refused,
+      message: /Invalid user name, password or token/,
+    })
+  }),
+)
+
+test(
+  "stream tokens: need the issuer's permission, and end with it, with the user and with the password",
+  withSite(async ({ connect, ordersWith, setUsers }) => {
+    const ben = userLine('ben', 'ben', 'prn::*,READ')
+    await setUsers(ben)
+    const store = connect({ user: 'ben', password: 'ben' })
+    await rejects(store.token(WRITE), { ...refused, message: /user "ben" needs `write` on shop\/orders/ })
+    await rejects(connect().token(READ), { ...refused, message: /Authentication required/ })
+    const token = await store.token(READ)
+    for (const users of [ben.replace('prn::*', 'prn::/scope:other/*'), '', userLine('ben', 'new', FULL)]) {
+      await setUsers(ben)
+      deepStrictEqual(await readAll(ordersWith(token)), [1])
+      await setUsers(users)
+      await rejects(ordersWith(token).info(), ended)
+    }
+  }),
+)
+
+test(
+  'stream tokens: end when the API token that issued them is removed or replaced',
+  withSite(async ({ world, connect, ordersWith, setUsers }) => {
+    const { random } = world.node('client').host
+    const [secret, other] = [newToken(random), newToken(random)]
+    const admin = userLine('admin', 'admin', FULL)
+    const withToken = (text: string): string =>
+      `${admin}admin/site:$token$${digestOfToken(text)}:prn::*,READ\n`
+    await setUsers(withToken(secret))
+    await rejects(connect({ token: secret }).token(WRITE), refused)
+    const token = await connect({ token: secret }).token(READ)
+    deepStrictEqual(await readAll(ordersWith(token)), [1])
+    for (const users of [admin, withToken(other)]) {
+      await setUsers(users)
+      await rejects(ordersWith(token).info(), ended)
+    }
+  }),
+)
+
+test(
+  "stream tokens: expire with their issuer's OIDC token",
+  withSite(
+    async ({ world, connect, ordersWith, setUsers }) => {
+      await setUsers('@staff:$group:prn::*,READ\n')
+      const token = await connect({ token: 'a.b.c' }).token(READ)
+      deepStrictEqual(await readAll(ordersWith(token)), [1])
+      await world.sleep(MINUTE)
+      await rejects(ordersWith(token).info(), ended)
+    },
+    (world) => ({
+      name: 'ada',
+      subject: '1',
+      groups: ['staff'],
+      untilMs: world.node('server').host.clock.now() + MINUTE,
+    }),
+  ),
+)
+
+test(
+  'stream tokens: those from the network of an open server are worthless once authentication is on',
+  withSite(async ({ local, connect, ordersWith, setUsers }) => {
+    const [own, ...others] = await Promise.all(
+      [local(), connect(), connect(ADMIN)].map((store) => store.token(READ)),
+    )
+    for (const token of others) deepStrictEqual(await readAll(ordersWith(token)), [1])
+    await setUsers(userLine('admin', 'admin', FULL))
+    for (const token of others) await rejects(ordersWith(token).info(), ended)
+    deepStrictEqual(await readAll(ordersWith(own!)), [1])
+  }),
+)
+
+test(
+  'stream tokens: the client and the server both refuse invalid terms',
+  withSite(async ({ server, local }) => {
+    const invalid = { code: 'invalid-argument' }
+    const day = 24 * 60 * MINUTE
+    await local().token({ ...READ, ttlMs: day })
+    await rejects(local().token({ ...READ, ttlMs: day + 1 }), {
+      ...invalid,
+      message: /86400000 \(24 hours\)/,
+    })
+    for (const change of [
+      { ttlMs: 0 },
+      { ttlMs: undefined },
+      { permission: 'update' },
+      { stream: 'a/b/c' },
+      { ttl: 1 },
+    ])
+      await rejects(local().token({ ...READ, ...change } as TokenOptions), invalid)
+    const controller = server().connectController()
+    for (const [stream, terms] of [
+      ['orders', `read ${day + 1}`],
+      ['orders', 'update 1000'],
+      ['_RGbilling', 'read 1000'],
+    ] as const)
+      await rejects(
+        controller.getDelegationToken({ scope: 'shop', stream }, { metadata: { [STREAM_TOKEN]: terms } }),
+        invalid,
+      )
+    await controller.close()
+  }),
+)
+
+test(
+  'stream tokens: a server that ignores the request for one is unsupported',
+  withSite(async ({ server }) => {
+    const controller = { ...server().controller, close: async () => undefined }
+    await using store = createStore({ host: server().host, controller })
+    await rejects(store.token(READ), { code: 'unsupported' })
+  }),
+)
+
+test('session tokens: last 12 hours or as long as an OIDC token, and survive a restart', async () => {
+  await simulate('session tokens', async (world) => {
+    const { host } = world.node('server')
+    const secret = { find: async () => 'secret', findOrCreate: async () => 'secret' }
+    let nowMs = host.clock.now()
+    const clock = { ...host.clock, now: () => nowMs }
+    // Each call has its own instance, as after a restart.
+    const tokens = (): StreamTokens => new StreamTokens(clock, Promise.resolve(secret))
+    const user = { name: 'ada', subject: '1', groups: ['ops'], untilMs: host.clock.now() + 3_600_000 }
+    const provider = { find: async () => user, close: () => undefined }
+    const logins = await openLogins({ host, file: 'users', provider })
+    const identity = (await logins.identify('Bearer a.b.c', undefined))!
+    const sessions = [identity, { ...identity, untilMs: undefined }].map((one) =>
+      tokens().openSession(one, undefined),
+    )
+    const [brief, long] = (await Promise.all(sessions)).map(({ token }) => parseSessionToken(token)!)
+    const { name, account, oidc } = await tokens().identifySession(brief!, logins, undefined)
+    deepStrictEqual([name, account, oidc?.groups], ['oidc:ada', 'oidc:1', ['ops']])
+    await rejects(tokens().identify(brief!, logins, undefined), /Invalid/)
+    logins.close()
+    nowMs += 61 * MINUTE
+    await rejects(tokens().identifySession(brief!, logins, undefined), /session has ended/)
+    await tokens().identifySession(long!, logins, undefined)
+    nowMs += 11 * 60 * MINUTE
+    await rejects(tokens().identifySession(long!, logins, undefined), /session has ended/)
+  })
+})

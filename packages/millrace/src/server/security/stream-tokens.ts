@@ -1,0 +1,186 @@
+/**
+ * Issues and verifies the tokens of `store.token()` and of the console's sessions. A token is its claims in JSON, and their
+ * HMAC-SHA256. The server keeps no list of tokens, so issuing one costs no memory and no write.
+ */
+import { createHmac, timingSafeEqual } from 'node:crypto'
+import type { Login, OpenLogins } from '../../access/identity.ts'
+import type { Address, Clock } from '../../base/host.ts'
+import type { TokenSecret } from '../../controller/token-secret.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
+import { includes, type Right, shorthandOf, streamResource } from '../../protocol/access/resources.ts'
+import {
+  ExpiredTokenError,
+  parseSessionToken,
+  showSessionToken,
+  showStreamToken,
+  type SignedToken,
+  termsProblem,
+} from '../../protocol/access/stream-token.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+  STREAM_TOKEN,
+} from '../../protocol/controller/service.ts'
+import { userNameProblem } from '../../protocol/names.ts'
+
+/** A principal that may issue a token. `credential` is absent if the users file does not have the principal. */
+export type Issuer = Pick<Identity, 'name' | 'account' | 'untilMs'> & Partial<Pick<Login, 'credential'>>
+
+/** A process with access to the data directory. No user can have this name, because it has a colon. */
+export const LOCAL_ISSUER: Issuer = { name: 'local:process' }
+
+interface Claims extends Right {
+  readonly untilMs: number
+  /** Absent if the issuer was not authenticated. Such a token is never accepted. */
+  readonly name?: string | undefined
+  readonly account?: string | undefined
+  /** Identifies the issuer's password or API token, so that replacing it ends the token. */
+  readonly login?: string | undefined
+}
+
+/** A session has the current rights of its user or API token, so it has none in its claims. */
+interface SessionClaims extends Pick<Identity, 'name' | 'oidc'>, Pick<Claims, 'untilMs' | 'login'> {}
+
+const SESSION_MS = 12 * 3_600_000
+
+export class StreamTokens {
+  readonly #clock: Clock
+  readonly #secret: Promise<TokenSecret>
+
+  /** `secret` resolves when the store is open. The ports accept calls before that. */
+  constructor(clock: Clock, secret: Promise<TokenSecret>) {
+    this.#clock = clock
+    this.#secret = secret
+  }
+
+  /**
+   * Makes the service answer requests for tokens. `issuerOf` throws if the caller lacks the right, and returns undefined
+   * for an anonymous caller of a server without authentication.
+   */
+  serve(
+    service: ControllerService,
+    issuerOf: (caller: CallContext, right: Right) => Issuer | undefined,
+  ): ControllerService {
+    return {
+      ...service,
+      getDelegationToken: async (request, caller) => {
+        const terms = caller?.metadata?.[STREAM_TOKEN]
+        if (caller === undefined || terms === undefined) return service.getDelegationToken(request, caller)
+        const { scope, stream } = request
+        const [permission, ttl] = terms.split(' ')
+        const ttlMs = Number(ttl)
+        // An internal name would stand for a reader group or a table.
+        const problem =
+          userNameProblem('scope', scope) ??
+          userNameProblem('stream', stream) ??
+          termsProblem(permission, ttlMs)
+        if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
+        const right = { resource: streamResource(scope, stream), permission } as Right
+        return { delegationToken: await this.#issue(right, issuerOf(caller, right), ttlMs) }
+      },
+    }
+  }
+
+  /** Rejects like `Logins.identify`. */
+  async identify(token: SignedToken, logins: OpenLogins, from: Address | undefined): Promise<Identity> {
+    const secret = await (await this.#secret).find()
+    const claims = secret && claimsOf<Claims>(token, sign(secret, token.payload))
+    if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
+    const { resource, permission, untilMs, name, account, login } = claims
+    const isIssuerEntitled = (issuer: Login | undefined): boolean =>
+      issuer !== undefined &&
+      fingerprintOf(secret, issuer.credential) === login &&
+      includes(issuer.identity.permissionOn(resource), permission)
+    if (this.#clock.now() >= untilMs)
+      throw new ExpiredTokenError('unauthenticated', 'The token has expired or was revoked')
+    if (name === undefined || (login !== undefined && !isIssuerEntitled(logins.find(name))))
+      return logins.refuse({ user: name, from, reason: 'ended' })
+    return {
+      name,
+      account,
+      untilMs,
+      // With the login, so that a new token does not share a session with revoked ones.
+      variant: [permission, resource, login].join(' '),
+      isShared: true,
+      isStreamToken: true,
+      hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
+      permissionOn: (asked) => (asked === resource ? permission : undefined),
+    }
+  }
+
+  /** Rejects like `Logins.identify`. */
+  async identifySession(
+    token: SignedToken,
+    logins: OpenLogins,
+    from: Address | undefined,
+  ): Promise<Identity> {
+    const secret = await (await this.#secret).find()
+    const claims = secret && claimsOf<SessionClaims>(token, signSession(secret, token.payload))
+    if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
+    const { name, oidc, login, untilMs } = claims
+    const known = logins.find(name)
+    const isSame = known !== undefined && fingerprintOf(secret, known.credential) === login
+    const identity = oidc ? logins.findOidcUser?.({ ...oidc, untilMs }) : isSame ? known.identity : undefined
+    if (identity === undefined || this.#clock.now() >= untilMs)
+      throw new ExpiredTokenError('unauthenticated', 'The session has ended. Log in again')
+    // Its own variant, so that its reads and writes never continue with credentials that last longer.
+    return { ...identity, untilMs, variant: token.signature }
+  }
+
+  /** `credential` is absent for an OIDC user. */
+  async openSession(
+    identity: Identity,
+    credential: string | undefined,
+  ): Promise<{ token: string; untilMs: number }> {
+    if (identity.isStreamToken === true)
+      throw new ControllerError(
+        'permission-denied',
+        'A stream token cannot log in. Use a password or an API token',
+      )
+    const secret = await (await this.#secret).findOrCreate()
+    const untilMs = Math.min(this.#clock.now() + SESSION_MS, identity.untilMs ?? Infinity)
+    const login = credential && fingerprintOf(secret, credential)
+    const claims: SessionClaims = { name: identity.name, oidc: identity.oidc, login, untilMs }
+    const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
+    const token = showSessionToken({ payload, signature: signSession(secret, payload) })
+    if (parseSessionToken(token) !== undefined) return { token, untilMs }
+    throw new ControllerError(
+      'invalid-argument',
+      'The token has too many groups for a cookie. Have the provider list fewer',
+    )
+  }
+
+  async #issue(right: Right, issuer: Issuer | undefined, ttlMs: number): Promise<string> {
+    const secret = await (await this.#secret).findOrCreate()
+    const claims: Claims = {
+      ...right,
+      untilMs: Math.min(this.#clock.now() + ttlMs, issuer?.untilMs ?? Infinity),
+      name: issuer?.name,
+      account: issuer?.account,
+      login: issuer?.credential === undefined ? undefined : fingerprintOf(secret, issuer.credential),
+    }
+    const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
+    return showStreamToken({ payload, signature: sign(secret, payload) })
+  }
+}
+
+function sign(secret: string, text: string): string {
+  return createHmac('sha256', secret).update(text).digest('base64url')
+}
+
+/** No payload has a space, so a stream token never passes as a session, nor the reverse. */
+function signSession(secret: string, payload: string): string {
+  return sign(secret, `session ${payload}`)
+}
+
+/** Undefined unless the token has the expected signature. */
+function claimsOf<T>({ payload, signature }: SignedToken, expected: string): T | undefined {
+  if (!timingSafeEqual(Buffer.from(signature), Buffer.from(expected))) return undefined
+  return JSON.parse(Buffer.from(payload, 'base64url').toString()) as T
+}
+
+/** Keyed, because browsers can read the claims. No payload has a space, so this is never a token's signature. */
+function fingerprintOf(secret: string, credential: string): string {
+  return sign(secret, `login ${credential}`).slice(0, 16)
+}
