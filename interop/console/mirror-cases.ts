@@ -1,7 +1,7 @@
 /** The case of the pages for sites and mirrors. */
 import { deepStrictEqual, equal, match } from 'node:assert/strict'
 import { join } from 'node:path'
-import { connect } from 'millrace'
+import { connect, open as openStore } from 'millrace'
 import { runMillrace, ServerProcess } from '../server.ts'
 import type { Scene } from './cases.ts'
 import type { Tab } from './tab.ts'
@@ -16,8 +16,9 @@ async function startSite(data: string) {
   return {
     uri,
     url: server.http!,
+    /** While the server is down, it writes into its directory. */
     async write(name: string, count: number): Promise<void> {
-      await using store = await connect(uri)
+      await using store = await (server.child.alive ? connect(uri) : openStore(data))
       await store.stream(name, { key: null }).writeAll(Array.from({ length: count }, (_, n) => n))
     },
     kill: () => server.child.kill(),
@@ -27,7 +28,6 @@ async function startSite(data: string) {
 }
 
 async function addSite(tab: Tab, name: string, uri: string): Promise<void> {
-  await tab.go('mirrors', 'No mirrors', 'No sites')
   await tab.click('Add site')
   await tab.fill({ Name: name, Address: uri })
   await tab.audit('add-site')
@@ -44,6 +44,7 @@ export const MIRRORS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     await using us = await startSite(join(directory, 'us'))
     await eu.write(NAME, 30)
     const tab = await open(us.url)
+    await tab.go('mirrors', 'No mirrors', 'No sites')
     await addSite(tab, 'eu', eu.uri)
     await tab.click('Create mirror')
     await tab.fill({ Name: NAME })
@@ -76,9 +77,11 @@ export const MIRRORS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     await tab.see('No mirrors')
     await us.write(NAME, 5)
 
-    await eu.restart()
+    // Once the old source is back, it is fenced and refuses writes.
     await eu.write(NAME, 2)
+    await eu.restart()
     const other = await open(eu.url)
+    await other.go('mirrors', 'Stopped', 'No sites')
     await addSite(other, 'us', us.uri)
     await other.click('Rejoin a stream')
     await other.fill({ Stream: NAME })
