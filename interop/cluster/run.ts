@@ -8,17 +8,16 @@
  * - `--long`: every fault hits the node of the controller, and then another.
  * - `--keep`: keeps the lists of events, and the log of the nodes.
  */
-import { appendFileSync, readFileSync } from 'node:fs'
+import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { connect } from 'millrace'
 import { fetchPravega } from '../../bench/servers/pravega.ts'
 import { endOnSignals, within } from '../child.ts'
-import { type Load, startLoads } from '../crash/load.ts'
+import { checkReader, type Load, startLoads } from '../crash/load.ts'
 import { seededRandom } from '../crash/random.ts'
 import { needJava, startJava } from '../java.ts'
-import { assertInOrder, parseName } from '../numbered.ts'
 import { needMinio } from '../object-stores/servers.ts'
 import { withDirectory } from '../server.ts'
 import { FAULTS, type FaultName } from './faults.ts'
@@ -148,15 +147,4 @@ async function probe({ server }: Node): Promise<void> {
   const stream = store.stream<number>(`${SCOPE}/probe`, { key: String })
   await stream.create({ scaling: { segments: PROBE.segments } })
   await stream.writeAll(Array.from({ length: PROBE.keys }, (_, key) => key))
-}
-
-/** The reader that ran through the faults has got each acknowledged event of its program once, and in the order of its key. */
-function checkReader({ name, log }: Load): void {
-  const linesOf = (path: string): string[] => readFileSync(path, 'utf8').split('\n').slice(0, -1)
-  const read = linesOf(`${log}.read`)
-  assertInOrder(read.map(parseName))
-  const got = new Set(read)
-  const missed = linesOf(log).find((event) => !got.has(event))
-  if (missed !== undefined) throw new Error(`The reader of ${name} has missed '${missed}'`)
-  console.log(`${name}: its reader got ${read.length} events, once and in order`)
 }

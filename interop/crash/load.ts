@@ -1,8 +1,10 @@
 /** Programs that write while the server is killed. They list the events that were sent, acknowledged and read, for `Check.java`. */
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Child } from '../child.ts'
 import { startJava } from '../java.ts'
+import { assertInOrder, parseName } from '../numbered.ts'
 
 const LOOK_MS = 20
 
@@ -105,4 +107,15 @@ class ProgramLoad implements Load {
     this.acked = Number(count)
     this.#wake()
   }
+}
+
+/** The reader that ran through the faults has got each acknowledged event of its program once, and in the order of its key. */
+export function checkReader({ name, log }: Pick<Load, 'name' | 'log'>): void {
+  const linesOf = (path: string): string[] => readFileSync(path, 'utf8').split('\n').slice(0, -1)
+  const read = linesOf(`${log}.read`)
+  assertInOrder(read.map(parseName))
+  const got = new Set(read)
+  const missed = linesOf(log).find((event) => !got.has(event))
+  if (missed !== undefined) throw new Error(`The reader of ${name} has missed '${missed}'`)
+  console.log(`${name}: its reader got ${read.length} events, once and in order`)
 }

@@ -18,8 +18,10 @@ import io.pravega.client.stream.ReaderConfig;
 import io.pravega.client.stream.ReaderGroup;
 import io.pravega.client.stream.ReaderGroupConfig;
 import io.pravega.client.stream.Stream;
+import java.io.BufferedReader;
 import java.io.BufferedWriter;
 import java.io.IOException;
+import java.io.InputStreamReader;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -40,11 +42,13 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 
 /**
- * {@code Acked URI SCOPE STREAM LOG SEED plain|elastic fast|paced}: writers and a reader that work while the server is killed, until the
+ * {@code Acked URI SCOPE STREAM LOG SEED plain|elastic fast|paced|steered}: writers and a reader that work while the server is killed, until the
  * standard input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read, one per line with writer, key and sequence, for
  * {@link Check}. The program prints the number of acknowledgements when it grows. With {@code elastic} it also scales the stream at times
  * and writes transactions, listed in LOG.transactions. It prints "behind" when one of its writers lags, and "level" when none does any more.
  * With {@code paced} it writes a tenth as fast, and ends only when its reader has got the acknowledged events.
+ * {@code steered} is like {@code paced}, but each line of the input sets the writers' pause in milliseconds, and they retry as the client does
+ * by default. It also prints "waited MS", the longest wait for an acknowledgement since the last such line.
  */
 public final class Acked {
     private static final int WRITERS = 4;
@@ -80,6 +84,9 @@ public final class Acked {
     private final long seed;
     private final boolean elastic;
     private final boolean paced;
+    private final boolean steered;
+    private volatile long pauseMs;
+    private final AtomicLong waitedNanos = new AtomicLong();
     private final AtomicBoolean stopping = new AtomicBoolean();
     private final AtomicBoolean readerStopping = new AtomicBoolean();
     private final AtomicLong acked = new AtomicLong();
@@ -100,7 +107,9 @@ public final class Acked {
         readLog = new Log(Path.of(args[3] + ".read"));
         seed = Long.parseLong(args[4]);
         elastic = args[5].equals("elastic");
-        paced = args[6].equals("paced");
+        steered = args[6].equals("steered");
+        paced = steered || args[6].equals("paced");
+        pauseMs = paced ? PACED_PAUSE_MS : PAUSE_MS;
         transactions = new TransactionLoad(config, scope, stream, Path.of(args[3] + ".transactions"), seed, stopping);
     }
 
@@ -162,9 +171,7 @@ public final class Acked {
         if (elastic) {
             background(this::scale, "scaler");
         }
-        while (System.in.read() >= 0) {
-            // Only the end of the input matters.
-        }
+        new BufferedReader(new InputStreamReader(System.in)).lines().forEach(line -> pauseMs = Long.parseLong(line));
         stopping.set(true);
         for (Thread writer : writers) {
             writer.join();
@@ -194,8 +201,11 @@ public final class Acked {
      * 100 attempts, and a writer that gives up while it follows a scale may never return.
      */
     private EventStreamWriter<byte[]> open(EventStreamClientFactory events) {
-        return events.createEventWriter(stream, Fixture.BYTES, EventWriterConfig.builder()
-                .initialBackoffMillis(10).backoffMultiple(2).maxBackoffMillis(100).retryAttempts(paced ? 3_000 : 100).build());
+        var settings = EventWriterConfig.builder();
+        if (!steered) {
+            settings.initialBackoffMillis(10).backoffMultiple(2).maxBackoffMillis(100).retryAttempts(paced ? 3_000 : 100);
+        }
+        return events.createEventWriter(stream, Fixture.BYTES, settings.build());
     }
 
     private void write(int writer) {
@@ -216,7 +226,7 @@ public final class Acked {
                 for (int i = 0; i < EVENTS_PER_PAUSE; i++) {
                     send(stub, writer, random, next, inFlight, broken);
                 }
-                Thread.sleep(paced ? PACED_PAUSE_MS : PAUSE_MS);
+                Thread.sleep(pauseMs);
             }
             if (inFlight.tryAcquire(IN_FLIGHT_MAX, LAST_ACKS_SECONDS_MAX, TimeUnit.SECONDS)) {
                 events.close();
@@ -243,10 +253,12 @@ public final class Acked {
         // Most events are small and a few fill many blocks, so that kills interrupt frames of all lengths.
         int bytes = random.nextInt(200) == 0 ? random.nextInt(300_000) : random.nextInt(500);
         sentLog.add(writer, key, sequence);
+        long sentAt = System.nanoTime();
         try {
             stub.writeEvent(Numbered.keyName(key), Numbered.event(writer, key, sequence, bytes)).whenComplete((nothing, failure) -> {
                 if (failure == null) {
                     ackLog.add(writer, key, sequence);
+                    waitedNanos.accumulateAndGet(System.nanoTime() - sentAt, Math::max);
                     acked.incrementAndGet();
                     ackedAt.set(writer, System.nanoTime());
                 } else {
@@ -337,6 +349,9 @@ public final class Acked {
             long count = acked.get();
             if (count > told) {
                 System.out.println("acked " + count);
+                if (steered) {
+                    System.out.println("waited " + TimeUnit.NANOSECONDS.toMillis(waitedNanos.getAndSet(0)));
+                }
                 told = count;
                 toldAt = System.nanoTime();
             } else if (secondsSince(toldAt) >= SILENT_SECONDS_MAX) {

@@ -1,0 +1,115 @@
+/** The cases of run.ts. Each installs the chart anew. */
+import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { type ConnectOptions, connect, type Store } from 'millrace'
+import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
+import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
+import type { S3Server } from '../object-stores/servers.ts'
+import { eventually } from '../suite.ts'
+import { apply, kubectl, run } from './kubernetes.ts'
+import { adminToken, CHART, HOST, install, NAME, POD_DOMAIN, untilRolledOut } from './release.ts'
+import { scaleAndUpgrade } from './scaling.ts'
+
+const STREAM = 'shop/orders'
+const VALUES = Array.from({ length: 1000 }, (_, value) => value)
+/** What needs a cloud or other nodes, and so cannot run here. */
+const VARIANTS = [
+  'service.type=LoadBalancer,advertise=millrace.example.org,tls.secret=tls,tls.mutual=true',
+  'service.type=NodePort,persistence.storageClass=fast,persistence.size=1Ti',
+  'bucket=s3://events,autoscaling.max=8,serviceAccount.annotations.role=millrace,nodeSelector.disk=ssd',
+  'persistence.enabled=false,auth.enabled=false,imagePullSecrets[0].name=registry',
+]
+
+export type Play = (scene: { readonly directory: string; readonly minio: S3Server }) => Promise<void>
+
+export const CASES: Readonly<Record<string, Play>> = {
+  async 'single: by default one server keeps its events on a volume'({ directory }) {
+    const path = join(directory, 'volume')
+    mkdirSync(path)
+    const node = { key: 'kubernetes.io/hostname', operator: 'Exists' }
+    await apply({
+      apiVersion: 'v1',
+      kind: 'PersistentVolume',
+      metadata: { name: 'local' },
+      spec: {
+        capacity: { storage: '20Gi' },
+        accessModes: ['ReadWriteOnce'],
+        local: { path },
+        nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions: [node] }] } },
+      },
+    })
+    await install({})
+    const [uri, options] = [`tcp://${HOST}:9090`, { credentials: { token: await adminToken() } }]
+    await write(uri, options)
+    await assert.rejects(read(uri, {}), { code: 'unauthorized' })
+    await kubectl('delete', `pod/${NAME}-0`)
+    await untilRolledOut()
+    assert.deepEqual(await read(uri, options), VALUES)
+  },
+
+  async 'secrets: a cluster takes its certificate and its users from Secrets'({ minio }) {
+    const { cert, key } = serverCertificate([HOST, `*.${POD_DOMAIN}`])
+    await apply(
+      secret('tls', { 'tls.crt': cert, 'tls.key': key }),
+      secret('users', { users: userLine('ann', 'secret', 'prn::*,READ_UPDATE') }),
+    )
+    await install({
+      ...(await valuesFor(minio)),
+      replicas: 2,
+      resources: { requests: { cpu: '100m' } },
+      tls: { secret: 'tls' },
+      auth: { secret: 'users' },
+    })
+    const uri = `tls://${HOST}:9090`
+    const options = { tls: { ca: AUTHORITY.cert }, credentials: { user: 'ann', password: 'secret' } }
+    await write(uri, options)
+    assert.deepEqual(await read(uri, options), VALUES)
+    const wrong = { user: 'ann', password: 'wrong' }
+    await assert.rejects(connect(uri, { ...options, credentials: wrong }), { code: 'unauthorized' })
+    await assert.rejects(connect(uri, { ...options, tls: {} }), /certificate/)
+  },
+
+  async 'variants: the API server accepts what cannot run here'() {
+    for (const values of VARIANTS) {
+      const objects = await run('helm', ['template', NAME, CHART, '--set', values])
+      await run('kubectl', ['create', '--dry-run=server', '--warnings-as-errors', '-f', '-'], objects)
+    }
+  },
+
+  async 'scaling: no event is lost or repeated while pods come and go'({ directory, minio }) {
+    await scaleAndUpgrade(directory, await valuesFor(minio))
+  },
+}
+
+function secret(name: string, stringData: object): object {
+  return { apiVersion: 'v1', kind: 'Secret', metadata: { name }, stringData }
+}
+
+/** Puts the credentials into a Secret, and returns the chart's values for a new cluster. */
+async function valuesFor({ url, endpoint, env }: S3Server): Promise<object> {
+  const { AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY } = env
+  await apply(secret('s3', { AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY }))
+  return { bucket: `${url}/${randomUUID()}`, s3: { endpoint, secret: 's3' } }
+}
+
+/** A Service starts to forward a moment after its pod is ready. */
+function connectSoon(uri: string, options: ConnectOptions): Promise<Store> {
+  return eventually(() => connect(uri, options))
+}
+
+async function write(uri: string, options: ConnectOptions): Promise<void> {
+  await using store = await connectSoon(uri, options)
+  const stream = store.stream<number>(STREAM, { key: String })
+  await stream.create({ scaling: { segments: 16 } })
+  await stream.writeAll(VALUES, { signal: AbortSignal.timeout(120_000) })
+}
+
+async function read(uri: string, options: ConnectOptions): Promise<number[]> {
+  await using store = await connectSoon(uri, options)
+  const events = store
+    .stream<number>(STREAM, { key: String })
+    .read({ until: 'tail', signal: AbortSignal.timeout(120_000) })
+  return (await Array.fromAsync(events, ({ value }) => value)).toSorted((a, b) => a - b)
+}
