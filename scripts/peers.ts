@@ -20,6 +20,7 @@ import {
   needKafkaPython,
   needKcat,
 } from '../interop/kafka/clients.ts'
+import { needKubernetes } from '../interop/kubernetes/programs.ts'
 import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
 import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
@@ -46,6 +47,7 @@ export type PeerName =
   | 'kafka-node'
   | 'kafka-python'
   | 'kcat'
+  | 'kubernetes'
   | 'libnfs'
   | 'linux'
   | 'minio'
@@ -78,6 +80,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   'kafka-node': { needs: 'npm', install: needKafkaNode },
   'kafka-python': { needs: 'Python 3.10 or newer', install: needKafkaPython },
   kcat: { needs: 'micromamba, or kcat on the PATH', install: needKcat },
+  kubernetes: { needs: 'micromamba, apt-get', install: needKubernetes },
   libnfs: { needs: 'apt-get', install: needLibnfs },
   linux: { needs: 'apt-get on x86-64, for QEMU and a kernel', install: needLinux },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },

@@ -94,6 +94,12 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: KAFKA_PEERS,
     steps: [[KAFKA, '--cluster']],
   },
+  kubernetes: {
+    about:
+      'the Helm chart on a real Kubernetes: autoscaling, an upgrade and a rollback under load. Needs root',
+    peers: ['kubernetes', 'minio', 'pravega-java'],
+    steps: [['interop/kubernetes/run.ts']],
+  },
   sites: {
     about: "a migration from Pravega's server, fail-over and active-active, with Java clients and cut links",
     peers: ['pravega-java', 'pravega-server'],

@@ -2,7 +2,7 @@
 import { globSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { needHelm } from '../deploy/programs.ts'
-import { needDebianTree, needProgram } from '../programs.ts'
+import { librariesOf, needDebianTree, needProgram } from '../programs.ts'
 
 const KUBERNETES = ['server', 'node', 'client'].map((part) => `kubernetes-${part}=1.34.3`)
 const DEBIAN = ['containerd', 'runc', 'containernetworking-plugins', 'nftables', 'iproute2', 'busybox-static']
@@ -27,7 +27,7 @@ export async function needKubernetes(): Promise<Programs> {
     debian,
     env: {
       PATH: [...directories, process.env['PATH']].join(':'),
-      LD_LIBRARY_PATH: globSync(join(debian, '{usr/,}lib/*-linux-gnu')).join(':'),
+      LD_LIBRARY_PATH: librariesOf(debian),
     },
   }
 }
