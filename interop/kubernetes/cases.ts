@@ -1,4 +1,4 @@
-/** The cases of run.ts. Each installs the chart anew. */
+/** The cases of run.ts. Each installs the chart by itself. */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { mkdirSync } from 'node:fs'

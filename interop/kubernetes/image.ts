@@ -72,9 +72,10 @@ function configOfDockerfile(): object {
     .at(-1)!
   const argumentOf = (instruction: string): string =>
     new RegExp(`^${instruction} (.*)`, 'm').exec(lastStage)![1]!
+  const variables = lastStage.match(/(?<=^ENV ).*/gm)!.flatMap((line) => line.split(' '))
   return {
     User: argumentOf('USER'),
-    Env: ['PATH=/bin', ...argumentOf('ENV').split(' ')],
+    Env: variables.map((variable) => variable.replace('$PATH', '/bin')),
     Entrypoint: JSON.parse(argumentOf('ENTRYPOINT')) as unknown,
     Cmd: JSON.parse(argumentOf('CMD')) as unknown,
   }

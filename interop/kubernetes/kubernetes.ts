@@ -13,7 +13,7 @@ import { NODE_HOST } from './namespaces.ts'
 const START = { timeoutMs: 180_000, everyMs: 1000 }
 const POD_NETWORK = '10.61.0.0/24'
 
-/** Runs a program, and resolves with its output. Rejects with its error output unless the exit status is 0. */
+/** Runs a program, and resolves with its stdout. Rejects with its stderr unless the exit status is 0. */
 export async function run(command: string, args: readonly string[], input = ''): Promise<string> {
   const running = promisify(execFile)(command, args, { maxBuffer: 2 ** 26 })
   running.child.stdin?.on('error', () => undefined).end(input)

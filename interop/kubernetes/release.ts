@@ -12,6 +12,7 @@ export const POD_DOMAIN = 'millrace-pods.default.svc.cluster.local'
 const TIMEOUT = '--timeout=6m'
 
 export async function install(values: object): Promise<void> {
+  console.log('...  helm install')
   const image = { repository: REPOSITORY, tag: TAGS[0] }
   await run('helm', ['install', NAME, CHART, '--values', '-'], JSON.stringify({ image, ...values }))
   await untilRolledOut()

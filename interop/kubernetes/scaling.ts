@@ -16,9 +16,9 @@ const [SCOPE, STREAM] = ['shop', 'orders']
 /** Enough for every pod to have some. */
 const SEGMENTS = 16
 /** After each eight events of each of the four writers. */
-const PAUSE_MS = { light: 500, heavy: 4 }
+const PAUSE_MS = { light: 1000, heavy: 1 }
 /** With this target, the light load needs less than one pod, and the heavy load more than two. */
-const CPU_TARGET = '150m'
+const CPU_TARGET = '125m'
 const WAIT_MS_TARGET = 5000
 const STEP = { everyMs: 2000, timeoutMs: 360_000 }
 const PROGRESS_MS = 15_000
@@ -33,8 +33,7 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
     ...storage,
     replicas: 1,
     resources: { requests: { cpu: CPU_TARGET } },
-    // The window lets the server's start pass without scaling.
-    autoscaling: { max: 3, cpu: 100, behavior: { scaleUp: { stabilizationWindowSeconds: 30 }, scaleDown } },
+    autoscaling: { max: 3, cpu: 100, behavior: { scaleUp: { stabilizationWindowSeconds: 10 }, scaleDown } },
   })
   const token = await adminToken()
   {

@@ -72,6 +72,8 @@ public final class Acked {
     private static final long BEHIND_SECONDS_MAX = 60;
     /** Unacknowledged events per writer. More would only make the lists longer. */
     private static final int IN_FLIGHT_MAX = 256;
+    /** Enough to keep several nodes busy, although each write waits for a bucket. */
+    private static final int STEERED_IN_FLIGHT_MAX = 1024;
     private static final int EVENTS_PER_PAUSE = 8;
     private static final long PAUSE_MS = 4;
     private static final long PACED_PAUSE_MS = 40;
@@ -85,6 +87,7 @@ public final class Acked {
     private final boolean elastic;
     private final boolean paced;
     private final boolean steered;
+    private final int inFlightMax;
     private volatile long pauseMs;
     private final AtomicLong waitedNanos = new AtomicLong();
     private final AtomicBoolean stopping = new AtomicBoolean();
@@ -109,6 +112,7 @@ public final class Acked {
         elastic = args[5].equals("elastic");
         steered = args[6].equals("steered");
         paced = steered || args[6].equals("paced");
+        inFlightMax = steered ? STEERED_IN_FLIGHT_MAX : IN_FLIGHT_MAX;
         pauseMs = paced ? PACED_PAUSE_MS : PAUSE_MS;
         transactions = new TransactionLoad(config, scope, stream, Path.of(args[3] + ".transactions"), seed, stopping);
     }
@@ -211,7 +215,7 @@ public final class Acked {
     private void write(int writer) {
         Random random = new Random(seed * 31 + writer);
         long[] next = new long[KEYS];
-        Semaphore inFlight = new Semaphore(IN_FLIGHT_MAX);
+        Semaphore inFlight = new Semaphore(inFlightMax);
         AtomicBoolean broken = new AtomicBoolean();
         try {
             EventStreamClientFactory events = EventStreamClientFactory.withScope(scope, config);
@@ -219,8 +223,8 @@ public final class Acked {
             while (!stopping.get()) {
                 if (broken.getAndSet(false)) {
                     // The events that failed may be stored or not. They are not sent again.
-                    inFlight.tryAcquire(IN_FLIGHT_MAX, 5, TimeUnit.SECONDS);
-                    inFlight = new Semaphore(IN_FLIGHT_MAX);
+                    inFlight.tryAcquire(inFlightMax, 5, TimeUnit.SECONDS);
+                    inFlight = new Semaphore(inFlightMax);
                     stub = open(events);
                 }
                 for (int i = 0; i < EVENTS_PER_PAUSE; i++) {
@@ -228,13 +232,13 @@ public final class Acked {
                 }
                 Thread.sleep(pauseMs);
             }
-            if (inFlight.tryAcquire(IN_FLIGHT_MAX, LAST_ACKS_SECONDS_MAX, TimeUnit.SECONDS)) {
+            if (inFlight.tryAcquire(inFlightMax, LAST_ACKS_SECONDS_MAX, TimeUnit.SECONDS)) {
                 events.close();
             } else {
                 // If a connection breaks while the client moves events from a sealed segment to its successors, it forgets them, and
                 // its close may never return. These events were not acknowledged.
                 System.out.println("writer " + writer + ": the client never says what became of "
-                        + (IN_FLIGHT_MAX - inFlight.availablePermits()) + " events");
+                        + (inFlightMax - inFlight.availablePermits()) + " events");
             }
         } catch (Exception e) {
             System.out.println("writer " + writer + " ended: " + e);
