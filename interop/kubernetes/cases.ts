@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { type ConnectOptions, connect, type Store } from 'millrace'
 import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
+import { range, valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
 import type { S3Server } from '../object-stores/servers.ts'
 import { eventually } from '../suite.ts'
 import { apply, kubectl, run } from './kubernetes.ts'
@@ -13,7 +14,7 @@ import { adminToken, CHART, HOST, install, NAME, POD_DOMAIN, untilRolledOut } fr
 import { scaleAndUpgrade } from './scaling.ts'
 
 const STREAM = 'shop/orders'
-const VALUES = Array.from({ length: 1000 }, (_, value) => value)
+const VALUES = range(0, 1000)
 /** What needs a cloud or other nodes, and so cannot run here. */
 const VARIANTS = [
   'service.type=LoadBalancer,advertise=millrace.example.org,tls.secret=tls,tls.mutual=true',
@@ -111,5 +112,5 @@ async function read(uri: string, options: ConnectOptions): Promise<number[]> {
   const events = store
     .stream<number>(STREAM, { key: String })
     .read({ until: 'tail', signal: AbortSignal.timeout(120_000) })
-  return (await Array.fromAsync(events, ({ value }) => value)).toSorted((a, b) => a - b)
+  return (await valuesOf(events)).toSorted((a, b) => a - b)
 }
