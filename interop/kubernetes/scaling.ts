@@ -43,7 +43,7 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
 
   const log = join(directory, 'java')
   const env = {
-    JAVA_TOOL_OPTIONS: `-Dpravega.client.auth.method=Bearer -Dpravega.client.auth.token=${token}`,
+    JAVA_TOOL_OPTIONS: `-Dpravega.client.auth.method=Bearer -Dpravega.client.auth.token=${token} -DcheckpointMs=5000`,
   }
   const seen = { acked: 0, waitedMs: 0, complaints: [] as string[] }
   await using load = startJava('Acked', [URI, SCOPE, STREAM, log, '1', 'plain', 'steered'], {
@@ -53,7 +53,7 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
       if (word === 'acked') seen.acked = Number(number)
       else if (word === 'waited') seen.waitedMs = Math.max(seen.waitedMs, Number(number))
       else console.log(`     Java: ${line}`)
-      if (/^writer |, [1-9]\d* failed/.test(line)) seen.complaints.push(line)
+      if (/^writer |^the reader restarts|, [1-9]\d* failed/.test(line)) seen.complaints.push(line)
     },
   })
   const showProgress = async (): Promise<void> =>
@@ -97,7 +97,7 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
 
   load.endInput()
   await load.finish(STEP.timeoutMs)
-  assert.deepEqual(seen.complaints, [], 'no write fails')
+  assert.deepEqual(seen.complaints, [], 'no write or read fails')
   checkReader({ name: 'the Java client', log })
   const onLine = (line: string): void => console.log(line)
   await startJava('Check', [URI, SCOPE, STREAM, log], { env, heapGiB: 4, onLine }).finish(STEP.timeoutMs)

@@ -106,7 +106,7 @@ export class ChangeLog<Change> {
       isOver = true
       onEnd(news)
     }
-    const ask = (connection: StoreConnection): void => {
+    const ask = (connection: StoreConnection, isRepeated = false): void => {
       if (isOver) return
       const request = { kind: 'read-segment', segment: this.#segment, offset: from } as const
       const id = connection.open(
@@ -119,6 +119,9 @@ export class ChangeLog<Change> {
               this.#parts.locations.forget(this.#segment)
               return end('moved')
             }
+            // After a hand-over, the waiting read ends empty, and the next one gets `wrong-host`.
+            if (reply.kind === 'segment-read' && reply.data.length === 0 && !isRepeated)
+              return ask(connection, true)
             end({ offset: from, data: reply.kind === 'segment-read' ? reply.data : NOTHING })
           },
           closed: () => end('lost'),

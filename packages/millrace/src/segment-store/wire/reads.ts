@@ -65,18 +65,7 @@ export class Reads {
         errorMessage(requestId, name, `A read of ${suggestedLength} bytes at ${offset}`),
       )
     const isAtTail = offset >= segment.durableLength && !segment.sealed && !segment.deleted
-    if (isAtTail && this.#pending.size >= READS_MAX) {
-      const data = Buffer.alloc(0)
-      return connection.reply({
-        kind: 'segment-read',
-        segment: name,
-        offset,
-        atTail: true,
-        endOfSegment: false,
-        data,
-        requestId,
-      })
-    }
+    if (isAtTail && this.#pending.size >= READS_MAX) return this.#askAgain({ segment, offset, requestId })
     const stillAuthorized = connection.stillAuthorized(message.delegationToken)
     const throttle = this.#isCharged ? connection.tenants.throttleRead(name) : undefined
     const read = new PendingRead(this, {
@@ -117,6 +106,7 @@ export class Reads {
     const connection = this.#connection
     const { segment, offset, requestId } = read
     const { receivedMs, store } = connection
+    const isParked = isAtTail && container.failure === undefined
     if (!isAtTail) this.#inFlight++
     this.#pending.add(read)
     connection.flow.charge('session', PENDING_READ_BYTES)
@@ -128,13 +118,13 @@ export class Reads {
         connection.answer(container, refusalReply(answer.refused, requestId, offset))
       else if (answer.refused.code === 'truncated')
         connection.reply(refusalReply(answer.refused, requestId, offset))
-      else connection.refuseIfFailed(container, requestId, segment.name)
+      else this.#refuse(container, read, isParked)
     } catch (error) {
       if (!(error instanceof LogError)) {
         // A bug. Without a reply, the client would retry forever.
         connection.reply(errorMessage(requestId, segment.name, `The read failed: ${String(error)}`))
         connection.failAfterReply(error as Error)
-      } else if (error === container.failure) connection.refuseIfFailed(container, requestId, segment.name)
+      } else if (error === container.failure) this.#refuse(container, read, isParked)
       else if (error.code === 'damaged') connection.reply(corruptionReply(error, requestId, segment.name))
       else connection.fail(error)
     }
@@ -142,6 +132,21 @@ export class Reads {
     connection.flow.charge('session', -PENDING_READ_BYTES)
     if (!isAtTail && this.#inFlight-- >= READS_IN_FLIGHT_MAX) connection.regulate()
     this.#release(read)
+  }
+
+  /**
+   * Ends a read whose container has failed. Java counts the retries of a read until it is answered, so on an idle segment
+   * `wrong-host` would add up over all hand-overs, until the reader fails. The new read gets it with a new count.
+   */
+  #refuse(container: Container, read: PendingRead, wasParked: boolean): void {
+    if (wasParked && container.failure?.code === 'moved') this.#askAgain(read)
+    else this.#connection.refuseIfFailed(container, read.requestId, read.segment.name)
+  }
+
+  /** An empty reply makes the client send the read again (pravega.md 22). */
+  #askAgain({ segment, offset, requestId }: Pick<PendingRead, 'segment' | 'offset' | 'requestId'>): void {
+    const empty = { atTail: true, endOfSegment: false, data: Buffer.alloc(0) }
+    this.#connection.reply({ kind: 'segment-read', segment: segment.name, offset, requestId, ...empty })
   }
 
   /** Whether the token of a pending read has expired. */

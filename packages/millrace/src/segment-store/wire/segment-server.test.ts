@@ -16,7 +16,7 @@ import { WireClient } from '../../testing/harness/wire-client.ts'
 import { Container } from '../container/container.ts'
 import type { ReadRequest } from '../container/reader.ts'
 import { READS_IN_FLIGHT_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
-import type { DiskSpace } from '../log/durable-log.ts'
+import { type DiskSpace, LogError } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type SegmentServer, startSegmentServer } from './segment-server.ts'
 
@@ -594,6 +594,18 @@ test('pravega.md 22: a read at the tail waits for bytes, a seal or a truncation,
   await writer.call(simple('seal-segment'), 'segment-sealed')
   const end = await reader.receive('segment-read')
   deepStrictEqual([end.data.length, end.endOfSegment, end.offset], [0, true, 3])
+})
+
+test('wire: when a container moves, a read at the tail ends empty, and only the next one is redirected', async (t) => {
+  const { host, store, connect } = await serve(t)
+  const client = await connect()
+  await createSegment(client)
+  client.send(readRequest(0))
+  await turns(host)
+  store.containerOf(segment).fail(new LogError('moved', 'The container is on another node'))
+  const { data, endOfSegment } = await client.receive('segment-read')
+  deepStrictEqual([data.length, endOfSegment], [0, false])
+  await client.call(readRequest(0), 'wrong-host')
 })
 
 test('wire: a read at the tail ends when the segment is deleted', async (t) => {

@@ -35,7 +35,8 @@ import java.util.function.Consumer;
  */
 public final class Check {
     private static final int SHOWN_MAX = 10;
-    private static final long CHECKPOINT_MS = 100;
+    /** If a write takes longer than this, as on a bucket, the reader spends nearly all its time on the state of its group. */
+    private static final long CHECKPOINT_MS = Long.getLong("checkpointMs", 100);
 
     private final List<String> faults = new ArrayList<>();
     private long faultCount;
