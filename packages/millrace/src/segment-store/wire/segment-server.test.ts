@@ -615,12 +615,8 @@ test('wire: a read at the tail ends when the segment is deleted', async (t) => {
   client.send(readRequest(0))
   await turns(host)
   client.send(simple('delete-segment'))
-  const kinds = []
-  for (let i = 0; i < 2; i++) {
-    while (client.pending.length === 0) await turns(host)
-    kinds.push((await client.receive(client.pending[0]!.kind)).kind)
-  }
-  deepStrictEqual(kinds.toSorted(), ['no-such-segment', 'segment-deleted'])
+  while (client.pending.length < 2) await turns(host)
+  deepStrictEqual(client.pending.map(({ kind }) => kind).toSorted(), ['no-such-segment', 'segment-deleted'])
 })
 
 test('pravega.md 23: a read after the end of a sealed segment is an error, not an endless wait', async (t) => {
