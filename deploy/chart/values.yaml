@@ -51,7 +51,8 @@ tls:
 service:
   type: ClusterIP
   annotations: {}
-# The host that clients are then sent to. It may contain $(POD_NAME), $(POD_IP) or $(HOST_IP).
+  loadBalancerSourceRanges: []
+# The host that clients are then sent to. It may contain $(POD_NAME) or $(POD_IP).
 # By default the Service's DNS name, or in a cluster the pod's.
 advertise: ""
 # A new pod waits this long before it joins a cluster, so that DNS caches forget the previous address of its name.
@@ -66,13 +67,14 @@ persistence:
   enabled: true
   size: 20Gi
   storageClass: ""
+  # A claim to use instead of a new one, such as that of a restored snapshot.
+  existingClaim: ""
 
-# The server's --memory. The pod needs three times as much, and 256 MiB more.
+# The server's --memory. The pod gets three times as much and 256 MiB more, unless `resources` has another amount.
 memory: 256MiB
 # A server uses one core.
 resources:
-  requests: { cpu: 1, memory: 1Gi }
-  limits: { memory: 1Gi }
+  requests: { cpu: 1 }
 
 # Scraping by the Prometheus Operator.
 podMonitor:

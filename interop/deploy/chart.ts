@@ -14,7 +14,6 @@ const CHART = join(import.meta.dirname, '../../deploy/chart')
 const POD: Readonly<Record<string, string>> = {
   'metadata.name': 'millrace-1',
   'status.podIP': '127.0.0.1',
-  'status.hostIP': '192.0.2.1',
 }
 const BUCKET = 'bucket=s3://events'
 const run = promisify(execFile)
@@ -39,6 +38,7 @@ interface Pod {
     readonly args: readonly string[]
     readonly env: readonly { name: string; value?: string; valueFrom?: { fieldRef: { fieldPath: string } } }[]
     readonly envFrom?: unknown
+    readonly resources: unknown
     readonly ports: readonly { readonly name: string; readonly containerPort: number }[]
     readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[]
     readonly readinessProbe: { readonly httpGet: { readonly scheme: string } }
@@ -167,6 +167,8 @@ const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
   ['auth.enabled=false,service.type=NodePort', /NodePort exposes the server/],
   ['auth.enabled=false,auth.secret=users', /auth.secret has no effect/],
   ['tls.mutual=true', /tls.mutual needs a certificate/],
+  ['service.type=NodePort,advertise=store.example.org', /cannot send clients to a NodePort/],
+  ['memory=1MiB', /at least 16MiB/],
   ['bucket=events', /bucket.*does not match pattern/],
   ['replicas=0', /replicas.*minimum/],
   ['replicaCount=3', /replicaCount.*not allowed/],
@@ -224,6 +226,13 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
         tlsConfig: { serverName: 'millrace.shop.svc.cluster.local' },
       },
     ])
+  },
+  'chart: a pod gets the memory that its server needs, and may use an existing claim': async () => {
+    const { objects, pod } = await render('memory=2GiB,persistence.existingClaim=restored')
+    const memory = '6400Mi'
+    deepStrictEqual(pod.containers[0]!.resources, { requests: { cpu: 1, memory }, limits: { memory } })
+    deepStrictEqual(pod.volumes?.[0], { name: 'data', persistentVolumeClaim: { claimName: 'restored' } })
+    ok(!('volumeClaimTemplates' in objects['StatefulSet/millrace']!.spec))
   },
   'chart: without a volume and without authentication, for tests': async () => {
     const { pod, config } = await render('auth.enabled=false,persistence.enabled=false')

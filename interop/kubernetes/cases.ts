@@ -10,7 +10,7 @@ import { range, valuesOf } from '../../packages/millrace/src/testing/harness/val
 import type { S3Server } from '../object-stores/servers.ts'
 import { eventually } from '../suite.ts'
 import { apply, kubectl, run } from './kubernetes.ts'
-import { adminToken, CHART, HOST, install, NAME, POD_DOMAIN, untilRolledOut } from './release.ts'
+import { adminToken, CHART, HOST, install, NAME, POD_DOMAIN, untilRolledOut, upgrade } from './release.ts'
 import { scaleAndUpgrade } from './scaling.ts'
 
 const STREAM = 'shop/orders'
@@ -45,6 +45,8 @@ export const CASES: Readonly<Record<string, Play>> = {
     const [uri, options] = [`tcp://${HOST}:9090`, { credentials: { token: await adminToken() } }]
     await write(uri, options)
     await assert.rejects(read(uri, {}), { code: 'unauthorized' })
+    await assert.rejects(upgrade('bucket=s3://events'), /does not move data/)
+    await assert.rejects(upgrade('containers=48'), /cannot be changed/)
     await kubectl('delete', `pod/${NAME}-0`)
     await untilRolledOut()
     assert.deepEqual(await read(uri, options), VALUES)
@@ -67,6 +69,7 @@ export const CASES: Readonly<Record<string, Play>> = {
     const options = { tls: { ca: AUTHORITY.cert }, credentials: { user: 'ann', password: 'secret' } }
     await write(uri, options)
     assert.deepEqual(await read(uri, options), VALUES)
+    await assert.rejects(upgrade('bucket=s3://other'), /does not move data/)
     const wrong = { user: 'ann', password: 'wrong' }
     await assert.rejects(connect(uri, { ...options, credentials: wrong }), { code: 'unauthorized' })
     await assert.rejects(connect(uri, { ...options, tls: {} }), /certificate/)

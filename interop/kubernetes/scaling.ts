@@ -8,8 +8,9 @@ import { startJava } from '../java.ts'
 import { sizedStream } from '../numbered.ts'
 import { until } from '../suite.ts'
 import { TAGS } from './image.ts'
+import { kubectl } from './kubernetes.ts'
 import { showUsage } from './metrics.ts'
-import { adminToken, fieldOfPods, HOST, install, isServedBy, rollBack, upgrade } from './release.ts'
+import { adminToken, fieldOfPods, HOST, install, isServedBy, NAME, rollBack, upgrade } from './release.ts'
 
 const URI = `tcp://${HOST}:9090`
 const [SCOPE, STREAM] = ['shop', 'orders']
@@ -89,6 +90,9 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
   })
   await step('the autoscaler adds two pods for a heavy load', 3, () => load.tell(`${PAUSE_MS.heavy}`))
   await step('the autoscaler removes them for a light load', 1, () => load.tell(`${PAUSE_MS.light}`))
+  const logged = await kubectl('logs', `${NAME}-0`)
+  assert.match(logged, /millrace-2 has left the cluster/)
+  assert.doesNotMatch(logged, /evicting/, 'a pod that is removed hands its containers over')
   await step('helm upgrade raises the minimum to three pods', 3, () => upgrade('replicas=3'))
   await step('helm upgrade replaces the image', 3, () => upgrade(`image.tag=${TAGS[1]}`))
   await assertTag(TAGS[1])
@@ -101,9 +105,10 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
   checkReader({ name: 'the Java client', log })
   const onLine = (line: string): void => console.log(line)
   await startJava('Check', [URI, SCOPE, STREAM, log], { env, heapGiB: 4, onLine }).finish(STEP.timeoutMs)
-  // Not asserted, because it depends on the machine's other work.
   longestMs = Math.max(longestMs, seen.waitedMs)
   console.log(
     `The longest wait for an acknowledgement was ${longestMs} ms. The target is ${WAIT_MS_TARGET} ms.`,
   )
+  // The margin is for the machine's other work.
+  assert.ok(longestMs <= 3 * WAIT_MS_TARGET, 'no write waits far beyond the target')
 }

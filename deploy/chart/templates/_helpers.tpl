@@ -49,3 +49,15 @@ labels:
 {{- $digest := (regexReplaceAll ".." (sha256sum .) "%$0" | print "/0" | urlParse).path | trimPrefix "/0" -}}
 $token${{ b64enc $digest | replace "+" "-" | replace "/" "_" | trimSuffix "=" }}
 {{- end -}}
+
+{{- define "millrace.memoryMiB" -}}
+{{ regexFind "[0-9]+" .Values.memory | atoi | mul (hasSuffix "GiB" .Values.memory | ternary 1024 1) }}
+{{- end -}}
+
+{{/* The values' resources, with a request and a limit for memory where they have none. */}}
+{{- define "millrace.resources" -}}
+{{- $given := .Values.resources | default dict | deepCopy -}}
+{{- $needed := printf "%dMi" (include "millrace.memoryMiB" . | mul 3 | add 256) -}}
+{{- $memory := coalesce ($given.limits).memory ($given.requests).memory $needed -}}
+{{ merge $given (dict "requests" (dict "memory" $memory) "limits" (dict "memory" $memory)) | toJson }}
+{{- end -}}

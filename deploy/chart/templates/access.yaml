@@ -22,7 +22,8 @@ stringData:
   admin-token: {{ $admin }}
   metrics-token: {{ $metrics }}
   users: |
-    admin:$certificate:prn::*,READ_UPDATE
+    {{- /* A random hash matches no password. Without one, any certificate named admin would log in. */}}
+    admin:$scrypt$ln=14,r=8,p=1${{ randAlphaNum 22 }}${{ randAlphaNum 43 }}:prn::*,READ_UPDATE
     admin/helm:{{ include "millrace.tokenKey" $admin }}:prn::*,READ_UPDATE
     admin/prometheus:{{ include "millrace.tokenKey" $metrics }}:prn::/,READ
 {{- end }}

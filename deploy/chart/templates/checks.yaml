@@ -24,10 +24,30 @@
 {{- if and (not .auth.enabled) .auth.secret }}
 {{- fail "auth.secret has no effect with auth.enabled=false. Remove one of them" }}
 {{- end }}
+{{- if and .advertise (eq .service.type "NodePort") }}
+{{- fail "advertise cannot send clients to a NodePort, whose ports differ from the server's. Use service.type=LoadBalancer" }}
+{{- end }}
+{{- if lt (include "millrace.memoryMiB" $ | int) 16 }}
+{{- fail "memory must be at least 16MiB" }}
+{{- end }}
 {{- if and .tls.mutual (not .tls.secret) }}
 {{- fail "tls.mutual needs a certificate. Set tls.secret" }}
 {{- end }}
 {{- if and .bucket (gt (max $replicas $max) 1) .advertise (not (contains "$(" .advertise)) }}
 {{- fail "advertise is the same for all pods, but clients must reach each pod by itself. Put $(POD_NAME) or $(POD_IP) in it" }}
+{{- end }}
+{{- end }}
+{{- /* An upgrade to another bucket would succeed, and continue with an empty store. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "millrace.name" .) }}
+{{- $live := dict "MILLRACE_ARCHIVE" "" }}
+{{- /* The chart's own variables come before extraEnv, which may give a single server an archive. */}}
+{{- $env := (first .spec.template.spec.containers).env }}
+{{- range reverse $env }}{{ $_ := set $live .name .value }}{{ end }}
+{{- $bucket := hasKey $live "MILLRACE_CLUSTER" | ternary $live.MILLRACE_ARCHIVE "" }}
+{{- if ne $bucket $.Values.bucket }}
+{{- fail (printf "bucket is %q, but this release has %q. An upgrade does not move data. Keep the value, or uninstall the release first" $.Values.bucket $bucket) }}
+{{- end }}
+{{- if ne $live.MILLRACE_CONTAINERS (toString $containers) }}
+{{- fail (printf "containers is %d, but the store was created with %s. That cannot be changed" $containers $live.MILLRACE_CONTAINERS) }}
 {{- end }}
 {{- end }}

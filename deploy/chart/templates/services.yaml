@@ -8,13 +8,14 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   selector:
     {{- include "millrace.selector" . | nindent 4 }}
   ports:
     {{- range $port, $number := include "millrace.ports" . | fromYaml }}
-    {{- if not (and $.Values.bucket (eq $port "segment-store")) }}
     - { name: {{ $port }}, port: {{ $number }}, targetPort: {{ $port }} }
-    {{- end }}
     {{- end }}
 ---
 # Gives each pod a DNS name.

@@ -1,7 +1,8 @@
 {{- $name := include "millrace.name" . }}
 {{- $image := print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) }}
 {{- $ports := include "millrace.ports" . | fromYaml }}
-{{- $hasClaim := and (not .Values.bucket) .Values.persistence.enabled }}
+{{- $hasVolume := and (not .Values.bucket) .Values.persistence.enabled }}
+{{- $hasClaim := and $hasVolume (not .Values.persistence.existingClaim) }}
 {{- $scheme := empty .Values.tls.secret | ternary "HTTP" "HTTPS" }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -45,7 +46,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [node, -e, "process.on('SIGTERM', () => process.exit()); setTimeout(() => {}, {{ .Values.dnsCacheSeconds }}000)"]
           securityContext: {{ toJson .Values.securityContext }}
-          resources: {{ toJson .Values.resources }}
+          resources: {{ include "millrace.resources" . }}
       {{- end }}
       containers:
         - name: millrace
@@ -55,7 +56,6 @@ spec:
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
-            - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
             - { name: MILLRACE_DATA, value: /data }
             - { name: MILLRACE_HOST, value: 0.0.0.0 }
             - { name: MILLRACE_HTTP_PORT, value: "{{ $ports.http }},{{ $ports.console }}" }
@@ -121,7 +121,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 6
           securityContext: {{ toJson .Values.securityContext }}
-          resources: {{ toJson .Values.resources }}
+          resources: {{ include "millrace.resources" . }}
           volumeMounts:
             - { name: data, mountPath: /data }
             {{- if .Values.auth.enabled }}
@@ -134,8 +134,10 @@ spec:
             - {{ toJson . }}
             {{- end }}
       volumes:
-        {{- if not $hasClaim }}
+        {{- if not $hasVolume }}
         - { name: data, emptyDir: {} }
+        {{- else if not $hasClaim }}
+        - { name: data, persistentVolumeClaim: { claimName: {{ quote .Values.persistence.existingClaim }} } }
         {{- end }}
         {{- if .Values.auth.enabled }}
         - name: auth

@@ -232,7 +232,8 @@ const OLD_SOURCE: Readonly<Record<NonNullable<Promotion['source']>, string>> = {
 
 function showPromotion({ name, term, source, missingBytes, missingMs }: Promotion): string {
   if (source === undefined) return `${name} has already been promoted, to term ${term}`
-  const period = missingMs === undefined ? 'Recent events' : `Events of the last ${showSeconds(missingMs)}`
+  const period =
+    missingMs === undefined ? 'Events of any age' : `Events of the last ${showSeconds(missingMs)}`
   const amount = missingBytes ? `, at least ${showBytes(missingBytes)}` : ''
   const missing = source === 'unchanged' ? `${period} may be missing${amount}. ` : ''
   return `Promoted ${name} to term ${term}. ${missing}${OLD_SOURCE[source]}`

@@ -237,7 +237,7 @@ export const CALL_RIGHTS: CallRights = {
   deleteMirror: administration,
   // The handler leaves out the streams that the caller may not see.
   listMirrors: authenticated,
-  // See `NodeService`. Anybody may learn that a server is not a cluster.
+  // `NodeService` answers these before the guard, and its handlers check rights themselves. Anybody may learn that a server is not a cluster.
   describeCluster: 'anybody',
   getActivity: authenticated,
   getTopicOfStream: authenticated,

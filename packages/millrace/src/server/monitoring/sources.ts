@@ -3,7 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import type { AdmissionControl } from '../../admission/control.ts'
 import type { KafkaFigures } from '../../kafka/figures.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
-import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
+import { nextLoopIteration, within } from '../../base/concurrency/waiting.ts'
 import type { NameOverview } from '../../controller/names/overview.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { parentSegmentName, parseScopedName, userStreamOf } from '../../protocol/names.ts'
@@ -148,18 +148,14 @@ function streamsOf({ store }: Server, survey: Survey, inFlight: InFlight): Label
 /** Omits what it cannot read in time, so that a stalled or corrupt store does not hide the other metrics. */
 async function namesOf(server: Server): Promise<readonly NameOverview[]> {
   const { clock } = server.host
-  const late = new AbortController()
-  const timer = clock.setTimer(NAMES_MS, () => late.abort(), { weak: true })
   const found: NameOverview[] = []
-  const read = async (): Promise<void> => {
+  await within(clock, NAMES_MS, async (over) => {
     for await (const name of server.names()) {
-      if (late.signal.aborted) return
+      if (over.aborted) return
       found.push(name)
       await nextLoopIteration(clock)
     }
-  }
-  await orAborted(read(), late.signal).catch(() => undefined)
-  timer.cancel()
+  })
   return found
 }
 

@@ -86,12 +86,14 @@ export class Copier {
   /** On the monotonic clock. */
   #contactMs: number | undefined
   #caughtUpMs: number
+  readonly #startedMs: number
 
   constructor(parts: CopierParts, open: ScopeTable, stream: string, record: MirroredRecord) {
     this.#with = parts
     this.#record = record
     this.replica = new Replica(parts, open, stream)
     const nowMs = parts.host.clock.now()
+    this.#startedMs = this.#nowMs
     this.#caughtUpMs = this.#nowMs - Math.max(0, nowMs - (record.mirror.caughtUpAtMs ?? nowMs))
   }
 
@@ -108,7 +110,7 @@ export class Copier {
   status(): MirrorStatus {
     const { mirror, term } = this.#record
     const { scope, stream } = this.replica.name
-    const silentMs = Math.round(this.#nowMs - (this.#contactMs ?? this.#caughtUpMs))
+    const silentMs = Math.round(this.#nowMs - (this.#contactMs ?? this.#startedMs))
     const silence = silentMs > SILENT_MS ? `Site ${mirror.site} does not answer` : undefined
     const upstream = this.#last?.isStalled
       ? `The source is itself a mirror, and is failing or stopped. See its status at site ${mirror.site}`
