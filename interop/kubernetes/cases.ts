@@ -70,6 +70,7 @@ export const CASES: Readonly<Record<string, Play>> = {
     await write(uri, options)
     assert.deepEqual(await read(uri, options), VALUES)
     await assert.rejects(upgrade('bucket=s3://other'), /does not move data/)
+    await assert.rejects(upgrade('tls.secret='), /must agree/)
     const wrong = { user: 'ann', password: 'wrong' }
     await assert.rejects(connect(uri, { ...options, credentials: wrong }), { code: 'unauthorized' })
     await assert.rejects(connect(uri, { ...options, tls: {} }), /certificate/)

@@ -47,6 +47,9 @@
 {{- if ne $bucket $.Values.bucket }}
 {{- fail (printf "bucket is %q, but this release has %q. An upgrade does not move data. Keep the value, or uninstall the release first" $.Values.bucket $bucket) }}
 {{- end }}
+{{- if and $bucket (or (eq (hasKey $live "MILLRACE_INSECURE") $.Values.auth.enabled) (eq (hasKey $live "MILLRACE_TLS_CERT") (empty $.Values.tls.secret))) }}
+{{- fail "All pods of a cluster must agree on whether TLS and authentication are on, so an upgrade cannot change that. Uninstall the release and install it again. The bucket keeps the data" }}
+{{- end }}
 {{- if ne $live.MILLRACE_CONTAINERS (toString $containers) }}
 {{- fail (printf "containers is %d, but the store was created with %s. That cannot be changed" $containers $live.MILLRACE_CONTAINERS) }}
 {{- end }}

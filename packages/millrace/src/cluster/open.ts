@@ -235,7 +235,7 @@ function checkIdentity(
     )
   if (options.containers !== undefined && options.containers !== containers)
     throw new ClusterError(
-      `The cluster has ${containers} containers, which cannot be changed to ${options.containers}. Remove the setting`,
+      `The cluster has ${containers} containers, which cannot be changed to ${options.containers}. Remove the setting, or set it to ${containers}`,
     )
 }
 

@@ -96,7 +96,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
       throw new DiskError(
         'exists',
         directory,
-        `The store in ${directory} has ${known.containers} containers, which cannot be changed to ${options.containers}. Remove the setting`,
+        `The store in ${directory} has ${known.containers} containers, which cannot be changed to ${options.containers}. Remove the setting, or set it to ${known.containers}`,
       )
     if (names.includes(BEGUN_NAME) && !(await hasLog(host.disk, directory)))
       throw new LogError(
