@@ -9,6 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { connect } from 'millrace'
 import { endOnSignals } from '../child.ts'
 import { ServerProcess, withDirectory } from '../server.ts'
+import { until } from '../suite.ts'
 import { type Request, sendAll } from './requests.ts'
 import { type Running, startStandalone } from './standalone.ts'
 
@@ -87,9 +88,17 @@ function isAsExpected(theirs: Exchange, ours: Exchange): boolean {
   return theirs.mediaType === ours.mediaType && canonical(theirs, properties) === canonical(ours, properties)
 }
 
+/** Pravega computes its health on a timer, and reports UNKNOWN before that. */
+async function startPravega(directory: string): Promise<Running> {
+  const running = await startStandalone(directory)
+  const isUp = async (): Promise<boolean> => (await fetch(`${running.http}/v1/health/GRPCServer`)).ok
+  await until('Pravega knows its health', isUp, { everyMs: 500 })
+  return running
+}
+
 endOnSignals()
 const millrace = await withDirectory((directory) => record(startMillrace, directory))
-const pravega = await withDirectory((directory) => record(startStandalone, directory))
+const pravega = await withDirectory((directory) => record(startPravega, directory))
 const deliberate = new Map<string, number>()
 let [same, failed] = [0, 0]
 for (const [index, ours] of millrace.entries()) {
