@@ -1,6 +1,7 @@
 """Points most generated requests at resources that exist. Random names alone would only ever get 404."""
 import os
 import re
+import time
 import zlib
 
 import requests
@@ -8,11 +9,13 @@ import schemathesis
 
 API = os.environ["MILLRACE_URL"] + "/api"
 STREAM = API + "/streams/shop/orders"
+SITE = os.environ["MILLRACE_SITE"]
+SITE_API = os.environ["MILLRACE_SITE_URL"] + "/api"
 NAMES = {
     "scope": "shop", "scopeName": "shop",
     "stream": "orders", "streamName": "orders",
     "group": "billing", "readerGroupName": "billing",
-    "table": "stock", "reader": "one",
+    "table": "stock", "reader": "one", "site": "eu",
 }
 EPOCH = "1970-01-01T00:00:00Z"
 
@@ -29,11 +32,42 @@ def send(method, url, body=None):
 
 
 def recreate():
+    admin.delete(API + "/mirrors/shop", timeout=60)
     admin.delete(API + "/scopes/shop?recursive=true", timeout=60)
     send("PUT", STREAM, {"scaling": {"segments": 1}, "retention": {"ageMs": 3600000}})
-    send("POST", STREAM + "/events", {"total": 42})
+    try:
+        send("POST", STREAM + "/events", {"total": 42})
+    except requests.HTTPError as error:
+        # The server's writer can lose its connection before it learns that the earlier stream was deleted.
+        if error.response.json()["code"] != "unknown-outcome":
+            raise
+        send("POST", STREAM + "/events", {"total": 42})
     send("PUT", API + "/groups/shop/billing", {"stream": "orders", "keeps": "unreleased"})
     send("PUT", API + "/tables/shop/stock/entries/tea", 12)
+
+
+def aim_at_site(case):
+    """Gives the other server a stream, and this one a mirror of it unless the request creates that."""
+    global is_fresh
+    is_fresh = False
+    admin.delete(API + "/mirrors/shop", timeout=60)
+    admin.delete(API + "/scopes/shop?recursive=true", timeout=60)
+    for site in send("GET", API + "/sites")["items"]:
+        admin.delete(API + "/sites/" + site["name"], timeout=60)
+    send("PUT", API + "/sites/eu", {"uri": SITE})
+    path = case.path_parameters or {}
+    path.update({name: NAMES.get(name, "orders") for name in path})
+    if isinstance(case.body, dict) and isinstance(case.body.get("from"), str):
+        case.body["from"] = "eu"
+    if not case.path.startswith("/api/mirrors"):
+        return
+    requests.delete(SITE_API + "/scopes/shop?recursive=true", timeout=60)
+    requests.put(SITE_API + "/streams/shop/orders", json={}, timeout=60).raise_for_status()
+    if case.method.upper() == "PUT":
+        return
+    send("PUT", API + "/mirrors/shop/orders", {"from": "eu"})
+    while not send("GET", API + "/mirrors/shop/orders")["items"][0]["isComplete"]:
+        time.sleep(0.01)
 
 
 def limit_work(value):
@@ -83,7 +117,12 @@ def before_call(context, case, **kwargs):
     limit_work(case.body)
     # Derived from the request, so that a seed repeats the run.
     choice = zlib.crc32(repr((case.path_parameters, case.query, case.body)).encode("utf-8", "replace"))
-    if choice % 5:
+    # The server connects to a site's address, and that must stay on loopback.
+    if isinstance(case.body, dict) and "uri" in case.body:
+        case.body["uri"] = SITE
+    if choice % 5 and re.match("/api/(sites|mirrors)", case.path):
+        aim_at_site(case)
+    elif choice % 5:
         aim(case, choice // 5)
 
 

@@ -56,6 +56,7 @@ async function check(as: string, cwd: string): Promise<void> {
   const admin = as === 'nobody' ? undefined : addUser(data, 'admin', 'update')
   const login = as === 'reader' ? addUser(data, 'reader', 'read') : admin
   const server = new ServerProcess({ data, httpPort: 0, args: ['--log-level', 'warn'] })
+  await using site = new ServerProcess({ data: join(cwd, 'site'), httpPort: 0 })
   writeFileSync(succeeded, '')
   try {
     await server.ready
@@ -82,6 +83,8 @@ async function check(as: string, cwd: string): Promise<void> {
         SCHEMATHESIS_HOOKS: join(import.meta.dirname, 'hooks.py'),
         PYTHONDONTWRITEBYTECODE: '1',
         MILLRACE_URL: url,
+        MILLRACE_SITE: await site.ready,
+        MILLRACE_SITE_URL: site.http!,
         ...(admin === undefined ? {} : { MILLRACE_ADMIN: admin }),
       },
       onLine: console.log,
