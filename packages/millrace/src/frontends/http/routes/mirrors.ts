@@ -19,12 +19,13 @@ export const MIRROR_STATUS: Schema = object(
     state: { ...TEXT, enum: ['waiting', 'copying', 'following', 'failing', 'stopped'] },
     reason: { ...TEXT, description: 'Why it is waiting, failing or stopped' },
     term: COUNT,
+    isComplete: { ...BOOLEAN, description: 'False until the first copy is done' },
     lagBytes: { ...COUNT, description: 'What the source had at the last contact, and has not arrived' },
     lagMs: { ...MS, description: 'The time since the mirror last had everything' },
     lastContactAgoMs: MS,
     copiedBytes: { ...COUNT, description: 'Since the controller started' },
   },
-  ['reason', 'term', 'lagBytes', 'lagMs', 'lastContactAgoMs', 'copiedBytes'],
+  ['reason', 'term', 'isComplete', 'lagBytes', 'lagMs', 'lastContactAgoMs', 'copiedBytes'],
 )
 const STATUSES = ok('Sorted by name', { items: arrayOf(MIRROR_STATUS) })
 const PROMOTION = object(
