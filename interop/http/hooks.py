@@ -15,7 +15,7 @@ NAMES = {
     "scope": "shop", "scopeName": "shop",
     "stream": "orders", "streamName": "orders",
     "group": "billing", "readerGroupName": "billing",
-    "table": "stock", "reader": "one", "site": "eu",
+    "table": "stock", "reader": "one", "site": "eu", "alias": "current", "set": "all", "topic": "orders",
 }
 EPOCH = "1970-01-01T00:00:00Z"
 
@@ -44,6 +44,9 @@ def recreate():
         send("POST", STREAM + "/events", {"total": 42})
     send("PUT", API + "/groups/shop/billing", {"stream": "orders", "keeps": "unreleased"})
     send("PUT", API + "/tables/shop/stock/entries/tea", 12)
+    send("PUT", API + "/streams/shop/first", {})
+    send("PUT", API + "/aliases/shop/current", {"target": "shop/first"})
+    send("PUT", API + "/sets/shop/all", {"prefix": "ord"})
 
 
 def aim_at_site(case):
@@ -96,11 +99,15 @@ def aim(case, choice):
                 values[name] = NAMES[name]
             elif name in ("from", "until", "before", "to") and not re.search("/tables/|/history$", case.path) and choice % 3:
                 values[name] = ("head", "tail", EPOCH)[choice // 3 % 3]
+            elif name == "target":
+                values[name] = "shop/orders"
             elif name == "pointer":
                 values[name] = send("GET", STREAM + "/events?limit=1&details=true")["pointer"]
             elif name == "receipt":
                 send("POST", STREAM + "/events", 1)
                 values[name] = send("POST", API + "/groups/shop/billing/readers/one/poll", {})["receipt"]
+    if case.operation.label == "PUT /api/sets/{scope}/{set}" and choice % 3 == 0:
+        case.body = {"prefix": "ord"}
     if "key" in path and choice % 3:
         path["key"] = "tea"
         for name in ("if-match", "if-none-match"):
