@@ -145,7 +145,8 @@ function untilCount({ brokers }: Scene, topic: string, count: number): Promise<v
 
 async function copier(scene: Scene): Promise<void> {
   const { brokers, server, store } = scene
-  const RECORDS = 800
+  // The copier does about 500 a second, and must still have work when it and the server are killed.
+  const RECORDS = 6000
   const lines = Array.from({ length: RECORDS }, (_, n) => `${n}\n`)
   await kcat(brokers, ['-P', '-t', 'input', '-p', '0'], lines.join(''))
   const args =
