@@ -108,6 +108,8 @@ def aim(case, choice):
                 values[name] = send("POST", API + "/groups/shop/billing/readers/one/poll", {})["receipt"]
     if case.operation.label == "PUT /api/sets/{scope}/{set}" and choice % 3 == 0:
         case.body = {"prefix": "ord"}
+    if case.operation.label == "POST /api/session" and admin.auth and choice % 3 == 0:
+        case.body = dict(zip(("user", "password"), admin.auth))
     if "key" in path and choice % 3:
         path["key"] = "tea"
         for name in ("if-match", "if-none-match"):

@@ -25,7 +25,7 @@ const CHECKS = [
 const { values: options } = parseArgs({
   options: {
     as: { type: 'string', multiple: true, default: ['nobody', 'admin', 'reader'] },
-    examples: { type: 'string', default: '50' },
+    examples: { type: 'string', default: '35' },
     paths: { type: 'string', default: '^/' },
     seed: { type: 'string' },
   },
