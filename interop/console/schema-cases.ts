@@ -58,7 +58,7 @@ export const SCHEMAS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     await tab.see(
       '{"product":"kettle","stars":4}',
       '{"carrier":"post"}',
-      '["9007199254740993"]',
+      '[9007199254740993]',
       '00 00 00 00 63 01 02 03',
     )
     await tab.audit('decoded-events')

@@ -61,6 +61,18 @@ interface DecodedJson {
   readonly decoded?: { readonly schemaId: number; readonly value: unknown }
 }
 
+/** Like `JSON.parse`, but an integer that a double would round keeps its digits, if the browser can do that. */
+function parseExactly<T>(text: string): T {
+  const { rawJSON } = JSON as { rawJSON?: (source: string) => unknown }
+  if (rawJSON === undefined || !/\d{16}/.test(text)) return JSON.parse(text)
+  return JSON.parse(text, (_key, value, context?: { source: string }) =>
+    typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER ? rawJSON(context!.source) : value,
+  )
+}
+
+const getExactly = async <T>(path: string, query: Query, signal?: AbortSignal): Promise<T> =>
+  parseExactly(await (await send('GET', path, { query, signal })).text())
+
 const decodedOf = ({ decoded }: DecodedJson): Decoded | undefined =>
   decoded && { schemaId: decoded.schemaId, json: JSON.stringify(decoded.value) }
 
@@ -113,7 +125,7 @@ export function eventSource(stream: string): Source {
       for (const text of lines) {
         isEnded ||= text === 'event: end'
         if (!/^(data: )?\{"/.test(text)) continue
-        const line: Line = JSON.parse(text.slice(text.indexOf('{')))
+        const line = parseExactly<Line>(text.slice(text.indexOf('{')))
         const { base64, bytes: size, pointer: id, arrivedAt, position, error = line } = line
         if (base64 === undefined)
           throw new ApiError(error.code === 'closed' ? 0 : error.status!, error.code, error.detail)
@@ -167,8 +179,7 @@ export function eventSource(stream: string): Source {
     },
 
     async whole(id, signal) {
-      const query = { pointer: id, decode: true }
-      const event = await call<Line>('GET', `streams/${stream}/event`, { query, signal })
+      const event = await getExactly<Line>(`streams/${stream}/event`, { pointer: id, decode: true }, signal)
       const bytes = fromBase64(event.base64!)
       return { id, place: segmentOf(id), size: bytes.length, bytes, decoded: decodedOf(event) }
     },
@@ -198,17 +209,15 @@ export function recordSource(stream: string, path: string, partitions: readonly 
   const orNull = (base64: string | null) => (base64 === null ? null : fromBase64(base64))
 
   async function read(partition: number, query: Query, signal?: AbortSignal, onAck?: (next: number) => void) {
-    const page = await call<Records>('GET', `topics/${path}/partitions/${partition}/records`, {
-      query,
-      signal,
-    })
+    const page = await getExactly<Records>(`topics/${path}/partitions/${partition}/records`, query, signal)
     const items = page.records.map(
       ({ offset, timestamp, key, value, bytes: size, headers, ...rest }): Item => {
         const bytes = fromBase64(value ?? '')
         return {
           id: `${partition}:${offset}`,
           place: String(partition),
-          timeMs: timestamp >= 0 && timestamp < 8e15 ? timestamp : undefined,
+          timeMs:
+            Number.isSafeInteger(timestamp) && timestamp >= 0 && timestamp < 8e15 ? timestamp : undefined,
           size: size ?? bytes.length,
           bytes,
           decoded: decodedOf(rest),
