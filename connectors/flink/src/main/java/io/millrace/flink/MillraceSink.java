@@ -14,13 +14,9 @@ import org.apache.flink.api.connector.sink2.Sink;
 import org.apache.flink.api.connector.sink2.SinkWriter;
 import org.apache.flink.api.connector.sink2.SupportsCommitter;
 import org.apache.flink.api.connector.sink2.WriterInitContext;
-import org.apache.flink.api.connector.source.Boundedness;
 import org.apache.flink.api.java.functions.KeySelector;
 import org.apache.flink.connector.base.DeliveryGuarantee;
 import org.apache.flink.core.io.SimpleVersionedSerializer;
-import org.apache.flink.streaming.api.connector.sink2.SupportsPreWriteTopology;
-import org.apache.flink.streaming.api.datastream.DataStream;
-import org.apache.flink.streaming.api.transformations.WithBoundedness;
 
 /**
  * Writes each record as one event to an existing stream.
@@ -32,8 +28,7 @@ import org.apache.flink.streaming.api.transformations.WithBoundedness;
  * {@code keyBy}. With exactly-once delivery, that also holds when the job restarts at another parallelism: Flink
  * commits all restored transactions before it can complete the next checkpoint.
  */
-public final class MillraceSink<T>
-    implements Sink<T>, SupportsCommitter<MillraceCommittable>, SupportsPreWriteTopology<T> {
+public final class MillraceSink<T> implements Sink<T>, SupportsCommitter<MillraceCommittable> {
   private static final long serialVersionUID = 1;
 
   private final Options options;
@@ -48,23 +43,6 @@ public final class MillraceSink<T>
 
   public static <T> Builder<T> builder() {
     return new Builder<>();
-  }
-
-  /**
-   * Adds nothing. It is the only call that shows a sink its job.
-   *
-   * @throws IllegalArgumentException if an exactly-once sink would never commit
-   */
-  @Override
-  public DataStream<T> addPreWriteTopology(DataStream<T> input) {
-    boolean hasCheckpoints = input.getExecutionEnvironment().getCheckpointConfig().isCheckpointingEnabled();
-    if (hasCheckpoints || !options.isExactlyOnce(false)) return input;
-    for (Object step : input.getTransformation().getTransitivePredecessors()) {
-      if (step instanceof WithBoundedness && ((WithBoundedness) step).getBoundedness() != Boundedness.BOUNDED)
-        throw new IllegalArgumentException("The exactly-once sink of stream " + options.stream()
-            + " needs checkpoints to commit an unbounded input. Set 'execution.checkpointing.interval'");
-    }
-    return input;
   }
 
   @Override

@@ -134,17 +134,6 @@ class SinkTest {
   }
 
   @Test
-  @DisplayName("sink: without checkpoints, exactly once refuses an unbounded input and commits a bounded one")
-  void withoutCheckpoints() throws Exception {
-    input.writeNumbered(KEYS, 100);
-    assertThatThrownBy(() -> startWithoutCheckpoints(input.options("order", "none")))
-        .hasStackTraceContaining(output.name())
-        .hasStackTraceContaining("execution.checkpointing.interval");
-    awaitEnd(startWithoutCheckpoints(input.options("order", "none", "end", "latest")));
-    Numbered.assertExactlyOnceInOrder(input.written(), output.read());
-  }
-
-  @Test
   @DisplayName("sink: the guide's example copies a stream")
   void example() throws Exception {
     input.writeNumbered(KEYS, 500);
@@ -192,20 +181,8 @@ class SinkTest {
   private JobClient start(
       int parallelism, Configuration configuration, DeliveryGuarantee guarantee, Map<String, String> options)
       throws Exception {
-    return start(flink.env(parallelism, configuration), input.options(), guarantee, options);
-  }
-
-  private JobClient startWithoutCheckpoints(Map<String, String> from) throws Exception {
-    StreamExecutionEnvironment env = flink.env(1);
-    env.getCheckpointConfig().disableCheckpointing();
-    return start(env, from, EXACTLY_ONCE, output.options());
-  }
-
-  private JobClient start(
-      StreamExecutionEnvironment env, Map<String, String> from, DeliveryGuarantee guarantee, Map<String, String> options)
-      throws Exception {
     MillraceSource<String> source = MillraceSource.<String>builder()
-        .setOptions(from)
+        .setOptions(input.options())
         .setValueOnlyDeserializer(new SimpleStringSchema())
         .build();
     MillraceSink<String> sink = MillraceSink.<String>builder()
@@ -214,6 +191,7 @@ class SinkTest {
         .setRoutingKey(Numbered::key)
         .setDeliveryGuarantee(guarantee)
         .build();
+    StreamExecutionEnvironment env = flink.env(parallelism, configuration);
     env.fromSource(source, WatermarkStrategy.noWatermarks(), "input").uid("input")
         .keyBy(Numbered::key).map(probe).sinkTo(sink).uid("output");
     return env.executeAsync();
