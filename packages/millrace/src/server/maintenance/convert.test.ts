@@ -133,6 +133,7 @@ test('convert: it continues after a crash at any point, also if the server has r
         const cluster = new SimCluster(world)
         const single = await start(world, seed % 2 === 0 ? ARCHIVE : NO_ARCHIVE)
         const check = await fill(single, 20)
+        await single.store.stream('shop/notes', { key: null }).create()
         await stop(single, world)
         let notes = 0
         for (const step of STEPS) {
@@ -144,7 +145,9 @@ test('convert: it continues after a crash at any point, also if the server has r
           const due =
             seed === 1
               ? reached
-              : Promise.race([reached, world.sleep(1500)]).then(() => world.sleep(world.random.integer(150)))
+              : Promise.race([reached, world.sleep(world.random.integer(1000))]).then(() =>
+                  world.sleep(world.random.integer(150)),
+                )
           const isDone = await Promise.race([convert(world).then(() => true), due.then(() => false)])
           ok(seed > 1 || !isDone, `${step} was not reached`)
           world.node('a').crash({ power: world.random.integer(2) === 0 })
