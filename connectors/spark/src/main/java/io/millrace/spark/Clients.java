@@ -38,7 +38,9 @@ final class Clients {
     try {
       return action.get();
     } catch (MillraceException error) {
-      if (Thread.interrupted()) throw new UncheckedIOException(new InterruptedIOException(error.getMessage()));
+      // Spark's query thread overrides interrupt(), so restoring the flag does not always set it.
+      if (Thread.interrupted() || error.getCause() instanceof InterruptedException)
+        throw new UncheckedIOException(new InterruptedIOException(error.getMessage()));
       throw error;
     }
   }
