@@ -117,8 +117,13 @@ export async function unreadOfGroup(
   state: GroupState,
   wait: Wait,
 ): Promise<readonly UnreadPart[]> {
+  // Readers in this process change the state meanwhile. A stream that they leave would seem to have nothing after it.
+  const reading = new Map([...state.positions().keys()].map((stream) => [stream, progressOf(state, stream)]))
+  const { endSegments, lastCompleted } = state
+  const progressIn = (stream: string): Progress =>
+    reading.get(stream) ?? { positions: new Map(), endSegments: ofStream(endSegments, stream), lastCompleted }
   const streams = await streamsInState(parts.metadata, state, wait)
-  return unreadOfAll(parts, { streams, progressIn: (stream) => progressOf(state, stream) }, wait)
+  return unreadOfAll(parts, { streams, progressIn }, wait)
 }
 
 /** The same for a group that stands at these cuts. */

@@ -235,6 +235,8 @@ test('json compatibility: ajv finds no value that contradicts a verdict of compa
   fc.assert(
     fc.property(schema, schema, steps, (first, donor, steps) => {
       const second: unknown = JSON.parse(JSON.stringify(mutate(first, donor, steps) ?? true))
+      // Beside `prefixItems`, ajv lets an empty array pass `contains`, which the specification does not.
+      fc.pre(![first, second].some((json) => /^(?=.*"prefixItems").*"contains"/.test(JSON.stringify(json))))
       // A mutation can put a keyword where a schema belongs, or a reference into a loop.
       let parsed
       try {
