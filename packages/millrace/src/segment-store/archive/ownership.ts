@@ -182,7 +182,8 @@ export class Ownership implements Claim {
   /** Fences every other copy, and makes this directory's state the true one. */
   async takeOver(): Promise<void> {
     for (let isOwn = false; !isOwn; ) {
-      let newest = this.#file.term
+      // An attempt that crashed may have left the file's term without a roster. Skipping it would not fence the owner.
+      let newest = Math.max(this.#file.term - 1, 0)
       await this.#parts.objects.list(ROSTERS, ({ name }) => (newest = termOf(name)), rosterName(newest))
       if (await isLastRoster(this.#parts.objects, newest)) throw clusterError(this.#parts.objects.store)
       // However old the copy is, the chunks that it does not know get their grace period.
