@@ -226,6 +226,15 @@ function mutate(schema: unknown, donor: unknown, [step, ...steps]: number[]): un
   return schema.toSpliced(Number(key), 1, ...(changed === undefined ? [] : [changed]))
 }
 
+/** Skips the case if the code that ajv generates throws, which happens with `patternProperties` beside `anyOf`. */
+function verdictOf(validate: (value: unknown) => boolean, value: unknown): boolean {
+  try {
+    return validate(value)
+  } catch {
+    fc.pre(false)
+  }
+}
+
 test('json compatibility: ajv finds no value that contradicts a verdict of compatible', (t) => {
   const ajv = new Ajv2020({ strict: false })
   const schema = schemas(2).map((each): unknown => JSON.parse(JSON.stringify(each)))
@@ -252,8 +261,8 @@ test('json compatibility: ajv finds no value that contradicts a verdict of compa
       }
       for (const [writer, reader] of [parsed, parsed.toReversed()]) {
         if (reader!.ours.problemsReading(writer!.ours, { isLenient: false }).length > 0) continue
-        const written = VALUES.filter((value) => writer!.ajv(value))
-        const lost = written.filter((value) => !reader!.ajv(value))
+        const written = VALUES.filter((value) => verdictOf(writer!.ajv, value))
+        const lost = written.filter((value) => !verdictOf(reader!.ajv, value))
         deepEqual(
           lost,
           [],
@@ -262,7 +271,7 @@ test('json compatibility: ajv finds no value that contradicts a verdict of compa
         if (written.length > 0 && reader!.ours.canonical !== writer!.ours.canonical) proofs++
       }
     }),
-    { numRuns, ...sized({ seed: 58 }, {}) },
+    { numRuns, seed: 58 },
   )
   t.diagnostic(`${proofs} verdicts of compatible on changed schemas`)
   ok(proofs > numRuns / 5, 'too few pairs were compatible for the test to mean much')

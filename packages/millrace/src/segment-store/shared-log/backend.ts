@@ -53,6 +53,7 @@ export interface Journals {
    * Ends a journal, even one that was never opened. Resolves with its end: every acknowledged record is before it, all
    * records before it can be read, and none at or after it is ever acknowledged. Concurrent calls agree. `alive` means
    * that the writer was too fast to be stopped. `known` is a position after an acknowledged record, which shortens the search.
+   * Once the last files are removed, only the roster has the end. They stay until the member has left the roster.
    */
   fence(member: MemberId, known?: Position): Promise<Position | 'alive'>
   /**

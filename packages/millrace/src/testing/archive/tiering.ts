@@ -188,6 +188,8 @@ class Tiering implements Extension {
     await world.sleep(25 * HOUR)
     if (!keepsRunning) await server.start()
     await world.sleep(60_000)
+    // A step of the clock can make the last sweep seem recent. The chunks then get their grace period.
+    if (server.store.archive!.stats().unusedChunks > 0) await world.sleep(HOUR + 60_000)
     checkEmpty(this.#bucket)
   }
 

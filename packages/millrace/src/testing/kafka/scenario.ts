@@ -493,6 +493,8 @@ class Scenario {
         'any',
         async (client) => (await client.request('CreatePartitions', 3, request)).results[0]!,
       )
+      // The disk is full.
+      if (result.errorCode === Code.POLICY_VIOLATION) return
       // The answer to a retry.
       if (result.errorCode !== Code.INVALID_PARTITIONS) succeeded(result)
       this.#partitions.orders = count

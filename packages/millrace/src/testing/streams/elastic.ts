@@ -471,6 +471,8 @@ class Play<S extends Deployment> {
     const into = cutUp(this.#world, seal, random.between(1, Math.max(Math.min(3, capacity), 1)))
     const scaling = this.#admin.orders.scale({ seal: seal.map(({ id }) => id), into })
     const again = random.chance(0.1) ? this.#admin.orders.scale(random.between(1, SEGMENTS_MAX)) : undefined
+    // It may fail before it is awaited.
+    again?.catch(() => undefined)
     await codeOf(scaling, ['segment-not-open', ...this.#expectedErrors])
     if (again !== undefined) await codeOf(again, ['segment-not-open', ...this.#expectedErrors])
   }
