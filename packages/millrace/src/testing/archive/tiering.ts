@@ -30,7 +30,7 @@ import { decodeChunk, type DirectChunk, eventsOf, type Run, runsOf } from './dir
 const ORDERS = 'shop/orders'
 const FILE_BYTES = 64 * KIB
 /** Files that are prepared or kept for reuse. Each may be as large as a frame with a large event. */
-const SPARE_BYTES = 4096 * KIB
+const SPARE_BYTES = 5120 * KIB
 
 /** How often things happened in a run. */
 export type Seen = Record<'events' | 'chunks' | 'continued' | 'removed' | 'evictedBytes', number>
