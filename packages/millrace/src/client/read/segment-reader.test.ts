@@ -112,6 +112,28 @@ test(
   }),
 )
 
+test(
+  'segment reader: an event that spans two large replies is a chunk of its own, and all credit returns',
+  inWorld(async ({ store, read }) => {
+    const segment = store.create(S)
+    const texts = Array.from({ length: 100 }, (_, i) => `${i}`.padEnd(9992, 'x'))
+    for (const text of texts) segment.append(event(text))
+    segment.sealed = true
+    const readBytes = 205_000
+    const { next, reader } = read({ readBytes })
+    const lengths = [await next(), await next()].map((chunk) => chunk.kind === 'events' && chunk.data.length)
+    deepStrictEqual(lengths, [200_000, 10_000])
+    reader.close()
+    for (const bytesMax of [100_000, 1_000_000])
+      for (const count of [21, 30, 100]) {
+        const budget = new ByteBudget({ bytesMax })
+        const { events } = await read({ readBytes, budget, endOffset: count * 10_000 }).rest()
+        deepStrictEqual(events, texts.slice(0, count))
+        strictEqual(budget.bytesUsed, 0)
+      }
+  }),
+)
+
 test('segment reader: when catching up, sends the next read before delivering the previous events', async (t) => {
   const { mock } = t.mock.method(StoreConnection.prototype, 'flush')
   await inWorld(async ({ store, read }) => {

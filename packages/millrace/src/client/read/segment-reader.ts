@@ -2,7 +2,7 @@
  * Reads one segment from an offset, in chunks of whole events. Replies can end anywhere, so the reader reassembles
  * events that span several.
  *
- * One read is in flight at a time, and at the tail it long-polls. The reader pauses while two chunks are waiting to be
+ * One read is in flight at a time, and at the tail it long-polls. The reader pauses while two replies are waiting to be
  * taken. Reads use callbacks instead of promises and abort signals, because a segment can have thousands per second.
  *
  * Segments share a memory budget. A read that may wait at the tail reserves nothing, so any number of idle segments can
@@ -21,7 +21,9 @@ import type { Listener, Reply, StoreConnection } from '../wire/store-connection.
 import { eventAfterCorruption, eventBytesAt } from './corruption.ts'
 import { Credit } from './credit.ts'
 
-const CHUNKS_MAX = 2
+const REPLIES_MAX = 2
+/** A larger reply is not copied just to complete the event that the previous one began. */
+const JOIN_BYTES_MAX = 64 * 1024
 
 export type Chunk =
   | {
@@ -30,6 +32,8 @@ export type Chunk =
       readonly data: Buffer
       /** Where in the segment the data begins. */
       readonly offset: number
+      /** The next chunk has the rest of the same reply. */
+      readonly isStartOfReply?: boolean
     }
   /**
    * Events lost to truncation or, if `error` is set, to corruption. `to` is undefined if the segment's container is
@@ -279,7 +283,11 @@ export class SegmentReader {
     // A session that began here has checked the end already.
     if (this.#isAtBreak && this.#session.from < this.#offset) return this.#endSession('at-break')
     if (this.#isTooLong()) return this.#endInvalid(this.#invalid(this.#eventOffset, 'it is too long'))
-    if (this.#chunks.length >= CHUNKS_MAX) return
+    if (
+      this.#chunks.filter((chunk) => chunk.kind !== 'events' || chunk.isStartOfReply !== true).length >=
+      REPLIES_MAX
+    )
+      return
     const wantedBytes = this.#creditToReadOn()
     if (!this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
     const { connection } = this.#session
@@ -392,7 +400,7 @@ export class SegmentReader {
     if (data.length > 0) {
       const wantedBytes = this.#offset - this.#eventOffset + data.length
       if (!this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
-      const error = this.#addData(data)
+      const error = this.#addReply(data)
       if (error !== undefined) return this.#endInvalid(error)
     }
     // The rest of an event may come with bytes after `endOffset`, up to the end of the segment, which are not read then.
@@ -409,8 +417,24 @@ export class SegmentReader {
     if (!atTail) this.#session?.connection.flush()
   }
 
-  /** Turns the complete events into a chunk. Returns an error if the bytes after them are not a valid event. */
-  #addData(data: Buffer): MillraceError | undefined {
+  #addReply(data: Buffer): MillraceError | undefined {
+    const missingBytes = this.#missingBytes()
+    const laterBytes = data.length - missingBytes
+    const hasHeader = (this.#pieces[0]?.length ?? 0) >= EVENT_HEADER_BYTES
+    // The credit for a reply that exceeds the whole budget cannot be divided between two chunks.
+    const isCovered = this.#credit.bytes >= this.#offset - this.#eventOffset + data.length
+    if (!hasHeader || laterBytes <= JOIN_BYTES_MAX || !isCovered) return this.#addData(data, 0)
+    return (
+      this.#addData(data.subarray(0, missingBytes), laterBytes) ??
+      this.#addData(data.subarray(missingBytes), 0)
+    )
+  }
+
+  /**
+   * Turns the complete events into a chunk, and keeps credit for the `laterBytes` of the reply. Returns an error if the
+   * bytes after the events are not a valid event.
+   */
+  #addData(data: Buffer, laterBytes: number): MillraceError | undefined {
     const missingBytes = this.#missingBytes()
     this.#pieces.push(data)
     this.#offset += data.length
@@ -425,8 +449,8 @@ export class SegmentReader {
     if (end > 0) {
       this.#credit.keepChunk(end)
       this.#parts.meter?.addInFlight(end)
-      this.#credit.shrinkTo(whole.length - end)
-      this.#put({ kind: 'events', data: whole.subarray(0, end), offset })
+      this.#credit.shrinkTo(whole.length - end + laterBytes)
+      this.#put({ kind: 'events', data: whole.subarray(0, end), offset, isStartOfReply: laterBytes > 0 })
     }
     return error
   }
