@@ -9,7 +9,7 @@ import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Host } from '../base/host.ts'
 import { Backoff, orAborted, pause, within } from '../base/concurrency/waiting.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
-import type { Controller, ControllerSite, ControllerStats } from '../controller/controller.ts'
+import type { Controller, ControllerEnv, ControllerStats } from '../controller/controller.ts'
 import type { NameOverview } from '../controller/names/overview.ts'
 import {
   type CallContext,
@@ -53,7 +53,7 @@ export interface ServedController {
 
 /** What the server provides. */
 export interface ControllerHost {
-  create(site: ControllerSite): ServedController
+  create(env: ControllerEnv): ServedController
   /** Undefined without authentication. */
   readonly access:
     | {
@@ -258,7 +258,6 @@ export class ClusterController {
       segments,
       ...routes.endpoints,
       isCluster: true,
-      format: () => rosters.current.format,
       volume: reports,
       loads: reports,
       growth: reports,

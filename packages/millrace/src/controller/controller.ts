@@ -67,7 +67,7 @@ import { tableCalls } from './calls/tables.ts'
 import { tenantCalls } from './calls/tenants.ts'
 import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
-import { type TenantOptions, Tenants, type TenantSite } from './tenant/tenants.ts'
+import { type TenantOptions, Tenants, type TenantEnv } from './tenant/tenants.ts'
 import { topicCalls } from './topics.ts'
 import { transactionCalls } from './calls/transactions.ts'
 import { type TransactionLimits, transactionLimits } from './transaction/lifecycle.ts'
@@ -98,8 +98,6 @@ export interface ControllerOptions extends Endpoints {
   readonly hasArchive?: boolean
   /** A node of a cluster has only scratch space, so every stream must be archived. */
   readonly isCluster?: boolean
-  /** Whether the store's format allows aliases and sets. Default: it does. */
-  readonly isUpgraded?: () => boolean
   /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
   readonly mayHaveCorruption?: () => boolean
   /** Whether a table exists, without a request. If absent, watermarks and the expiry of keys resume only with use. */
@@ -138,7 +136,7 @@ export interface ControllerOptions extends Endpoints {
 }
 
 /** The options that differ between one machine and a cluster. */
-export interface ControllerSite
+export interface ControllerEnv
   extends Endpoints,
     Required<
       Pick<
@@ -146,11 +144,9 @@ export interface ControllerSite
         'segments' | 'volume' | 'memory' | 'mayHaveCorruption' | 'hasTable' | 'tablesIn' | 'deleteAllIn'
       >
     > {
-  /** The version of the formats that may be written. */
-  readonly format: () => number
   readonly loads: LoadSource
   readonly growth: GrowthSource
-  readonly tenants: TenantSite
+  readonly tenants: TenantEnv
   readonly isCluster?: boolean
 }
 
@@ -236,7 +232,6 @@ export function createController(options: ControllerOptions): Controller {
       retentionOfNew: options.retention?.ofNew,
       hasArchive: options.hasArchive === true,
       isCluster: options.isCluster === true,
-      isUpgraded: options.isUpgraded ?? ((): boolean => true),
     }),
     ...segmentQueries(scopes, streams, options),
     ...transactionCalls(scopes, transactions),
@@ -253,7 +248,6 @@ export function createController(options: ControllerOptions): Controller {
     clock: host.clock,
     containers: options.containers,
     retentionOfNew: options.retention?.ofNew,
-    isUpgraded: options.isUpgraded ?? ((): boolean => true),
     inUseSince: (stream) => transactions.firstEpoch(stream),
   })
   const autoScaler = autoScalerOf(options, scopes, streams)
@@ -469,7 +463,7 @@ const NOT_CAUSED_BY_CALLER: ReadonlySet<string> = new Set([
 ])
 
 const NO_LIMIT: ScopeMemory = { add: () => undefined, shortage: () => undefined }
-const UNMEASURED: TenantSite = { measure: async () => [], publish: async () => undefined }
+const UNMEASURED: TenantEnv = { measure: async () => [], publish: async () => undefined }
 const NEVER_FULL: Volume = {
   isDiskFull: false,
   measure: () => Promise.resolve(),
@@ -538,15 +532,13 @@ function assemble(
       onChange: (name, what) => retainer?.onChange(name, what),
     },
   })
-  const { isUpgraded = (): boolean => true } = options
   const names: Names = new Names({
     records: new Records(stored, { codec: NAMES_CODEC, cacheBytesMax: cacheBytesMax / 16 }),
     queue,
     streams,
-    isUpgraded,
   })
   const openScope = (scope: string): Promise<ScopeTable | undefined> => scopes.open(scope)
-  const registry = lazyRegistry({ host, segments, queue, streams, isUpgraded, openScope })
+  const registry = lazyRegistry({ host, segments, queue, streams, openScope })
   const { hasTable } = options
   const watermarks = new Watermarks({
     segments,
@@ -650,7 +642,6 @@ function assemble(
     names,
     closing,
     service: options.service,
-    isUpgraded,
     hasTable,
     onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
   })

@@ -20,7 +20,7 @@ import {
 import { type KeyRange, overlap } from '../protocol/key-range.ts'
 import { murmur3OfText } from '../protocol/murmur3.ts'
 import { isInternalName, scopedName, type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
-import { requireUpgradeFor, settingsOf } from './calls/requests.ts'
+import { settingsOf } from './calls/requests.ts'
 import { CALL_CONCURRENCY } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
 import { NO_MAXIMUM } from './retention/decide.ts'
@@ -57,7 +57,6 @@ export interface TopicParts {
   readonly clock: Clock
   readonly containers: number
   readonly retentionOfNew: RetentionPolicy | undefined
-  readonly isUpgraded: () => boolean
   /** See `Streams.truncate`. */
   inUseSince(stream: StreamName): number
 }
@@ -162,7 +161,6 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         rolloverSizeBytes: 0n,
         validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
       })
-      requireUpgradeFor(settings, parts.isUpgraded)
       const retentionPolicy =
         'retention.ms' in configs || !isDeleting(configs) ? policyOf(configs) : parts.retentionOfNew
       const topic = { ...(name !== stream && { name }), configs: storedOf(configs) }
@@ -195,7 +193,6 @@ export function topicCalls(parts: TopicParts): TopicCalls {
           retentionPolicy: isSame ? present : policyOf(configs, present),
           ...(configs[VALIDATION_CONFIG] === 'true' && { validate: validate ?? 'id' }),
         }
-        requireUpgradeFor(settings, parts.isUpgraded)
         const base = settings.validate === validate ? record : withAttributesPending(record)
         return { record: { ...base, settings, topic: { ...record.topic, configs: storedOf(configs) } } }
       }),

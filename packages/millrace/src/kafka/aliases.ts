@@ -11,7 +11,7 @@ import type { PartitionName, Partitions } from './partition/partitions.ts'
 import { readBatches } from './partition/reader.ts'
 import type { Inheritance } from './partition/state.ts'
 import { type LeaderCall, View, type ViewName } from './partition/view.ts'
-import { type Site, unknownTopic, withTimeout } from './site.ts'
+import { type BrokerEnv, unknownTopic, withTimeout } from './env.ts'
 import type { Topics } from './topics.ts'
 
 const READY = { ms: 10_000, code: Code.NOT_LEADER_OR_FOLLOWER }
@@ -38,7 +38,7 @@ export interface SwitchCalls {
 }
 
 interface Broker {
-  readonly site: Site
+  readonly env: BrokerEnv
   readonly topics: Topics
   readonly partitions: Partitions
   readonly callLeader: LeaderCall<SwitchCalls>
@@ -107,13 +107,13 @@ export class Aliases {
 
   readonly calls: SwitchCalls = {
     takeOver: (name) =>
-      withTimeout(this.#broker.site.host.clock, READY, async (signal) => {
+      withTimeout(this.#broker.env.host.clock, READY, async (signal) => {
         await this.#viewOf(await this.#broker.partitions.open(name, signal), Infinity, signal)
         return {}
       }),
 
     handOver: (request) =>
-      withTimeout(this.#broker.site.host.clock, READY, async (signal) => {
+      withTimeout(this.#broker.env.host.clock, READY, async (signal) => {
         const view = await this.open(request, signal)
         const { log, follower } = view.partition
         const { state } = log
@@ -121,7 +121,7 @@ export class Aliases {
         if (!follower.isSealed) throw notYet()
         while (state.open.size > 0) {
           await this.#broker.abortTransactionsIn(log.topic.scope, log.topic.name)
-          if (state.open.size > 0) await sleep(log.site.host.clock, POLL_MS, signal)
+          if (state.open.size > 0) await sleep(log.env.host.clock, POLL_MS, signal)
         }
         await log.confirm()
         const { earlier, shift } = view
@@ -194,7 +194,7 @@ export class Aliases {
 
   async #announce({ log }: Partition, stream: string): Promise<void> {
     const { scope } = log.topic
-    const [next] = (await log.site.topics('describe', { scope, streams: [stream] })).topics
+    const [next] = (await log.env.topics('describe', { scope, streams: [stream] })).topics
     if (next?.continues?.earlier[0]!.id === log.topic.id)
       await this.#broker.callLeader('takeOver', { scope, topic: next.name, partition: log.index }, log.signal)
   }

@@ -45,7 +45,7 @@ test('kafka broker: a node that has been replaced unnoticed gives no final answe
     while (cluster.servers.get('b')!.store.containers[0]!.failure !== undefined) await world.sleep(10)
     const current = await init(second)
     succeeded(await second.produce('t', batch(1)))
-    ok(!old.site.store.isStalled, 'Node a has noticed')
+    ok(!old.env.store.isStalled, 'Node a has noticed')
 
     const marker = { ...current, number: 2, commits: true }
     const calls = {

@@ -19,7 +19,7 @@ import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
 import { Shards } from './shards.ts'
-import { isServed, type Site, withTimeout } from './site.ts'
+import { isServed, type BrokerEnv, withTimeout } from './env.ts'
 import type { Topics } from './topics.ts'
 import { PortTraffic } from './traffic.ts'
 import {
@@ -82,7 +82,7 @@ type RequestOf<N extends keyof BrokerCalls> = Parameters<BrokerCalls[N]>[0]
 type Served = { readonly response: object } | { readonly code: Code; readonly message: string }
 
 export class Broker {
-  readonly site: Site
+  readonly env: BrokerEnv
   readonly topics: Topics
   readonly partitions: Partitions
   readonly aliases: Aliases = new Aliases(this)
@@ -95,27 +95,27 @@ export class Broker {
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
 
-  constructor(site: Site) {
-    const { host, store } = site
-    this.site = site
+  constructor(env: BrokerEnv) {
+    const { host, store } = env
+    this.env = env
     this.partitions = new Partitions(
-      site,
+      env,
       this.#closing.signal,
       (opened) => void this.mirrors.endInherited(opened),
     )
     this.topics = this.partitions.topics
     const parts = { host, time: store.time, topics: this.topics }
-    this.groups = new Shards(site, 'groups', (shard) => new GroupCoordinator(shard, parts))
+    this.groups = new Shards(env, 'groups', (shard) => new GroupCoordinator(shard, parts))
     this.subscriptions = new Subscriptions(this.topics, host.clock)
     const send = this.#sendMarker.bind(this)
     this.transactions = new Shards(
-      site,
+      env,
       'transactions',
       (shard) =>
         new TransactionCoordinator(shard, {
           host,
           time: store.time,
-          timeoutMsMax: site.transactionMsMax,
+          timeoutMsMax: env.transactionMsMax,
           send,
         }),
     )
@@ -135,7 +135,7 @@ export class Broker {
     request: RequestOf<N>,
     signal?: AbortSignal,
   ): Promise<Awaited<ReturnType<BrokerCalls[N]>>> {
-    const { cluster, store } = this.site
+    const { cluster, store } = this.env
     const isHere = cluster === undefined || store.containers[container]!.failure === undefined
     const served = (await (isHere
       ? this.serve({ name, request })
@@ -252,7 +252,7 @@ export class Broker {
 
     endOffset: (name) =>
       withTimeout(
-        this.site.host.clock,
+        this.env.host.clock,
         { ms: END_OFFSETS.waitMs, code: Code.OFFSET_NOT_AVAILABLE },
         async (signal) => {
           const view = await this.aliases.open(name, signal)
@@ -327,7 +327,7 @@ export class Broker {
   }
 
   #tick(): void {
-    const { store } = this.site
+    const { store } = this.env
     for (const container of store.containers) {
       if (this.#adopted.has(container) || !isServed(store, container)) continue
       this.#adopted.add(container)
@@ -348,9 +348,9 @@ export class Broker {
   async #every(ms: number, work: () => Promise<void>): Promise<void> {
     const { signal } = this.#closing
     for (;;) {
-      await pause(this.site.host.clock, ms, signal, { weak: true })
+      await pause(this.env.host.clock, ms, signal, { weak: true })
       if (signal.aborted) return
-      await work().catch((error: unknown) => this.site.onFailure({ rpc: 'kafka', error }))
+      await work().catch((error: unknown) => this.env.onFailure({ rpc: 'kafka', error }))
     }
   }
 }

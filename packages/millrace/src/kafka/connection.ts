@@ -117,7 +117,7 @@ export class KafkaConnection {
 
   #mute(ms: number): void {
     const { broker, signal } = this.session
-    this.#muted = pause(broker.site.host.clock, ms, signal).then(() => {
+    this.#muted = pause(broker.env.host.clock, ms, signal).then(() => {
       this.#muted = undefined
       this.#regulate()
     })
@@ -209,7 +209,7 @@ export class KafkaConnection {
 
   async #handle(frame: Buffer): Promise<Buffer[] | Pipelined<Buffer[]>> {
     const { session } = this
-    const { clock } = session.broker.site.host
+    const { clock } = session.broker.env.host
     const startMs = clock.monotonicMs()
     if (this.login.refusal !== undefined) throw this.login.refusal
     if (this.login.expectsBareMessage) return this.#authenticateBare(frame)
@@ -268,7 +268,7 @@ export class KafkaConnection {
 
   #fail(error: unknown): undefined {
     const isExpected = [ProtocolError, KafkaError, ControllerError].some((kind) => error instanceof kind)
-    if (!isExpected) this.session.broker.site.onFailure({ rpc: 'kafka', error })
+    if (!isExpected) this.session.broker.env.onFailure({ rpc: 'kafka', error })
     this.close(error as Error)
     return undefined
   }

@@ -3,7 +3,7 @@ import type { Histogram } from '../base/collections/histogram.ts'
 import { mapInParallel } from '../base/concurrency/queues.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import type { Broker } from './broker.ts'
-import { withTimeout } from './site.ts'
+import { withTimeout } from './env.ts'
 import type { TopicTraffic } from './traffic.ts'
 
 type Series<T> = readonly (readonly [labels: readonly string[], value: T])[]
@@ -44,7 +44,7 @@ export async function groupFigures(broker: Broker): Promise<Pick<KafkaFigures, '
   // Groups with members come first, because the time may not suffice for all.
   const groups = broker.localGroups().toSorted((a, b) => b.memberCount - a.memberCount)
   const lags: [string[], number][] = []
-  await withTimeout(broker.site.host.clock, { ms: LAGS_MS, code: Code.REQUEST_TIMED_OUT }, (signal) =>
+  await withTimeout(broker.env.host.clock, { ms: LAGS_MS, code: Code.REQUEST_TIMED_OUT }, (signal) =>
     mapInParallel(groups, GROUPS_AT_ONCE, async ({ scope, id }) => {
       if (signal.aborted) return
       // A group may move or be deleted meanwhile.

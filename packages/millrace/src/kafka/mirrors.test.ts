@@ -95,7 +95,7 @@ function withSites(
       const scene = new Scene(sites)
       await Promise.all([scene.connect('eu'), scene.connect('us')])
       await eu.controller.createScope({ scope: 'default' })
-      await (await eu.server.broker()).site.topics('create', {
+      await (await eu.server.broker()).env.topics('create', {
         scope: 'default',
         name: 't',
         partitions: 2,

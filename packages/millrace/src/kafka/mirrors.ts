@@ -10,7 +10,7 @@ import type { Commit } from './groups/offsets.ts'
 import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
 import type { Shards } from './shards.ts'
-import { type Site, withTimeout } from './site.ts'
+import { type BrokerEnv, withTimeout } from './env.ts'
 
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
 /** How long a cut waits for offsets. The first use of a long stream can take much longer. */
@@ -35,7 +35,7 @@ export interface MirrorCalls {
 }
 
 interface Broker {
-  readonly site: Site
+  readonly env: BrokerEnv
   readonly partitions: Partitions
   readonly groups: Shards<GroupCoordinator>
   call<N extends keyof MirrorCalls>(
@@ -60,7 +60,7 @@ export class Mirrors implements MirroredTopics {
   /** A marker is written after all records of its transaction. So no marker may be written while the partitions are cut. */
   async cut(topic: Topic): Promise<PartitionCut[]> {
     const broker = this.#broker
-    const token = broker.site.host.random.integer(2 ** 31)
+    const token = broker.env.host.random.integer(2 ** 31)
     await this.#atLeaders(topic, (leader, name) => broker.call(leader, 'holdMarkers', { ...name, token }))
     return this.#atLeaders(topic, (leader, name) => broker.call(leader, 'cutPartition', { ...name, token }))
   }
@@ -107,7 +107,7 @@ export class Mirrors implements MirroredTopics {
   async endInherited(partition: Partition): Promise<void> {
     const { log } = partition
     const { state } = log
-    const backoff = new Backoff(log.site.host, RETRY)
+    const backoff = new Backoff(log.env.host, RETRY)
     for (let open; !log.isCopy && !log.isOver && (open = state.inherited()).length > 0; )
       try {
         const producers = open.map(([producerId]) => producerId)
@@ -129,7 +129,7 @@ export class Mirrors implements MirroredTopics {
     openForMirror: (name) =>
       this.#using(name, async ({ follower, log }) => {
         // The cut has fewer entries if this fails, and the next round has the others.
-        await withTimeout(log.site.host.clock, NUMBERING, (signal) => follower.catchUp('all', signal)).catch(
+        await withTimeout(log.env.host.clock, NUMBERING, (signal) => follower.catchUp('all', signal)).catch(
           () => undefined,
         )
         return {}
@@ -148,7 +148,7 @@ export class Mirrors implements MirroredTopics {
         partition.refuseTransactions(READY.ms)
         while (!log.isCopy && log.state.open.size > 0) {
           await this.#broker.abortTransactionsIn(name.scope, name.topic)
-          await sleep(log.site.host.clock, POLL_MS, signal)
+          await sleep(log.env.host.clock, POLL_MS, signal)
         }
         await partition.copy()
         return {}
@@ -188,7 +188,7 @@ export class Mirrors implements MirroredTopics {
     name: PartitionName,
     work: (partition: Partition, signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
-    return withTimeout(this.#broker.site.host.clock, READY, async (signal) =>
+    return withTimeout(this.#broker.env.host.clock, READY, async (signal) =>
       work(await this.#broker.partitions.open(name, signal), signal),
     )
   }

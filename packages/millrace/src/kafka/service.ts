@@ -22,7 +22,7 @@ import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'
 import { groupResource } from './groups/names.ts'
 import { limitsOf } from './partition/limits.ts'
-import { unknownTopic } from './site.ts'
+import { unknownTopic } from './env.ts'
 
 const CALLS_AT_ONCE = 32
 
@@ -76,7 +76,7 @@ class Service implements TopicService {
 
   async topicOfStream({ scope, stream }: { scope: string; stream: string }): Promise<TopicInfo | undefined> {
     this.#require('describeTopic', 'describe', streamResource(scope, stream))
-    const [topic] = (await this.#broker.site.topics('describe', { scope, streams: [stream] })).topics
+    const [topic] = (await this.#broker.env.topics('describe', { scope, streams: [stream] })).topics
     return topic?.isUsed === true && topic.alias === undefined ? this.#infoOf(topic) : undefined
   }
 
@@ -92,11 +92,11 @@ class Service implements TopicService {
     records: readonly NewRecord[],
   ): Promise<{ partition: number; offset: number }[]> {
     const broker = this.#broker
-    const { clock, random } = broker.site.host
+    const { clock, random } = broker.env.host
     const highest = records.reduce((max, { partition = 0 }) => Math.max(max, partition), 0)
     const found = await broker.topics.find(name.scope, name.topic, highest)
     this.#requireOn('writeRecords', 'write', name, found)
-    const refusal = broker.site.tenants.refusalOf(name.scope)
+    const refusal = broker.env.tenants.refusalOf(name.scope)
     if (refusal !== undefined) throw new MillraceError('quota-exceeded', refusal)
     const topic = found ?? (await this.#create(name))
     const mirrorOf = topic.mirrorOf && (await broker.topics.current(name.scope, name.topic))?.mirrorOf
@@ -162,7 +162,7 @@ class Service implements TopicService {
     const { batches, from, next, stable, streams } = await broker.call(id, 'readCommitted', request)
     // Only the leader knows where an alias leads at this moment.
     for (const stream of streams) this.#require('readRecords', 'read', streamResource(request.scope, stream))
-    broker.site.tenants.chargeRead(
+    broker.env.tenants.chargeRead(
       request.scope,
       batches.reduce((sum, one) => sum + Buffer.byteLength(one, 'base64'), 0),
     )

@@ -8,7 +8,7 @@ import { LONG_MIN } from '../protocol/wire/commands.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import { APPEND_BYTES_MAX } from '../segment-store/limits.ts'
 import type { Segment } from '../segment-store/state/segment.ts'
-import { isServed, type Site, untilDurable } from './site.ts'
+import { isServed, type BrokerEnv, untilDurable } from './env.ts'
 
 /** Part of the stored format. */
 const SHARDS = 16
@@ -19,17 +19,17 @@ const SHARDS = 16
  */
 export class Shard {
   readonly scope: string
-  readonly #site: Site
+  readonly #env: BrokerEnv
   readonly #container: Container
   readonly #name: string
   readonly #closing = new AbortController()
   #table: Segment | undefined
 
-  constructor(site: Site, name: string) {
+  constructor(env: BrokerEnv, name: string) {
     this.scope = name.slice(0, name.indexOf('/'))
-    this.#site = site
+    this.#env = env
     this.#name = name
-    this.#container = site.store.containerOf(name)
+    this.#container = env.store.containerOf(name)
     this.#table = this.#container.find(name)
   }
 
@@ -48,7 +48,7 @@ export class Shard {
 
   /** Call before a change that a client has asked for. Throws COORDINATOR_NOT_AVAILABLE if disk or memory is exhausted. */
   requireCapacity({ grows }: { readonly grows: boolean }): void {
-    const { store } = this.#site
+    const { store } = this.#env
     const shortage = grows ? store.stateMemory.shortage(this.#name) : undefined
     if (shortage !== undefined || !store.takesSmallChanges)
       throw new KafkaError(Code.COORDINATOR_NOT_AVAILABLE, shortage ?? 'The disk is full')
@@ -86,7 +86,7 @@ export class Shard {
    * replaced. Call it if an answer writes nothing, and would do harm if it were out of date.
    */
   confirm(): void {
-    if (this.#site.store.isNode) this.#container.touch()
+    if (this.#env.store.isNode) this.#container.touch()
   }
 
   /** Rejects with NOT_COORDINATOR. */
@@ -103,20 +103,20 @@ export class Shard {
 
 /** The coordinators of one kind on this node. Each is made from its table when it is first needed. */
 export class Shards<Coordinator> {
-  readonly #site: Site
+  readonly #env: BrokerEnv
   readonly #infix: string
   readonly #load: (shard: Shard) => Coordinator
   readonly #loaded = new Map<string, { readonly shard: Shard; readonly coordinator: Coordinator }>()
   #isClosed = false
 
-  constructor(site: Site, kind: 'groups' | 'transactions', load: (shard: Shard) => Coordinator) {
-    this.#site = site
+  constructor(env: BrokerEnv, kind: 'groups' | 'transactions', load: (shard: Shard) => Coordinator) {
+    this.#env = env
     this.#infix = `/#kafka.${kind}.`
     this.#load = load
   }
 
   containerOf(scope: string, id: string): number {
-    return this.#site.store.containerOf(this.#tableOf(scope, id)).id
+    return this.#env.store.containerOf(this.#tableOf(scope, id)).id
   }
 
   /** Throws NOT_COORDINATOR unless this node coordinates the id. */
@@ -126,7 +126,7 @@ export class Shards<Coordinator> {
 
   /** The coordinators on this node that have stored something in the scope, or in any. */
   all(scope?: string): Coordinator[] {
-    const { store } = this.#site
+    const { store } = this.#env
     const names = scope === undefined ? [...this.#loaded.keys()] : this.#tablesOf(scope)
     return names.flatMap((name) => {
       const container = store.containerOf(name)
@@ -136,12 +136,12 @@ export class Shards<Coordinator> {
 
   /** The containers of the scope's tables, on all nodes. */
   containersOf(scope: string): Set<number> {
-    return new Set(this.#tablesOf(scope).map((name) => this.#site.store.containerOf(name).id))
+    return new Set(this.#tablesOf(scope).map((name) => this.#env.store.containerOf(name).id))
   }
 
   /** The scope's coordinators in one container. Throws NOT_COORDINATOR unless this node has it. */
   within(scope: string, container: number): Coordinator[] {
-    const names = this.#tablesOf(scope).filter((name) => this.#site.store.containerOf(name).id === container)
+    const names = this.#tablesOf(scope).filter((name) => this.#env.store.containerOf(name).id === container)
     return names.map((name) => this.#open(name))
   }
 
@@ -165,12 +165,12 @@ export class Shards<Coordinator> {
   }
 
   #open(name: string): Coordinator {
-    const { store } = this.#site
+    const { store } = this.#env
     if (this.#isClosed || !isServed(store, store.containerOf(name))) throw notCoordinator()
     const known = this.#loaded.get(name)
     if (known !== undefined && !known.shard.isOver && !known.shard.signal.aborted) return known.coordinator
     known?.shard.close()
-    const shard = new Shard(this.#site, name)
+    const shard = new Shard(this.#env, name)
     const coordinator = this.#load(shard)
     this.#loaded.set(name, { shard, coordinator })
     return coordinator

@@ -2,7 +2,7 @@
 import { LruCache } from '../base/collections/lru.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
-import { isGone, type Site } from './site.ts'
+import { isGone, type BrokerEnv } from './env.ts'
 
 /** A change that was made through another node or protocol takes effect within this time. */
 export const FRESH_MS = 1000
@@ -16,14 +16,14 @@ interface Creator {
 }
 
 export class Topics {
-  readonly #site: Site
+  readonly #env: BrokerEnv
   readonly #onLearned: (topic: Topic) => void
   readonly #byName = new LruCache<string, { readonly topic: Topic; readonly atMs: number }>(CACHED_MAX)
   /** By scope: the call to the controller that is about to begin. */
   readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
 
-  constructor(site: Site, onLearned: (topic: Topic) => void) {
-    this.#site = site
+  constructor(env: BrokerEnv, onLearned: (topic: Topic) => void) {
+    this.#env = env
     this.#onLearned = onLearned
   }
 
@@ -31,7 +31,7 @@ export class Topics {
   async describe(scope: string, names?: readonly string[]): Promise<Map<string, Topic>> {
     const streams = names?.filter((name) => topicNameProblem(name) === undefined).map(streamOfTopic)
     if (streams?.length === 0) return new Map()
-    const { topics } = await this.#site.topics('describe', {
+    const { topics } = await this.#env.topics('describe', {
       scope,
       streams: streams && [...new Set(streams)],
     })
@@ -42,7 +42,7 @@ export class Topics {
   /** May be up to `FRESH_MS` old, unless there is no such topic or it has no such partition. */
   async find(scope: string, name: string, partition = 0): Promise<Topic | undefined> {
     const { topic, atMs = -Infinity } = this.#byName.get(`${scope}/${name}`) ?? {}
-    const isFresh = this.#site.host.clock.monotonicMs() - atMs < FRESH_MS
+    const isFresh = this.#env.host.clock.monotonicMs() - atMs < FRESH_MS
     return isFresh && partition < topic!.partitions.length ? topic : this.current(scope, name)
   }
 
@@ -79,17 +79,17 @@ export class Topics {
   ): Promise<Topic | undefined> {
     const defaults = settings.hasEvents ? {} : { 'millrace.events': 'false' }
     const request = { ...asked, configs: { ...defaults, ...asked.configs } }
-    const { topic } = await this.#site.topics('create', request).catch(async (error: unknown) => {
+    const { topic } = await this.#env.topics('create', request).catch(async (error: unknown) => {
       if (!isGone(error)) throw error
       await backend.controller.createScope({ scope: asked.scope }, caller)
-      return this.#site.topics('create', request)
+      return this.#env.topics('create', request)
     })
     return topic && this.learn(topic)
   }
 
   /** Call with what the controller has returned for a change. */
   learn(topic: Topic): Topic {
-    const atMs = this.#site.host.clock.monotonicMs()
+    const atMs = this.#env.host.clock.monotonicMs()
     this.#byName.set(`${topic.scope}/${topic.name}`, { topic, atMs }, topic.partitions.length)
     this.#onLearned(topic)
     return topic

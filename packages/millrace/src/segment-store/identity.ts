@@ -36,8 +36,6 @@ const MAGIC = 'MILLRACE'
  * written before that.
  */
 export const VERSION = 4
-/** The first version that can have aliases and sets. */
-export const NAMES_VERSION = 4
 /** The first version that can have an archive. */
 export const ARCHIVE_VERSION = 3
 /** Older stores are raised to this version when they are opened. */

@@ -8,10 +8,9 @@ import type { AutoScaleSettings } from '../controller/autoscale/settings.ts'
 import {
   type Controller,
   type ControllerOptions,
-  type ControllerSite,
+  type ControllerEnv,
   createController,
 } from '../controller/controller.ts'
-import { NAMES_VERSION } from '../segment-store/identity.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ServerEvent } from './logging/events.ts'
 import type { Listeners } from './listeners.ts'
@@ -32,13 +31,13 @@ export interface ControllerSettings {
 }
 
 /** What the controller of a single server works on. */
-export function siteOf(parts: {
+export function envOf(parts: {
   advertise: { readonly host: string; readonly port: number | undefined } | undefined
   store: SegmentStore
   segments: SegmentCalls
   listeners: Listeners | undefined
   tenants: Tenants
-}): ControllerSite {
+}): ControllerEnv {
   const { advertise, store, segments, listeners, tenants } = parts
   const self = locator({
     inside: CONTROLLER_ADDRESS,
@@ -54,7 +53,6 @@ export function siteOf(parts: {
       storeId: store.publicId,
     }),
     controllers: (context) => [self(context)],
-    format: () => store.format,
     volume: store,
     memory: store.stateMemory,
     loads: store.loads,
@@ -77,26 +75,25 @@ export function startController(parts: {
   }
   host: Host
   store: SegmentStore
-  site: ControllerSite
+  env: ControllerEnv
   onEvent: (event: ServerEvent) => void
   topics: NonNullable<ControllerOptions['sites']>['topics']
 }): Controller {
   const { settings, host, store, onEvent } = parts
-  const { loads, growth, format, ...site } = parts.site
+  const { loads, growth, ...env } = parts.env
   const controller = createController({
-    ...site,
+    ...env,
     host,
     containers: store.containers.length,
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
     hasArchive: store.archive !== undefined,
-    isUpgraded: () => format() >= NAMES_VERSION,
     sites: { storeId: store.publicId, transport: settings.listen?.transport ?? 'grpc', topics: parts.topics },
     history: settings.history,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},
     tenants: {
-      ...site.tenants,
+      ...env.tenants,
       capacity: settings.capacity,
       onEvent: (event) => onEvent({ kind: 'quota', event }),
     },

@@ -3,7 +3,7 @@ import { type Address, showAddress } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { Member } from '../cluster/roster.ts'
 import { Broker } from '../kafka/broker.ts'
-import type { BrokerAddress, Cluster, Site } from '../kafka/site.ts'
+import type { BrokerAddress, Cluster, BrokerEnv } from '../kafka/env.ts'
 import { javaHashCode } from '../protocol/hash.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 
@@ -13,13 +13,13 @@ export { listenForKafka, settingsOf } from '../kafka/listener.ts'
 export { topicService } from '../kafka/service.ts'
 
 export async function openBroker(
-  site: Omit<Site, 'cluster'>,
+  env: Omit<BrokerEnv, 'cluster'>,
   node: ClusterNode | undefined,
   /** This node's Kafka port as clients reach it. */
   own: () => Address | undefined,
 ): Promise<Broker> {
   await CRC_LOADED
-  return new Broker({ ...site, cluster: node && clusterOf(node, own) })
+  return new Broker({ ...env, cluster: node && clusterOf(node, own) })
 }
 
 function clusterOf(node: ClusterNode, own: () => Address | undefined): Cluster {

@@ -17,7 +17,7 @@ import type { AuditEvent } from '../access/guarded-calls.ts'
 import type { ServedController } from '../cluster/controller.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ClusterEvent, ClusterOptions } from '../cluster/options.ts'
-import type { Controller, ControllerSite } from '../controller/controller.ts'
+import type { Controller, ControllerEnv } from '../controller/controller.ts'
 import { ReaderWatch } from '../controller/group/reader-watch.ts'
 import { GroupReplicas } from '../controller/group/replicas.ts'
 import { startLocalServer } from '../controller/calls/local-server.ts'
@@ -31,7 +31,7 @@ import { type SegmentServer, startSegmentServer } from '../segment-store/wire/se
 import type { ActivityService } from './activity/service.ts'
 import { transactionLimits } from '../controller/transaction/lifecycle.ts'
 import { withNodeCalls } from './node-calls.ts'
-import { closeController, type ControllerSettings, siteOf, startController } from './controller.ts'
+import { closeController, type ControllerSettings, envOf, startController } from './controller.ts'
 import { EventCounts, type ServerEvent } from './logging/events.ts'
 import { type Listeners, type ListenersOptions, openListeners } from './listeners.ts'
 import { shareFiles } from './directory/held-files.ts'
@@ -312,9 +312,9 @@ async function start(options: ServerOptions): Promise<Server> {
     const segments = createSegmentCalls({ host: insideHost, locate, keepAliveMs: options.keepAliveMs })
     closing.push(() => segments.close())
     secret.resolve(tokenSecret({ segments, random: host.random }, { isShared: node !== undefined }))
-    const create = (site: ControllerSite): ServedController => {
+    const create = (env: ControllerEnv): ServedController => {
       const topics = async (): Promise<Broker['mirrors']> => (await loadBroker()).mirrors
-      const controller = startController({ settings: options, host, store, site, onEvent, topics })
+      const controller = startController({ settings: options, host, store, env, onEvent, topics })
       const watched = watchDeletions(controller.unresolved, (resource) =>
         onEvent({ kind: 'deleted', resource }),
       )
@@ -340,7 +340,7 @@ async function start(options: ServerOptions): Promise<Server> {
         if (closed !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
         const transactionMsMax = transactionLimits(options.transactions).leaseMsMax
         const { tenants } = admission
-        const site = {
+        const env = {
           host,
           store,
           segments,
@@ -350,7 +350,7 @@ async function start(options: ServerOptions): Promise<Server> {
           transactionMsMax,
           onFailure,
         }
-        return openBroker(site, node, kafkaAddress)
+        return openBroker(env, node, kafkaAddress)
       })())
     /** Without `guard`, the caller has all rights. */
     const topicsOf = async (caller: Caller, guard?: AccessControl): Promise<TopicService> => {
@@ -396,7 +396,7 @@ async function start(options: ServerOptions): Promise<Server> {
     const own =
       node === undefined
         ? create(
-            siteOf({ advertise: listen?.advertise, store, segments, listeners, tenants: admission.tenants }),
+            envOf({ advertise: listen?.advertise, store, segments, listeners, tenants: admission.tenants }),
           )
         : undefined
     const control = own?.controller ?? node!.controller

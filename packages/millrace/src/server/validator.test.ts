@@ -10,8 +10,6 @@ import { VALIDATION_CONFIG } from '../protocol/kafka/topics.ts'
 import type { SchemaVersion } from '../protocol/admin/schemas.ts'
 import { VALIDATE } from '../protocol/segment/segment-attributes.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
-import { FakeSegments } from '../testing/fakes/segments.ts'
-import { openController, streamConfig } from '../testing/harness/controller.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { answer, refusal, serveHttp } from '../testing/harness/http.ts'
 import { readAll } from '../testing/harness/values.ts'
@@ -216,17 +214,4 @@ test('validate: HTTP answers 422, and the wire protocol has no way around the ch
     match((await java.receive('error-message')).message, reason)
   }
   deepStrictEqual(await readAll(orders), [1, ...many])
-})
-
-test('validate: it needs a finished upgrade, because the previous release would not enforce it', async (t) => {
-  const fake = new FakeSegments()
-  const controller = openController(fake, fake.connect(), { isUpgraded: () => false })
-  t.after(() => controller.close())
-  const { service, topics } = controller
-  await service.createScope({ scope: 'shop' })
-  await service.createStream(streamConfig('shop/orders', { validate: 'off' }))
-  await rejects(service.updateStream(streamConfig('shop/orders', { validate: 'id' })), /upgrade --finish/)
-  await rejects(service.createStream(streamConfig('shop/new', { validate: 'full' })), /upgrade --finish/)
-  const topic = { scope: 'shop', name: 'topic', partitions: 1, configs: { [VALIDATION_CONFIG]: 'true' } }
-  await rejects(topics('create', topic), /upgrade --finish/)
 })

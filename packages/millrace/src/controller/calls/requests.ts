@@ -15,7 +15,6 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { NEVER, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
-import { requireUpgrade } from '../records/codec.ts'
 import type { StreamSettings } from '../stream/lifecycle.ts'
 import type { TableSettings } from '../table/record.ts'
 
@@ -58,14 +57,6 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     ...(guarantee > 0n && { guaranteedBytesPerSecond: guarantee }),
     ...((validate === 'id' || validate === 'full') && { validate }),
   }
-}
-
-/** The previous release would store any event in such a stream. */
-export function requireUpgradeFor(
-  { validate }: Pick<StreamSettings, 'validate'>,
-  isUpgraded: () => boolean,
-): void {
-  if (validate !== undefined) requireUpgrade({ isUpgraded }, 'Validation needs')
 }
 
 /** An empty policy is not stored. */

@@ -25,7 +25,7 @@ import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } fr
 import { NEVER } from '../../protocol/segment/segment-attributes.ts'
 import type { Aliases } from '../names/aliases.ts'
 import { NoTableError } from '../records/records.ts'
-import { requireUpgradeFor, settingsOf } from './requests.ts'
+import { settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
 import { type IncarnationGuard, isSwitched, type StreamRecord } from '../stream/lifecycle.ts'
@@ -64,7 +64,6 @@ export function streamCalls(
     retentionOfNew: RetentionPolicy | undefined
     hasArchive: boolean
     isCluster: boolean
-    isUpgraded: () => boolean
   },
 ): StreamCalls {
   const { aliases, tenants, transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
@@ -75,9 +74,7 @@ export function streamCalls(
         'unimplemented',
         "A cluster archives every stream, because its nodes keep no data. Set a duration instead of 'never'",
       )
-    const settings = settingsOf(config)
-    requireUpgradeFor(settings, parts.isUpgraded)
-    return settings
+    return settingsOf(config)
   }
 
   async function change<R>(

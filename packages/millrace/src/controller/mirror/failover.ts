@@ -27,7 +27,7 @@ import type { ScopeTable } from '../stream/streams.ts'
 import type { Copier, CopierHooks } from './copying/copier.ts'
 import { beginningOf, type Copiers } from './copying/copiers.ts'
 import { compareRange, type Divergence, divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
-import { type MirrorParts, requireFormat } from './parts.ts'
+import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
 import { checkGroups } from './selection.ts'
 import type { Sites } from './sites.ts'
@@ -102,7 +102,6 @@ export class Failover implements CopierHooks {
     const { scopes, streams, sites } = this.#with
     if (!Number.isSafeInteger(term))
       throw new ControllerError('invalid-argument', '`term` must be an integer')
-    requireFormat(this.#with)
     const groups = checkGroups(request.groups)
     const open = await scopes.open(scope)
     if (open === undefined) return { refusal: 'it was deleted' }

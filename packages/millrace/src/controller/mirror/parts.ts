@@ -5,7 +5,6 @@ import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
 import type { Names } from '../names/names.ts'
-import { requireUpgrade } from '../records/codec.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Streams } from '../stream/streams.ts'
@@ -40,12 +39,6 @@ export interface MirrorParts extends SiteOptions {
   /** This controller's calls, without authorization, aliases and sets. */
   readonly service: () => ControllerService
   /** See `ControllerOptions`. */
-  readonly isUpgraded: () => boolean
   readonly hasTable: ((table: string) => boolean) | undefined
   readonly onFailure: (error: unknown) => void
-}
-
-/** Mirrors write records that an older version cannot read, also at their source. */
-export function requireFormat(parts: MirrorParts): void {
-  requireUpgrade(parts, 'Sites and mirrors need')
 }

@@ -15,7 +15,7 @@ import { type SiteInfo, siteNameProblem, type SiteSettings } from '../../protoco
 import { RECORD_CACHE_BYTES } from '../limits.ts'
 import { plainCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
-import { type MirrorParts, requireFormat, SITES_TABLE } from './parts.ts'
+import { type MirrorParts, SITES_TABLE } from './parts.ts'
 
 /** A client of another site. It is shared, so only `Sites` closes it. */
 export interface SiteConnection {
@@ -53,7 +53,6 @@ export class Sites {
   }
 
   async add(name: string, { uri, ca, credentials }: SiteSettings): Promise<SiteInfo> {
-    requireFormat(this.#with)
     const address = parseControllerUri(uri)
     const problem =
       siteNameProblem(name) ??

@@ -202,8 +202,6 @@ test('aliases: bad input is refused by name, and changes nothing', async () => {
     (await service.createStream(streamConfig('shop/orders'))).status,
     CreateStreamStatus.STREAM_EXISTS,
   )
-  await using old = closing(openController(fake, fake.connect(), { isUpgraded: () => false }))
-  await rejects(old.service.pointAlias({ ...alias, alias: 'other', target: 'v3' }), /upgrade --finish/)
   deepStrictEqual(stored(), before)
 })
 

@@ -7,7 +7,7 @@ import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
 import type { SetSettings } from '../../protocol/admin/sets.ts'
-import { plainCodec, type RecordCodec, requireUpgrade } from '../records/codec.ts'
+import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 
@@ -45,8 +45,6 @@ interface Parts {
   readonly records: Records<ScopeNames>
   readonly queue: KeyedQueue
   readonly streams: Streams
-  /** See `ControllerOptions`. */
-  readonly isUpgraded: () => boolean
 }
 
 export class Names {
@@ -115,12 +113,11 @@ export class Names {
 
   /** Compare-and-set: `change` runs again after a conflict. Writes nothing if it returns its argument. */
   async change(open: ScopeTable, change: (names: ScopeNames) => ScopeNames): Promise<void> {
-    const { records, isUpgraded } = this.#with
+    const { records } = this.#with
     for (;;) {
       const found = await records.get(keyOf(open))
       const next = change(found?.record ?? NONE)
       if (next === (found?.record ?? NONE)) return
-      requireUpgrade({ isUpgraded }, 'Aliases and sets need')
       this.#hasEntry.set(open.scope, true)
       if ((await records.put(keyOf(open), next, found)) !== undefined) return
     }

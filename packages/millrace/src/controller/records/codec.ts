@@ -30,13 +30,6 @@ export function plainCodec<T>(what: string): RecordCodec<T> {
   return { what, version: 1, toJson: (record) => record, fromJson: (json) => json as T }
 }
 
-/** Refuses a feature whose records the previous release would misread. `needs` is such as `Schemas need`. */
-export function requireUpgrade({ isUpgraded }: { readonly isUpgraded: () => boolean }, needs: string): void {
-  if (isUpgraded()) return
-  const remedy = 'Run `millrace upgrade --finish`, or finish the upgrade of the cluster'
-  throw new ControllerError('unimplemented', `${needs} format 4. ${remedy}`)
-}
-
 export interface DecodedRecord<T> {
   readonly record: T
   /** Random for each write, so that the writer can recognize its own value after a lost response. */

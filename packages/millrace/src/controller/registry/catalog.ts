@@ -13,7 +13,7 @@ import { registryError } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Schema, SchemaReference } from '../../protocol/admin/schemas.ts'
 import { NEW_SEGMENT_BYTES, RECORD_CACHE_BYTES } from '../limits.ts'
-import { plainCodec, requireUpgrade } from '../records/codec.ts'
+import { plainCodec } from '../records/codec.ts'
 import { idOf, pagesOf, Records, type StoredRecord } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { HEAD_KEY } from './head-key.ts'
@@ -47,8 +47,6 @@ export interface CatalogParts {
   readonly segments: SegmentCalls
   readonly queue: KeyedQueue
   readonly streams: Pick<Streams, 'reserveWhile'>
-  /** See `ControllerOptions`. */
-  readonly isUpgraded: () => boolean
 }
 
 /** A topic's `_` is its stream's `.`, so both spellings name one subject. */
@@ -158,7 +156,6 @@ export class Catalog {
   }
 
   async #write(key: string, record: AnyRecord | undefined): Promise<void> {
-    requireUpgrade(this.#with, 'Schemas need')
     const at = { table: this.#open.table, key }
     const version = this.#entryVersions.get(key)
     // The compare-and-set looks only at the version.

@@ -136,14 +136,12 @@ test('registry: it is deleted with its scope, also after a crash', async () => {
     }
 })
 
-test('registry: it grows only with format 4, with memory, and up to its limits', async () => {
+test('registry: it grows only with memory, and up to its limits', async () => {
   const fake = new FakeSegments()
-  let [isUpgraded, shortage]: [boolean, string | undefined] = [false, undefined]
+  let shortage: string | undefined = 'the memory is full'
   const memory = { add: () => undefined, shortage: () => shortage }
-  await using fixture = await givenScope(fake, fake.connect(), { isUpgraded: () => isUpgraded, memory })
+  await using fixture = await givenScope(fake, fake.connect(), { memory })
   const { service } = fixture
-  await rejects(service.registerSchema(avro('a')), /upgrade --finish/)
-  ;[isUpgraded, shortage] = [true, 'the memory is full']
   await rejects(service.registerSchema(avro('a')), { code: 'resource-exhausted' })
   shortage = undefined
   const large = (nth: number, length = 990_000): SchemaRequest => ({

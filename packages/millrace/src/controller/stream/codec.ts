@@ -48,10 +48,9 @@ export const STREAM_CODEC: RecordCodec<StreamRecord> = {
   },
   fromJson(json, version): StreamRecord {
     const stored = version === 1 ? fromVersion1(json as StreamJson1) : (json as StreamJson)
-    const { settings, past = [], subscribers = [], ...rest } = stored
+    const { settings, past = [], ...rest } = stored
     return {
       ...rest,
-      ...(subscribers.length > 0 ? { subscribers } : {}),
       settings: { ...settings, retentionPolicy: settings.retentionPolicy },
       truncatedAt: stored.truncatedAt,
       forgotten: stored.forgotten,

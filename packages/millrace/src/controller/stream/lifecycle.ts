@@ -34,7 +34,6 @@ import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './pa
 import { type MirrorRecord, readOnlyReason, type StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
-import type { Subscriber } from './subscribers.ts'
 import { forgetPassed } from './forgetting.ts'
 import {
   cutOf,
@@ -119,10 +118,8 @@ export interface StreamRecord extends History {
   readonly hasMark: boolean
   /** The head of the stream. Undefined if it was never truncated, and during a truncation. */
   readonly truncatedAt: CutMap | undefined
-  /** Only in records from versions without subscriber tables. They are migrated before any other work on the stream. */
-  readonly subscribers?: readonly Subscriber[]
-  /** Some segments may still have an earlier tiering policy or `validate`. It is not a state, which earlier versions could not read. */
-  readonly isTieringPending?: true
+  /** Some segments may still have an earlier tiering policy, `validate` or read-only state. */
+  readonly hasPendingAttributes?: true
   /** Absent unless Kafka's clients have used the stream. */
   readonly topic?: TopicRecord
   /** Set when the switch of an alias seals the stream. */
@@ -222,7 +219,6 @@ export type StreamWork =
   | SegmentWork
   | { readonly kind: 'create-mark' | 'delete-mark' | 'attach-subscribers' | 'detach-subscribers' }
   | { readonly kind: 'continue-subscribers'; readonly to: Continuation }
-  | { readonly kind: 'move-subscribers'; readonly subscribers: readonly Subscriber[] }
   | { readonly kind: 'delete-partition' | 'set-partition-tiering'; readonly home: number }
   | { readonly kind: 'delete-staging'; readonly segment: string; readonly transaction: string }
   | { readonly kind: 'remove-pages'; readonly pages: readonly string[] }
@@ -268,9 +264,7 @@ export function haveSameRetention(one: StreamRecord, other: StreamRecord): boole
 /** Whether work remains to be done before the record can change again. */
 export function hasWork(record: StreamRecord): boolean {
   return (
-    record.subscribers !== undefined ||
-    record.isTieringPending === true ||
-    (record.state.kind !== 'active' && record.state.kind !== 'sealed')
+    record.hasPendingAttributes === true || (record.state.kind !== 'active' && record.state.kind !== 'sealed')
   )
 }
 
@@ -310,9 +304,8 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
 
 /** The pending work in stages. Stages run sequentially, and the work within a stage in any order. */
 export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[] {
-  const { state, subscribers } = record
-  if (subscribers !== undefined) return [[{ kind: 'move-subscribers', subscribers }]]
-  if (record.isTieringPending)
+  const { state } = record
+  if (record.hasPendingAttributes)
     return [
       [...each('set-tiering', retainedSegments(record)), ...eachPartition('set-partition-tiering', record)],
     ]
@@ -400,10 +393,9 @@ export function renumbered(record: StreamRecord, blocked: readonly SegmentWork[]
 
 /** The record once the work of its state is done; undefined if the stream is deleted. */
 export function afterWork(record: StreamRecord): StreamRecord | undefined {
-  const { state, subscribers, ...rest } = record
-  if (subscribers !== undefined) return { state, ...rest }
-  const { isTieringPending, ...applied } = record
-  if (isTieringPending) return applied
+  const { state } = record
+  const { hasPendingAttributes, ...applied } = record
+  if (hasPendingAttributes) return applied
   switch (state.kind) {
     case 'active':
     case 'sealed':
@@ -490,7 +482,7 @@ function sealedBy(record: StreamRecord, epoch: number): readonly StreamSegment[]
 export function withAttributesPending(record: StreamRecord): StreamRecord {
   // A corrupt history page must fail this call. As pending work, it would block every later one.
   retainedSegments(record)
-  return { ...record, isTieringPending: true }
+  return { ...record, hasPendingAttributes: true }
 }
 
 /** If the policy requires a different number of segments, the key space is repartitioned evenly, as in Pravega. */

@@ -689,9 +689,6 @@ export class Streams {
         return present().moveTo(next())
       case 'continue-subscribers':
         return this.#continueSubscribers(key, present(), work.to)
-      case 'move-subscribers':
-        for (const each of work.subscribers) await present().adopt(each)
-        return
       case 'delete-partition':
         return this.#segments.deletePartition(key, work.home)
       case 'set-partition-tiering':

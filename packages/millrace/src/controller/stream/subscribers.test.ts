@@ -125,26 +125,3 @@ test('subscribers: a disk with space only for deletions rejects a wide cut unles
   await rejects(note('shop/late', 1), { code: 'resource-exhausted' })
   deepStrictEqual(await note('shop/early', 2), { status: 0 })
 })
-
-test('subscribers: subscribers in the record of an earlier version move to a table of their own', async () => {
-  const { service, fake } = openController()
-  await service.createScope({ scope: 'shop' })
-  await service.createStream(streamConfig('shop/orders'))
-  const table = [...fake.tables].find(([name]) => /\/shop\/members\.\w+$/.test(name))![1]
-  const [id, entry] = [...table].find(([, { key }]) => String(key) === 's/orders')!
-  const { r: record } = JSON.parse(String(entry.value)) as { r: object }
-  const subscribers = [
-    { name: 'shop/g', groupId: ID, generation: { $n: '0' }, cut: { $m: [[{ $n: '0' }, 7]] } },
-  ]
-  const value = Buffer.from(JSON.stringify({ v: 2, w: '', r: { ...record, subscribers } }))
-  table.set(id, { ...entry, value })
-  const next = openController(fake).service
-  deepStrictEqual((await next.listSubscribers(orders)).subscribers, ['shop/g'])
-  const note = async (offset: number): Promise<number> => {
-    const streamCut = { streamInfo: orders, cut: cutOf({ 0: offset }) }
-    const noted = { subscriber: 'shop/g', generation: 0n, readerGroupId: ID, streamCut }
-    return (await next.updateSubscriberStreamCut(noted)).status
-  }
-  deepStrictEqual([await note(6), await note(8)], [4, 0])
-  strictEqual(String(table.get(id)!.value).includes('subscribers'), false)
-})

@@ -310,11 +310,6 @@ export class StreamSubscribers {
     })
   }
 
-  /** Migrates a subscriber that an earlier version stored in the stream record. */
-  async adopt(subscriber: Subscriber): Promise<void> {
-    await this.#update(subscriber.name, (known) => known ?? subscriber)
-  }
-
   /** Deletes the table, with `mustBeEmpty` only if it has no entries. Resolves with false if the table remains. */
   async #clear(options: { mustBeEmpty?: boolean } = {}): Promise<boolean> {
     try {

@@ -31,7 +31,7 @@ import {
 } from './settings.ts'
 
 /** What differs between one server and a cluster. */
-export interface TenantSite {
+export interface TenantEnv {
   /** For each container, the bytes that these scopes store in it. */
   measure(scopes: readonly string[]): Promise<Iterable<ReadonlyMap<string, number>>>
   /** Resolves when the processes that can be reached have the rules. The rates are those of the whole store. Never rejects. */
@@ -50,7 +50,7 @@ export type QuotaEvent =
   /** A check failed, and will be repeated. */
   | { readonly kind: 'failed'; readonly error: unknown }
 
-export interface TenantOptions extends TenantSite {
+export interface TenantOptions extends TenantEnv {
   /** `--capacity`. Without it, guarantees are refused. */
   readonly capacity?: number | undefined
   readonly onEvent?: ((event: QuotaEvent) => void) | undefined

@@ -16,7 +16,7 @@ import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { Broker } from '../broker.ts'
 import { TruncatedError } from '../partition/entries.ts'
 import type { View } from '../partition/view.ts'
-import { type BrokerAddress, unknownTopic } from '../site.ts'
+import { type BrokerAddress, unknownTopic } from '../env.ts'
 
 /** The id of a server that is not a node of a cluster. */
 const SINGLE_BROKER_ID = 1
@@ -171,7 +171,7 @@ export class Call {
 
   /** Returns `throttle_time_ms`. The response goes out at once, and the connection waits afterwards (KIP-219). */
   throttle(direction: Direction): number {
-    const { tenants } = this.broker.site
+    const { tenants } = this.broker.env
     const ms = tenants.isActive ? tenants.delayMs(this.scope, direction) : 0
     if (ms === 0) return 0
     tenants.countDelay(this.scope, direction, ms)
@@ -180,12 +180,12 @@ export class Call {
   }
 
   brokers(): BrokerAddress[] {
-    return this.broker.site.cluster?.brokers() ?? [{ id: SINGLE_BROKER_ID, ...this.session.address }]
+    return this.broker.env.cluster?.brokers() ?? [{ id: SINGLE_BROKER_ID, ...this.session.address }]
   }
 
   /** Undefined while no node has the container. */
   ownerOf(container: number): BrokerAddress | undefined {
-    const { cluster } = this.broker.site
+    const { cluster } = this.broker.env
     return cluster === undefined ? this.brokers()[0] : cluster.ownerOf(container)
   }
 
@@ -200,7 +200,7 @@ export class Call {
       error instanceof TruncatedError ||
       this.session.signal.aborted ||
       [ControllerError, SegmentError, LogError].some((kind) => error instanceof kind)
-    if (!isExpected) this.broker.site.onFailure({ rpc: `kafka ${this.api}`, error })
+    if (!isExpected) this.broker.env.onFailure({ rpc: `kafka ${this.api}`, error })
     return { errorCode: retriable, errorMessage }
   }
 }

@@ -8,7 +8,7 @@ import { readBatches } from '../partition/reader.ts'
 import { offsetAt, readStable } from '../partition/records.ts'
 import type { Base } from '../partition/state.ts'
 import type { View } from '../partition/view.ts'
-import { withTimeout } from '../site.ts'
+import { withTimeout } from '../env.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
 const READ_COMMITTED = 1
@@ -38,7 +38,7 @@ interface Fetch {
 export const FETCH_APIS: Handlers = {
   async Fetch(request, call) {
     const { broker, scope, session } = call
-    const { host, tenants } = broker.site
+    const { host, tenants } = broker.env
     const { clock } = host
     const untilMs = clock.monotonicMs() + Math.min(request.maxWaitMs, WAIT_MS_MAX)
     const isCommitted = request.isolationLevel === READ_COMMITTED
@@ -129,7 +129,7 @@ export const FETCH_APIS: Handlers = {
       const { partitionIndex, timestamp } = asked
       try {
         const found = await withTimeout(
-          broker.site.host.clock,
+          broker.env.host.clock,
           { ms: OPEN_MS, code: notYet },
           async (signal) => {
             const view = await call.open('describe', topic, partitionIndex, signal)
@@ -241,7 +241,7 @@ async function untilChanged({ broker, session }: Call, fetches: readonly Fetch[]
   const ends: (() => void)[] = []
   await untilAborted<void>(
     (resolve) => {
-      const timer = broker.site.host.clock.setTimer(ms, () => resolve())
+      const timer = broker.env.host.clock.setTimer(ms, () => resolve())
       ends.push(() => timer.cancel())
       for (const { view } of fetches) ends.push(view!.partition.log.changes.once(resolve))
     },

@@ -4,7 +4,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { NO_UUID } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
-import { unknownTopic } from '../site.ts'
+import { unknownTopic } from '../env.ts'
 import { clusterOperations, topicOperations } from './admin/acls.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
@@ -102,7 +102,7 @@ function clusterOf(
   call: Call,
   request: { readonly includeClusterAuthorizedOperations: boolean },
 ): { clusterId: string; controllerId: number; clusterAuthorizedOperations: number | undefined } {
-  const clusterId = Buffer.from(call.broker.site.store.publicId.slice(0, 16)).toString('base64url')
+  const clusterId = Buffer.from(call.broker.env.store.publicId.slice(0, 16)).toString('base64url')
   return {
     clusterId,
     controllerId: call.ownerOf(0)?.id ?? call.brokers()[0]?.id ?? -1,

@@ -4,7 +4,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Claim } from '../groups/membership.ts'
 import { groupResource } from '../groups/names.ts'
 import type { Commit } from '../groups/offsets.ts'
-import { unknownTopic, withTimeout } from '../site.ts'
+import { unknownTopic, withTimeout } from '../env.ts'
 import { type Call, type Handlers, Pipelined } from './call.ts'
 import { codeOf, coordinatorOf, orFailure, requireOnGroup } from './groups.ts'
 import { add } from './transactions.ts'
@@ -53,10 +53,8 @@ export const OFFSET_APIS: Handlers = {
       mayAdd: version >= JOINS_FROM,
     }
     const join = (): Promise<number> =>
-      withTimeout(
-        broker.site.host.clock,
-        { ms: JOIN_MS, code: Code.COORDINATOR_LOAD_IN_PROGRESS },
-        (signal) => broker.joinTransaction(joining, signal),
+      withTimeout(broker.env.host.clock, { ms: JOIN_MS, code: Code.COORDINATOR_LOAD_IN_PROGRESS }, (signal) =>
+        broker.joinTransaction(joining, signal),
       )
     const code = await codeOf(
       call,

@@ -33,7 +33,7 @@ type Outcome = { readonly topic: string; readonly index: number; readonly batch:
 export const PRODUCE_APIS: Handlers = {
   async Produce(request, call) {
     const { acks, timeoutMs, topicData } = request
-    const { host, store } = call.broker.site
+    const { host, store } = call.broker.env
     const receivedMs = host.clock.monotonicMs()
     const over = new AbortController()
     const ms = Math.min(Math.max(timeoutMs, WAIT_MS.min), WAIT_MS.max)

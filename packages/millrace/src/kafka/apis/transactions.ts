@@ -3,7 +3,7 @@ import { scopeResource } from '../../protocol/access/resources.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { mirrorProblem } from '../../protocol/kafka/topics.ts'
 import { groupResource } from '../groups/names.ts'
-import { unknownTopic, withTimeout } from '../site.ts'
+import { unknownTopic, withTimeout } from '../env.ts'
 import {
   newProducerId,
   type Participant,
@@ -20,7 +20,7 @@ const NO_PRODUCER = { producerId: -1, producerEpoch: -1 }
 
 export const TRANSACTION_APIS: Handlers = {
   async InitProducerId({ transactionalId: id, transactionTimeoutMs, ...present }, call) {
-    if (id === null) return newProducerId(call.broker.site.host)
+    if (id === null) return newProducerId(call.broker.env.host)
     try {
       return idOf(
         await coordinate(call, id, (own, name, signal) =>
@@ -88,7 +88,7 @@ export const TRANSACTION_APIS: Handlers = {
   },
 
   async ListTransactions({ stateFilters, producerIdFilters, durationFilter }, call) {
-    const { transactions, site } = call.broker
+    const { transactions, env } = call.broker
     try {
       const coordinators = call.may('describe', scopeResource(call.scope)) ? transactions.all(call.scope) : []
       const lists = await Promise.all(coordinators.map((own) => own.list(requesterOf(call))))
@@ -98,7 +98,7 @@ export const TRANSACTION_APIS: Handlers = {
           ([, { state, producerId, atMs }]) =>
             (stateFilters.length === 0 || stateFilters.includes(state)) &&
             (producerIdFilters.length === 0 || producerIdFilters.includes(producerId)) &&
-            (durationFilter < 0 || (state === 'Ongoing' && site.store.time.ageOf(atMs) > durationFilter)),
+            (durationFilter < 0 || (state === 'Ongoing' && env.store.time.ageOf(atMs) > durationFilter)),
         )
       return {
         transactionStates: listed.map(([transactionalId, { producerId, state }]) => ({
@@ -123,7 +123,7 @@ export const TRANSACTION_APIS: Handlers = {
           transactionState: record.state,
           transactionTimeoutMs: record.timeoutMs,
           transactionStartTimeMs:
-            record.state === 'Ongoing' ? Math.floor(call.broker.site.store.time.toWall(record.atMs)) : -1,
+            record.state === 'Ongoing' ? Math.floor(call.broker.env.store.time.toWall(record.atMs)) : -1,
           topics: Array.from(
             Map.groupBy(partitions, ({ topic }) => topic),
             ([topic, some]) => ({
@@ -164,7 +164,7 @@ function coordinate<T>(
 ): Promise<T> {
   const { broker, scope } = call
   return withTimeout(
-    broker.site.host.clock,
+    broker.env.host.clock,
     { ms: WAIT_MS, code: Code.CONCURRENT_TRANSACTIONS },
     async (signal) => {
       call.require('describe', scopeResource(scope), Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)

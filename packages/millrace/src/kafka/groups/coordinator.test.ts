@@ -31,10 +31,10 @@ async function committed({ client }: SimBroker, requireStable = false): Promise<
 /** A coordinator with a table of its own, and a time that the test sets. */
 async function separate(broker: SimBroker) {
   const { id: topicId } = await broker.createTopic('t')
-  const { site, topics } = await broker.server.broker()
+  const { env, topics } = await broker.server.broker()
   const time = { ms: 0, now: () => time.ms, ageOf: (ms: number) => time.ms - ms }
-  const coordinator = new GroupCoordinator(new Shard(site, 'default/#kafka.test.0'), {
-    host: site.host,
+  const coordinator = new GroupCoordinator(new Shard(env, 'default/#kafka.test.0'), {
+    host: env.host,
     time,
     topics,
   })

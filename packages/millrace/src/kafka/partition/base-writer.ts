@@ -73,7 +73,7 @@ export class BaseWriter {
 
   /** Writes batches for all offsets before `until`. */
   async flush(until: number): Promise<void> {
-    const { container, site, state } = this.#log
+    const { container, env, state } = this.#log
     while (this.#offset < until) {
       const { records, atMs, mark } = this.#batch
       const offset = this.#offset
@@ -94,11 +94,7 @@ export class BaseWriter {
         length: 0,
         isAhead: false,
       })
-      if (
-        request.length > APPEND_BYTES_MAX ||
-        site.store.isDiskFull ||
-        'refused' in container.submit(request)
-      )
+      if (request.length > APPEND_BYTES_MAX || env.store.isDiskFull || 'refused' in container.submit(request))
         throw new Error(`Cannot store a compacted batch of ${request.length} bytes`)
     }
     const { length, durableLength } = this.entries.segment

@@ -60,7 +60,7 @@ export class Cleaner {
     await this.trim()
     if (log.isCopy) return
     const { compaction } = log.limits
-    const mayCompact = compaction !== undefined && !log.site.store.isDiskFull
+    const mayCompact = compaction !== undefined && !log.env.store.isDiskFull
     if (mayCompact && (await this.#turns.run(() => this.#isDue(compaction)))) await this.#compact(compaction)
     await this.#turns.run(() => this.#truncateStream())
   }
@@ -188,7 +188,7 @@ export class Cleaner {
       for (const [segment, offset] of removed) state.removed.set(segment, offset)
     log.snapshot()
     // A mirror that has to skip entries cannot serve the partition for a moment. The next cut removes what stays.
-    const [mirrored] = log.cuts.filter(({ atMs }) => log.site.host.clock.monotonicMs() - atMs < MIRROR_MS)
+    const [mirrored] = log.cuts.filter(({ atMs }) => log.env.host.clock.monotonicMs() - atMs < MIRROR_MS)
     for (const { name, offset } of cuts) {
       const limit = name === log.entries.segment.name ? mirrored?.position : undefined
       container.submit({ kind: 'truncate', name, offset: Math.min(offset, limit ?? offset) })
@@ -212,7 +212,7 @@ export class Cleaner {
       }
       const { sinceMs, removed: offsets } = state.aging
       if (container.time.ageOf(sinceMs) < waitMs) return
-      if (!(await log.site.topics('truncate', { scope, stream, id, offsets })).isDone) return
+      if (!(await log.env.topics('truncate', { scope, stream, id, offsets })).isDone) return
       state.aging = undefined
     }
   }
@@ -315,7 +315,7 @@ export class Cleaner {
         yield { entry: entries[nth]!, records: records.filter(({ offset }) => offset >= state.start) }
       }
       from = end
-      await nextLoopIteration(log.site.host.clock)
+      await nextLoopIteration(log.env.host.clock)
     }
   }
 }

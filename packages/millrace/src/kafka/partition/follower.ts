@@ -10,7 +10,7 @@ import { overlap } from '../../protocol/key-range.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
-import { Changes, isGone, unknownTopic } from '../site.ts'
+import { Changes, isGone, unknownTopic } from '../env.ts'
 import { Kind } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 
@@ -81,7 +81,7 @@ export class Follower {
     if (log.isCopy) return
     const { state, topic, index: partition } = log
     const { scope, stream, id } = topic
-    const listing = await log.site
+    const listing = await log.env
       .topics('segments', { scope, stream, id, partition, afterEpoch: state.epoch })
       .catch((error) => {
         if (isGone(error)) log.close(unknownTopic(log.name))
@@ -147,7 +147,7 @@ export class Follower {
 
   async #follow(id: bigint): Promise<void> {
     const log = this.#log
-    const backoff = new Backoff(log.site.host, RETRY)
+    const backoff = new Backoff(log.env.host, RETRY)
     for (let failures = 0; !log.isOver && this.problem === undefined; )
       try {
         if (!this.#segments.some((segment) => segment.id === id)) break
@@ -164,7 +164,7 @@ export class Follower {
 
   async #step(id: bigint): Promise<void> {
     const log = this.#log
-    const { source, site } = log
+    const { source, env } = log
     const cursor = log.state.cursorOf(id)
     const state = await source.state(id)
     const from = cursor.at
@@ -178,7 +178,7 @@ export class Follower {
     }
     const end = Math.min(state.writeOffset, cursor.own[0]?.[0] ?? Infinity)
     const run = from < end ? await this.#runAt(id, from, end) : undefined
-    while (run !== undefined && !site.store.takesSmallChanges) await sleep(site.host.clock, 1000, log.signal)
+    while (run !== undefined && !env.store.takesSmallChanges) await sleep(env.host.clock, 1000, log.signal)
     if (log.state.cursors.get(id)?.at !== from) return
     if (run === undefined)
       return state.sealed ? this.#finish(id) : source.untilByteAt(id, () => Math.max(cursor.at, end))
@@ -186,7 +186,7 @@ export class Follower {
       log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length, timestamp: run.atMs })
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.
-    if (from + run.length < end) await nextLoopIteration(site.host.clock)
+    if (from + run.length < end) await nextLoopIteration(env.host.clock)
   }
 
   /** Undefined if no event is complete. The count is 0 if the bytes were truncated meanwhile. */

@@ -13,7 +13,7 @@ import type { Container } from '../../segment-store/container/container.ts'
 import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
-import { Changes, type Site, unknownTopic, untilDurable } from '../site.ts'
+import { Changes, type BrokerEnv, unknownTopic, untilDurable } from '../env.ts'
 import { type Entry, EntryLog, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import { Source } from './source.ts'
@@ -35,7 +35,7 @@ export interface NewEntry extends Partial<Omit<Entry, 'offset' | 'size' | 'times
 }
 
 export class OrderLog {
-  readonly site: Site
+  readonly env: BrokerEnv
   readonly index: number
   readonly range: PartitionRange
   readonly container: Container
@@ -65,8 +65,8 @@ export class OrderLog {
   #chargedBytes = 0
 
   /** The log must exist in a container of this node. */
-  static async load(site: Site, topic: Topic, index: number): Promise<OrderLog> {
-    const log = new OrderLog(site, topic, index)
+  static async load(env: BrokerEnv, topic: Topic, index: number): Promise<OrderLog> {
+    const log = new OrderLog(env, topic, index)
     const { state, entries } = log
     await log.durable()
     const { startOffset } = entries.segment
@@ -103,16 +103,16 @@ export class OrderLog {
     return log
   }
 
-  private constructor(site: Site, topic: Topic, index: number) {
-    this.site = site
+  private constructor(env: BrokerEnv, topic: Topic, index: number) {
+    this.env = env
     this.topic = topic
     this.index = index
     this.range = topic.partitions[index]!
     this.limits = limitsOf(topic)
     this.signal = this.#closing.signal
-    this.source = new Source(site, topic, this.signal)
+    this.source = new Source(env, topic, this.signal)
     const name = this.nameOf('log')
-    this.container = site.store.containerOf(name)
+    this.container = env.store.containerOf(name)
     const segment = this.container.find(name)
     if (segment === undefined) throw this.#failure()
     this.entries = new EntryLog(this.container, segment)
@@ -129,8 +129,8 @@ export class OrderLog {
   requireWritable(): void {
     if (!this.isCopy) return
     if (this.isOver) throw this.signal.reason
-    const site = readOnlySourceOf(this.entries.segment)!
-    throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(this.topic.name, site))
+    const env = readOnlySourceOf(this.entries.segment)!
+    throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(this.topic.name, env))
   }
 
   /** For messages. */
@@ -209,7 +209,7 @@ export class OrderLog {
 
   /** Like `durable`, and proves that this node still is the leader. See `Shard.confirm`. */
   confirm(): Promise<void> {
-    if (this.site.store.isNode) this.container.touch()
+    if (this.env.store.isNode) this.container.touch()
     return this.durable()
   }
 
@@ -217,7 +217,7 @@ export class OrderLog {
     const { producers, aborted } = this.state
     const bytes = this.signal.aborted ? 0 : producers.size * PRODUCER_BYTES + aborted.length * ABORTED_BYTES
     if (bytes !== this.#chargedBytes)
-      this.site.store.stateMemory.add(this.entries.segment.name, bytes - this.#chargedBytes)
+      this.env.store.stateMemory.add(this.entries.segment.name, bytes - this.#chargedBytes)
     this.#chargedBytes = bytes
   }
 
@@ -225,7 +225,7 @@ export class OrderLog {
   report(work: string, error: unknown): void {
     const isAway = error instanceof ControllerError && error.code === 'unavailable'
     if (!this.isOver && !isAway && !isKafkaError(error, Code.NOT_LEADER_OR_FOLLOWER))
-      this.site.onFailure({ rpc: `${work} ${this.topic.scope}/${this.name}`, error })
+      this.env.onFailure({ rpc: `${work} ${this.topic.scope}/${this.name}`, error })
   }
 
   close(reason: KafkaError): void {

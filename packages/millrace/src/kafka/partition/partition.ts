@@ -19,7 +19,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
-import { Changes } from '../site.ts'
+import { Changes } from '../env.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from './cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
@@ -120,7 +120,7 @@ export class Partition {
     let number = 0
     let turn: Turn | undefined
     this.#requireOneName(header, name)
-    const { tenants } = log.site
+    const { tenants } = log.env
     const refusal = tenants.isActive ? tenants.refusalOf(log.entries.segment.name) : undefined
     // The producer must learn that a batch which it sends again is stored.
     if (refusal !== undefined && log.state.checkSequence(header) === undefined)
@@ -128,7 +128,7 @@ export class Partition {
     const validation = validationOf(log.entries.segment)
     if (validation !== undefined && log.state.checkSequence(header) === undefined) {
       for (let obstacle; (obstacle = this.#decompressed.obstacle(signal)) !== undefined; ) await obstacle
-      const checking = checkRecords(log.site, validation, batch)
+      const checking = checkRecords(log.env, validation, batch)
       if (checking !== undefined) {
         this.#decompressed.hold(checking.bytes, checking.done)
         await orAborted(checking.done, signal)
@@ -167,7 +167,7 @@ export class Partition {
       this.traffic.written(header.count, batch.length)
       // Events are counted when they reach the stream.
       if (!log.limits.hasEvents)
-        log.site.store.loads.traffic.recent?.written(log.nameOf('log'), header.count, batch.length)
+        log.env.store.loads.traffic.recent?.written(log.nameOf('log'), header.count, batch.length)
       return appended
     } finally {
       this.#waiting.delete(waiting)
@@ -181,7 +181,7 @@ export class Partition {
     for (const batch of batches) {
       const { count } = headerOf(batch)
       this.traffic.read(count, batch.length)
-      log.site.store.loads.traffic.recent?.read(log.nameOf('log'), count, batch.length)
+      log.env.store.loads.traffic.recent?.read(log.nameOf('log'), count, batch.length)
     }
   }
 
@@ -189,12 +189,12 @@ export class Partition {
   async end(marker: Marker): Promise<void> {
     const { log } = this
     const { producerId, number } = marker
-    while (this.#isHeld()) await sleep(log.site.host.clock, POLL_MS, log.signal)
+    while (this.#isHeld()) await sleep(log.env.host.clock, POLL_MS, log.signal)
     // The site that is now the source ends the transaction.
     if (log.isCopy) return
     for (const waiting of this.#waiting) if (waiting.producerId === producerId) waiting.ended.push(number)
     if (log.state.open.get(producerId)?.number === number) {
-      const body = encodeMarker({ ...marker, timestamp: log.site.host.clock.now() })
+      const body = encodeMarker({ ...marker, timestamp: log.env.host.clock.now() })
       setBaseOffset(body, log.state.end)
       log.append({ kind: log.limits.hasEvents ? Kind.held : Kind.whole, count: 1, bytes: body.length, body })
     } else await log.confirm()
@@ -214,7 +214,7 @@ export class Partition {
   }
 
   holdMarkers(token: number): void {
-    this.#holds.set(token, this.log.site.host.clock.monotonicMs() + HOLD_MS)
+    this.#holds.set(token, this.log.env.host.clock.monotonicMs() + HOLD_MS)
   }
 
   /** Ends the hold of `holdMarkers`. Rejects if that has expired. */
@@ -224,7 +224,7 @@ export class Partition {
     const { home } = this.follower
     if (!this.#isHeld() || !this.#holds.delete(token))
       throw new KafkaError(Code.REQUEST_TIMED_OUT, `The cut of ${log.name} has taken too long`)
-    log.cuts = [...log.cuts.slice(-1), { position: log.position, atMs: log.site.host.clock.monotonicMs() }]
+    log.cuts = [...log.cuts.slice(-1), { position: log.position, atMs: log.env.host.clock.monotonicMs() }]
     const cut: PartitionCut = {
       log: { from: entries.segment.startOffset, to: log.position },
       snapshot: log.snapshotAt === undefined || log.snapshotAt < log.position ? log.snapshotAt : undefined,
@@ -241,12 +241,12 @@ export class Partition {
   }
 
   refuseTransactions(ms: number): void {
-    this.#refusesTransactionsUntilMs = this.log.site.host.clock.monotonicMs() + ms
+    this.#refusesTransactionsUntilMs = this.log.env.host.clock.monotonicMs() + ms
   }
 
   #isHeld(): boolean {
     for (const [token, untilMs] of this.#holds)
-      if (untilMs < this.log.site.host.clock.monotonicMs()) this.#holds.delete(token)
+      if (untilMs < this.log.env.host.clock.monotonicMs()) this.#holds.delete(token)
     return this.#holds.size > 0
   }
 
@@ -268,12 +268,12 @@ export class Partition {
     signal: AbortSignal,
   ): Promise<void> | undefined {
     const { log, follower } = this
-    const { state, site } = log
+    const { state, env } = log
     if (follower.isSealed) throw new KafkaError(Code.POLICY_VIOLATION, `The stream of ${log.name} is sealed`)
-    if (isTransactional && site.host.clock.monotonicMs() < this.#refusesTransactionsUntilMs)
+    if (isTransactional && env.host.clock.monotonicMs() < this.#refusesTransactionsUntilMs)
       throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${log.name} is moving to another site`)
-    const space = site.store.diskSpace(2 * bytes)
-    if (space === 'wait') return sleep(site.host.clock, POLL_MS, signal)
+    const space = env.store.diskSpace(2 * bytes)
+    if (space === 'wait') return sleep(env.host.clock, POLL_MS, signal)
     if (space !== 'open')
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full. Delete records or topics')
     if (!log.limits.hasEvents || isTransactional || state.open.size > 0) return undefined
@@ -288,16 +288,16 @@ export class Partition {
     await follower.catchUp('home', signal)
     if (follower.home !== undefined || follower.isSealed) return
     await orAborted(follower.refresh.run(), signal)
-    await sleep(log.site.host.clock, 20 * POLL_MS, signal)
+    await sleep(log.env.host.clock, 20 * POLL_MS, signal)
   }
 
   #append(batch: Buffer, header: BatchHeader, mark: number): Appended {
     const { log } = this
-    const { state, limits, site } = log
+    const { state, limits, env } = log
     const isNew = header.producerId >= 0 && !state.producers.has(header.producerId)
-    const shortage = isNew ? site.store.stateMemory.shortage(log.entries.segment.name) : undefined
+    const shortage = isNew ? env.store.stateMemory.shortage(log.entries.segment.name) : undefined
     if (shortage !== undefined) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, shortage)
-    const nowMs = site.host.clock.now()
+    const nowMs = env.host.clock.now()
     const appendTime = limits.usesAppendTime ? Math.floor(nowMs) : -1
     setBaseOffset(batch, state.end)
     if (limits.usesAppendTime) setAppendTime(batch, appendTime)
@@ -337,11 +337,11 @@ export class Partition {
   }
 
   #obstacleToCopy(batch: Buffer): Promise<void> | undefined {
-    const { site, signal } = this.log
+    const { env, signal } = this.log
     // A sealed stream gets no more events.
     if (this.follower.isSealed) return undefined
     if (this.follower.home === undefined) return this.#nextHome(signal)
-    if (site.store.diskSpace(batch.length) !== 'open') return sleep(site.host.clock, 20 * POLL_MS, signal)
+    if (env.store.diskSpace(batch.length) !== 'open') return sleep(env.host.clock, 20 * POLL_MS, signal)
     return headerOf(batch).isCompressed ? this.#decompressed.obstacle(signal) : undefined
   }
 

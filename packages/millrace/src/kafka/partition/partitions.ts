@@ -4,7 +4,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
 import type { Container } from '../../segment-store/container/container.ts'
-import { isGone, isServed, type Site, unknownTopic } from '../site.ts'
+import { isGone, isServed, type BrokerEnv, unknownTopic } from '../env.ts'
 import { FRESH_MS, Topics } from '../topics.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { OrderLog } from './order-log.ts'
@@ -27,7 +27,7 @@ interface OpenTopic {
 
 export class Partitions {
   readonly topics: Topics
-  readonly #site: Site
+  readonly #env: BrokerEnv
   readonly #closing: AbortSignal
   /** By `scope/topic`. */
   readonly #open = new Map<string, OpenTopic>()
@@ -38,11 +38,11 @@ export class Partitions {
 
   readonly #onOpened: (partition: Partition) => void
 
-  constructor(site: Site, closing: AbortSignal, onOpened: (partition: Partition) => void) {
+  constructor(env: BrokerEnv, closing: AbortSignal, onOpened: (partition: Partition) => void) {
     this.#onOpened = onOpened
-    this.#site = site
+    this.#env = env
     this.#closing = closing
-    this.topics = new Topics(site, (topic) => {
+    this.topics = new Topics(env, (topic) => {
       for (const { log } of this.#open.get(`${topic.scope}/${topic.name}`)?.partitions.values() ?? [])
         if (log.topic.id === topic.id) log.setTopic(topic)
     })
@@ -53,7 +53,7 @@ export class Partitions {
 
   /** The owner of this container leads the partition. */
   containerOf(topic: Topic, partition: number): Container {
-    return this.#site.store.containerOf(partitionSegmentName(topic, topic.partitions[partition]!.home, 'log'))
+    return this.#env.store.containerOf(partitionSegmentName(topic, topic.partitions[partition]!.home, 'log'))
   }
 
   *all(): Generator<Partition> {
@@ -69,9 +69,9 @@ export class Partitions {
   find({ scope, topic, partition }: PartitionName): Partition | undefined {
     const open = this.#open.get(`${scope}/${topic}`)
     const found = open?.partitions.get(partition)
-    if (found === undefined || found.log.isOver || !isServed(this.#site.store, found.log.container))
+    if (found === undefined || found.log.isOver || !isServed(this.#env.store, found.log.container))
       return undefined
-    const nowMs = this.#site.host.clock.monotonicMs()
+    const nowMs = this.#env.host.clock.monotonicMs()
     if (nowMs - open!.askedMs > FRESH_MS) {
       open!.askedMs = nowMs
       this.topics.find(scope, topic).catch(() => undefined)
@@ -118,14 +118,14 @@ export class Partitions {
 
   async #openLog(segment: string): Promise<void> {
     const { scope = '', stream = '', home } = parsePartitionSegment(segment) ?? {}
-    const [topic] = (await this.#site.topics('describe', { scope, streams: [stream] })).topics
+    const [topic] = (await this.#env.topics('describe', { scope, streams: [stream] })).topics
     const partition = topic?.partitions.findIndex((one) => one.home === home) ?? -1
     if (partition >= 0) await this.open({ scope, topic: topic!.name, partition })
   }
 
   async #load(name: PartitionName): Promise<Partition> {
     const { scope, topic: topicName, partition: index } = name
-    const site = this.#site
+    const env = this.#env
     const described = await this.topics.current(scope, topicName)
     if (described?.partitions[index] === undefined || described.alias !== undefined)
       throw unknownTopic(`${topicName}-${index}`)
@@ -133,7 +133,7 @@ export class Partitions {
     const known = this.#open.get(`${scope}/${topicName}`)?.partitions.get(index)
     if (known?.log.isOver === false) return known
     const { stream, id } = described
-    const { topic } = await site
+    const { topic } = await env
       .topics('open', { scope, stream, id, partition: index })
       .catch((error: unknown) => {
         if (error instanceof ControllerError && error.code === 'unimplemented')
@@ -141,7 +141,7 @@ export class Partitions {
         throw isGone(error) ? unknownTopic(`${topicName}-${index}`) : error
       })
     await this.#untilServed(topic, index)
-    const partition = new Partition(await OrderLog.load(site, topic, index), this.#decompressed)
+    const partition = new Partition(await OrderLog.load(env, topic, index), this.#decompressed)
     const { log } = partition
     try {
       await partition.follower.refresh.run()
@@ -153,7 +153,7 @@ export class Partitions {
     const open = this.#open.get(`${scope}/${topicName}`) ?? {
       partitions: new Map(),
       traffic: new TopicTraffic(),
-      askedMs: site.host.clock.monotonicMs(),
+      askedMs: env.host.clock.monotonicMs(),
     }
     this.#open.set(`${scope}/${topicName}`, open)
     open.partitions.set(index, partition)
@@ -164,7 +164,7 @@ export class Partitions {
   }
 
   async #untilServed(topic: Topic, index: number): Promise<void> {
-    const { store, host } = this.#site
+    const { store, host } = this.#env
     for (let container; !isServed(store, (container = this.containerOf(topic, index))); ) {
       const { failure } = container
       if (failure?.code === 'damaged') throw new KafkaError(Code.KAFKA_STORAGE_ERROR, failure.message)

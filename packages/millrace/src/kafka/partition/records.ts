@@ -4,7 +4,7 @@ import { headerOf } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { From, PartitionOffsets } from '../../protocol/kafka/service.ts'
 import type { Aliases } from '../aliases.ts'
-import { type Site, withTimeout } from '../site.ts'
+import { type BrokerEnv, withTimeout } from '../env.ts'
 import type { PartitionName } from './partitions.ts'
 import { findByTime, readBatches } from './reader.ts'
 import type { LeaderCall, View, ViewName } from './view.ts'
@@ -53,14 +53,14 @@ export interface RecordCalls {
 }
 
 interface Broker {
-  readonly site: Site
+  readonly env: BrokerEnv
   readonly aliases: Aliases
   readonly callLeader: LeaderCall<RecordCalls>
 }
 
 export function recordCalls(broker: Broker): RecordCalls {
   const using = <T>(name: ViewName, work: (view: View, signal: AbortSignal) => Promise<T>): Promise<T> =>
-    withTimeout(broker.site.host.clock, READY, async (signal) =>
+    withTimeout(broker.env.host.clock, READY, async (signal) =>
       work(await broker.aliases.open(name, signal), signal),
     )
   return {
@@ -78,7 +78,7 @@ export function recordCalls(broker: Broker): RecordCalls {
       }),
 
     appendBatch: (request) =>
-      withTimeout(broker.site.host.clock, READY, (signal) =>
+      withTimeout(broker.env.host.clock, READY, (signal) =>
         broker.aliases.following(request, signal, async ({ partition, shift }) => {
           const { stream } = partition.log.topic
           if (stream !== request.stream) return { stream }
@@ -93,7 +93,7 @@ export function recordCalls(broker: Broker): RecordCalls {
         const { log } = view.partition
         const from = await offsetOf(broker, view, request.from, signal)
         if (from >= view.stable && from <= log.state.end + view.shift && request.waitMs > 0)
-          await withTimeout(log.site.host.clock, { ...READY, ms: request.waitMs }, (over) =>
+          await withTimeout(log.env.host.clock, { ...READY, ms: request.waitMs }, (over) =>
             log.changes.next(over),
           ).catch((error: unknown) => isKafkaError(error, READY.code) || Promise.reject(error as Error))
         const { batches, next } = await readStable(broker, view, { from, bytesMax: request.bytesMax })

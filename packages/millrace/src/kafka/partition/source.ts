@@ -5,19 +5,19 @@ import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
-import type { Site } from '../site.ts'
+import type { BrokerEnv } from '../env.ts'
 import { readLocal, TruncatedError, untilLocalByte } from './entries.ts'
 
 /** A node with too many waiting reads answers at once. */
 const POLL_MS = 100
 
 export class Source {
-  readonly #site: Site
+  readonly #env: BrokerEnv
   readonly #stream: StreamName
   readonly #signal: AbortSignal
 
-  constructor(site: Site, stream: StreamName, signal: AbortSignal) {
-    this.#site = site
+  constructor(env: BrokerEnv, stream: StreamName, signal: AbortSignal) {
+    this.#env = env
     this.#stream = stream
     this.#signal = signal
   }
@@ -30,7 +30,7 @@ export class Source {
   async state(id: bigint): Promise<SegmentState | undefined> {
     const { name, container } = this.#locate(id)
     if (container === undefined)
-      return unlessMissing(this.#site.segments.segmentState(name, { signal: this.#signal }))
+      return unlessMissing(this.#env.segments.segmentState(name, { signal: this.#signal }))
     const segment = container.find(name)
     return (
       segment && {
@@ -46,9 +46,9 @@ export class Source {
     const { name, container } = this.#locate(id)
     const signal = this.#signal
     if (container === undefined) {
-      const read = this.#site.segments.readSegment(name, { offset: offset(), bytes: 1 }, { signal })
+      const read = this.#env.segments.readSegment(name, { offset: offset(), bytes: 1 }, { signal })
       if ((await read.catch(() => undefined))?.length !== 1)
-        await pause(this.#site.host.clock, POLL_MS, signal)
+        await pause(this.#env.host.clock, POLL_MS, signal)
       return
     }
     const segment = container.find(name)
@@ -66,7 +66,7 @@ export class Source {
       const pieces: Buffer[] = []
       for (let offset = from; offset < to; offset += pieces.at(-1)!.length) {
         pieces.push(
-          await this.#site.segments.readSegment(
+          await this.#env.segments.readSegment(
             name,
             { offset, bytes: to - offset },
             { signal: this.#signal },
@@ -89,7 +89,7 @@ export class Source {
   async ask(id: bigint, query: Exclude<IndexQuery, TimeQuery>): Promise<number | undefined> {
     const { name, container } = this.#locate(id)
     if (container === undefined)
-      return unlessMissing(this.#site.segments.ask(name, query, { signal: this.#signal }))
+      return unlessMissing(this.#env.segments.ask(name, query, { signal: this.#signal }))
     const segment = container.find(name)
     return segment && answerOfIndex(segment, query, container.time)
   }
@@ -97,7 +97,7 @@ export class Source {
   /** `container` is undefined if another node has it, or it has failed: its segments must not look deleted. */
   #locate(id: bigint): { name: string; container: Container | undefined } {
     const name = this.nameOf(id)
-    const container = this.#site.store.containerOf(name)
+    const container = this.#env.store.containerOf(name)
     return { name, container: container.failure === undefined ? container : undefined }
   }
 }

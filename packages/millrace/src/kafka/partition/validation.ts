@@ -2,7 +2,7 @@
 import { decodeRecords, splitBatch } from '../../protocol/kafka/batch.ts'
 import { InvalidRecordsError } from '../../protocol/kafka/errors.ts'
 import type { EventsToCheck } from '../../protocol/admin/schemas.ts'
-import type { Site } from '../site.ts'
+import type { BrokerEnv } from '../env.ts'
 
 /** Confluent's serializers can put the schema's id here instead of before the value. */
 const ID_HEADER = Buffer.from('__value_schema_id')
@@ -10,7 +10,7 @@ const RECORD_ERRORS_MAX = 100
 
 /** Undefined if the batch is known to be valid. Otherwise `bytes` are in memory until `done`, which rejects with `InvalidRecordsError`. */
 export function checkRecords(
-  { validator, store }: Site,
+  { validator, store }: BrokerEnv,
   validation: Pick<EventsToCheck, 'stream' | 'validate'>,
   batch: Buffer,
 ): { readonly bytes: number; readonly done: Promise<void> } | undefined {

@@ -9,14 +9,14 @@ import type { World } from '../../testing/sim/world.ts'
 import { type Server, startServer } from '../server.ts'
 import { problemOfCluster, problemsOfServer } from './problems.ts'
 
-interface Site {
+interface Setup {
   readonly world: World
   readonly server: Server
   readonly store: Store
   readonly ask: (query?: ActivityQuery) => Promise<Activity>
 }
 
-function withSite(scenario: (site: Site) => Promise<void>): () => Promise<void> {
+function withSetup(scenario: (setup: Setup) => Promise<void>): () => Promise<void> {
   return async () => {
     await simulate('activity', async (world) => {
       const server = await startServer({ host: world.node('server').host, data: 'data', containers: 2 })
@@ -34,7 +34,7 @@ const namesOf = ({ items }: Activity['streams' | 'groups']): string[] => items.m
 
 test(
   'activity: has the rates, sizes and lags, sorted, filtered and paged',
-  withSite(async ({ world, store, ask }) => {
+  withSetup(async ({ world, store, ask }) => {
     const [busy, calm, large] = ['shop/busy', 'shop/calm', 'logs/large'].map((name) =>
       store.stream<string>(name, { key: null }),
     )
@@ -73,7 +73,7 @@ test(
 
 test(
   'activity: reports an abandoned group, and stops counting when nobody asks',
-  withSite(async ({ world, server, store, ask }) => {
+  withSetup(async ({ world, server, store, ask }) => {
     const orders = store.stream<number>('shop/orders', { key: null })
     await orders.write(1)
     await orders.group('billing').create()
@@ -91,7 +91,7 @@ test(
 
 test(
   "activity: a job's group needs no readers, and is reported only when it lags",
-  withSite(async ({ world, server, store, ask }) => {
+  withSetup(async ({ world, server, store, ask }) => {
     const orders = store.stream<number>('shop/orders', { key: null })
     await orders.write(1)
     const config = { ...newGroupConfig('shop/orders', {}, UUID_ZERO), automaticCheckpointIntervalMs: -2 }
@@ -109,7 +109,7 @@ test(
 
 test(
   'activity: reports a filling disk, corruption, and the problems of a cluster',
-  withSite(async ({ server }) => {
+  withSetup(async ({ server }) => {
     const volume = { bytes: 100, freeBytes: 50, fullInMs: 3 * 3_600_000 }
     const problems = [...problemsOfServer({ ...server, corruption: { reads: 1, repairs: 0 } }, volume)]
     deepStrictEqual(

@@ -26,7 +26,7 @@ const ADMIN = { user: 'admin', password: 'admin' }
 const refused = { name: 'MillraceError', code: 'unauthorized' }
 const ended = { ...refused, message: 'The token has expired or was revoked' }
 
-interface Site {
+interface Setup {
   readonly world: World
   readonly server: () => Server
   /** A client in the server's process. */
@@ -40,8 +40,8 @@ interface Site {
 }
 
 /** Starts without authentication, unless there is an OIDC user. The stream has one event. */
-function withSite(
-  scenario: (site: Site) => Promise<void>,
+function withSetup(
+  scenario: (setup: Setup) => Promise<void>,
   oidcUser?: (world: World) => OidcUser,
 ): () => Promise<void> {
   return async () => {
@@ -109,7 +109,7 @@ function ordersOf(store: Store): Stream<number> {
 
 test(
   'stream tokens: allow one permission on one stream, and nothing else',
-  withSite(async ({ connect, setUsers }) => {
+  withSetup(async ({ connect, setUsers }) => {
     await setUsers(userLine('admin', 'admin', FULL))
     const admin = connect(ADMIN)
     await admin.stream('shop/other', { key: null }).write(1)
@@ -137,7 +137,7 @@ test(
 
 test(
   'stream tokens: survive a restart, and expire on time',
-  withSite(async ({ world, server, local, ordersWith, setUsers, restart }) => {
+  withSetup(async ({ world, server, local, ordersWith, setUsers, restart }) => {
     await setUsers(userLine('admin', 'admin', FULL))
     const table = '_system/_tables/token-secret'
     await rejects(ordersWith(`millrace_stream_e30.${'A'.repeat(43)}`).info(), refused)
@@ -158,7 +158,7 @@ test(
 
 test(
   'stream tokens: changed claims are refused',
-  withSite(async ({ local, ordersWith, setUsers }) => {
+  withSetup(async ({ local, ordersWith, setUsers }) => {
     await setUsers(userLine('admin', 'admin', FULL))
     const [read, write] = [await local().token(READ), await local().token(WRITE)]
     const forged = `${write.split('.')[0]}.${read.split('.')[1]}`
@@ -171,7 +171,7 @@ test(
 
 test(
   "stream tokens: need the issuer's permission, and end with it, with the user and with the password",
-  withSite(async ({ connect, ordersWith, setUsers }) => {
+  withSetup(async ({ connect, ordersWith, setUsers }) => {
     const ben = userLine('ben', 'ben', 'prn::*,READ')
     await setUsers(ben)
     const store = connect({ user: 'ben', password: 'ben' })
@@ -189,12 +189,12 @@ test(
 
 test(
   'stream tokens: end when the API token that issued them is removed or replaced',
-  withSite(async ({ world, connect, ordersWith, setUsers }) => {
+  withSetup(async ({ world, connect, ordersWith, setUsers }) => {
     const { random } = world.node('client').host
     const [secret, other] = [newToken(random), newToken(random)]
     const admin = userLine('admin', 'admin', FULL)
     const withToken = (text: string): string =>
-      `${admin}admin/site:$token$${digestOfToken(text)}:prn::*,READ\n`
+      `${admin}admin/setup:$token$${digestOfToken(text)}:prn::*,READ\n`
     await setUsers(withToken(secret))
     await rejects(connect({ token: secret }).token(WRITE), refused)
     const token = await connect({ token: secret }).token(READ)
@@ -208,7 +208,7 @@ test(
 
 test(
   "stream tokens: expire with their issuer's OIDC token",
-  withSite(
+  withSetup(
     async ({ world, connect, ordersWith, setUsers }) => {
       await setUsers('@staff:$group:prn::*,READ\n')
       const token = await connect({ token: 'a.b.c' }).token(READ)
@@ -227,7 +227,7 @@ test(
 
 test(
   'stream tokens: those from the network of an open server are worthless once authentication is on',
-  withSite(async ({ local, connect, ordersWith, setUsers }) => {
+  withSetup(async ({ local, connect, ordersWith, setUsers }) => {
     const [own, ...others] = await Promise.all(
       [local(), connect(), connect(ADMIN)].map((store) => store.token(READ)),
     )
@@ -240,7 +240,7 @@ test(
 
 test(
   'stream tokens: the client and the server both refuse invalid terms',
-  withSite(async ({ server, local }) => {
+  withSetup(async ({ server, local }) => {
     const invalid = { code: 'invalid-argument' }
     const day = 24 * 60 * MINUTE
     await local().token({ ...READ, ttlMs: day })
@@ -272,7 +272,7 @@ test(
 
 test(
   'stream tokens: a server that ignores the request for one is unsupported',
-  withSite(async ({ server }) => {
+  withSetup(async ({ server }) => {
     const controller = { ...server().controller, close: async () => undefined }
     await using store = createStore({ host: server().host, controller })
     await rejects(store.token(READ), { code: 'unsupported' })

@@ -77,11 +77,11 @@ export class SimBroker {
 
   /** Creates it in the scope `default`, without a check of rights or configs. */
   async createTopic(name: string, partitions = 1, configs: Topic['configs'] = {}): Promise<Topic> {
-    const { site } = await this.server.broker()
+    const { env } = await this.server.broker()
     const controller = this.server.connectController()
     await controller.createScope({ scope: 'default' })
     await controller.close()
-    return (await site.topics('create', { scope: 'default', name, partitions, configs })).topic!
+    return (await env.topics('create', { scope: 'default', name, partitions, configs })).topic!
   }
 }
 

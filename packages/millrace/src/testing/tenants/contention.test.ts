@@ -5,13 +5,13 @@ import { createStore } from '../../client/store.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { sized } from '../size.ts'
-import { bytesOf, Contention, guaranteeKept, meanOf, shares, type Site } from './contention.ts'
+import { bytesOf, Contention, guaranteeKept, meanOf, shares, type Setup } from './contention.ts'
 
 const DISK = 1_000_000
 
 async function contend(
   scenario: (tenants: Contention, world: World) => Promise<void>,
-  site: Partial<Site> = {},
+  setup: Partial<Setup> = {},
 ): Promise<void> {
   for (let seed = 1; seed <= sized(1, 10); seed++)
     await simulate(seed, async (world) => {
@@ -22,7 +22,7 @@ async function contend(
         data: 'data',
         bytesPerSecond: DISK,
         eventBytes: 16_000,
-        ...site,
+        ...setup,
       })
       await scenario(tenants, world)
       deepStrictEqual(tenants.diagnostics, [], 'No connection has timed out')

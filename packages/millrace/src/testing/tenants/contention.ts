@@ -10,7 +10,7 @@ import type { Server } from '../../server/running.ts'
 import { startServer } from '../../server/server.ts'
 import { withSlowDisk } from '../disks/slow-disk.ts'
 
-export interface Site {
+export interface Setup {
   readonly hostOf: (process: string) => Host
   readonly hostName: string
   readonly data: string
@@ -27,33 +27,33 @@ export interface Load {
 }
 
 export class Contention {
-  readonly site: Site
+  readonly setup: Setup
   readonly server: Server
   readonly diagnostics: Diagnostic[] = []
   readonly #stores: Store[] = []
   readonly #writing: Promise<void>[] = []
   #isOver = false
 
-  private constructor(site: Site, server: Server) {
-    this.site = site
+  private constructor(setup: Setup, server: Server) {
+    this.setup = setup
     this.server = server
   }
 
-  static async start(site: Site): Promise<Contention> {
-    const address = { host: site.hostName, port: 0 }
+  static async start(setup: Setup): Promise<Contention> {
+    const address = { host: setup.hostName, port: 0 }
     const server = await startServer({
-      host: withSlowDisk(site.hostOf('server'), site.bytesPerSecond),
-      data: site.data,
+      host: withSlowDisk(setup.hostOf('server'), setup.bytesPerSecond),
+      data: setup.data,
       containers: 4,
-      capacity: site.capacity ?? site.bytesPerSecond,
+      capacity: setup.capacity ?? setup.bytesPerSecond,
       listen: { controller: address, segmentStore: address, transport: 'local' },
     })
-    return new Contention(site, server)
+    return new Contention(setup, server)
   }
 
   /** A client with connections of its own. */
   connect(): Store {
-    const host = this.site.hostOf(`client ${this.#stores.length}`)
+    const host = this.setup.hostOf(`client ${this.#stores.length}`)
     const controller = connectLocalController(host, this.server.controllerAddress!)
     const store = createStore({ host, controller, report: (one) => this.diagnostics.push(one) })
     this.#stores.push(store)
@@ -63,7 +63,7 @@ export class Contention {
   /** Each store writes as fast as it can, with `inFlight` events. */
   async saturate(name: string, stores: readonly Store[], inFlight: number): Promise<Load> {
     const load = { bytes: 0 }
-    const event = new Uint8Array(this.site.eventBytes)
+    const event = new Uint8Array(this.setup.eventBytes)
     for (const store of stores) {
       const stream = bytesOf(store, name)
       await stream.create()
@@ -115,7 +115,7 @@ export function worstTenOf(rates: readonly number[]): number {
 
 /** The guarantee is half of the disk. Resolves with the part of it that the worst 10 s got, beside twelve connections. */
 export async function guaranteeKept(tenants: Contention, seconds: number): Promise<number> {
-  const bytesPerSecond = tenants.site.bytesPerSecond / 2
+  const bytesPerSecond = tenants.setup.bytesPerSecond / 2
   const stores = Array.from({ length: 12 }, () => tenants.connect())
   // One client also writes for the other tenant, and to another stream of the same scope.
   const store = stores[0]!

@@ -18,7 +18,7 @@ export async function openShipments(server: Server, parts: Parts): Promise<Jobs>
   const { clock, random } = parts.host
   const broker = await server.broker()
   const request = { scope: SCOPE, name: NAME, partitions: PARTITIONS.length, configs: {} }
-  const topic = (await broker.site.topics('create', request)).topic!
+  const topic = (await broker.env.topics('create', request)).topic!
   const leaderOf = (partition: number): number => broker.partitions.containerOf(topic, partition).id
   const name = { scope: SCOPE, topic: NAME }
 

@@ -24,7 +24,7 @@ import {
 } from '../../stream/history.ts'
 import { headOf, type StreamRecord } from '../../stream/lifecycle.ts'
 import { MIRROR_SUBSCRIBER } from '../../stream/subscribers.ts'
-import { type MirrorParts, requireFormat } from '../parts.ts'
+import type { MirrorParts } from '../parts.ts'
 import { SourceTopics } from '../topics.ts'
 
 interface Parts extends MirrorParts {
@@ -148,7 +148,6 @@ export class Rounds {
     const isCut = Array.isArray(cut) && cut.length <= SEGMENTS_MAX && cut.every(isEntry)
     if (!/^[\w-]{1,64}$/.test(holder) || !(isCut || cut === 'head' || cut === 'none'))
       throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and a cut')
-    requireFormat(this.#with)
     const open = await scopes.open(scope)
     if (open === undefined) return {}
     const name = MIRROR_SUBSCRIBER + holder

@@ -119,7 +119,7 @@ function describeBrokerConfigs({ session }: Call, id: string): DescribedConfig[]
     ['log.cleaner.enable', true, boolean],
     ['log.retention.hours', -1, int],
     ['offsets.retention.minutes', 10_080, int],
-    ['transaction.max.timeout.ms', session.broker.site.transactionMsMax, int, ConfigSource.staticBroker],
+    ['transaction.max.timeout.ms', session.broker.env.transactionMsMax, int, ConfigSource.staticBroker],
   ]
   for (const { synonym, default: value, type } of TOPIC_CONFIGS.values())
     if (synonym !== undefined) rows.push([synonym, value, type])
@@ -163,7 +163,7 @@ async function alter(
   const names = Object.keys({ ...present, ...wanted }).filter((name) => wanted[name] !== present[name])
   const changes = Object.fromEntries(names.map((name) => [name, wanted[name] ?? null]))
   const { topic } = await call.audited(call.topicResource(resourceName), () =>
-    call.broker.site.topics('configure', { scope, stream, id, changes }),
+    call.broker.env.topics('configure', { scope, stream, id, changes }),
   )
   call.broker.topics.learn(topic)
 }

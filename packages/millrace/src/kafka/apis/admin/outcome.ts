@@ -3,7 +3,7 @@ import { ControllerError } from '../../../protocol/controller/service.ts'
 import type { Permission } from '../../../protocol/access/resources.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import type { Topic } from '../../../protocol/kafka/topics.ts'
-import { unknownTopic } from '../../site.ts'
+import { unknownTopic } from '../../env.ts'
 import type { Call } from '../call.ts'
 
 /** The controller's refusals. Its other errors may pass. */

@@ -1,7 +1,7 @@
 /** The administrative APIs that a partition's leader answers. */
 import { orAborted } from '../../../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import { withTimeout } from '../../site.ts'
+import { withTimeout } from '../../env.ts'
 import type { Handlers } from '../call.ts'
 import { aliasRefusal } from './outcome.ts'
 
@@ -37,7 +37,7 @@ export const PARTITION_APIS: Handlers = {
     for (const { name, partitions } of topics) {
       const trimmed = partitions.map(async ({ partitionIndex, offset }) => ({
         partitionIndex,
-        ...(await withTimeout(broker.site.host.clock, timeout, (signal) =>
+        ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
           trim(name, partitionIndex, offset, signal),
         ).catch((error: unknown) => ({
           lowWatermark: -1,
@@ -86,7 +86,7 @@ export const PARTITION_APIS: Handlers = {
           producerId,
           producerEpoch: epoch,
           lastSequence: (sequence + count - 1) % 2 ** 31,
-          lastTimestamp: timestamp ?? Math.floor(broker.site.store.time.toWall(atMs)),
+          lastTimestamp: timestamp ?? Math.floor(broker.env.store.time.toWall(atMs)),
           coordinatorEpoch: -1,
           currentTxnStartOffset: open === undefined ? -1 : open.firstOffset + view.shift,
         }
@@ -97,7 +97,7 @@ export const PARTITION_APIS: Handlers = {
     for (const { name, partitionIndexes } of topics) {
       const described = partitionIndexes.map(async (partitionIndex) => ({
         partitionIndex,
-        ...(await withTimeout(broker.site.host.clock, timeout, (signal) =>
+        ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
           describe(name, partitionIndex, signal),
         ).catch((error: unknown) => call.failure(error, Code.NOT_LEADER_OR_FOLLOWER))),
       }))

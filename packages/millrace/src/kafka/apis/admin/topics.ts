@@ -5,7 +5,7 @@ import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { mirrorProblem, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
-import { unknownTopic } from '../../site.ts'
+import { unknownTopic } from '../../env.ts'
 import type { Call, Handlers } from '../call.ts'
 import { collision, createTopic } from '../metadata.ts'
 import { checkedConfigs } from './config-table.ts'
@@ -97,7 +97,7 @@ export const TOPIC_APIS: Handlers = {
         )
       if (validateOnly) return
       const { topic } = await call.audited(call.topicResource(name), () =>
-        call.broker.site.topics('addPartitions', { scope, stream, id, count }),
+        call.broker.env.topics('addPartitions', { scope, stream, id, count }),
       )
       call.broker.topics.learn(topic)
     })

@@ -11,7 +11,7 @@ import type { Container } from '../segment-store/container/container.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 
 /** Nothing here checks rights. */
-export interface Site {
+export interface BrokerEnv {
   readonly host: Host
   /** In a cluster, a container of another node has the failure `moved`. */
   readonly store: SegmentStore
