@@ -10,10 +10,10 @@ import {
   callByName,
   type CallContext,
   type ControllerService,
-  RPC_NAMES,
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
+import { RPC_NAMES } from '../protocol/controller/calls.ts'
 import { DelegationTokens } from './delegation-tokens.ts'
 import { type AuditEvent, guardCalls } from './guarded-calls.ts'
 

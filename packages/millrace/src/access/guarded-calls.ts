@@ -14,8 +14,8 @@ import {
   subscriberResource,
   tableResource,
 } from '../protocol/access/resources.ts'
-import { CALL_RIGHTS, isForAnybody, isTable, subjectOf } from '../protocol/access/rights.ts'
-import { ADMIN_CHANGES } from '../protocol/controller/admin.ts'
+import { isTable } from '../protocol/access/rights.ts'
+import { CALLS, isForAnybody, rightsOf, subjectOf } from '../protocol/controller/calls.ts'
 import { AccessOperation, type KeyValueTableInfo, type StreamInfo } from '../protocol/controller/messages.ts'
 import {
   type Admit,
@@ -42,9 +42,6 @@ export interface GuardOptions {
 /** The status with which every mutating call reports success. */
 const SUCCESS = 0
 
-/** Transactions and subscriber positions are data, not administration, and are too frequent to audit. */
-const AUDITED = /^(create|update|truncate|seal|delete|scale)(?!Transaction|SubscriberStreamCut)/
-
 /** Rejects an unauthenticated client, except for the calls that need no authentication. */
 export function admitCallers({ tokens, onAudit }: Pick<GuardOptions, 'tokens' | 'onAudit'>): Admit {
   return (rpc, { identity, remoteAddress }) => {
@@ -63,7 +60,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
   return serviceOf(async (rpc, request, context) => {
     const call = (what = request): Promise<object> => callByName(service, { rpc, request: what, context })
     const identity = admit(rpc, context)
-    const isAudited = AUDITED.test(rpc) || ADMIN_CHANGES.has(rpc)
+    const isAudited = CALLS[rpc].audit
     if (identity === undefined && !isAudited) return call()
     const seq = tokens.nextSeq()
     const { remoteAddress } = context
@@ -71,7 +68,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       identity !== undefined && rpc === 'getDelegationToken'
         ? await rightOnJavaTable(service, request as StreamInfo, identity)
         : undefined
-    const needed = onTable ? [onTable] : (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
+    const needed = onTable ? [onTable] : rightsOf(rpc, request)
     const missing =
       identity &&
       needed

@@ -11,13 +11,13 @@ import { Backoff, orAborted, pause, within } from '../base/concurrency/waiting.t
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerEnv, ControllerStats } from '../controller/controller.ts'
 import type { NameOverview } from '../controller/names/overview.ts'
+import { CALLS } from '../protocol/controller/calls.ts'
 import {
   type CallContext,
   callByName,
   ControllerError,
   type ControllerService,
   type Identify,
-  type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
@@ -41,8 +41,6 @@ import type { Routes } from './routes.ts'
 /** How long calls may go on before a hand-over, and how long a new controller waits for the first reports. */
 const PATIENCE_MS = 500
 const IDLE: ControllerStats = { calls: 0, changes: 0, transactions: 0, leases: 0, watermarkWriters: 0 }
-/** Every node answers these from its roster. */
-const ROUTING: ReadonlySet<RpcName> = new Set(['getURI', 'getControllerServerList'])
 
 /** A controller, and its service for callers with all rights and for those that must be authorized. */
 export interface ServedController {
@@ -105,7 +103,7 @@ export class ClusterController {
     const routing = routes.service as ControllerService
     const serviceWith = (local: ControllerService, isTrusted: boolean): ControllerService =>
       serviceOf(async (rpc, request, context) => {
-        if (ROUTING.has(rpc)) return callByName(local, { rpc, request, context })
+        if (CALLS[rpc].servedBy === 'roster') return callByName(local, { rpc, request, context })
         const { metadata, authorization, peer, remoteAddress, hasCredentials, signal } = context
         const caller = isTrusted ? {} : { caller: { authorization, peer, remoteAddress, hasCredentials } }
         const call = { rpc, request, metadata, ...caller }

@@ -3,12 +3,8 @@ import { test } from 'node:test'
 import { type SegmentCalls, SegmentError, type SegmentErrorCode } from '../client/wire/segment-calls.ts'
 import { connectGrpcController } from '../client/wire/grpc-controller.ts'
 import { ScaleResponse } from '../protocol/controller/messages.ts'
-import {
-  CALL_ID,
-  type CallContext,
-  type ControllerService,
-  RPC_NAMES,
-} from '../protocol/controller/service.ts'
+import { CALL_ID, type CallContext, type ControllerService } from '../protocol/controller/service.ts'
+import { RPC_NAMES } from '../protocol/controller/calls.ts'
 import {
   cutOf,
   fixed,

@@ -9,7 +9,7 @@ import type { Clock, Host } from '../base/host.ts'
 import { orAborted, pause } from '../base/concurrency/waiting.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { accountOf } from '../protocol/access/identity.ts'
-import { subjectOf } from '../protocol/access/rights.ts'
+import { CALLS, subjectOf } from '../protocol/controller/calls.ts'
 import type { NodeService } from '../protocol/controller/admin.ts'
 import {
   CALL_ID,
@@ -17,7 +17,6 @@ import {
   callByName,
   ControllerError,
   type ControllerService,
-  NON_IDEMPOTENT,
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
@@ -339,7 +338,9 @@ export function createController(options: ControllerOptions): Controller {
     const { signal } = context
     const caller: Caller = { signal }
     try {
-      if (!WITHOUT_METADATA.has(rpc)) await prepare()
+      const { servedBy } = CALLS[rpc]
+      // Addresses and tokens are available even if the store is unreachable.
+      if (servedBy !== 'roster' && servedBy !== 'guard') await prepare()
       return await callers.run(caller, work)
     } catch (error) {
       // A retry of this call may be waiting for it on another connection. Return a retryable error.
@@ -360,7 +361,7 @@ export function createController(options: ControllerOptions): Controller {
     if (context.signal?.aborted === true) throw cancelled(context.signal)
     const cache = rpc === 'commitTransaction' ? commitResponses : responses
     // Deduplicate only non-idempotent calls. A listing may reuse its id, and would get the first page forever.
-    const id = NON_IDEMPOTENT.has(rpc) ? context.metadata?.[CALL_ID] : undefined
+    const id = CALLS[rpc].retry === 'with-id' ? context.metadata?.[CALL_ID] : undefined
     // Include the RPC and its resource in the key, so that a reused id cannot return another call's response.
     const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
     const answer = cache.answer(
@@ -446,13 +447,6 @@ function autoScalerOf(
 const RETRY_MS_FIRST = 100
 const RETRY_MS_MAX = 60_000
 const CATCH_UP_MS_MAX = 10_000
-
-/** Calls that need no metadata, and so succeed even if the store is unreachable. */
-const WITHOUT_METADATA: ReadonlySet<string> = new Set([
-  'getURI',
-  'getDelegationToken',
-  'getControllerServerList',
-])
 
 /** Codes of failures that the caller did not cause. */
 const NOT_CAUSED_BY_CALLER: ReadonlySet<string> = new Set([

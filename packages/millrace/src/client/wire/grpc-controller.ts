@@ -10,6 +10,7 @@ import { type Address, showAddress, TlsError } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { nodeNetwork } from '../../base/node/network.ts'
 import { anyOf, orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
+import { CALLS } from '../../protocol/controller/calls.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import type { ServerResponse } from '../../protocol/controller/messages.ts'
 import {
@@ -23,7 +24,7 @@ import {
 } from '../../protocol/controller/service.ts'
 import { ControllerNodes, type NodeChannel } from './controller-nodes.ts'
 import type { TlsCredentials } from './grpc-tls.ts'
-import { NOT_REPEATED, RepeatError } from './retrying-controller.ts'
+import { RepeatError } from './retrying-controller.ts'
 
 // Failures are reported as errors. A library must not write to the application's console.
 grpc.setLogVerbosity(grpc.logVerbosity.NONE)
@@ -99,7 +100,7 @@ export function connectGrpcController(options: GrpcControllerOptions): Controlle
           throw tries === 1 ? error : new RepeatError(error.code, error.message, { cause: error.cause })
         if (nodes.count > 1 || error instanceof NotReadyError) nodes.failed(channel)
         if (nodes.count === 1) throw (await refusalOf(channel)) ?? error
-        if (tries >= nodes.count || NOT_REPEATED.has(rpc)) throw error
+        if (tries >= nodes.count || CALLS[rpc].retry === 'never') throw error
       }
     }
   }

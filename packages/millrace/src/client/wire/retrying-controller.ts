@@ -1,23 +1,17 @@
 /** Retries controller calls after a lost response or a transient error. Callers retry only rejections and pings. */
 import type { Host } from '../../base/host.ts'
 import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
+import { CALLS } from '../../protocol/controller/calls.ts'
 import {
   CALL_ID,
   callByName,
   ControllerError,
   type ControllerService,
-  NON_IDEMPOTENT,
-  type RpcName,
   serviceOf,
   RETRYABLE_CODES,
 } from '../../protocol/controller/service.ts'
 
 const TRIES_MAX = 6
-
-/**
- * Never retried: another controller process could apply the retry to a new scope of the same name, and delete its data.
- */
-export const NOT_REPEATED: ReadonlySet<RpcName> = new Set<RpcName>(['deleteScope', 'deleteScopeRecursive'])
 
 /** The error of a retried call. It says nothing about the effect of earlier attempts. */
 export class RepeatError extends ControllerError {}
@@ -33,7 +27,8 @@ export function retryingController(options: {
 }): ControllerService {
   const { host, controller, closing } = options
   return serviceOf(async (rpc, request, { signal, metadata }) => {
-    const id = NON_IDEMPOTENT.has(rpc) ? { [CALL_ID]: host.random.bytes(16).toString('hex') } : {}
+    const { retry } = CALLS[rpc]
+    const id = retry === 'with-id' ? { [CALL_ID]: host.random.bytes(16).toString('hex') } : {}
     const context = { signal, metadata: { ...metadata, ...id } }
     const backoff = new Backoff(host)
     for (let failures = 0, isRepeat = false; ; isRepeat = true) {
@@ -41,7 +36,7 @@ export function retryingController(options: {
       try {
         return await orAborted(callByName(controller, { rpc, request, context }), signal, closing)
       } catch (error) {
-        if (closing.aborted || !(error instanceof ControllerError) || NOT_REPEATED.has(rpc)) throw error
+        if (closing.aborted || !(error instanceof ControllerError) || retry === 'never') throw error
         const mayRetry =
           error.code === 'unavailable' || (RETRYABLE_CODES.has(error.code) && ++failures < TRIES_MAX)
         if (!mayRetry)

@@ -1,6 +1,6 @@
 /** Loads the code of mirrors at their first call, or at startup if the store has a site. */
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
-import { MIRROR_CALLS } from '../../protocol/controller/admin.ts'
+import { callsServedBy } from '../../protocol/controller/calls.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
 import type { MirrorRpcName, MirrorService } from '../../protocol/admin/mirrors.ts'
 import type { Mirroring } from './calls.ts'
@@ -21,7 +21,7 @@ export function lazyMirrors(parts: MirrorParts): LazyMirrors {
   let loaded: Mirroring | undefined
   const load = (): Promise<Mirroring> =>
     (loading ??= import('./calls.ts').then(({ Mirroring }) => (loaded = new Mirroring(parts))))
-  const calls = (Object.keys(MIRROR_CALLS) as MirrorRpcName[]).map((rpc) => [
+  const calls = (callsServedBy('mirrors') as MirrorRpcName[]).map((rpc) => [
     rpc,
     async (request: never, call?: CallContext) => (await load()).calls[rpc](request, call),
   ])

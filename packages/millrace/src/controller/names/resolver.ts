@@ -6,7 +6,7 @@ import { toArray } from '../../base/concurrency/queues.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
 import type { AliasChange } from '../../protocol/admin/aliases.ts'
-import { REGISTRY_CALLS } from '../../protocol/controller/admin.ts'
+import { CALLS } from '../../protocol/controller/calls.ts'
 import type { ReaderGroupConfiguration, StreamInfo } from '../../protocol/controller/messages.ts'
 import { ownerOfSubject, type SubjectName } from '../../protocol/controller/registry.ts'
 import {
@@ -57,30 +57,6 @@ interface Call {
   readonly rpc: RpcName
   readonly request: object
   readonly context: CallContext
-}
-
-/** The fields that lead to the `StreamInfo` of a request. `getURI` and `createStream` are never resolved. */
-const PATHS: { readonly [N in RpcName]?: readonly string[] } = {
-  ...withPath([], 'sealStream', 'deleteStream', 'getCurrentSegments', 'checkStreamExists'),
-  ...withPath([], 'getDelegationToken', 'listSubscribers', 'getStreamConfiguration', 'describeName'),
-  ...withPath(['streamInfo'], 'updateStream', 'truncateStream', 'scale', 'checkScale', 'isStreamCutValid'),
-  ...withPath(['streamInfo'], 'getEpochSegments', 'getSegments', 'getSegmentsBetween', 'isSegmentValid'),
-  ...withPath(['streamInfo'], 'getSegmentsImmediatlyFollowing', 'getSegmentsImmediatelyFollowing'),
-  ...withPath(
-    ['streamInfo'],
-    'createTransaction',
-    'commitTransaction',
-    'abortTransaction',
-    'pingTransaction',
-  ),
-  ...withPath(['streamInfo'], 'checkTransactionState', 'listCompletedTransactions'),
-  removeWriter: ['stream'],
-  noteTimestampFromWriter: ['position', 'streamInfo'],
-  updateSubscriberStreamCut: ['streamCut', 'streamInfo'],
-}
-
-function withPath(path: readonly string[], ...rpcs: RpcName[]): Record<string, readonly string[]> {
-  return Object.fromEntries(rpcs.map((rpc) => [rpc, path]))
 }
 
 /** The streams that a name stands for. A stream stands for itself, and for those that continue it. */
@@ -194,8 +170,8 @@ export function resolving(
 
   return serviceOf(async (rpc, request, context) => {
     const call = { rpc, request, context }
-    const path = PATHS[rpc]
-    if (path !== undefined && !isEmptyToken(call)) {
+    const path: readonly string[] | null = CALLS[rpc].streamPath
+    if (path !== null && !isEmptyToken(call)) {
       const info = path.reduce(
         (part, field) => (part as Record<string, object>)[field]!,
         request,
@@ -211,7 +187,7 @@ export function resolving(
       return onGroup(call, [{ scope, stream }])
     } else if (rpc === 'switchAlias' && (request as AliasChange).ifTarget === undefined)
       return onSwitch(call, request as AliasChange)
-    else if (rpc in REGISTRY_CALLS) return onSchemas(call, request as SubjectName)
+    else if (CALLS[rpc].servedBy === 'registry') return onSchemas(call, request as SubjectName)
     return callByName(service, call)
   })
 }

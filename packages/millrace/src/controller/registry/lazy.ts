@@ -1,6 +1,6 @@
 /** Loads the schema registry at its first call, so that a server without schemas loads none of it. */
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
-import { REGISTRY_CALLS } from '../../protocol/controller/admin.ts'
+import { callsServedBy } from '../../protocol/controller/calls.ts'
 import type { RegistryRpcName, RegistryService, VersionInfo } from '../../protocol/controller/registry.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
 import type { ScopeTable } from '../stream/streams.ts'
@@ -20,7 +20,7 @@ export function lazyRegistry(parts: RegistryParts): LazyRegistry {
   let loaded: Promise<Registry> | undefined
   const load = (): Promise<Registry> =>
     (loaded ??= import('./registry.ts').then(({ Registry }) => new Registry(parts)))
-  const calls = (Object.keys(REGISTRY_CALLS) as RegistryRpcName[]).map((rpc) => [
+  const calls = (callsServedBy('registry') as RegistryRpcName[]).map((rpc) => [
     rpc,
     async (request: never, call?: CallContext) => (await load())[rpc](request, call),
   ])

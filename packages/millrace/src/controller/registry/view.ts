@@ -1,6 +1,6 @@
 /** What one caller sees of a registry: versions, their imports, and settings. */
 import type { Identity } from '../../protocol/access/identity.ts'
-import { subjectResource } from '../../protocol/access/rights.ts'
+import { subjectResource } from '../../protocol/access/call-rights.ts'
 import {
   REFERENCES_MAX,
   type SchemaSettingsInfo,

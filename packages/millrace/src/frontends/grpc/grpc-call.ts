@@ -8,7 +8,7 @@ import { gunzipSync, inflateSync } from 'node:zlib'
 import type { Flow } from '../../admission/flow.ts'
 import type { Address } from '../../base/host.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
-import { isForAnybody } from '../../protocol/access/rights.ts'
+import { CALLS, isForAnybody } from '../../protocol/controller/calls.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import {
   type Admit,
@@ -18,7 +18,6 @@ import {
   ControllerError,
   type ControllerService,
   type Identify,
-  type RpcName,
 } from '../../protocol/controller/service.ts'
 
 export interface CallOptions {
@@ -48,24 +47,6 @@ const PIECE_BYTES = 256
 const DECODED_PER_BYTE = 32
 /** Charged in advance for a reply that is a list: the segments of a wide stream take megabytes. */
 const LIST_BYTES = 4 * 1024 * 1024
-/** `createTransaction` also returns a list, but all its replies for a stream share that list. */
-const RETURNS_LIST: ReadonlySet<RpcName> = new Set<RpcName>([
-  'getCurrentSegments',
-  'getCurrentSegmentsKeyValueTable',
-  'getEpochSegments',
-  'getReaderGroupConfig',
-  'getSegments',
-  'getSegmentsBetween',
-  'getSegmentsImmediatelyFollowing',
-  'getSegmentsImmediatlyFollowing',
-  'listCompletedTransactions',
-  'listKeyValueTablesInScope',
-  'listScopes',
-  'listStreamsInScope',
-  'listStreamsInScopeForTag',
-  'listSubscribers',
-  'scale',
-])
 
 /** Java clients accept 8 KiB of headers, and a percent-encoded character can take nine bytes. */
 const MESSAGE_LENGTH_MAX = 800
@@ -169,7 +150,7 @@ export class GrpcCall {
       if (flow.isAnonymous && !isPublic)
         await this.#inFlight(this.#headerBytes, () => this.#authenticate(method))
       const bytes = this.#headerBytes + (isPublic ? 0 : this.#decodedBytes)
-      if (RETURNS_LIST.has(method.rpc))
+      if (CALLS[method.rpc].large === 'response')
         // Encoded without a wait, while the advance still covers it.
         return await this.#inFlight(bytes + LIST_BYTES, async () => {
           const response = await this.#call(method, bytes)

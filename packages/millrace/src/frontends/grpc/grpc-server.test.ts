@@ -19,9 +19,9 @@ import {
   type ControllerClient,
   ControllerError,
   type RpcName,
-  RPC_NAMES,
   serviceOf,
 } from '../../protocol/controller/service.ts'
+import { RPC_NAMES } from '../../protocol/controller/calls.ts'
 import { GRPC_METHODS } from '../../protocol/controller/grpc-messages.ts'
 import { AUTHORITY, clientCertificate, days, serverCertificate } from '../../testing/harness/certificates.ts'
 import { type GrpcServer, type GrpcServerOptions, startGrpcServer } from './grpc-server.ts'

@@ -1,10 +1,10 @@
 import { deepEqual, equal, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { AccessOperation } from '../controller/messages.ts'
-import { RPC_NAMES } from '../controller/service.ts'
+import { CALLS } from '../controller/calls.ts'
 import type { AnyMessage } from '../wire/commands.ts'
 import { EVERYTHING, type Right, SYSTEM } from './resources.ts'
-import { CALL_RIGHTS, changesStream, needsToken, type RequestWithToken, rightsOfRequest } from './rights.ts'
+import { changesStream, needsToken, type RequestWithToken, rightsOfRequest } from './rights.ts'
 
 const ADMINISTRATION: Right = { resource: EVERYTHING, permission: 'update' }
 const ORDERS = 'prn::/scope:shop/stream:orders'
@@ -19,10 +19,6 @@ function rightsOf(kind: string, segments: object): readonly Right[] {
 function toRead(segment: string): readonly Right[] {
   return rightsOf('read-segment', { segment })
 }
-
-test('rights: every RPC has an entry', () => {
-  for (const rpc of RPC_NAMES) ok(CALL_RIGHTS[rpc] !== undefined, rpc)
-})
 
 test('rights: a segment and its transactions map to their stream', () => {
   const read: Right = { resource: ORDERS, permission: 'read' }
@@ -138,7 +134,7 @@ test('rights: a writer puts and removes the entries of a table, but cannot read 
 })
 
 test("rights: a writer cannot reach watermarks or a group's state through a transaction", () => {
-  const { createTransaction } = CALL_RIGHTS
+  const createTransaction = CALLS.createTransaction.rights
   ok(createTransaction !== 'anybody')
   const needed = (stream: string): string | undefined =>
     createTransaction({ streamInfo: { scope: 'shop', stream } } as never)[0]?.permission
@@ -158,7 +154,7 @@ test("rights: readers can write and truncate their group's state, but not seal o
 })
 
 test('rights: a write token requires the write permission', () => {
-  const { getDelegationToken } = CALL_RIGHTS
+  const getDelegationToken = CALLS.getDelegationToken.rights
   ok(getDelegationToken !== 'anybody')
   const needed = (stream: string, accessOperation?: 0 | 3 | 4): string | undefined =>
     getDelegationToken({ scope: 'shop', stream, accessOperation })[0]?.permission
@@ -170,7 +166,8 @@ test('rights: a write token requires the write permission', () => {
 })
 
 test('rights: a group needs rights on itself and on every stream that it reads', () => {
-  const { createReaderGroup, updateSubscriberStreamCut } = CALL_RIGHTS
+  const createReaderGroup = CALLS.createReaderGroup.rights
+  const updateSubscriberStreamCut = CALLS.updateSubscriberStreamCut.rights
   ok(createReaderGroup !== 'anybody' && updateSubscriberStreamCut !== 'anybody')
   const streamCut = { streamInfo: { scope: 'shop', stream: 'orders' }, cut: new Map<bigint, number>() }
   const config = {

@@ -6,12 +6,12 @@ import type { Activity, ActivityQuery } from '../admin/activity.ts'
 import type { AliasChange, AliasInfo, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
 import type { GroupInfo, GroupName, TopicInfo } from '../kafka/service.ts'
-import type { MirrorRpcName, MirrorService } from '../admin/mirrors.ts'
+import type { MirrorService } from '../admin/mirrors.ts'
 import type { StreamName } from '../names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest } from '../admin/sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts'
 import type { CallContext } from './call-context.ts'
-import type { RegistryRpcName, RegistryService } from './registry.ts'
+import type { RegistryService } from './registry.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
 export type NameKind = 'stream' | 'alias' | 'set'
@@ -49,70 +49,3 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
 }
 
 export type AdminRpcName = keyof AdminService
-
-interface AdminCall {
-  /** The fields of the request that rights depend on. They must be strings. The handler validates all others. */
-  readonly names: readonly string[]
-  /** The call is audited, and a retry gets the response of the first attempt. */
-  readonly changes?: true
-  /** The request holds a schema, and may be large. */
-  readonly hasSchema?: true
-}
-
-export const REGISTRY_CALLS: Readonly<Record<RegistryRpcName, AdminCall>> = {
-  registerSchema: { names: ['scope', 'subject'], changes: true, hasSchema: true },
-  checkSchema: { names: ['scope', 'subject'], hasSchema: true },
-  findSchema: { names: ['scope', 'subject'], hasSchema: true },
-  getSchema: { names: ['scope'] },
-  listSchemas: { names: ['scope'] },
-  getStreamSchemas: { names: ['scope', 'stream'] },
-  deleteSchemas: { names: ['scope', 'subject'], changes: true },
-  getSchemaSettings: { names: ['scope'] },
-  updateSchemaSettings: { names: ['scope'], changes: true },
-}
-
-export const MIRROR_CALLS: Readonly<Record<MirrorRpcName, AdminCall>> = {
-  describeStore: { names: [] },
-  getMirrorRound: { names: ['scope', 'stream'] },
-  stepDown: { names: ['scope', 'stream', 'successor'], changes: true },
-  getTopicOffsets: { names: ['scope', 'stream'] },
-  holdForMirror: { names: ['scope', 'stream', 'holder'] },
-  addSite: { names: ['site', 'uri'], changes: true },
-  listSites: { names: [] },
-  removeSite: { names: ['site'], changes: true },
-  createMirror: { names: ['scope', 'from'], changes: true },
-  listMirrors: { names: [] },
-  promoteMirror: { names: ['scope'], changes: true },
-  rejoinMirror: { names: ['scope'], changes: true },
-  deleteMirror: { names: ['scope'], changes: true },
-}
-
-export const ADMIN_CALLS: Readonly<Record<AdminRpcName, AdminCall>> = {
-  describeName: { names: ['scope', 'stream'] },
-  pointAlias: { names: ['scope', 'alias', 'target'], changes: true },
-  switchAlias: { names: ['scope', 'alias', 'target'], changes: true },
-  deleteAlias: { names: ['scope', 'alias'], changes: true },
-  listAliases: { names: ['scope'] },
-  createSet: { names: ['scope', 'set'], changes: true },
-  updateSet: { names: ['scope', 'set'], changes: true },
-  deleteSet: { names: ['scope', 'set'], changes: true },
-  describeSet: { names: ['scope', 'set'] },
-  listSets: { names: ['scope'] },
-  mayGroupRead: { names: ['scope', 'readerGroup', 'stream'] },
-  updateScope: { names: ['scope'], changes: true },
-  getScopeUsage: { names: ['scope'] },
-  describeCluster: { names: [] },
-  getActivity: { names: [] },
-  getTopicOfStream: { names: ['scope', 'stream'] },
-  listKafkaGroups: { names: ['scope'] },
-  describeKafkaGroup: { names: ['scope', 'group'] },
-  deleteKafkaGroup: { names: ['scope', 'group'] },
-  ...REGISTRY_CALLS,
-  ...MIRROR_CALLS,
-}
-
-export const ADMIN_RPC_NAMES: readonly AdminRpcName[] = Object.keys(ADMIN_CALLS) as AdminRpcName[]
-
-export const ADMIN_CHANGES: ReadonlySet<string> = new Set(
-  ADMIN_RPC_NAMES.filter((rpc) => ADMIN_CALLS[rpc].changes),
-)

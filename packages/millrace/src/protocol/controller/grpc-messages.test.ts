@@ -5,7 +5,8 @@ import { type DescEnum, type DescField, type DescMessage, ScalarType } from '@bu
 import { file_Controller as file } from './gen/Controller_pb.js'
 import { GRPC_METHODS, type GrpcMethod } from './grpc-messages.ts'
 import * as messages from './messages.ts'
-import { ControllerError, RPC_NAMES, type RpcName } from './service.ts'
+import { RPC_NAMES } from './calls.ts'
+import { ControllerError, type RpcName } from './service.ts'
 
 test('grpc messages: every RPC, field name, field number and enum value is that of Pravega 0.13', () => {
   const golden = new URL('./golden/controller-0.13.json', import.meta.url)

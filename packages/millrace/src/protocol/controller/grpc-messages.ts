@@ -13,9 +13,10 @@ import {
 } from '@bufbuild/protobuf'
 import { BinaryReader, WireType } from '@bufbuild/protobuf/wire'
 import { unreachable } from '../../base/assert.ts'
-import { ADMIN_CALLS, ADMIN_RPC_NAMES, type AdminRpcName } from './admin.ts'
+import type { AdminRpcName } from './admin.ts'
+import { ADMIN_RPC_NAMES, CALLS, RPC_NAMES } from './calls.ts'
 import { ControllerService } from './gen/Controller_pb.js'
-import { ControllerError, type ControllerErrorCode, RPC_NAMES, type RpcName } from './service.ts'
+import { ControllerError, type ControllerErrorCode, type RpcName } from './service.ts'
 
 /** An RPC with its codecs. Decoding throws a `ControllerError` if the bytes are not the expected message. */
 export interface GrpcMethod {
@@ -60,14 +61,14 @@ const SCHEMA_REQUEST_BYTES_MAX = 2 * 1024 * 1024
 
 function decodeAdminRequest(rpc: AdminRpcName, bytes: Buffer): object {
   try {
-    const bytesMax = ADMIN_CALLS[rpc].hasSchema ? SCHEMA_REQUEST_BYTES_MAX : ADMIN_REQUEST_BYTES_MAX
+    const bytesMax = CALLS[rpc].large === 'request' ? SCHEMA_REQUEST_BYTES_MAX : ADMIN_REQUEST_BYTES_MAX
     if (bytes.length > bytesMax) throw new Error(`it exceeds ${bytesMax} bytes`)
     const request = JSON.parse(bytes.toString(), (key, value: unknown) => {
       // The calls between nodes and the stored records give these names a meaning.
       if (key === '$n' || key === '$m') throw new Error(`the name ${key} is reserved`)
       return value
     }) as Fields
-    for (const name of ADMIN_CALLS[rpc].names)
+    for (const name of CALLS[rpc].names)
       if (typeof request[name] !== 'string') throw new Error(`${name} must be a string`)
     return request
   } catch (error) {

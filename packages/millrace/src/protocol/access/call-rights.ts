@@ -1,0 +1,117 @@
+/**
+ * Computes the rights that a controller call needs. `controller/calls.ts` says which function applies to which call.
+ *
+ * Rights depend only on names, so a denial does not reveal whether a resource exists. Calls need the same rights as in
+ * Pravega, so its ACLs carry over, except that reader groups always need rights of their own, and that deleting one needs
+ * `update`. Pravega has no `write`.
+ */
+import type { AliasChange } from '../admin/aliases.ts'
+import {
+  AccessOperation,
+  type ReaderGroupConfiguration,
+  type ScopeInfo,
+  type StreamConfig,
+  type StreamInfo,
+} from '../controller/messages.ts'
+import { ownerOfSubject } from '../controller/registry.ts'
+import { isInternalName, isMarkStream } from '../names.ts'
+import {
+  groupResource,
+  type Permission,
+  type Right,
+  scopeResource,
+  streamResource,
+  tableResource,
+} from './resources.ts'
+import { ADMINISTRATION, permissionToChange, right } from './rights.ts'
+
+export const administration = (): readonly Right[] => [ADMINISTRATION]
+
+export const authenticated = (): readonly Right[] => []
+
+export const inScope =
+  (permission: Permission) =>
+  ({ scope }: ScopeInfo): readonly Right[] => [right(permission, scopeResource(scope))]
+
+export const listIn = ({ scope }: { readonly scope: { readonly scope: string } }): readonly Right[] => [
+  right('describe', scopeResource(scope.scope)),
+]
+
+export const stream =
+  (permission: Permission) =>
+  (named: StreamInfo | { readonly streamInfo: StreamInfo }): readonly Right[] => {
+    const { scope, stream: name } = 'streamInfo' in named ? named.streamInfo : named
+    return [right(permission, streamResource(scope, name))]
+  }
+
+/** Calls of a stream's writers. Only the server's own streams have internal names, and `write` does not cover them. */
+export function producer(named: StreamInfo | { readonly streamInfo: StreamInfo }): readonly Right[] {
+  const info = 'streamInfo' in named ? named.streamInfo : named
+  return stream(isInternalName(info.stream) ? 'update' : 'write')(info)
+}
+
+export const table =
+  (permission: Permission) =>
+  ({ scope, kvtName }: { readonly scope: string; readonly kvtName: string }): readonly Right[] => [
+    right(permission, tableResource(scope, kvtName)),
+  ]
+
+export const group =
+  (permission: Permission) =>
+  ({ scope, readerGroup }: { readonly scope: string; readonly readerGroup: string }): readonly Right[] => [
+    right(permission, groupResource(scope, readerGroup)),
+  ]
+
+/**
+ * The first reader creates its group, and any reader may finish an interrupted reset, so `read` on the group suffices.
+ * Also requires `read` on the group's streams: the group reads them, and can hold back their retention.
+ */
+export function groupOfStreams(config: ReaderGroupConfiguration): readonly Right[] {
+  const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
+  return [right('read', groupResource(config.scope, config.readerGroupName)), ...cuts.flatMap(stream('read'))]
+}
+
+/** Pravega requires an administrator. Millrace also accepts a principal that may create streams in the scope. */
+export function emptyScope({ scope }: ScopeInfo): readonly Right[] {
+  return [{ ...ADMINISTRATION, or: scopeResource(scope) }]
+}
+
+export function newStream({ streamInfo }: StreamConfig): readonly Right[] {
+  return [right('update', scopeResource(streamInfo.scope))]
+}
+
+/** An alias takes a name in the scope, as a stream does, and keeps its target from being sealed or deleted. */
+export function aliasChange({ scope, target }: AliasChange): readonly Right[] {
+  return [right('update', scopeResource(scope)), ...stream('update')({ scope, stream: target })]
+}
+
+/** A set can delete the events of streams that do not exist yet, so it needs a right that covers every name. */
+export function setChange({ scope }: { readonly scope: string }): readonly Right[] {
+  const resource = scopeResource(scope)
+  return [right('update', resource), right('update', resource && `${resource}/stream:*`)]
+}
+
+/** The subjects `S-value` and `S-key` have the rights of the stream `S`. Others, and the registry itself, have the scope's. */
+export function subjectResource(scope: string, subject: unknown): string | undefined {
+  const owner = typeof subject === 'string' ? ownerOfSubject(subject) : undefined
+  return owner === undefined ? scopeResource(scope) : streamResource(scope, owner.stream)
+}
+
+export const schemas =
+  (permission: Permission) =>
+  ({ scope, subject }: { readonly scope: string; readonly subject?: unknown }): readonly Right[] => [
+    right(permission, subjectResource(scope, subject)),
+  ]
+
+/**
+ * A token never exceeds the caller's permission, so this only refuses a writer early. Java requests a read token to get
+ * a segment's length, and older clients state no operation.
+ */
+export function token(request: StreamInfo): readonly Right[] {
+  const { WRITE, READ_WRITE } = AccessOperation
+  // Java readers request write access to a stream's watermarks, although they only read them.
+  const writes =
+    !isMarkStream(request.stream) &&
+    (request.accessOperation === WRITE || request.accessOperation === READ_WRITE)
+  return stream(writes ? permissionToChange(request.stream, 'write') : 'describe')(request)
+}
