@@ -114,8 +114,9 @@ export class Cleaner {
     }
     // An idle partition then reads nothing, although its oldest entries may be in the archive.
     const oldest = this.#oldest
-    const isKnown =
-      oldest.segment !== undefined && oldest.offset! >= Math.max(state.start, state.base?.to ?? 0)
+    // Compacted entries may stay for a mirror. Their events are truncated although the base has their records.
+    const compacted = state.base?.to ?? 0
+    const isKnown = oldest.segment !== undefined && oldest.offset! >= Math.max(state.start, compacted)
     if (isKnown && (await headOf(oldest.segment)) <= oldest.from!) return true
     for await (const page of entries.pages(Math.max(oldest.position, entries.positionOf(state.start)))) {
       for (const entry of page) {
@@ -123,7 +124,7 @@ export class Cleaner {
         const end = kind === Kind.copied ? entry.mark : offset + entry.count
         // Events that never got offsets must not take retained records with them.
         const isLoss = kind === Kind.truncated && offset === state.start
-        if ((length === 0 && !isLoss) || end <= state.start) continue
+        if ((length === 0 && !isLoss) || end <= Math.max(state.start, compacted)) continue
         if (end > log.visible.stable) return true
         const head = isLoss ? Infinity : await headOf(segment)
         if (head >= from + length) {

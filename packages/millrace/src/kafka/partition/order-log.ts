@@ -296,7 +296,10 @@ export class OrderLog {
     source.restore(part)
     state.start = Math.max(state.start, source.start)
     const base = source.base?.id !== state.base?.id && source.base && this.#copyOf(source.base)
-    if (base) [state.base, this.base] = [source.base, base]
+    if (!base) return
+    ;[state.base, this.base] = [source.base, base]
+    // A gap truncates events before their base arrives, and the log start may have followed them. Loading corrects it.
+    if (state.start > source.start) this.close(beingCopied(this.name))
   }
 
   #showWhenDurable(): void {
