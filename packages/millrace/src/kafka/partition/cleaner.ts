@@ -164,14 +164,17 @@ export class Cleaner {
 
   /** Finds where the entries before an offset end, and notes their events as removed. */
   async #cutBefore(entries: EntryLog, offset: number): Promise<Cut> {
+    const { start } = this.#log.state.promoted
     const cut: Cut = { name: entries.segment.name, offset: entries.segment.startOffset, removed: new Map() }
     for await (const page of entries.pages(cut.offset))
       for (const entry of page) {
         const { kind, segment, from, length, isAhead } = entry
         if (entry.offset + entry.count > offset) return cut
+        cut.offset = entry.end
+        // The log start of a former source only hides records.
+        if (start > 0 && entry.offset + entry.count <= start) continue
         if (kind === Kind.finished) cut.removed.set(segment, -1)
         else if (length > 0 && !isAhead) cut.removed.set(segment, from + length)
-        cut.offset = entry.end
       }
     return cut
   }

@@ -92,8 +92,8 @@ export class PartitionState {
   finished: Map<bigint, true> = new Map()
   epoch = 0
   switched: Switched | undefined
-  /** The term of the last promotion, and the offset at which it began. */
-  promoted: { readonly term: number; readonly offset: number } = { term: 0, offset: 0 }
+  /** The term of the last promotion, the offset at which it began, and the log start that the former source left. */
+  promoted: Readonly<Record<'term' | 'offset' | 'start', number>> = { term: 0, offset: 0, start: 0 }
   /** The offsets that forced promotions have skipped. */
   gaps: (readonly [from: number, to: number])[] = []
 
@@ -120,8 +120,7 @@ export class PartitionState {
     if (this.copiedTo >= this.heldTo) this.copiedTo = this.end
     if (kind === Kind.split || kind === Kind.whole || kind === Kind.held) this.#applyBatch(entry)
     if (kind === Kind.switched) this.switched = { epoch: entry.mark, offset, carriedTo: 0 }
-    if (kind === Kind.promoted) this.promoted = { term: entry.mark, offset }
-    if (kind === Kind.promoted && count > 0) this.gaps.push([offset, this.end])
+    if (kind === Kind.promoted) this.#promote(entry)
     if (kind === Kind.carried) this.switched!.carriedTo = entry.mark
     if (kind === Kind.inherited) this.#inherit(JSON.parse(entry.body.toString()) as Inheritance)
     if (kind === Kind.finished) {
@@ -234,6 +233,14 @@ export class PartitionState {
     Object.assign(this, rest)
     for (const [id, producer] of producers) this.producers.set(id, producer)
     this.aborted.push(...aborted)
+  }
+
+  #promote({ mark: term, offset, count }: Entry): void {
+    this.promoted = { term, offset, start: this.start }
+    if (count > 0) this.gaps.push([offset, this.end])
+    // The former source has decided these deletions, and this site may keep a longer history.
+    this.removed = new Map()
+    this.aging = undefined
   }
 
   #inherit({ shifts, producers }: Inheritance): void {
