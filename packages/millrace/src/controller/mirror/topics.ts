@@ -30,7 +30,7 @@ import { type Part, transfer } from './copying/transfer.ts'
 
 const OWN_CONFIGS: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
 
-/** The source's side. Each method does nothing for a stream without partitions, and so loads no broker for it. */
+/** The source's side. Each method does nothing for a stream that is no topic, and so loads no broker for it. */
 export class SourceTopics {
   readonly #with: MirrorParts
 
@@ -244,7 +244,9 @@ async function withTopic(
 ): Promise<void> {
   const open = await parts.scopes.open(name.scope)
   const record = open && (await parts.streams.read(open, name.stream))
-  if (record === undefined || (record.topic?.layout === undefined && !evenIfUnused)) return
+  // A topic that no client has opened already has a name and configs, and only a round with partitions carries those.
+  const isUsed = (record?.mirror === undefined ? record?.topic : record.topic?.layout) !== undefined
+  if (record === undefined || !(isUsed || evenIfUnused)) return
   try {
     await work(await parts.topics(), topicOf(name, record))
   } catch (error) {

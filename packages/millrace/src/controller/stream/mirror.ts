@@ -36,6 +36,7 @@ export interface MirrorStop {
     | 'restored'
     | 'corrupt'
     | 'truncated'
+    | 'compacted'
     | 'forgotten'
     | 'forked'
     | 'promoting'

@@ -8,6 +8,7 @@ import type { CutMap, ScalingPolicy } from '../../../protocol/controller/message
 import { parseRejection } from '../../../protocol/controller/rejection.ts'
 import type { Round, RoundSegment } from '../../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
+import { isCompacted } from '../../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
 import { cutOf, frontierOf, laterOf, withFinished } from '../../stream/cut.ts'
@@ -249,9 +250,10 @@ export class Copier {
     void this.#probe(context, sinceEpoch, progress)
     const gone = new Set(round.segments.filter(({ bytes }) => !bytes).map((one) => replica.nameOf(one)))
     const hasGap = gone.size > 0 || events.some(({ segment, from }) => from > (lengths.get(segment) ?? 0))
-    // Skipping a gap deletes the events before it. Kafka's cleaner makes gaps routinely, and a topic follows its source.
-    if (hasGap && record.mirror.isComplete && round.topic === undefined)
-      throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
+    requireHistoryKept(record, round, {
+      hasGap,
+      isEmpty: sinceEpoch === 0 && ![...lengths.values()].some(Boolean),
+    })
     if ((hasGap && !record.mirror.hasGap) || (round.isPartial && record.mirror.isComplete))
       await replica.update({ isComplete: false, hasGap: hasGap || record.mirror.hasGap })
     this.#record = await replica.record()
@@ -400,6 +402,19 @@ export class Copier {
   get #nowMs(): number {
     return this.#with.host.clock.monotonicMs()
   }
+}
+
+/** Skipping a gap deletes the events before it. Only a first copy may do that, or a compacted topic, whose base has the records. */
+function requireHistoryKept(
+  { mirror, topic }: MirroredRecord,
+  round: Round,
+  { hasGap, isEmpty }: { readonly hasGap: boolean; readonly isEmpty: boolean },
+): void {
+  const isFirstCopy = !mirror.isComplete && mirror.caughtUpAtMs === undefined
+  if (isFirstCopy || isCompacted(topic?.configs ?? {})) return
+  if (hasGap) throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
+  if (!isEmpty && isCompacted(round.topic?.configs ?? {}))
+    throw new SourceLost('compacted', 'has become a compacted topic, which would delete events of the mirror')
 }
 
 /** The mirror's own retention may be further for some keys. */
