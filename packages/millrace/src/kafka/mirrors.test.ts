@@ -1,5 +1,6 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { toArray } from '../base/concurrency/queues.ts'
 import { codecs } from '../client/codecs.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'
@@ -30,6 +31,10 @@ class Scene {
 
   stream(name: Name) {
     return this.sites.at(name).store.stream(STREAM, { key: null, codec: codecs.text })
+  }
+
+  async events(name: Name): Promise<string[]> {
+    return (await toArray(this.stream(name).read({ until: 'tail' }))).map(({ value }) => value)
   }
 
   promote(name: Name, force = false): Promise<unknown> {
@@ -240,3 +245,66 @@ test(
     await scene.expectEqual()
   }),
 )
+
+test(
+  'mirrored topic: the source keeps its compacted records when their events are truncated',
+  withSites(
+    async ({ sites, eu }) => {
+      succeeded(await eu.produce('t', [{ key: 'old', value: 'kept' }]))
+      await sites.world.sleep(1500)
+      // The compaction meets an entry that the mirror has yet to copy.
+      sites.at('us').kill()
+      await sites.world.sleep(1500)
+      succeeded(await eu.produce('t', [{ key: 'new', value: 'not copied' }]))
+      const broker = await sites.at('eu').server.broker()
+      await broker.partitions.clean()
+      await sites.world.sleep(45_000)
+      strictEqual((await eu.values('t'))[0], 'kept')
+    },
+    { 'cleanup.policy': 'compact,delete', 'segment.ms': '1', 'delete.retention.ms': '1000' },
+  ),
+)
+
+test(
+  'mirrored topic: a promotion keeps the events that only the source has deleted',
+  withSites(async (scene) => {
+    const { sites, eu, us } = scene
+    for (const value of ['a', 'b']) succeeded(await eu.produce('t', [value]))
+    await sites.until(async () => (await scene.events('us')).length === 2)
+    const topics = [{ name: 't', partitions: [{ partitionIndex: 0, offset: 2 }] }]
+    await eu.request('DeleteRecords', 2, { topics, timeoutMs: 10_000 })
+    await sites.until(async () => (await scene.events('eu')).length === 0)
+    await scene.promote('us')
+    succeeded(await us.produce('t', ['c']))
+    await sites.world.sleep(35_000)
+    await sites.at('us').crash()
+    await sites.world.sleep(35_000)
+    deepStrictEqual(await scene.events('us'), ['a', 'b', 'c'])
+  }),
+)
+
+for (const [change, reason] of [
+  ['truncates an event that has not arrived', /was truncated/],
+  ['begins to compact', /compact/],
+] as const)
+  test(
+    `mirrored topic: stops and keeps its events if the source ${change}`,
+    withSites(async (scene) => {
+      const { sites, eu } = scene
+      succeeded(await eu.produce('t', ['kept']))
+      await scene.expectEqual()
+      sites.at('us').kill()
+      succeeded(await eu.produce('t', ['missed']))
+      if (change === 'begins to compact') {
+        const configs = [{ name: 'cleanup.policy', value: 'compact' }]
+        await eu.request('AlterConfigs', 2, { resources: [{ resourceType: 2, resourceName: 't', configs }] })
+      } else await scene.stream('eu').truncate('tail')
+      await sites.at('us').start()
+      await sites.world.sleep(10_000)
+      const [status] = await sites.at('us').store.mirrors()
+      deepStrictEqual([status!.state, await scene.events('us')], ['stopped', ['kept']])
+      match(status!.reason!, reason)
+      // The stop is logged as a failure.
+      sites.at('us').events.length = 0
+    }),
+  )
