@@ -1,6 +1,6 @@
 /** What a running server shows to its owner and to its monitoring. */
 import type { AdmissionControl } from '../admission/control.ts'
-import type { Address, Host } from '../base/host.ts'
+import type { Host } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ControllerStats } from '../controller/controller.ts'
 import type { NameOverview } from '../controller/names/overview.ts'
@@ -12,11 +12,12 @@ import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ConnectionStats } from '../segment-store/wire/segment-server.ts'
 import type { WriterSession } from '../segment-store/wire/writer-session.ts'
+import type { ServerHandle } from './handle.ts'
 import type { LoopDelay } from './monitoring/loop-delay.ts'
 import type { ExportCounts } from './reporters/reporter.ts'
 
-/** A running server. */
-export interface Server extends Measures {
+/** A running server with its parts. */
+export interface Server extends ServerHandle, Measures {
   /** The host, with the in-memory network added for names that end in `.millrace`. */
   readonly host: Host
   readonly store: SegmentStore
@@ -24,13 +25,6 @@ export interface Server extends Measures {
   readonly node: ClusterNode | undefined
   /** Shared by all listeners. A further listener opens its flows here. */
   readonly admission: AdmissionControl
-  /** Addresses with the actual ports; undefined without `listen`. */
-  readonly controllerAddress: Address | undefined
-  readonly segmentStoreAddress: Address | undefined
-  readonly httpAddress: Address | undefined
-  /** All HTTP ports. The first is `httpAddress`. */
-  readonly httpAddresses: readonly Address[]
-  readonly kafkaAddress: Address | undefined
   /** Topics, groups and transactions as Kafka has them. Without a Kafka port, it is loaded by the first call. */
   broker(): Promise<Broker>
   /** Undefined until something needs the broker. */
@@ -53,8 +47,6 @@ export interface Server extends Measures {
   /** The controller itself, for queries. Do not modify its replies: they are not copied. */
   readonly controller: ControllerService
   readonly groupReplicas: GroupReplicas
-  /** Finishes running requests, makes their results durable, and releases the directory. */
-  close(): Promise<void>
 }
 
 /** What the server keeps for its metrics. */

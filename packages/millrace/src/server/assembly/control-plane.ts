@@ -1,0 +1,214 @@
+/** Starts the controller of a server, or connects a node to its cluster's. Kafka's broker starts on demand. */
+import { hostname } from 'node:os'
+import { type Address, showAddress } from '../../base/host.ts'
+import type { ServedController } from '../../cluster/controller.ts'
+import type { ClusterNode } from '../../cluster/node.ts'
+import { startLocalServer } from '../../controller/calls/local-server.ts'
+import type { Controller, ControllerEnv } from '../../controller/controller.ts'
+import { transactionLimits } from '../../controller/transaction/lifecycle.ts'
+import type { Caller } from '../../frontends/backend.ts'
+import type { Broker } from '../../kafka/broker.ts'
+import { watchDeletions } from '../../protocol/access/deletions.ts'
+import type { TopicService } from '../../protocol/kafka/service.ts'
+import { closeController, envOf, startController } from '../controller.ts'
+import type { Listeners } from '../listeners.ts'
+import { CONTROLLER_ADDRESS } from '../locate.ts'
+import { withNodeCalls } from '../node-calls.ts'
+import type { ServerOptions } from '../options.ts'
+import type { AccessControl } from '../security/access-control.ts'
+import { LOCAL_ISSUER } from '../security/stream-tokens.ts'
+import type { Context } from './context.ts'
+import { type Activities, activitiesOf } from './monitoring.ts'
+import type { ServedStore } from './store.ts'
+
+export interface ControlPlane
+  extends Pick<ServedController, 'forLocal' | 'forNetwork'>,
+    Activities,
+    LazyBroker {
+  readonly control: Controller | ClusterNode['controller']
+  /** Undefined in a cluster, where the controller moves between nodes. */
+  readonly own: Controller | undefined
+}
+
+interface LazyBroker {
+  readonly loadBroker: () => Promise<Broker>
+  readonly loadedBroker: () => Promise<Broker> | undefined
+  /** Without `guard`, the caller has all rights. */
+  readonly topicsOf: (caller: Caller, guard?: AccessControl) => Promise<TopicService>
+}
+
+export function createControlPlane(context: Context, served: ServedStore): ControlPlane {
+  const { options, host, admission, streamTokens, shutdown, onEvent } = context
+  const { store, node, segments, listeners, access } = served
+  const lazy = { ...activitiesOf(context), ...lazyBroker(context, served, () => plane) }
+  const create = (env: ControllerEnv): ServedController => {
+    const topics = async (): Promise<Broker['mirrors']> => (await lazy.loadBroker()).mirrors
+    const controller = startController({ settings: options, host, store, env, onEvent, topics })
+    const watched = watchDeletions(controller.unresolved, (resource) =>
+      onEvent({ kind: 'deleted', resource }),
+    )
+    const service = access?.watchDeletions(watched) ?? watched
+    const forLocal = streamTokens.serve(service, () => LOCAL_ISSUER)
+    const forNetwork = streamTokens.serve(access?.guard(service) ?? service, (caller, right) =>
+      access?.issuerOf(caller, right),
+    )
+    return {
+      controller,
+      forLocal: controller.resolving(forLocal),
+      forNetwork: controller.resolving(forNetwork),
+    }
+  }
+  if (node !== undefined) attachNode(context, { ...served, ...lazy, node, create })
+  const own =
+    node === undefined
+      ? create(
+          envOf({
+            advertise: options.listen?.advertise,
+            store,
+            segments,
+            listeners,
+            tenants: admission.tenants,
+          }),
+        )
+      : undefined
+  const control = own?.controller ?? node!.controller
+  const { forLocal, forNetwork } = own ?? node!.controller
+  shutdown.add('interrupt', () => (own?.controller ?? node!).interrupt())
+  shutdown.add('parts', () =>
+    own === undefined ? node!.close() : closeController({ clock: host.clock, store, segments, ...own }),
+  )
+  const plane: ControlPlane = { ...lazy, control, own: own?.controller, forLocal, forNetwork }
+  return plane
+}
+
+/** Begins to answer on the ports of the native protocols, and inside the process. */
+export async function serveCalls(
+  { host, shutdown, storeFailed }: Context,
+  { store, node, segmentServer, access, listeners, localListeners }: ServedStore,
+  { own, forLocal, forNetwork, activityFor, topicsOf }: ControlPlane,
+): Promise<void> {
+  const nodeCalls = { node, activityFor, topicsOf }
+  const forCommands = withNodeCalls(forLocal, nodeCalls)
+  const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
+  shutdown.add('parts', () => local.close())
+  // A failed store no longer answers.
+  await Promise.race([own?.catchUp(), storeFailed])
+  localListeners?.serve({
+    controller: forCommands,
+    takeConnection: (connection) => segmentServer.take(connection, { isLocal: true }),
+  })
+  access?.watch(segmentServer)
+  const acls = store.archive?.acls
+  if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
+  listeners?.serve({
+    controller: withNodeCalls(forNetwork, nodeCalls, access),
+    takeConnection: (connection) => (access ?? segmentServer).take(connection),
+  })
+}
+
+function lazyBroker(
+  context: Context,
+  { store, node, segments, validator }: ServedStore,
+  plane: () => ControlPlane,
+): LazyBroker {
+  const { options, host, admission, modules, shutdown, onFailure } = context
+  let broker: Promise<Broker> | undefined
+  shutdown.add('broker', async () => (await broker?.catch(() => undefined))?.close())
+  const loadBroker = (): Promise<Broker> =>
+    (broker ??= (async () => {
+      const { openBroker } = modules.kafka ?? (await import('../kafka.ts'))
+      shutdown.requireRunning()
+      const transactionMsMax = transactionLimits(options.transactions).leaseMsMax
+      const { tenants } = admission
+      const env = {
+        host,
+        store,
+        segments,
+        topics: plane().control.topics,
+        tenants,
+        validator,
+        transactionMsMax,
+        onFailure,
+      }
+      return openBroker(env, node, () => kafkaAddress(context))
+    })())
+  const topicsOf = async (caller: Caller, guard?: AccessControl): Promise<TopicService> => {
+    const { topicService, settingsOf } = modules.kafka ?? (await import('../kafka.ts'))
+    const backend = {
+      controller: plane().forNetwork,
+      requiresLogin: () => guard?.requiresLogin() ?? false,
+      audit: (...call: Parameters<AccessControl['audit']>) => guard?.audit(...call),
+      authorize: (...call: Parameters<AccessControl['authorize']>) => guard?.authorize(...call),
+    }
+    return topicService(await loadBroker(), { backend, caller, settings: settingsOf(options.listen?.kafka) })
+  }
+  return { loadBroker, loadedBroker: () => broker, topicsOf }
+}
+
+function attachNode(
+  context: Context,
+  parts: ServedStore &
+    Activities &
+    LazyBroker & { node: ClusterNode; create: (env: ControllerEnv) => ServedController },
+): void {
+  const { options, admission } = context
+  const { node, store, access, listeners, segmentServer, readers, create, loadBroker, loadActivity } = parts
+  const listen = options.listen!
+  const fixedState = {
+    hasTls: listen.tls !== undefined,
+    settings: {
+      '--retention': JSON.stringify(options.retention ?? {}),
+      '--scope-size': JSON.stringify(
+        [...(options.scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b)),
+      ),
+      ...(options.capacity !== undefined && { '--capacity': String(options.capacity) }),
+      'the settings of transactions': JSON.stringify(options.transactions ?? {}),
+      'the settings of auto-scaling': JSON.stringify(options.autoScaling ?? {}),
+    },
+  }
+  node.attach({
+    create,
+    access,
+    guard: admission.guard,
+    tenants: admission.tenants,
+    addresses: advertisedAddresses(listen, listeners!),
+    takeInside: segmentServer.takeInside,
+    takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
+    onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
+    serveBroker: async (request) => (await loadBroker()).serve(request),
+    serveActivity: async (part) => (await loadActivity()).own[part](),
+    state: () => ({
+      http: httpUrl(context),
+      kafka: kafkaAddress(context),
+      users: access?.usersDigest ?? 'none',
+      ...fixedState,
+    }),
+  })
+}
+
+function httpUrl({ options: { listen }, late: { http } }: Context): string | undefined {
+  return (
+    http &&
+    `${listen!.tls === undefined ? 'http' : 'https'}://${showAddress({ ...http.addresses[0]!, host: advertisedHost(listen!) })}`
+  )
+}
+
+function kafkaAddress({ options: { listen }, late: { kafka } }: Context): Address | undefined {
+  return kafka && { host: advertisedHost(listen!), port: listen!.kafka!.advertisedPort ?? kafka.address.port }
+}
+
+/** Any node tells clients about any other, so a node cannot use the host by which a client happened to reach it. */
+function advertisedHost({ advertise, segmentStore }: NonNullable<ServerOptions['listen']>): string {
+  return advertise?.host ?? (['0.0.0.0', '::'].includes(segmentStore.host) ? hostname() : segmentStore.host)
+}
+
+function advertisedAddresses(
+  listen: NonNullable<ServerOptions['listen']>,
+  { controllerAddress, segmentStoreAddress }: Listeners,
+): { controller: Address; store: Address } {
+  const host = advertisedHost(listen)
+  return {
+    controller: { host, port: controllerAddress.port },
+    store: { host, port: listen.advertise?.port ?? segmentStoreAddress.port },
+  }
+}

@@ -1,0 +1,74 @@
+/** Opens the Kafka and HTTP ports of a server. */
+import type { Caller, Backend } from '../../frontends/backend.ts'
+import type { ActivityQuery } from '../../protocol/admin/activity.ts'
+import type { TopicService } from '../../protocol/kafka/service.ts'
+import type { Metrics } from '../monitoring/metrics.ts'
+import type { Context } from './context.ts'
+import type { ControlPlane } from './control-plane.ts'
+import type { ServedStore } from './store.ts'
+
+/** Undefined if no front end has a port. */
+export async function backendOf(
+  { host, admission, modules, onFailure }: Context,
+  { store, node, segmentServer, access }: ServedStore,
+  { control, forLocal, forNetwork }: ControlPlane,
+): Promise<Backend | undefined> {
+  return modules.frontends?.openBackend({
+    host,
+    admission,
+    access,
+    trusted: forLocal,
+    controller: forNetwork,
+    topics: control.topics,
+    store,
+    segmentServer,
+    node,
+    onFailure,
+  })
+}
+
+export async function openKafka(
+  context: Context,
+  { loadBroker }: ControlPlane,
+  backend: Backend,
+): Promise<void> {
+  const { options, host, modules, shutdown, late, onBroken } = context
+  const { listen } = options
+  if (listen?.kafka === undefined) return
+  late.kafka = await modules.kafka!.listenForKafka(listen.kafka, {
+    host,
+    broker: await loadBroker(),
+    backend,
+    tls: listen.tls,
+    advertisedHost: listen.advertise?.host,
+    onBroken,
+  })
+  shutdown.add('frontends', () => late.kafka?.close())
+}
+
+export async function openHttp(
+  { options: { listen }, modules, shutdown, late }: Context,
+  { store, node, access }: ServedStore,
+  { loadActivity, activityFor, topicsOf }: ControlPlane,
+  { backend, metrics }: { backend: Backend; metrics: Metrics },
+): Promise<void> {
+  if (listen?.http === undefined) return
+  await loadActivity()
+  const monitoring = {
+    activity: (query: ActivityQuery, caller: Caller) => activityFor(query, caller, access),
+    failure: () => store.failure,
+    unreadiness: () => node?.unreadiness,
+    page: () => metrics.page(),
+    cluster: node?.status.bind(node),
+    requests: metrics.requests,
+  }
+  const topics = (caller: Caller): Promise<TopicService> => topicsOf(caller, access)
+  late.http = await modules.frontends!.startHttpServer({
+    ...listen.http,
+    tls: listen.tls,
+    backend,
+    monitoring,
+    topics,
+  })
+  shutdown.add('frontends', () => late.http?.close())
+}

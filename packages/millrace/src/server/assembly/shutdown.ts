@@ -1,0 +1,51 @@
+/** The order in which the parts of a server close. */
+import { ControllerError } from '../../protocol/controller/service.ts'
+
+const PHASES = [
+  // HTTP clients go on through the other nodes while this one drains.
+  'hand-over',
+  // Their writes in flight still need the controller.
+  'frontends',
+  // So does the last export.
+  'reporters',
+  'drain',
+  'broker',
+  // Otherwise the ports would wait for long-running calls.
+  'interrupt',
+  'ports',
+  'parts',
+] as const
+
+type Phase = (typeof PHASES)[number]
+
+export class Shutdown {
+  readonly #steps: { readonly phase: Phase; readonly close: () => unknown }[] = []
+  #done: Promise<void> | undefined
+
+  /** Within a phase, what was added last closes first. */
+  add(phase: Phase, close: () => unknown): void {
+    this.#steps.unshift({ phase, close })
+  }
+
+  /** Call before starting a part on demand, because nothing would close it later. */
+  requireRunning(): void {
+    if (this.#done !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
+  }
+
+  /** Runs every step once, even if one fails. Rejects with the first failure. */
+  run(): Promise<void> {
+    return (this.#done ??= this.#run())
+  }
+
+  async #run(): Promise<void> {
+    const failures: unknown[] = []
+    for (const phase of PHASES)
+      for (const { close } of this.#steps.filter((step) => step.phase === phase))
+        try {
+          await close()
+        } catch (error) {
+          failures.push(error)
+        }
+    if (failures.length > 0) throw failures[0]
+  }
+}
