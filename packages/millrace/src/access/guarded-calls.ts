@@ -226,16 +226,19 @@ const STREAMS: List = {
   nameOf: ({ stream }: StreamInfo) => stream,
 }
 
+const TABLES: List = {
+  items: 'kvtables',
+  resourceOf: ({ scope, kvtName }: KeyValueTableInfo) => tableResource(scope, kvtName),
+  nameOf: ({ kvtName }: KeyValueTableInfo) => kvtName,
+}
+
 /** List calls. Their responses are filtered to the items on which the caller has any permission. */
 const LISTS: { readonly [N in RpcName]?: List } = {
   listScopes: { items: 'scopes', resourceOf: (scope: string) => scopeResource(scope), nameOf: String },
   listStreamsInScope: STREAMS,
   listStreamsInScopeForTag: STREAMS,
-  listKeyValueTablesInScope: {
-    items: 'kvtables',
-    resourceOf: ({ scope, kvtName }: KeyValueTableInfo) => tableResource(scope, kvtName),
-    nameOf: ({ kvtName }: KeyValueTableInfo) => kvtName,
-  },
+  listKeyValueTablesInScope: TABLES,
+  listTables: TABLES,
   listAliases: {
     items: 'aliases',
     resourceOf: ({ scope, target }: { scope: string; target: string }) => streamResource(scope, target),

@@ -1,7 +1,6 @@
 /** `store.token()`. */
-import { parseStreamToken, termsProblem } from '../protocol/access/stream-token.ts'
-import { AccessOperation } from '../protocol/controller/messages.ts'
-import { type ControllerService, STREAM_TOKEN } from '../protocol/controller/service.ts'
+import { termsProblem } from '../protocol/access/stream-token.ts'
+import { ControllerError, type ControllerService } from '../protocol/controller/service.ts'
 import { asMillraceError, invalidArgument, MillraceError } from './errors.ts'
 import { parseStreamName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
@@ -25,15 +24,11 @@ export async function issueToken(controller: ControllerService, options: TokenOp
   const problem = termsProblem(permission, ttlMs)
   if (problem !== undefined) throw invalidArgument(problem)
   try {
-    // A server that ignores the metadata authorizes the call by its access operation.
-    const { delegationToken } = await controller.getDelegationToken(
-      { ...name, accessOperation: AccessOperation.READ },
-      { signal, metadata: { [STREAM_TOKEN]: `${permission} ${ttlMs}` } },
-    )
-    if (parseStreamToken(delegationToken) !== undefined) return delegationToken
+    return (await controller.createStreamToken({ ...name, permission, ttlMs }, { signal })).token
   } catch (error) {
-    throw asMillraceError(error, stream)
+    if (!(error instanceof ControllerError) || error.code !== 'unimplemented')
+      throw asMillraceError(error, stream)
+    const reason = 'The server does not support token(). It needs a Millrace server'
+    throw new MillraceError('unsupported', reason, { stream, cause: error })
   }
-  const reason = 'The server does not support token(). It needs a current version of Millrace'
-  throw new MillraceError('unsupported', reason, { stream })
 }

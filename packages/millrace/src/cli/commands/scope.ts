@@ -4,7 +4,7 @@ import { namePages, scopePages } from '../../protocol/controller/listing.ts'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { groupOfStream, isInternalName } from '../../protocol/names.ts'
-import { CommandError, Exit } from '../exit.ts'
+import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { noScope } from './listing.ts'
 import { checkNewName } from '../names.ts'
 import { addQuotaVerbs } from './quota.ts'
@@ -78,8 +78,11 @@ async function countIn(
       if (groupOfStream(name) !== undefined) groups++
       else if (!isInternalName(name)) streams++
   let tables = 0
-  for (const kind of ['table', 'java-table'] as const)
+  const count = async (kind: 'table' | 'java-table'): Promise<void> => {
     for await (const names of namePages(controller, { scope, kind, noScope })) tables += names.length
+  }
+  await count('java-table')
+  await count('table').catch(unlessUnimplemented)
   return { streams, groups, tables }
 }
 

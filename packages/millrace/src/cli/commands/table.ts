@@ -6,7 +6,7 @@ import { codecs } from '../../client/codecs.ts'
 import type { Entry, Table } from '../../client/table/table.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
 import { scopedName } from '../../protocol/names.ts'
-import { CommandError, Exit } from '../exit.ts'
+import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { withController, withStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
 import { noScope, scopesOf } from './listing.ts'
@@ -139,6 +139,9 @@ function list(terminal: Terminal, only: string | undefined, options: Options): P
           'table',
           names.map((name) => scopedName(scope, name)),
         )
+  }).catch((error: unknown) => {
+    unlessUnimplemented(error)
+    throw new CommandError(Exit.failed, 'The server cannot list tables. That needs a Millrace server')
   })
 }
 

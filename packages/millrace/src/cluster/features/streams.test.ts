@@ -1,7 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Stream } from '../../client/stream.ts'
-import { CLIENT_TABLES } from '../../protocol/controller/service.ts'
 import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
 import { failsWith } from '../../testing/harness/client.ts'
 import { readAll } from '../../testing/harness/values.ts'
@@ -99,10 +98,7 @@ test('cluster: tables on all nodes are listed, and deleted with their scope', ()
       await add()
       await Promise.all([replaceController(how), add()])
       deepStrictEqual(await add(), Array(8).fill(3))
-      const { kvtables } = await controller.listKeyValueTablesInScope(
-        { scope: { scope: how }, continuationToken: { token: '' } },
-        { metadata: { [CLIENT_TABLES]: 'true' } },
-      )
+      const { kvtables } = await controller.listTables({ scope: how })
       deepStrictEqual(
         kvtables.map(({ kvtName }) => kvtName),
         names,

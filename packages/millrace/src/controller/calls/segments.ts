@@ -13,7 +13,6 @@ import {
   type CallContext,
   ControllerError,
   type ControllerService,
-  EPOCH_SPAN,
   OR_FIRST_KNOWN,
 } from '../../protocol/controller/service.ts'
 import { overlap } from '../../protocol/key-range.ts'
@@ -42,6 +41,7 @@ type SegmentQueries = Pick<
   | 'getControllerServerList'
   | 'getCurrentSegments'
   | 'getEpochSegments'
+  | 'getEpochSpan'
   | 'getSegments'
   | 'getSegmentsImmediatelyFollowing'
   | 'getSegmentsImmediatlyFollowing'
@@ -130,11 +130,6 @@ export function segmentQueries(
 
     async getEpochSegments({ streamInfo, epoch }, context = {}) {
       if (epoch < 0) throw new ControllerError('invalid-argument', `There is no epoch ${epoch}`)
-      const [fromMs, untilMs] = context.metadata?.[EPOCH_SPAN]?.split(' ').map(Number) ?? []
-      if (fromMs !== undefined && untilMs !== undefined) {
-        const span = await ask(streamInfo, (record) => epochSpan(record, fromMs, untilMs))
-        return { ...rangesOf(streamInfo, []), span }
-      }
       const isExact = context.metadata?.[OR_FIRST_KNOWN] === undefined
       const [segments, began] = await ask(streamInfo, (record) => {
         const known = isExact ? epoch : Math.max(epoch, firstKnownEpoch(record))
@@ -148,6 +143,12 @@ export function segmentQueries(
       const { startedAtMs, cause, detail = '' } = began
       const epochInfo = { startedAtMs: BigInt(startedAtMs), cause, detail }
       return { ...rangesOf(streamInfo, segments), epochInfo }
+    },
+
+    async getEpochSpan({ scope, stream, fromMs, untilMs }) {
+      if (!Number.isFinite(fromMs) || !Number.isFinite(untilMs))
+        throw new ControllerError('invalid-argument', 'fromMs and untilMs must be milliseconds since 1970')
+      return ask({ scope, stream }, (record) => epochSpan(record, fromMs, untilMs))
     },
 
     async getSegments({ streamInfo }) {

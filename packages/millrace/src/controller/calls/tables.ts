@@ -5,12 +5,14 @@ import {
   DeleteKVTableStatus,
   KeyValueTableConfigResponse,
   type KeyValueTableInfo,
+  type KVTablesInScopeResponse,
   ListInScopeStatus,
 } from '../../protocol/controller/messages.ts'
-import { CLIENT_TABLES, ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { scopedName, SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
 import type { Scopes } from '../scopes.ts'
+import type { ScopeTable } from '../stream/streams.ts'
 import type { TableRecord } from '../table/record.ts'
 import { tableSettingsOf } from './requests.ts'
 
@@ -21,9 +23,10 @@ type TableCalls = Pick<
   | 'getKeyValueTableConfiguration'
   | 'getCurrentSegmentsKeyValueTable'
   | 'listKeyValueTablesInScope'
+  | 'listTables'
 >
 
-const CLIENT_TABLES_PER_PAGE = 1000
+const TABLES_PER_PAGE = 1000
 
 export function tableCalls(scopes: Scopes): TableCalls {
   const { tables } = scopes
@@ -31,6 +34,24 @@ export function tableCalls(scopes: Scopes): TableCalls {
   async function read({ scope, kvtName }: KeyValueTableInfo): Promise<TableRecord | undefined> {
     const open = await scopes.open(scope)
     return open && tables.read(open, kvtName)
+  }
+
+  async function page(
+    scope: string,
+    token: unknown,
+    list: (open: ScopeTable, after: string) => Promise<readonly string[]>,
+  ): Promise<KVTablesInScopeResponse> {
+    const after = token ?? ''
+    if (typeof after !== 'string')
+      throw new ControllerError('invalid-argument', 'A continuation token must be a string')
+    const open = await scopes.open(scope)
+    if (open === undefined) return { kvtables: [], status: ListInScopeStatus.SCOPE_NOT_FOUND }
+    const names = await list(open, after)
+    return {
+      kvtables: names.map((kvtName) => ({ scope, kvtName })),
+      continuationToken: { token: names.at(-1) ?? after },
+      status: ListInScopeStatus.SUCCESS,
+    }
   }
 
   return {
@@ -79,22 +100,15 @@ export function tableCalls(scopes: Scopes): TableCalls {
       return { segmentRanges, delegationToken: '' }
     },
 
-    async listKeyValueTablesInScope({ scope: { scope }, continuationToken }, call) {
-      const open = await scopes.open(scope)
-      if (open === undefined) return { kvtables: [], status: ListInScopeStatus.SCOPE_NOT_FOUND }
-      const after = continuationToken?.token ?? ''
-      const names =
-        call?.metadata?.[CLIENT_TABLES] === undefined
-          ? await tables.list(open, after)
-          : (await scopes.clientTablesIn(scope))
-              .filter((name) => name > after)
-              .toSorted()
-              .slice(0, CLIENT_TABLES_PER_PAGE)
-      return {
-        kvtables: names.map((kvtName) => ({ scope, kvtName })),
-        continuationToken: { token: names.at(-1) ?? after },
-        status: ListInScopeStatus.SUCCESS,
-      }
-    },
+    listKeyValueTablesInScope: ({ scope: { scope }, continuationToken }) =>
+      page(scope, continuationToken?.token, (open, after) => tables.list(open, after)),
+
+    listTables: ({ scope, continuationToken }) =>
+      page(scope, continuationToken?.token, async (_open, after) =>
+        (await scopes.clientTablesIn(scope))
+          .filter((name) => name > after)
+          .toSorted()
+          .slice(0, TABLES_PER_PAGE),
+      ),
   }
 }

@@ -7,7 +7,7 @@ import {
   TxnStatus,
   type TxnId,
 } from '../../protocol/controller/messages.ts'
-import { ControllerError, type ControllerService, UNFINISHED } from '../../protocol/controller/service.ts'
+import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Scopes } from '../scopes.ts'
 import { checkedIdempotency } from './requests.ts'
@@ -25,6 +25,7 @@ type TransactionCalls = Pick<
   | 'pingTransaction'
   | 'checkTransactionState'
   | 'listCompletedTransactions'
+  | 'listUnfinishedTransactions'
 >
 
 /** The timestamp of a commit that notes no time. */
@@ -79,10 +80,14 @@ export function transactionCalls(scopes: Scopes, transactions: Transactions): Tr
       return { state: state === undefined ? TxnState.UNKNOWN : STATES[state] }
     },
 
-    async listCompletedTransactions({ streamInfo }, context) {
+    async listUnfinishedTransactions({ scope, stream }) {
+      return {
+        transactions: await transactions.oldestUnfinished(await scopes.open(scope), { scope, stream }),
+      }
+    },
+
+    async listCompletedTransactions({ streamInfo }) {
       const open = await scopes.open(streamInfo.scope)
-      if (context?.metadata?.[UNFINISHED] !== undefined)
-        return { response: [], unfinished: await transactions.oldestUnfinished(open, streamInfo) }
       const finished = await transactions.newestFinished(open, streamInfo)
       return {
         response: finished.map(({ id, state }) => {

@@ -15,7 +15,6 @@ import {
   type ControllerService,
   type RpcName,
   serviceOf,
-  STREAM_TOKEN,
 } from '../../protocol/controller/service.ts'
 import { markStreamOf, type StreamName, streamOfMarks } from '../../protocol/names.ts'
 import type { SetName } from '../../protocol/admin/sets.ts'
@@ -193,8 +192,8 @@ export function resolving(
 }
 
 /** Without access control a token is empty, and the call must succeed even if the store is unreachable. */
-function isEmptyToken({ rpc, context: { identity, metadata } }: Call): boolean {
-  return rpc === 'getDelegationToken' && identity === undefined && metadata?.[STREAM_TOKEN] === undefined
+function isEmptyToken({ rpc, context: { identity } }: Call): boolean {
+  return rpc === 'getDelegationToken' && identity === undefined
 }
 
 function sees(identity: Identity | undefined, { scope, stream }: StreamName): boolean {

@@ -74,6 +74,8 @@ export function aliasKind(streams: Streams): NameKind<Pick<AliasRecord, 'first' 
         case 'checkStreamExists':
         case 'getStreamConfiguration':
         case 'getEpochSegments':
+        case 'getEpochSpan':
+        case 'createStreamToken':
         case 'isStreamCutValid':
         case 'listSubscribers':
         case 'noteTimestampFromWriter':

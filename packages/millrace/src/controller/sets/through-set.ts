@@ -15,6 +15,8 @@ const OF_WRITERS: ReadonlySet<RpcName> = new Set<RpcName>([
   'getDelegationToken',
   'getStreamConfiguration',
   'getEpochSegments',
+  'getEpochSpan',
+  'createStreamToken',
   'createTransaction',
   'commitTransaction',
   'abortTransaction',

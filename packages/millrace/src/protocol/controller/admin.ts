@@ -10,7 +10,10 @@ import type { MirrorService } from '../admin/mirrors.ts'
 import type { StreamName } from '../names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest } from '../admin/sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts'
+import type { OpenTransaction } from '../admin/resource-views.ts'
+import type { EpochSpan } from '../admin/stream-history.ts'
 import type { CallContext } from './call-context.ts'
+import type { KVTablesInScopeRequest, KVTablesInScopeResponse } from './messages.ts'
 import type { RegistryService } from './registry.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
@@ -46,6 +49,14 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   mayGroupRead(request: { readonly scope: string; readonly readerGroup: string; readonly stream: string }, call?: CallContext): Promise<{ readonly mayRead: boolean }>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
   getScopeUsage(request: { readonly scope: string }, call?: CallContext): Promise<ScopeUsage>
+  /** The epochs and segments from `fromMs` to just before `untilMs`, both in milliseconds since 1970. */
+  getEpochSpan(request: StreamName & { readonly fromMs: number; readonly untilMs: number }, call?: CallContext): Promise<EpochSpan>
+  /** The oldest 1,000, oldest first. Kafka's transactions are not among them. */
+  listUnfinishedTransactions(request: StreamName, call?: CallContext): Promise<{ readonly transactions: readonly OpenTransaction[] }>
+  /** The tables of `store.table()`, in pages like those of Java's key-value tables. */
+  listTables(request: { readonly scope: string } & Omit<KVTablesInScopeRequest, 'scope'>, call?: CallContext): Promise<KVTablesInScopeResponse>
+  /** See `store.token()`. */
+  createStreamToken(request: StreamName & { readonly permission: 'read' | 'write'; readonly ttlMs: number }, call?: CallContext): Promise<{ readonly token: string }>
 }
 
 export type AdminRpcName = keyof AdminService

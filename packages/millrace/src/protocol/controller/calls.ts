@@ -258,6 +258,36 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   },
   updateScope: { ...CHANGE, names: ['scope'], rights: administration, subject: ofScope, streamPath: null },
   getScopeUsage: { ...ROUTINE, names: ['scope'], rights: inScope('describe'), streamPath: null },
+  getEpochSpan: {
+    ...ROUTINE,
+    names: ['scope', 'stream'],
+    rights: stream('describe'),
+    streamPath: [],
+    large: 'response',
+  },
+  // Any writer who knows an id can end that transaction.
+  listUnfinishedTransactions: {
+    ...ROUTINE,
+    names: ['scope', 'stream'],
+    rights: stream('update'),
+    streamPath: [],
+    large: 'response',
+  },
+  listTables: {
+    ...ROUTINE,
+    names: ['scope'],
+    rights: inScope('describe'),
+    streamPath: null,
+    large: 'response',
+  },
+  // The issuer needs the right that the token grants.
+  createStreamToken: {
+    ...ROUTINE,
+    servedBy: 'guard',
+    names: ['scope', 'stream', 'permission'],
+    rights: (terms) => stream(terms.permission)(terms),
+    streamPath: [],
+  },
   // All subjects share the scope's ids, so choosing one is administration.
   registerSchema: {
     ...CHANGE,

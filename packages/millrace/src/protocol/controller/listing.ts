@@ -1,6 +1,6 @@
 /** Lists names page by page, so that a list of any length needs only the memory of one page. No page is empty. */
 import { ListInScopeStatus, type ScopesResponse, type StreamsInScopeRequest } from './messages.ts'
-import { CLIENT_TABLES, ControllerError, type ControllerService } from './service.ts'
+import { ControllerError, type ControllerService } from './service.ts'
 
 interface Paging {
   /** Continues after this name. Only for our controller, whose token is the last name of a page. */
@@ -10,7 +10,7 @@ interface Paging {
 
 export interface Selection extends Paging {
   readonly scope: string
-  /** Default: streams, with the internal ones. A `table` is one of `store.table()`. */
+  /** Default: streams, with the internal ones. A `table` is one of `store.table()`, which Pravega's server cannot list. */
   readonly kind?: 'stream' | 'table' | 'java-table'
   /** Only for streams. */
   readonly tag?: string | undefined
@@ -35,14 +35,16 @@ export async function* namePages(
   controller: ControllerService,
   { scope, kind = 'stream', tag, noScope, after = '', signal }: Selection,
 ): AsyncGenerator<readonly string[]> {
-  const call = { signal, ...(kind === 'table' && { metadata: { [CLIENT_TABLES]: 'true' } }) }
+  const call = { signal }
   for (let token: string | undefined = after; token !== undefined; ) {
     const request: StreamsInScopeRequest = { scope: { scope }, continuationToken: { token } }
-    const page = await (kind !== 'stream'
-      ? controller.listKeyValueTablesInScope(request, call)
-      : tag === undefined
-        ? controller.listStreamsInScope(request, call)
-        : controller.listStreamsInScopeForTag({ ...request, tag }, call))
+    const page = await (kind === 'table'
+      ? controller.listTables({ ...request, scope }, call)
+      : kind === 'java-table'
+        ? controller.listKeyValueTablesInScope(request, call)
+        : tag === undefined
+          ? controller.listStreamsInScope(request, call)
+          : controller.listStreamsInScopeForTag({ ...request, tag }, call))
     if (page.status === ListInScopeStatus.SCOPE_NOT_FOUND && noScope !== undefined) throw noScope(scope)
     if (page.status === ListInScopeStatus.FAILURE)
       throw new ControllerError('internal', `The server could not list the scope ${scope}`)

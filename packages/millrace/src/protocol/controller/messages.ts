@@ -7,8 +7,6 @@
  * - A field is optional only if its absence has a meaning.
  * - A constant that has the name of a message holds the values of that message's status.
  */
-import type { OpenTransaction } from '../admin/resource-views.ts'
-import type { EpochSpan } from '../admin/stream-history.ts'
 
 type ValueOf<T> = T[keyof T]
 
@@ -49,8 +47,6 @@ export interface SegmentRanges {
   readonly delegationToken: string
   /** Only from `getEpochSegments`. Millrace's addition to Pravega's protocol. */
   readonly epochInfo?: EpochInfo | undefined
-  /** See `EPOCH_SPAN`. */
-  readonly span?: EpochSpan | undefined
 }
 
 /** Why and when an epoch began. */
@@ -349,8 +345,6 @@ export interface TxnResponse {
 
 export interface ListCompletedTxnResponse {
   readonly response: readonly TxnResponse[]
-  /** See `UNFINISHED`. */
-  readonly unfinished?: readonly OpenTransaction[] | undefined
 }
 
 // Scopes

@@ -37,12 +37,6 @@ export const SEGMENT_NUMBER = 'millrace-segment-number'
 /** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 
-/** Metadata key: `getEpochSegments` returns only a `span`. The value is `FROM_MS UNTIL_MS`. gRPC does not carry the result. */
-export const EPOCH_SPAN = 'millrace-epoch-span'
-
-/** Metadata key: `listCompletedTransactions` returns only `unfinished`. gRPC does not carry the result. */
-export const UNFINISHED = 'millrace-unfinished'
-
 /**
  * Metadata key: `updateStream` ignores the request's scaling policy, and keeps the stream's policy and segments.
  * Pravega's controller and clients do not know this key.
@@ -54,12 +48,6 @@ export const KEEPS_SCALING = 'millrace-keeps-scaling'
  * `createStream`, the server's default retention does not apply.
  */
 export const KEEPS_RETENTION = 'millrace-keeps-retention'
-
-/** Metadata key: `listKeyValueTablesInScope` lists the tables of `store.table()` instead of Java's. */
-export const CLIENT_TABLES = 'millrace-client-tables'
-
-/** Metadata key: `getDelegationToken` returns a token of `store.token()`. The value is `PERMISSION TTL_MS`. */
-export const STREAM_TOKEN = 'millrace-stream-token'
 
 /** Metadata key for `Basic` or `Bearer` credentials. The transport authenticates them and does not pass them on. */
 export const AUTHORIZATION = 'authorization'

@@ -139,7 +139,7 @@ export class AccessControl {
 
   /** Authorizes a client of the network ports to issue a stream token. Undefined while authentication is off. */
   issuerOf(caller: CallContext, right: Right): Issuer | undefined {
-    const identity = this.admit('getDelegationToken', caller)
+    const identity = this.admit('createStreamToken', caller)
     if (identity === undefined || this.#loaded === undefined) return undefined
     const { logins, checkRight } = this.#loaded
     const { name, account, untilMs } = identity

@@ -9,7 +9,7 @@ import type { TokenOptions } from '../../client/token.ts'
 import { type Credentials, withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { parseSessionToken } from '../../protocol/access/stream-token.ts'
-import { STREAM_TOKEN } from '../../protocol/controller/service.ts'
+import { ControllerError, serviceOf } from '../../protocol/controller/service.ts'
 import { CONTROLLER, SEGMENT_STORE } from '../../testing/harness/secured-server.ts'
 import { userLine } from '../../testing/harness/users.ts'
 import { readAll } from '../../testing/harness/values.ts'
@@ -257,13 +257,14 @@ test(
     ])
       await rejects(local().token({ ...READ, ...change } as TokenOptions), invalid)
     const controller = server().connectController()
-    for (const [stream, terms] of [
-      ['orders', `read ${day + 1}`],
-      ['orders', 'update 1000'],
-      ['_RGbilling', 'read 1000'],
+    for (const [stream, permission, ttlMs] of [
+      ['orders', 'read', day + 1],
+      ['orders', 'update', 1000],
+      ['orders', 'read', '1000'],
+      ['_RGbilling', 'read', 1000],
     ] as const)
       await rejects(
-        controller.getDelegationToken({ scope: 'shop', stream }, { metadata: { [STREAM_TOKEN]: terms } }),
+        controller.createStreamToken({ scope: 'shop', stream, permission, ttlMs } as never),
         invalid,
       )
     await controller.close()
@@ -271,9 +272,10 @@ test(
 )
 
 test(
-  'stream tokens: a server that ignores the request for one is unsupported',
+  'stream tokens: a server without the call is unsupported',
   withSetup(async ({ server }) => {
-    const controller = { ...server().controller, close: async () => undefined }
+    const pravega = serviceOf((rpc) => Promise.reject(new ControllerError('unimplemented', rpc)))
+    const controller = { ...pravega, close: async () => undefined }
     await using store = createStore({ host: server().host, controller })
     await rejects(store.token(READ), { code: 'unsupported' })
   }),

@@ -7,7 +7,7 @@ import type { Login, OpenLogins } from '../../access/identity.ts'
 import type { Address, Clock } from '../../base/host.ts'
 import type { TokenSecret } from '../../controller/token-secret.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
-import { includes, type Right, shorthandOf, streamResource } from '../../protocol/access/resources.ts'
+import { includes, type Right, shorthandOf } from '../../protocol/access/resources.ts'
 import {
   ExpiredTokenError,
   parseSessionToken,
@@ -16,11 +16,11 @@ import {
   type SignedToken,
   termsProblem,
 } from '../../protocol/access/stream-token.ts'
+import { rightsOf } from '../../protocol/controller/calls.ts'
 import {
   type CallContext,
   ControllerError,
   type ControllerService,
-  STREAM_TOKEN,
 } from '../../protocol/controller/service.ts'
 import { userNameProblem } from '../../protocol/names.ts'
 
@@ -64,20 +64,16 @@ export class StreamTokens {
   ): ControllerService {
     return {
       ...service,
-      getDelegationToken: async (request, caller) => {
-        const terms = caller?.metadata?.[STREAM_TOKEN]
-        if (caller === undefined || terms === undefined) return service.getDelegationToken(request, caller)
-        const { scope, stream } = request
-        const [permission, ttl] = terms.split(' ')
-        const ttlMs = Number(ttl)
+      createStreamToken: async (request, caller = {}) => {
+        const { scope, stream, permission, ttlMs } = request
         // An internal name would stand for a reader group or a table.
         const problem =
           userNameProblem('scope', scope) ??
           userNameProblem('stream', stream) ??
           termsProblem(permission, ttlMs)
         if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
-        const right = { resource: streamResource(scope, stream), permission } as Right
-        return { delegationToken: await this.#issue(right, issuerOf(caller, right), ttlMs) }
+        const right = rightsOf('createStreamToken', request)[0]!
+        return { token: await this.#issue(right, issuerOf(caller, right), ttlMs) }
       },
     }
   }

@@ -1,7 +1,6 @@
 /** `GET /api/streams/{scope}/{stream}/history`: the segments of a stream over time, with their rates. */
 import type { FastifyInstance } from 'fastify'
 import { dateOf } from '../../../base/date.ts'
-import { EPOCH_SPAN } from '../../../protocol/controller/service.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import type {
   Arrivals,
@@ -89,12 +88,10 @@ export function historyRoutes(app: FastifyInstance, { backend }: RouteContext): 
       if (!(askedFromMs < askedUntilMs)) throw new HttpError(400, 'from must be a time before until')
       const untilMs = Math.min(askedUntilMs, nowMs)
       // This call also checks the caller's rights.
-      const { span } = await session.controller.getEpochSegments(
-        { streamInfo: { scope, stream }, epoch: 0 },
-        { signal, metadata: { [EPOCH_SPAN]: `${askedFromMs} ${untilMs}` } },
+      const span = await session.controller.getEpochSpan(
+        { scope, stream, fromMs: askedFromMs, untilMs },
+        { signal },
       )
-      if (span === undefined)
-        throw new HttpError(501, 'The controller runs an older version. Upgrade all nodes', 'unsupported')
       const fromMs = Math.min(Math.max(askedFromMs, span.epochs[0]!.startedAtMs), untilMs)
       const lives = span.segments.map(({ startedAtMs, end }) => {
         const start = Math.min(Math.max(startedAtMs, fromMs), untilMs)

@@ -14,8 +14,6 @@ import {
 } from '../../../client/transaction/calls.ts'
 import { appendToTransaction, LEASE_MS } from '../../../client/transaction/transaction.ts'
 import { PingTxnStatus } from '../../../protocol/controller/messages.ts'
-import { streamResource } from '../../../protocol/access/resources.ts'
-import { UNFINISHED } from '../../../protocol/controller/service.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { acceptEvents, eventsOf, optionsFor, WRITE_SCHEMA } from '../event-bodies.ts'
@@ -71,16 +69,9 @@ export function transactionRoutes(app: FastifyInstance, { backend, topics }: Rou
       response: ok('The oldest 1,000, oldest first', { items: arrayOf(UNFINISHED_TRANSACTION) }),
     },
     async ({ session, caller, params: { scope, stream } }) => {
-      // Any writer who knows an id can end that transaction.
-      backend.authorize(caller, 'listTransactions', {
-        permission: 'update',
-        resource: streamResource(scope, stream)!,
-      })
       const name = { scope, stream }
-      const { unfinished = [] } = await session.controller.listCompletedTransactions(
-        { streamInfo: name },
-        { metadata: { [UNFINISHED]: 'yes' } },
-      )
+      // This call also checks the caller's rights.
+      const { transactions: unfinished } = await session.controller.listUnfinishedTransactions(name)
       const ofKafka = (await backend.isTopic(name)) ? await (await topics(caller)).listTransactions(name) : []
       const items = [...unfinished, ...ofKafka].toSorted((one, other) => other.ageMs - one.ageMs)
       return { items: items.slice(0, LISTED_MAX) }
