@@ -13,7 +13,7 @@ import {
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
-import { RPC_NAMES } from '../protocol/controller/calls.ts'
+import { ADMIN_RPC_NAMES, CALLS, RPC_NAMES } from '../protocol/controller/calls.ts'
 import { DelegationTokens } from './delegation-tokens.ts'
 import { type AuditEvent, guardCalls } from './guarded-calls.ts'
 
@@ -268,4 +268,19 @@ test('authorization: audits a cancelled change as unknown, not as failed', async
   for (const signal of [AbortSignal.abort(), undefined])
     await rejects(guarded.deleteStream(streamInfo, { identity: PEOPLE['owner'], signal }))
   deepEqual(outcomes, ['unknown', 'failed'])
+})
+
+test('authorization: an extra field in a JSON request cannot name the stream whose rights count', async () => {
+  const calls = guarded({})
+  const request = { ...streamInfo, permission: 'read', streamInfo: { scope: 'other', stream: 'mine' } }
+  const context = { identity: PEOPLE['neighbour'] }
+  for (const rpc of ADMIN_RPC_NAMES) {
+    const { names, servedBy } = CALLS[rpc]
+    if (servedBy !== 'node' && names.some((name) => name === 'stream'))
+      await rejects(
+        callByName(calls, { rpc, request: { ...REQUEST, ...request }, context }),
+        { code: 'permission-denied' },
+        rpc,
+      )
+  }
 })

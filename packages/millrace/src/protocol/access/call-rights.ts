@@ -37,17 +37,19 @@ export const listIn = ({ scope }: { readonly scope: { readonly scope: string } }
   right('describe', scopeResource(scope.scope)),
 ]
 
+/** Never guess the shape of a request from its fields: the caller of a JSON call can add any. */
 export const stream =
   (permission: Permission) =>
-  (named: StreamInfo | { readonly streamInfo: StreamInfo }): readonly Right[] => {
-    const { scope, stream: name } = 'streamInfo' in named ? named.streamInfo : named
-    return [right(permission, streamResource(scope, name))]
-  }
+  ({ scope, stream: name }: StreamInfo): readonly Right[] => [right(permission, streamResource(scope, name))]
+
+export const inStream =
+  (permission: Permission) =>
+  ({ streamInfo }: { readonly streamInfo: StreamInfo }): readonly Right[] =>
+    stream(permission)(streamInfo)
 
 /** Calls of a stream's writers. Only the server's own streams have internal names, and `write` does not cover them. */
-export function producer(named: StreamInfo | { readonly streamInfo: StreamInfo }): readonly Right[] {
-  const info = 'streamInfo' in named ? named.streamInfo : named
-  return stream(isInternalName(info.stream) ? 'update' : 'write')(info)
+export function producer({ streamInfo }: { readonly streamInfo: StreamInfo }): readonly Right[] {
+  return stream(isInternalName(streamInfo.stream) ? 'update' : 'write')(streamInfo)
 }
 
 export const table =
@@ -68,7 +70,10 @@ export const group =
  */
 export function groupOfStreams(config: ReaderGroupConfiguration): readonly Right[] {
   const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
-  return [right('read', groupResource(config.scope, config.readerGroupName)), ...cuts.flatMap(stream('read'))]
+  return [
+    right('read', groupResource(config.scope, config.readerGroupName)),
+    ...cuts.flatMap(inStream('read')),
+  ]
 }
 
 /** Pravega requires an administrator. Millrace also accepts a principal that may create streams in the scope. */
