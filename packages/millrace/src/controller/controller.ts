@@ -34,6 +34,7 @@ import { groupCalls } from './calls/groups.ts'
 import { ResponseCache } from './calls/response-cache.ts'
 import { Groups } from './group/groups.ts'
 import { type Caller, KeyedQueue } from '../base/concurrency/queues.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
 import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
 import type { SiteOptions } from './mirror/parts.ts'
@@ -47,6 +48,7 @@ import { withThrottledWrites } from './records/throttled-writes.ts'
 import { Records } from './records/records.ts'
 import { scopeCalls } from './calls/scopes.ts'
 import { withReplication } from './records/replicated-tables.ts'
+import { unlessCorrupt } from './records/fallback-tables.ts'
 import { type LazyRegistry, lazyRegistry } from './registry/lazy.ts'
 import { retainableStreams } from './retention/retainable-streams.ts'
 import { retainedStreams } from './retention/retained-streams.ts'
@@ -87,7 +89,9 @@ export interface ControllerOptions extends Endpoints {
   readonly segments: SegmentCalls
   /** How many containers the store has. */
   readonly containers: number
-  /** Reports failures that the caller did not cause, including those of background work. */
+  /** Gets the failures of background work. */
+  readonly tasks: Tasks
+  /** Reports failures of calls that the caller did not cause, and corruption found at startup. */
   readonly onFailure?: (failure: { rpc: RpcName | 'start'; error: unknown }) => void
   /** Store time, which is monotonic. Default: the wall clock. */
   readonly time?: StoreTime
@@ -202,7 +206,7 @@ export interface Controller {
 
 export function createController(options: ControllerOptions): Controller {
   const { host, onFailure = (): void => undefined } = options
-  const closing = new AbortController()
+  const tasks = options.tasks.child()
   const interrupting = new AbortController()
   const interrupt = (): void =>
     interrupting.abort(new ControllerError('unavailable', 'The controller is closed'))
@@ -250,7 +254,6 @@ export function createController(options: ControllerOptions): Controller {
     inUseSince: (stream) => transactions.firstEpoch(stream),
   })
   const autoScaler = autoScalerOf(options, scopes, streams)
-  const running = new Set<Promise<unknown>>()
   const responses = new ResponseCache()
   /** A separate cache, because hundreds of commits per second would evict every other response. */
   const commitResponses = new ResponseCache()
@@ -266,7 +269,7 @@ export function createController(options: ControllerOptions): Controller {
         tried.abort()
         for (const each of done) if (each.status === 'rejected') throw each.reason
       }
-      void track(retryWithBackoff(attempt))
+      void resume('postponed work', attempt)
     }
     return caughtUp
   }
@@ -285,18 +288,7 @@ export function createController(options: ControllerOptions): Controller {
     const done = await Promise.allSettled(steps)
     for (const each of done) if (each.status === 'rejected') throw each.reason
     transactions.resume()
-    // After a failure, the next startup or the next call on the scope resumes the work.
-    track(scopes.resume()).catch(() => undefined)
-  }
-
-  /** Tracks the work so that `close` waits for it. */
-  function track<T>(work: Promise<T>): Promise<T> {
-    running.add(work)
-    const over = (): void => {
-      running.delete(work)
-    }
-    work.then(over, over)
-    return work
+    void resume('scopes', () => unlessCorrupt(scopes.resume()))
   }
 
   /** Reports corruption instead of failing startup, so that it affects only the streams that need the table. */
@@ -312,26 +304,20 @@ export function createController(options: ControllerOptions): Controller {
 
   async function start(): Promise<void> {
     autoScaler?.start()
-    await retryWithBackoff(prepare)
+    await resume('metadata', prepare)
     retainer?.start()
-    void track(retryWithBackoff(() => tolerateCorruption(sets.resume())))
-    void track(retryWithBackoff(() => tolerateCorruption(mirrors.resume())))
-    await track(retryWithBackoff(() => tolerateCorruption(watermarks.resume())))
+    void resume('sets', () => tolerateCorruption(sets.resume()))
+    void resume('mirrors', () => tolerateCorruption(mirrors.resume()))
+    await resume('watermarks', () => tolerateCorruption(watermarks.resume()))
   }
 
-  /** Retries with exponential backoff until the work succeeds or the controller is closed. Never rejects. */
-  async function retryWithBackoff(work: () => Promise<void>): Promise<void> {
-    let delayMs = RETRY_MS_FIRST
-    while (!closing.signal.aborted) {
-      try {
-        return await work()
-      } catch (error) {
-        if (isSegmentError(error, 'closed') || interrupting.signal.aborted) return
-        onFailure({ rpc: 'start', error: toControllerError(error) })
-        await pause(host.clock, delayMs, closing.signal, { weak: true })
-        delayMs = Math.min(delayMs * 2, RETRY_MS_MAX)
-      }
-    }
+  /** A controller that is stopping leaves the work to the next one. */
+  function resume(part: string, work: () => Promise<unknown>): Promise<void> {
+    return tasks.retry({ name: 'startup', part }, RETRIES, () =>
+      work().catch((error: unknown) => {
+        if (!isSegmentError(error, 'closed') && !interrupting.signal.aborted) throw toControllerError(error)
+      }),
+    )
   }
 
   async function serve<T>(rpc: RpcName, context: CallContext, work: () => Promise<T>): Promise<T> {
@@ -357,7 +343,7 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   const unresolved = serviceOf(async (rpc, request, context) => {
-    closing.signal.throwIfAborted()
+    tasks.signal.throwIfAborted()
     if (context.signal?.aborted === true) throw cancelled(context.signal)
     const cache = rpc === 'commitTransaction' ? commitResponses : responses
     // Deduplicate only non-idempotent calls. A listing may reuse its id, and would get the first page forever.
@@ -366,7 +352,7 @@ export function createController(options: ControllerOptions): Controller {
     const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
     const answer = cache.answer(
       call,
-      () => track(serve(rpc, context, () => callByName(calls, { rpc, request, context }))),
+      () => tasks.track(serve(rpc, context, () => callByName(calls, { rpc, request, context }))),
       accountOf(context.identity),
     )
     return orCancelled(answer, context)
@@ -374,8 +360,8 @@ export function createController(options: ControllerOptions): Controller {
 
   const withNames: Controller['resolving'] = (service) =>
     resolving(service, resolver, async ({ rpc, context }, work) => {
-      closing.signal.throwIfAborted()
-      return orCancelled(track(serve(rpc, context, () => prepare().then(work))), context)
+      tasks.signal.throwIfAborted()
+      return orCancelled(tasks.track(serve(rpc, context, () => prepare().then(work))), context)
     })
 
   return {
@@ -383,7 +369,7 @@ export function createController(options: ControllerOptions): Controller {
     unresolved,
     resolving: withNames,
     stats: () => ({
-      calls: running.size,
+      calls: tasks.running,
       changes: queue.busy,
       watermarkWriters: watermarks.writers,
       ...transactions.stats(),
@@ -394,23 +380,22 @@ export function createController(options: ControllerOptions): Controller {
     start,
     catchUp,
     topics: (async (name, request) => {
-      closing.signal.throwIfAborted()
-      return track(prepare().then((): Promise<object> => topics[name](request as never))).catch(
-        (error: unknown) => {
+      tasks.signal.throwIfAborted()
+      return tasks
+        .track(prepare().then((): Promise<object> => topics[name](request as never)))
+        .catch((error: unknown) => {
           throw toControllerError(error)
-        },
-      )
+        })
     }) as TopicCall,
     async createTransactionSegment(segment) {
-      closing.signal.throwIfAborted()
-      await track(prepare().then(() => transactions.createSegment(segment)))
+      tasks.signal.throwIfAborted()
+      await tasks.track(prepare().then(() => transactions.createSegment(segment)))
     },
     interrupt,
     async close() {
       interrupt()
-      closing.abort(interrupting.signal.reason)
       await Promise.allSettled([
-        ...running,
+        tasks.close(interrupting.signal.reason),
         transactions.close(),
         watermarks.close(),
         tenants.close(),
@@ -444,8 +429,7 @@ function autoScalerOf(
   )
 }
 
-const RETRY_MS_FIRST = 100
-const RETRY_MS_MAX = 60_000
+const RETRIES = { delayMsMin: 100, delayMsMax: 60_000, growth: 2 }
 const CATCH_UP_MS_MAX = 10_000
 
 /** Codes of failures that the caller did not cause. */
@@ -637,6 +621,7 @@ function assemble(
     closing,
     service: options.service,
     hasTable,
+    tasks: options.tasks.child({ signal: closing }),
     onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
   })
   return { ...shared, tenants, watermarks, retainer, resolver, aliases, sets, mirrors }

@@ -8,6 +8,7 @@ import { batchOf } from '../testing/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../testing/kafka/client.ts'
 import { SimSites } from '../testing/mirrors/sim-sites.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import { isServerFault } from '../testing/harness/events.ts'
 
 const STREAM = 'default/t'
 const COMMITTED = { isCommitted: true }
@@ -110,7 +111,7 @@ function withSites(
       await us.store.site('eu').add({ uri: eu.uri })
       await us.store.mirror(STREAM).create({ from: 'eu', groups: true })
       await play(scene)
-      for (const event of [...eu.events, ...us.events]) if (event.kind === 'call-failed') throw event.error
+      for (const event of [...eu.events, ...us.events]) if (isServerFault(event)) throw event.error
       await sites.close()
     }))
 }

@@ -2,6 +2,7 @@
 import type { Tenants } from '../admission/tenants.ts'
 import type { Clock, Host } from '../base/host.ts'
 import { pause } from '../base/concurrency/waiting.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { type Retention, retentionPolicyOf } from '../client/metadata/policy.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
 import type { AutoScaleSettings } from '../controller/autoscale/settings.ts'
@@ -74,6 +75,7 @@ export function startController(parts: {
     readonly listen?: { readonly transport?: 'grpc' | 'local' } | undefined
   }
   host: Host
+  tasks: Tasks
   store: SegmentStore
   env: ControllerEnv
   onEvent: (event: ServerEvent) => void
@@ -84,6 +86,7 @@ export function startController(parts: {
   const controller = createController({
     ...env,
     host,
+    tasks: parts.tasks,
     containers: store.containers.length,
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,

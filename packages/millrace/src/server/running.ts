@@ -1,5 +1,6 @@
 /** What a running server shows to its owner and to its monitoring. */
 import type { AdmissionControl } from '../admission/control.ts'
+import type { TaskFailure } from '../base/concurrency/tasks.ts'
 import type { Host } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ControllerStats } from '../controller/controller.ts'
@@ -51,6 +52,8 @@ export interface Server extends ServerHandle, Measures {
 
 /** What the server keeps for its metrics. */
 export interface Measures {
+  /** The background work of this process whose last attempt has failed. */
+  failingTasks(): readonly TaskFailure[]
   /** Counts the automatic scales since the start. */
   readonly autoScales: AutoScaleCounts
   /** Counts what retention has done since the start. */

@@ -55,7 +55,7 @@ async function start(options: ServerOptions): Promise<Server> {
 }
 
 function serverOf(
-  { options, admission, counts, startedMs, loopDelay, late, shutdown }: Context,
+  { options, admission, counts, startedMs, loopDelay, late, shutdown, tasks }: Context,
   { insideHost: host, store, node, segmentServer, groupReplicas, access, listeners }: ServedStore,
   { control, own, forLocal, loadBroker, loadedBroker }: ControlPlane,
 ): Server {
@@ -66,6 +66,7 @@ function serverOf(
     admission,
     groupReplicas,
     ...counts.totals,
+    failingTasks: () => tasks.failing(),
     startedMs,
     loopDelay,
     failedLogins: () => access?.failedLogins ?? 0,

@@ -230,13 +230,18 @@ const OLD_SOURCE: Readonly<Record<NonNullable<Promotion['source']>, string>> = {
   unchanged: 'Run `millrace mirror rejoin` at the old source when it is back',
 }
 
-function showPromotion({ name, term, source, missingBytes, missingMs }: Promotion): string {
-  if (source === undefined) return `${name} has already been promoted, to term ${term}`
+function showPromotion(promotion: Promotion): string {
+  const { name, term, source, isFenced, unfencedReason, missingBytes, missingMs } = promotion
+  const fencing = isFenced
+    ? 'The old source is fenced. Run `millrace mirror rejoin` there'
+    : `The old source is NOT fenced, and may still accept writes: ${unfencedReason}. Stop its writers. ${OLD_SOURCE.unchanged}`
+  if (source === undefined)
+    return `${name} has already been promoted, to term ${term}${isFenced === undefined ? '' : `. ${fencing}`}`
+  if (isFenced === undefined) return `Promoted ${name} to term ${term}. ${OLD_SOURCE[source]}`
   const period =
     missingMs === undefined ? 'Events of any age' : `Events of the last ${showSeconds(missingMs)}`
   const amount = missingBytes ? `, at least ${showBytes(missingBytes)}` : ''
-  const missing = source === 'unchanged' ? `${period} may be missing${amount}. ` : ''
-  return `Promoted ${name} to term ${term}. ${missing}${OLD_SOURCE[source]}`
+  return `Promoted ${name} to term ${term}. ${period} may be missing${amount}. ${fencing}`
 }
 
 function showRejoining({ name, site, unreplicated }: Rejoining): string {

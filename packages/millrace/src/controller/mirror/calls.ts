@@ -99,6 +99,7 @@ export class Mirroring {
   async close(): Promise<void> {
     await this.#rules.close()
     await this.copiers.close()
+    await this.#with.tasks.close()
     await this.sites.close()
   }
 

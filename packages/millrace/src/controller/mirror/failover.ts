@@ -3,10 +3,11 @@
  * becomes a mirror. The successor takes over after the first full round that says so, even without a caller. A forced
  * promotion fences the old source as soon as it can be reached.
  */
-import { Backoff, pause } from '../../base/concurrency/waiting.ts'
+import { withDeadline } from '../../base/concurrency/waiting.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { Round, StepDownRequest } from '../../protocol/admin/mirror-rounds.ts'
+import type { Round, StepDownRequest, StepDownResponse } from '../../protocol/admin/mirror-rounds.ts'
 import {
   type Promotion,
   type Rejoining,
@@ -29,10 +30,11 @@ import { beginningOf, type Copiers } from './copying/copiers.ts'
 import { compareRange, type Divergence, divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
 import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
-import { checkGroups } from './selection.ts'
+import { checkGroups, type Fencing, type Promoted } from './selection.ts'
 import type { Sites } from './sites.ts'
 import { SourceLost } from './sources/source.ts'
 import { SourceTopics, TopicCopies, withTopicPromoted } from './topics.ts'
+import { reasonOf } from './rules.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
@@ -44,6 +46,8 @@ interface Parts extends MirrorParts {
 /** A forced promotion skips at least this many segment numbers, which the old source may still use. */
 const NUMBERS_SKIPPED = 2 ** 20
 const FENCE_RETRIES = { delayMsMin: 100, delayMsMax: 5000, growth: 2 }
+/** How long the result of a forced promotion waits for the old source. The stream is writable meanwhile. */
+const FENCE_WAIT_MS = 3000
 
 export class Failover implements CopierHooks {
   readonly #with: Parts
@@ -69,25 +73,27 @@ export class Failover implements CopierHooks {
   }
 
   readonly afterRound: NonNullable<CopierHooks['afterRound']> = async ({ open, name, record }, round) => {
-    if (!this.#isHandedOver(record.mirror, round)) return
+    const { tasks, copiers } = this.#with
+    const subject = scopedName(name.scope, name.stream)
+    const task = { name: 'promotion', subject, isObsolete: () => !copiers().isRunning(subject) } as const
+    if (!this.#isHandedOver(record.mirror, round)) return tasks.clear(task)
     // Not awaited, because it halts the caller. After a failure, the next round gets here again.
-    this.#with
-      .copiers()
-      .paused(open, name.stream, async (copier) => {
+    void tasks.run(task, () =>
+      copiers().paused(open, name.stream, async (copier) => {
         const now = await copier?.replica.record()
         if (copier && now?.term === round.term && !now?.mirror.stop) await this.#takeOver(copier, round)
-      })
-      .catch(() => undefined)
+      }),
+    )
   }
 
   /** Repeating it after a success changes nothing. */
-  promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promotion> {
+  promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promoted> {
     const name = scopedName(open.scope, stream)
     return this.#with.copiers().paused(open, stream, async (copier) => {
       if (copier === undefined) {
-        const term = (await this.#with.streams.read(open, stream))?.term
+        const { term, fencing } = (await this.#with.streams.read(open, stream)) ?? {}
         if (term === undefined) throw rejection('not-found', `There is no mirror ${name}`)
-        return { name, term }
+        return { name, term, fencing: fencing && this.#outcomeOf(this.#tryFence(open, stream)) }
       }
       const { mirror } = await copier.replica.record()
       if (!mirror.isComplete)
@@ -97,7 +103,7 @@ export class Failover implements CopierHooks {
   }
 
   /** At the source: finishes commits, aborts open transactions, and becomes a mirror of the caller. */
-  async stepDown(request: StepDownRequest): Promise<{ refusal?: string; isReversed?: boolean }> {
+  async stepDown(request: StepDownRequest): Promise<StepDownResponse> {
     const { scope, stream, successor, term, forced } = request
     const { scopes, streams, sites } = this.#with
     if (!Number.isSafeInteger(term))
@@ -128,7 +134,8 @@ export class Failover implements CopierHooks {
             refusal:
               'it is a mirror itself. First run `millrace mirror rejoin --from SITE` here, with the writable site',
           }
-        if (forced ? own >= term : own + 1 !== term) return { refusal: `its term is ${own}` }
+        if (forced ? own >= term : own + 1 !== term)
+          return { refusal: `its term is ${own}`, isWritable: true }
         await new SourceTopics(this.#with).endTransactions({ scope, stream })
         await this.#demote(open, stream, { term, mirror })
       }
@@ -136,25 +143,59 @@ export class Failover implements CopierHooks {
     })
   }
 
-  /** Tells the old source of a forced promotion to step down. Retries until it answers, or its site is removed. */
-  async fence(open: ScopeTable, stream: string): Promise<void> {
-    const { host, closing, sites, streams, storeId } = this.#with
-    const backoff = new Backoff(host, FENCE_RETRIES)
-    for (; !closing.aborted; await pause(host.clock, backoff.nextDelayMs(), closing, { weak: true }))
-      try {
-        const record = await streams.read(open, stream)
-        if (record?.fencing === undefined) return
-        const { site, term, groups } = record.fencing
-        const forced = { createdAtMs: record.createdAtMs }
-        const request = { scope: open.scope, stream, successor: storeId, term, groups, forced }
-        if ((await sites.list()).some(({ name, kind }) => name === site && kind === 'millrace'))
-          await sites.ask(site, (calls, signal) => calls.stepDown(request, { signal }))
-        await this.#change(open, stream, (now) =>
-          now.fencing?.term === term ? { ...now, fencing: undefined } : now,
+  /**
+   * Tells the old source of a forced promotion to step down, until it has or its site is removed. Resolves with the outcome
+   * of the first attempt. Never rejects.
+   */
+  fence(open: ScopeTable, stream: string): Promise<Fencing> {
+    const first = deferred<Fencing>()
+    void this.#with.tasks.retry(
+      { name: 'fencing', subject: scopedName(open.scope, stream) },
+      FENCE_RETRIES,
+      () => {
+        const attempt = this.#tryFence(open, stream)
+        attempt.then(first.resolve, first.reject)
+        return attempt
+      },
+    )
+    return this.#outcomeOf(first.promise)
+  }
+
+  /** Rejects if it must be repeated. */
+  async #tryFence(open: ScopeTable, stream: string): Promise<Fencing> {
+    const { sites, scopes, streams, storeId } = this.#with
+    const isDeleted = (await scopes.open(open.scope))?.table !== open.table
+    const record = isDeleted ? undefined : await streams.read(open, stream)
+    if (record?.fencing === undefined) return {}
+    const { site, term, groups } = record.fencing
+    const forced = { createdAtMs: record.createdAtMs }
+    const request = { scope: open.scope, stream, successor: storeId, term, groups, forced }
+    const kind = (await sites.list()).find(({ name }) => name === site)?.kind
+    if (kind === 'millrace') {
+      const { refusal, isWritable } = await sites.ask(site, (calls, signal) =>
+        calls.stepDown(request, { signal }),
+      )
+      if (isWritable === true && record.mirror === undefined)
+        throw new Error(
+          `Site ${site} was promoted too, and ${refusal}. Run \`millrace mirror rejoin\` at the site that is to be the mirror`,
         )
-      } catch (error) {
-        if (parseRejection(error)?.code === 'not-found') return
-      }
+    }
+    await this.#change(open, stream, (now) =>
+      now.fencing?.term === term ? { ...now, fencing: undefined } : now,
+    )
+    if (kind === 'millrace') return { isFenced: true }
+    const why = kind === undefined ? 'was removed' : 'runs Pravega, which cannot be fenced'
+    return { isFenced: false, unfencedReason: `Site ${site} ${why}` }
+  }
+
+  #outcomeOf(attempt: Promise<Fencing>): Promise<Fencing> {
+    const { host, closing } = this.#with
+    const late = (): Error => new Error(`It has not answered within ${FENCE_WAIT_MS / 1000} s`)
+    const unfenced = (error: unknown): Fencing => ({ isFenced: false, unfencedReason: reasonOf(error) })
+    const outcome = attempt.catch(unfenced)
+    return withDeadline(host.clock, { ms: FENCE_WAIT_MS, error: late, signal: closing }, () => outcome).catch(
+      unfenced,
+    )
   }
 
   /** Makes the stream a mirror of a site. Events that the site lacks are saved before anything is deleted. */
@@ -300,7 +341,7 @@ export class Failover implements CopierHooks {
   }
 
   /** The segments are sealed in one write and become writable in another, so that none grows beyond the fork. */
-  async #force(copier: Copier): Promise<Omit<Promotion, 'name'>> {
+  async #force(copier: Copier): Promise<Omit<Promoted, 'name'>> {
     const { host, segments, streams } = this.#with
     const { replica } = copier
     const { lagBytes: missingBytes, lagMs, lastContactAgoMs } = copier.status()
@@ -345,13 +386,13 @@ export class Failover implements CopierHooks {
     await replica.change((now) =>
       withAttributesPending(withTopicPromoted({ ...now, ...fields }, { isForced: true })),
     )
-    void this.fence(replica.open, stream)
+    const fenced = this.fence(replica.open, stream)
     // The promotion is decided, and a partition that fails to open here opens with its first request.
     await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
     // A mirror that has never caught up may lack events of any age.
     const isKnown = record.mirror.caughtUpAtMs !== undefined
     const missingMs = isKnown ? Math.max(lagMs ?? 0, lastContactAgoMs ?? 0) : undefined
-    return { term, source: 'unchanged', missingBytes, missingMs }
+    return { term, source: 'unchanged', missingBytes, missingMs, fencing: fenced }
   }
 
   async #demote(

@@ -1,6 +1,7 @@
 /** What the controller gives to the code of mirrors. */
 import type { Host } from '../../base/host.ts'
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
@@ -36,6 +37,8 @@ export interface MirrorParts extends SiteOptions {
   readonly names: Names
   readonly registry: LazyRegistry
   readonly closing: AbortSignal
+  /** Stops when `closing` aborts. */
+  readonly tasks: Tasks
   /** This controller's calls, without authorization, aliases and sets. */
   readonly service: () => ControllerService
   /** See `ControllerOptions`. */

@@ -28,9 +28,16 @@ interface Parts extends MirrorParts {
   /** Sorted by name. */
   mirrors(): Promise<readonly MirrorStatus[]>
   create(rule: Rule, stream: string): Promise<'created' | 'exists'>
-  promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promotion>
+  promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promoted>
   rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining>
   delete(open: ScopeTable, stream: string): Promise<unknown>
+}
+
+export type Fencing = Pick<Promotion, 'isFenced' | 'unfencedReason'>
+
+/** `fencing` settles later, so that a site that is down does not delay the promotion of the next stream. */
+export interface Promoted extends Promotion {
+  readonly fencing?: Promise<Fencing> | undefined
 }
 
 type Calls = Pick<MirrorService, `${'create' | 'promote' | 'rejoin' | 'delete'}Mirror` | 'listMirrors'>
@@ -145,7 +152,7 @@ export function selectionCalls(parts: Parts): Calls {
         parts.promote(open, one, { force: force === true }),
       )
       await rules.remove(name)
-      return { streams: promoted }
+      return { streams: await Promise.all(promoted.map(withFencing)) }
     },
 
     async rejoinMirror({ from, force, ...name }) {
@@ -239,4 +246,9 @@ export function checkGroups(groups: unknown = true): boolean | readonly string[]
     'invalid-argument',
     `\`groups\` is true, false, or up to ${GROUPS_MAX} names as group or scope/group`,
   )
+}
+
+async function withFencing({ fencing, ...promotion }: Promoted): Promise<Promotion> {
+  const outcome = await fencing
+  return { ...promotion, ...outcome, ...(outcome?.isFenced && promotion.source && { source: 'read-only' }) }
 }

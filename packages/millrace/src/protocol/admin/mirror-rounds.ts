@@ -75,12 +75,20 @@ export interface HoldRequest extends StreamName {
   readonly cut: Round['head'] | 'head' | 'none'
 }
 
+export interface StepDownResponse {
+  readonly refusal?: string
+  /** With a refusal: the stream goes on accepting writes. */
+  readonly isWritable?: boolean
+  /** False if the successor is none of the source's sites. */
+  readonly isReversed?: boolean
+}
+
 /* biome-ignore format: one line an RPC */
 export interface MirrorSourceService {
   /** Takes a cut between commits. Without `round`, there is no such stream. */
   getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round }>
-  /** Makes the source a mirror of its successor. Idempotent. `isReversed` is false if that is none of its sites. */
-  stepDown(request: StepDownRequest, call?: CallContext): Promise<{ readonly refusal?: string; readonly isReversed?: boolean }>
+  /** Makes the source a mirror of its successor. Idempotent. */
+  stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse>
   /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read. */
   getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[] }>
   /** Subscribes a mirror to the stream, moves its position, or removes it. */

@@ -25,10 +25,17 @@ export interface Promotion {
   /** The stream's new term. */
   readonly term: number
   /**
-   * What has become of the old source. After a forced promotion it is `unchanged` until it can be fenced, and needs
+   * What has become of the old source. After a forced promotion it is `read-only` or `unchanged`, and needs
    * `rejoin`. Absent if the stream had already been promoted.
    */
   readonly source?: 'mirror' | 'read-only' | 'sealed' | 'unchanged' | undefined
+  /**
+   * After a forced promotion: whether the old source has stopped accepting writes. If false, both sites may accept them. The
+   * server then keeps trying to fence a Millrace site, and reports a problem until it has.
+   */
+  readonly isFenced?: boolean | undefined
+  /** Why `isFenced` is false. */
+  readonly unfencedReason?: string | undefined
   /** After a forced promotion: at least this many bytes had not arrived. Absent if unknown. */
   readonly missingBytes?: number | undefined
   /** After a forced promotion: what the source stored in this last period may be missing. Absent if unknown. */

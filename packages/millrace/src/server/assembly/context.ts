@@ -3,6 +3,7 @@ import { type Budget, budgetOf } from '../../admission/budget.ts'
 import { AdmissionControl } from '../../admission/control.ts'
 import type { Capacity } from '../../admission/tenants.ts'
 import { deferred, type Deferred } from '../../base/concurrency/deferred.ts'
+import { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Host } from '../../base/host.ts'
 import { memoryNetwork, overlayNetwork } from '../../base/memory-network.ts'
 import type { TokenSecret } from '../../controller/token-secret.ts'
@@ -28,6 +29,8 @@ export interface Context {
   readonly admission: AdmissionControl
   readonly streamTokens: StreamTokens
   readonly shutdown: Shutdown
+  /** Each part runs its background work in a child of this. */
+  readonly tasks: Tasks
   readonly modules: Modules
   readonly counts: EventCounts
   readonly loopDelay: LoopDelay
@@ -84,6 +87,7 @@ export async function contextOf(options: ServerOptions): Promise<Context> {
     admission: new AdmissionControl(host.clock, budgetFor(options), capacityFor(options)),
     streamTokens: new StreamTokens(host.clock, secret.promise),
     shutdown: new Shutdown(),
+    tasks: new Tasks(host.clock, { onEvent }),
     modules: await loadModules(options),
     storeFailed: storeFailed.promise,
     late: {},

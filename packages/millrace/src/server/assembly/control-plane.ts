@@ -43,7 +43,15 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
   const lazy = { ...activitiesOf(context), ...lazyBroker(context, served, () => plane) }
   const create = (env: ControllerEnv): ServedController => {
     const topics = async (): Promise<Broker['mirrors']> => (await lazy.loadBroker()).mirrors
-    const controller = startController({ settings: options, host, store, env, onEvent, topics })
+    const controller = startController({
+      settings: options,
+      host,
+      store,
+      env,
+      onEvent,
+      topics,
+      tasks: context.tasks,
+    })
     const watched = watchDeletions(controller.unresolved, (resource) =>
       onEvent({ kind: 'deleted', resource }),
     )

@@ -10,6 +10,7 @@ import type { CorruptRead } from '../../segment-store/container/container.ts'
 import type { RecoverySummary } from '../../segment-store/log/durable-log.ts'
 import type { ClockEvent } from '../../segment-store/store-time.ts'
 import type { ReportEvent } from '../reporters/reporters.ts'
+import type { TaskEvent } from '../../base/concurrency/tasks.ts'
 
 /** Events for the operator of a server. */
 export type ServerEvent =
@@ -35,6 +36,7 @@ export type ServerEvent =
   | { readonly kind: 'audit'; readonly event: AuditEvent }
   | { readonly kind: 'archive'; readonly event: ArchiveEvent }
   | { readonly kind: 'cluster'; readonly event: ClusterEvent }
+  | TaskEvent
   | ReportEvent
 
 /** The events that count as errors, by their label in the metrics. docs/guide/metrics.md explains each. */

@@ -14,8 +14,9 @@ import type { Planted } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { BucketMonitor } from './bucket-monitor.ts'
 import { SimCluster, type SimNodeSettings } from './sim-cluster.ts'
+import { isServerFault } from '../harness/events.ts'
 
-const ALARMS = ['corrupt-read', 'container-shut', 'store-failed', 'call-failed', 'failed']
+const ALARMS = ['corrupt-read', 'container-shut', 'store-failed', 'failed']
 
 export interface BucketRequest {
   readonly kind: 'create' | 'end' | 'read' | 'list' | 'remove'
@@ -139,7 +140,7 @@ export class CheckedCluster extends SimCluster {
     const detail = 'event' in event ? event.event : event
     if (!('kind' in detail)) return
     if (detail.kind === 'adopted') this.checkChunksExist()
-    if (!ALARMS.includes(detail.kind) || !('error' in detail)) return
+    if (!(isServerFault(event) || ALARMS.includes(detail.kind)) || !('error' in detail)) return
     const cause = detail.error as Error
     if (!this.excuses(cause))
       throw new Error(`${name} has reported ${event.kind}: ${cause.message}`, { cause })

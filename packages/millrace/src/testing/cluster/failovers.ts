@@ -7,6 +7,7 @@ import { callByName, type ControllerClient, serviceOf } from '../../protocol/con
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { SimCluster, type SimNodeSettings } from './sim-cluster.ts'
+import { isServerFault } from '../harness/events.ts'
 
 export interface ThreeNodes {
   readonly world: World
@@ -68,8 +69,7 @@ export async function withThreeNodes(
     deepStrictEqual(
       cluster.events.filter(
         ({ event }) =>
-          (event.kind === 'call-failed' &&
-            (event.error as { code?: unknown }).code !== 'resource-exhausted') ||
+          (isServerFault(event) && (event.error as { code?: unknown }).code !== 'resource-exhausted') ||
           event.kind === 'container-shut',
       ),
       [],

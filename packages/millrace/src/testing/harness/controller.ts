@@ -1,5 +1,6 @@
 /** Test harness: a controller on a fake segment store, and builders for its requests. */
 import { nodeHost } from '../../base/node/host.ts'
+import { Tasks } from '../../base/concurrency/tasks.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { type Controller, createController, type ControllerOptions } from '../../controller/controller.ts'
 import {
@@ -18,6 +19,8 @@ export const CONTAINERS = 16
 export interface ControllerFixture extends Controller {
   readonly segments: SegmentCalls
   readonly fake: FakeSegments
+  readonly tasks: Tasks
+  /** Of calls and of background tasks. For a task, `rpc` is its name. */
   readonly failures: readonly { rpc: string; error: unknown }[]
 }
 
@@ -27,8 +30,14 @@ export function openController(
   options: Partial<ControllerOptions> = {},
 ): ControllerFixture {
   const failures: { rpc: string; error: unknown }[] = []
+  const { host = nodeHost() } = options
+  const tasks = new Tasks(host.clock, {
+    onEvent: (event) =>
+      event.kind === 'task-failed' && failures.push({ rpc: event.name, error: event.error }),
+  })
   const controller = createController({
-    host: nodeHost(),
+    host,
+    tasks,
     segments,
     containers: CONTAINERS,
     locate: () => ({ endpoint: 'store.millrace', port: 12345 }),
@@ -36,7 +45,7 @@ export function openController(
     onFailure: (failure) => failures.push(failure),
     ...options,
   })
-  return { ...controller, segments, fake, failures }
+  return { ...controller, segments, fake, tasks, failures }
 }
 
 export function fixed(minNumSegments: number): ScalingPolicy {

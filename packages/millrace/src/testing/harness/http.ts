@@ -13,6 +13,7 @@ import type { Problem } from '../../frontends/http/problems.ts'
 import type { KafkaOptions } from '../../kafka/listener.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import { userLine } from './users.ts'
+import { isServerFault } from './events.ts'
 
 /** Access lists by user name, such as `{ admin: 'prn::*,READ_UPDATE' }`. Each password equals the name. */
 type Users = Readonly<Record<string, string>>
@@ -90,7 +91,7 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     await store.close()
     await server.close()
     await rm(data, { recursive: true })
-    for (const event of events) if (event.kind === 'call-failed') throw event.error
+    for (const event of events) if (isServerFault(event)) throw event.error
   })
   const { port } = server.httpAddress!
   const url = `http://127.0.0.1:${port}`

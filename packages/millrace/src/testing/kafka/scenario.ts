@@ -15,6 +15,7 @@ import { withWeakTimers } from '../archive/archive-checks.ts'
 import { CheckedCluster } from '../cluster/checked-cluster.ts'
 import { FailingCluster, FAULTS } from '../cluster/failing-cluster.ts'
 import { range } from '../harness/values.ts'
+import { isServerFault } from '../harness/events.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { KIB } from '../stores/archived-store.ts'
@@ -82,7 +83,7 @@ function oneServer(world: World): Deployment {
       kafka: { address: { host: 'server', port: KAFKA_PORT } },
       onEvent(event) {
         // A store whose fsync has failed fails all calls.
-        if (event.kind !== 'call-failed' || server.store.failure !== undefined) return
+        if (!isServerFault(event) || server.store.failure !== undefined) return
         if (!fillsDisk || (event.error as { code?: unknown }).code !== 'resource-exhausted')
           failed.reject(event.error)
       },

@@ -8,6 +8,7 @@ import { type Server, type ServerEvent, type ServerOptions, startServer } from '
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
 import { KafkaClient } from './client.ts'
+import { isServerFault } from '../harness/events.ts'
 
 const NAME = 'server'
 const CONTROLLER = { host: NAME, port: 9090 }
@@ -94,7 +95,7 @@ export function withBroker(
     const broker = new SimBroker(world, options)
     await broker.start()
     await scenario(broker)
-    for (const event of broker.events) if (event.kind === 'call-failed') throw event.error
+    for (const event of broker.events) if (isServerFault(event)) throw event.error
   }
   return async () => void (await simulate(1, play, { limitMs: 30 * 24 * 3_600_000 }))
 }

@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { flushCompileCache } from 'node:module'
 import { deferred } from '../../../base/concurrency/deferred.ts'
+import type { TaskEvent } from '../../../base/concurrency/tasks.ts'
 import { NetworkError } from '../../../base/host.ts'
 import { halfOfHeap } from '../../../base/node/heap.ts'
 import { nodeHost } from '../../../base/node/host.ts'
@@ -18,6 +19,7 @@ import { logCluster } from './cluster-log.ts'
 import { clusterOptionsOf, drain } from './serve-cluster.ts'
 import { openAccess } from './serve-access.ts'
 import { ServerLog } from './server-log.ts'
+import { TaskLog } from './task-log.ts'
 import { showDuration } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 
@@ -48,6 +50,7 @@ export async function serve(
   const drops = limited('warn', 'connection dropped')
   const failedCalls = limited('error', 'call failed')
   const corruptReads = limited('error', 'found corrupt data; run `millrace verify` to list all of it')
+  const taskLog = new TaskLog(log, clock)
   let recovery: Recovery | undefined
   let fail: ((error: Error) => void) | undefined
   const failure = new Promise<Error>((resolveFailure) => {
@@ -79,6 +82,7 @@ export async function serve(
     else if (event.kind === 'connection-broken')
       drops.add({ remote: event.remote, reason: event.reason.message })
     else if (event.kind === 'call-failed') failedCalls.add({ rpc: event.rpc, err: event.error })
+    else if (event.kind === 'task-failed' || event.kind === 'task-recovered') taskLog.add(event)
     else if (event.kind === 'corrupt-read') corruptReads.add(fieldsOfRead(event))
     else if (event.kind === 'recovered') recovery = event.summary
     else logEvent(log, event)
@@ -114,6 +118,7 @@ export async function serve(
       .catch((error: unknown) => log.write('error', { err: error }, 'the store did not close cleanly'))
     drops.flush()
     failedCalls.flush()
+    taskLog.flush()
     corruptReads.flush()
     await log.end()
   }
@@ -209,7 +214,8 @@ function logEvent(
   log: ServerLog,
   event: Exclude<
     ServerEvent,
-    { kind: 'replaying' | 'audit' | 'connection-broken' | 'call-failed' | 'corrupt-read' | 'recovered' }
+    | { kind: 'replaying' | 'audit' | 'connection-broken' | 'call-failed' | 'corrupt-read' | 'recovered' }
+    | TaskEvent
   >,
 ): void {
   switch (event.kind) {

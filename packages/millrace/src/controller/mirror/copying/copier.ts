@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from '../../../base/equal.ts'
 import type { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
 import { inParallel } from '../../../base/concurrency/queues.ts'
 import { anyOf, Backoff, orAborted, pause } from '../../../base/concurrency/waiting.ts'
+import type { Task } from '../../../base/concurrency/tasks.ts'
 import { isSegmentError, unlessMissing } from '../../../client/wire/segment-calls.ts'
 import type { CutMap, ScalingPolicy } from '../../../protocol/controller/messages.ts'
 import { parseRejection } from '../../../protocol/controller/rejection.ts'
@@ -102,6 +103,10 @@ export class Copier {
     return this.#record.mirror.site
   }
 
+  get isStopped(): boolean {
+    return this.#record.mirror.stop !== undefined
+  }
+
   /** Whether the record continues the mirror that this copier knows. */
   isOf(open: ScopeTable, { mirror, createdAtMs }: MirroredRecord): boolean {
     const isSame = open.table === this.replica.open.table && createdAtMs === this.#record.createdAtMs
@@ -116,7 +121,9 @@ export class Copier {
     const upstream = this.#last?.isStalled
       ? `The source is itself a mirror, and is failing or stopped. See its status at site ${mirror.site}`
       : undefined
-    const failure = this.#failure ?? silence ?? upstream ?? this.#periodicFailure
+    const promotion = this.#with.tasks.failureOf({ name: 'promotion', subject: scopedName(scope, stream) })
+    const takeOver = promotion && `Cannot finish the promotion: ${messageOf(promotion.error)}`
+    const failure = this.#failure ?? silence ?? takeOver ?? upstream ?? this.#periodicFailure
     const working = mirror.isComplete && this.#cut !== undefined ? 'following' : 'copying'
     const isCurrent = this.#isIdle && this.#failure === undefined && silentMs <= PROBE_MS && !mirror.stop
     return {
@@ -190,17 +197,20 @@ export class Copier {
   }
 
   async #follow(signal: AbortSignal): Promise<void> {
-    const { host, onEnd } = this.#with
+    const { host, tasks, onEnd } = this.#with
+    const task = this.#task('rounds', () => signal.aborted || this.#failure === undefined)
     const backoff = new Backoff(host, RETRIES)
     while (!signal.aborted) {
       const copied = this.#copiedBytes
       let delayMs = 0
       try {
         const { digest } = await this.round({ signal, waits: true })
+        tasks.clear(task)
         backoff.reset()
         if (digest === undefined && this.#copiedBytes === copied) delayMs = IDLE_MS
       } catch (error) {
         if (error instanceof NotMirrored || this.#record.mirror.stop !== undefined) return onEnd(this)
+        tasks.fail(task, error)
         if (this.#copiedBytes > copied) backoff.reset()
         delayMs = backoff.nextDelayMs()
       }
@@ -210,6 +220,8 @@ export class Copier {
 
   /** Moves the hold on the source's retention, and runs the periodic hooks. */
   async #tend(signal: AbortSignal): Promise<void> {
+    const { tasks } = this.#with
+    const task = this.#task('periodic', () => signal.aborted)
     let held: CutMap | 'head' | undefined
     for (; !signal.aborted; await pause(this.#with.host.clock, PERIOD_MS, signal, { weak: true }))
       try {
@@ -220,9 +232,16 @@ export class Copier {
         held = hold
         if (cut !== undefined) for (const hook of this.#with.hooks) await hook.periodic?.(context, cut)
         this.#periodicFailure = undefined
+        tasks.clear(task)
       } catch (error) {
         if (!signal.aborted) this.#periodicFailure = messageOf(error)
+        tasks.fail(task, error)
       }
+  }
+
+  #task(part: string, isObsolete: () => boolean): Task {
+    const { scope, stream } = this.replica.name
+    return { name: 'mirroring', subject: scopedName(scope, stream), part, isObsolete }
   }
 
   async #round(signal: AbortSignal, waits: boolean): Promise<Round> {

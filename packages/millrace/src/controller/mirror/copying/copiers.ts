@@ -1,6 +1,6 @@
 /** Creates and deletes single mirrors, and runs a copier for each. */
 import { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
-import { Backoff, pause, withDeadline } from '../../../base/concurrency/waiting.ts'
+import { withDeadline } from '../../../base/concurrency/waiting.ts'
 import { isSegmentError, type Wait } from '../../../client/wire/segment-calls.ts'
 import type { ScalingPolicy } from '../../../protocol/controller/messages.ts'
 import { parseRejection, rejection } from '../../../protocol/controller/rejection.ts'
@@ -41,14 +41,23 @@ export class Copiers {
     this.#with = {
       ...parts,
       connect: (site, name) => this.#connect(site, name),
-      onEnd: ({ replica }) =>
-        void this.paused(replica.open, replica.name.stream, async () => undefined).catch(() => undefined),
+      onEnd: ({ replica: { open, name } }) => {
+        const task = { name: 'mirror-release', subject: scopedName(name.scope, name.stream) } as const
+        void parts.tasks.retry(task, RELEASE_RETRIES, () =>
+          this.paused(open, name.stream, async () => undefined),
+        )
+      },
     }
   }
 
   /** Sorted by name. */
   statuses(): MirrorStatus[] {
     return [...this.#copiers.keys()].toSorted().map((name) => this.#copiers.get(name)!.status())
+  }
+
+  /** Whether the stream is a mirror that has not stopped. */
+  isRunning(name: string): boolean {
+    return this.#copiers.get(name)?.isStopped === false
   }
 
   isStalled(name: string): boolean {
@@ -179,18 +188,21 @@ export class Copiers {
   }
 
   /** Ends the hold on the source's retention, unless a running mirror needs it. Retries while the site is known. */
-  async #release({ site, replica: { name } }: Copier): Promise<void> {
-    const { host, closing } = this.#with
-    const backoff = new Backoff(host, RELEASE_RETRIES)
-    for (; !closing.aborted; await pause(host.clock, backoff.nextDelayMs(), closing, { weak: true })) {
-      const next = this.#copiers.get(scopedName(name.scope, name.stream))
-      if (next?.site === site && next.status().state !== 'stopped') return
-      try {
-        return await (await this.#connect(site, name)).source.hold('none', { signal: closing })
-      } catch (error) {
-        if (parseRejection(error)?.code === 'not-found') return
-      }
-    }
+  #release({ site, replica: { name } }: Copier): Promise<void> {
+    const { tasks, closing } = this.#with
+    const subject = scopedName(name.scope, name.stream)
+    const isObsolete = (): boolean => this.#copiers.get(subject)?.site === site && this.isRunning(subject)
+    return tasks.retry(
+      { name: 'mirror-release', subject, part: site, isObsolete },
+      RELEASE_RETRIES,
+      async () => {
+        try {
+          await (await this.#connect(site, name)).source.hold('none', { signal: closing })
+        } catch (error) {
+          if (parseRejection(error)?.code !== 'not-found') throw error
+        }
+      },
+    )
   }
 
   async #connect(site: string, name: StreamName): ReturnType<CopierParts['connect']> {

@@ -37,13 +37,18 @@ const PROMOTION = object(
       enum: ['mirror', 'read-only', 'sealed', 'unchanged'],
       description: 'What has become of the old source. Absent if the stream had already been promoted',
     },
+    isFenced: {
+      type: 'boolean',
+      description: 'With `force`: whether the old source has stopped accepting writes',
+    },
+    unfencedReason: { ...TEXT, description: 'Why `isFenced` is false' },
     missingBytes: { ...COUNT, description: 'With `force`: at least this many bytes had not arrived' },
     missingMs: {
       ...MS,
       description: 'With `force`: what the source stored in this last period may be missing',
     },
   },
-  ['source', 'missingBytes', 'missingMs'],
+  ['source', 'isFenced', 'unfencedReason', 'missingBytes', 'missingMs'],
 )
 const REJOINING = object({ name: TEXT, site: TEXT, unreplicated: object({ stream: TEXT, events: COUNT }) }, [
   'unreplicated',

@@ -1,0 +1,29 @@
+/** The kinds of background work. A key is the label in logs and metrics, and its text completes "The server cannot …". */
+export const TASKS = {
+  archive: 'archive events',
+  'auto-scaling': 'scale automatically',
+  cleanup: 'delete expired metadata',
+  cluster: 'maintain the cluster',
+  fencing: 'fence the old source',
+  'kafka-cleaner': "apply Kafka's retention and compaction",
+  'kafka-coordinator': "maintain Kafka's groups and transactions",
+  'kafka-partition': 'keep a Kafka partition up to date',
+  mirroring: 'copy from the source',
+  'mirror-release': "end a former mirror's hold on its source",
+  promotion: 'finish the promotion',
+  quotas: 'check quotas',
+  retention: 'apply retention',
+  sets: 'update the members and groups of sets',
+  startup: 'resume unfinished work',
+  transactions: 'finish transactions',
+  watermarks: 'write watermarks',
+} as const
+
+export type TaskName = keyof typeof TASKS
+
+/** Such as "apply retention for shop/orders". */
+export function showTask({ name, subject }: { name: TaskName; subject?: string | undefined }): string {
+  // A node of a later release may report a name that this one does not know.
+  const work = (TASKS[name] as string | undefined) ?? `run the task ${name}`
+  return subject === undefined ? work : `${work} for ${subject}`
+}
