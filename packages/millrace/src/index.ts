@@ -14,6 +14,7 @@ export type { Lag } from './client/group/lag.ts'
 export type { Group, GroupOptions, GroupReadOptions, GroupSegmentsOptions } from './client/group/group.ts'
 export type { GroupSegment } from './client/group/handout.ts'
 export type { Guarantee, Retention, Scaling, StreamPolicy, Tiering } from './client/metadata/policy.ts'
+export type { PolicyPatch } from './client/metadata/policy-patch.ts'
 export type { GroupReader, Reader, ReadOptions, SegmentPart, StreamReader } from './client/read/reader.ts'
 export type { SegmentInfo, SegmentsOptions } from './client/parts/segments.ts'
 export type { Closeable } from './client/store-context.ts'
@@ -38,7 +39,14 @@ export type {
   SoftLimit,
 } from './protocol/admin/tenants.ts'
 export type { SetChangeOptions, SetOptions, StreamSet } from './client/set/set.ts'
-export type { SetChange, SetInfo, SetPolicy, SetSettings, SetUpdate } from './protocol/admin/sets.ts'
+export type {
+  SetChange,
+  SetInfo,
+  SetPatch,
+  SetPolicy,
+  SetSettings,
+  SetUpdate,
+} from './protocol/admin/sets.ts'
 export type { State, StateOptions } from './client/state/state.ts'
 export type { Credentials, CredentialsSource } from './client/wire/credentials.ts'
 export type { Wait } from './client/wire/segment-calls.ts'

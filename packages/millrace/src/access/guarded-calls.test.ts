@@ -86,7 +86,7 @@ const ALLOWED: readonly (readonly [people: readonly string[], calls: readonly Rp
     ['owner'],
     ['createScope', 'deleteScope', 'createKeyValueTable', 'deleteKeyValueTable', 'deleteReaderGroup'],
   ],
-  [['owner'], ['listUnfinishedTransactions']],
+  [['owner'], ['listUnfinishedTransactions', 'patchStream', 'truncateSealedStream']],
   [[], ['deleteScopeRecursive']],
 ]
 
@@ -100,7 +100,14 @@ function guarded(answer: object, audit: AuditEvent[] = []): ControllerService {
 
 test('authorization: each call requires its permissions', async () => {
   const calls = guarded(EMPTY_LISTS)
-  for (const rpc of [...RPC_NAMES, 'getEpochSpan', 'listUnfinishedTransactions', 'listTables'] as const) {
+  for (const rpc of [
+    ...RPC_NAMES,
+    'getEpochSpan',
+    'listUnfinishedTransactions',
+    'listTables',
+    'patchStream',
+    'truncateSealedStream',
+  ] as const) {
     const allowed: string[] = []
     for (const [name, who] of Object.entries(PEOPLE)) {
       const call = callByName(calls, { rpc, request: REQUESTS[rpc] ?? REQUEST, context: { identity: who } })

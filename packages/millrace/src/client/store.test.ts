@@ -683,7 +683,8 @@ for (const [what, cutAt] of [
       await orders.truncate(showCut({ scope: 'shop', stream: 'merged' }, positions))
       await orders.seal()
       await orders.truncate(await orders.cut('head'))
-      await rejects(orders.truncate('tail'), failsWith('stream-sealed'))
+      await orders.truncate('tail')
+      deepStrictEqual(await valuesOf(orders.read()), [])
     }),
   )
 

@@ -13,6 +13,7 @@ import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
 import { movementOf, partsAfter } from './group/lag.ts'
 import { checkPolicy, type StreamPolicy } from './metadata/policy.ts'
+import type { PolicyPatch } from './metadata/policy-patch.ts'
 import {
   type EventSource,
   type ReadOptions,
@@ -245,19 +246,29 @@ export interface Stream<T = Json> {
    * Changes the fields that `policy` contains, and leaves the others alone. A new fixed number of segments scales the
    * stream.
    *
-   * Updates through one store are serialized. Overlapping updates from different clients can undo each other's tags. On
-   * a Pravega server they can undo any field, because its protocol only replaces the whole policy.
+   * Concurrent updates of different fields all take effect. On a Pravega server, updates from different clients can undo
+   * each other, because its protocol only replaces the whole policy.
    *
-   * @throws `stream-sealed` if the stream is sealed.
+   * @throws `stream-sealed` for new scaling of a sealed stream. A Pravega server refuses every update of one.
+   * @throws `conflict` for another retention than that of the stream's set.
    */
-  update(policy: StreamPolicy): Promise<void>
+  update(policy: StreamPolicy, options?: { readonly merge?: boolean }): Promise<void>
+  /**
+   * Changes single tags, limits and durations, and keeps the others of the same field. `null` removes one.
+   *
+   * @example
+   * ```ts
+   * await orders.update({ tags: { team: 'growth', draft: null } }, { merge: true })
+   * ```
+   */
+  update(policy: PolicyPatch, options: { readonly merge: true }): Promise<void>
   /** Returns the stream's size, head, tail, policy and segments. */
   info(options?: Wait): Promise<StreamInfo>
   /**
    * Permanently deletes all events before a position. Does nothing if they are already gone.
    *
    * @throws `invalid-argument` if the head has passed the position for some keys but not for others.
-   * @throws `stream-sealed` if the stream is sealed.
+   * @throws `stream-sealed` if the stream is sealed and the server is Pravega.
    */
   truncate(before: Position): Promise<void>
   /** Makes the stream read-only for good, and aborts its open transactions. Readers finish after the last event. */
@@ -606,12 +617,13 @@ export class StreamHandle<T> implements Stream<T> {
     })
   }
 
-  update(policy: StreamPolicy): Promise<void> {
+  update(policy: PolicyPatch, options: { readonly merge?: boolean } = {}): Promise<void> {
     return this.#call(async () => {
+      checkOptions('update()', options, { merge: true })
       checkPolicy(policy)
       await this.#context.updates.run(this.name, async () => {
         await this.#createIfAsked({})
-        await this.#changes.update(policy)
+        await this.#changes.update({ policy, merge: options.merge })
       })
     })
   }

@@ -1,12 +1,12 @@
 /** Streams as Kafka's topics. A topic's name, configs and partitions are part of its stream's record. */
+import { isDeepStrictEqual } from '../base/equal.ts'
 import type { Clock } from '../base/host.ts'
 import { mapInParallel } from '../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
-import { type RetentionPolicy, RetentionType, ScaleType } from '../protocol/controller/messages.ts'
+import { type RetentionPolicy, ScaleType } from '../protocol/controller/messages.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
-  isDeleting,
   type PartitionRange,
   type PartitionSegment,
   partitionSegmentName,
@@ -23,7 +23,6 @@ import { isInternalName, scopedName, type StreamName, SYSTEM_SCOPE } from '../pr
 import { settingsOf } from './calls/requests.ts'
 import { CALL_CONCURRENCY } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
-import { NO_MAXIMUM } from './retention/decide.ts'
 import type { Scopes } from './scopes.ts'
 import { cutOf, END, type Frontier, segmentsBetween, tailFrontier } from './stream/cut.ts'
 import {
@@ -35,19 +34,13 @@ import {
   segmentsBetweenEpochs,
   successorsOf,
 } from './stream/history.ts'
-import {
-  canBeTruncated,
-  changeStream,
-  headOf,
-  type StreamChange,
-  type StreamRecord,
-  withAttributesPending,
-} from './stream/lifecycle.ts'
+import { changeStream, headOf, type StreamChange, type StreamRecord } from './stream/lifecycle.ts'
 import { areInSameContainer, bordersOf, cutAt, type Layout, type TopicRecord } from './stream/partitions.ts'
 import { refuse } from './stream/refusal.ts'
 import { firstAttributesOf, segmentSettingsOf } from './stream/segment-worker.ts'
 import type { StreamSegment } from './stream/segment.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
+import { configsOf, firstRetention, retentionMsOf, withConfigs } from './stream/topic-configs.ts'
 
 export interface TopicParts {
   readonly scopes: Pick<Scopes, 'open'>
@@ -161,13 +154,11 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         rolloverSizeBytes: 0n,
         validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
       })
-      const retentionPolicy =
-        'retention.ms' in configs || !isDeleting(configs) ? policyOf(configs) : parts.retentionOfNew
-      const topic = { ...(name !== stream && { name }), configs: storedOf(configs) }
+      const topic = { ...(name !== stream && { name }), configs }
       const outcome = await streams.create(
         await scopeOf(scope),
         stream,
-        { ...settings, retentionPolicy },
+        { ...settings, ...firstRetention(configs, parts.retentionOfNew) },
         { topic },
       )
       return {
@@ -175,27 +166,16 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       }
     },
 
-    configure: ({ changes, ...key }) =>
-      change(key, (record) => {
-        if (record.state.kind === 'sealed')
-          return refuse('sealed', 'The configs of a sealed stream cannot change')
-        const before = configsOf(record)
-        const entries = Object.entries({ ...before, ...changes })
-        const configs = Object.fromEntries(
-          entries.filter((entry): entry is [string, string] => entry[1] !== null),
-        )
-        const isSame =
-          isDeleting(configs) === isDeleting(before) && configs['retention.ms'] === before['retention.ms']
-        const present = record.settings.retentionPolicy
-        const { validate, ...others } = record.settings
-        const settings: StreamRecord['settings'] = {
-          ...others,
-          retentionPolicy: isSame ? present : policyOf(configs, present),
-          ...(configs[VALIDATION_CONFIG] === 'true' && { validate: validate ?? 'id' }),
-        }
-        const base = settings.validate === validate ? record : withAttributesPending(record)
-        return { record: { ...base, settings, topic: { ...record.topic, configs: storedOf(configs) } } }
-      }),
+    defaults: async () => ({ retentionMs: retentionMsOf(parts.retentionOfNew) }),
+
+    async configure({ change: asked, ifConfigs, ...key }) {
+      let isApplied = false
+      const { topic } = await change(key, (record) => {
+        isApplied = isDeepStrictEqual(configsOf(record), ifConfigs)
+        return { record: isApplied ? withConfigs(record, asked, parts.retentionOfNew) : record }
+      })
+      return { topic, isApplied }
+    },
 
     addPartitions: ({ count, ...key }) =>
       change(key, (before) => {
@@ -293,7 +273,6 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     async truncate({ offsets, ...key }) {
       let isDone = true
       await change(key, (record) => {
-        if (!canBeTruncated(record)) return { record }
         const [head, cut] = [cutOf(headOf(record)), advanced(record, offsets)]
         isDone = [...offsets.keys()].every((id) => cut.has(id) || isBeforeHead(record, id))
         if ([...cut].every(([id, offset]) => head.get(id) === offset)) return { record }
@@ -368,6 +347,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     isUsed: record.topic !== undefined,
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
+    ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),
     ...(record.topic?.continues && { continues: record.topic.continues }),
     ...(record.mirror && { mirrorOf: record.mirror.site }),
     ...(record.term !== undefined && { term: record.term }),
@@ -453,35 +433,4 @@ function advanced(record: StreamRecord, offsets: ReadonlyMap<bigint, number>): M
         cut.set(segment.id, 0)
   }
   return cut
-}
-
-function configsOf({ topic, settings: { retentionPolicy, validate } }: StreamRecord): Topic['configs'] {
-  const isByTime = retentionPolicy?.retentionType === RetentionType.TIME
-  return {
-    ...topic?.configs,
-    ...(isByTime && { 'retention.ms': String(retentionPolicy.retentionParam) }),
-    ...(validate && { [VALIDATION_CONFIG]: 'true' }),
-  }
-}
-
-/** Without what the stream's policy holds. */
-function storedOf(all: Topic['configs']): Topic['configs'] {
-  const { [VALIDATION_CONFIG]: _validation, ...configs } = all
-  const { 'retention.ms': _, ...others } = configs
-  return policyOf(configs) === undefined ? configs : others
-}
-
-/** Keeps a limit by size. A topic that is only compacted has no policy, because its cleaner truncates the stream. */
-function policyOf(configs: Topic['configs'], present?: RetentionPolicy): RetentionPolicy | undefined {
-  if (!isDeleting(configs)) return undefined
-  const limit = present?.retentionType === RetentionType.SIZE ? present : present?.sizeLimit
-  const sizeLimit = limit && { retentionParam: limit.retentionParam, retentionMax: limit.retentionMax }
-  const retentionParam = BigInt(configs['retention.ms'] ?? -1)
-  if (retentionParam < 0n) return sizeLimit && { retentionType: RetentionType.SIZE, ...sizeLimit }
-  return {
-    retentionType: RetentionType.TIME,
-    retentionParam,
-    retentionMax: NO_MAXIMUM,
-    ...(sizeLimit && { sizeLimit }),
-  }
 }

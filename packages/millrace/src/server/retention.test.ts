@@ -10,6 +10,7 @@ import {
   UpdateStreamStatus,
   UpdateSubscriberStatus,
 } from '../protocol/controller/messages.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import { routingKeyHash } from '../protocol/hash.ts'
 import { corruptText } from '../testing/failures/corrupt-text.ts'
 import { failsWith } from '../testing/harness/client.ts'
@@ -234,7 +235,7 @@ test('retention: a scope size limit deletes the oldest events across streams', a
       streamOf('shop/sealed'),
       streamOf('other/old'),
     ]
-    for (const stream of [old, sealed, elsewhere]) await stream.writeAll(eventsOf(0, 50))
+    for (const stream of [old, sealed, elsewhere]) await stream.writeAll(eventsOf(0, 25))
     await sealed.seal()
     const bytesOf = async (stream: Stream<string>): Promise<number> => (await stream.info()).bytes
     const written = await bytesOf(old)
@@ -247,10 +248,10 @@ test('retention: a scope size limit deletes the oldest events across streams', a
       }
     }
     await world.sleep(20_000)
-    strictEqual(await bytesOf(old), 0)
+    for (const stream of [old, sealed]) strictEqual(await bytesOf(stream), 0)
     const kept = await bytesOf(busy)
     ok(kept >= 100_000 && kept < 130_000, `${kept} bytes`)
-    for (const stream of [sealed, elsewhere]) strictEqual(await bytesOf(stream), written)
+    strictEqual(await bytesOf(elsewhere), written)
     await close()
   })
 })
@@ -371,6 +372,7 @@ test('retention: two limits fail with unsupported on a server that drops one', a
     const controller: typeof calls = {
       ...calls,
       createStream: (config, call) => calls.createStream(dropped(config), call),
+      patchStream: () => Promise.reject(new ControllerError('unimplemented', 'Unknown method')),
       updateStream: (config, call) => calls.updateStream(dropped(config), call),
     }
     const store = createStore({ host: server.host, controller })

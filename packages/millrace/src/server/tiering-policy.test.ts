@@ -5,6 +5,7 @@ import { createStore } from '../client/store.ts'
 import { SegmentError } from '../client/wire/segment-calls.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import { AccessOperation, type StreamConfig } from '../protocol/controller/messages.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import { segmentNameOfId } from '../protocol/names.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../protocol/segment/segment-attributes.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
@@ -127,6 +128,7 @@ test('tiering policy: bad values are refused, and a server that drops it is unsu
     const controller: typeof calls = {
       ...calls,
       createStream: (config, call) => calls.createStream(dropped(config), call),
+      patchStream: () => Promise.reject(new ControllerError('unimplemented', 'Unknown method')),
       updateStream: (config, call) => calls.updateStream(dropped(config), call),
     }
     const store = createStore({ host: server.host, controller })

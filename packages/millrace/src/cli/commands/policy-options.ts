@@ -8,6 +8,7 @@ import {
   tagsFrom,
   type Tiering,
 } from '../../client/metadata/policy.ts'
+import type { PolicyPatch } from '../../client/metadata/policy-patch.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showBytes, showCount, showDuration } from '../show.ts'
 import { parseBytesPerSecond, parseSize, parseDuration, parsePositiveInteger } from '../units.ts'
@@ -18,14 +19,15 @@ export interface PolicyOptions {
   readonly bytesPerSecond?: number
   readonly segmentsMin?: number
   readonly retainFor?: number | 'none'
-  readonly retainForMax?: number
+  readonly retainForMax?: number | 'none'
   readonly retainBytes?: number | 'none'
-  readonly retainBytesMax?: number
+  readonly retainBytesMax?: number | 'none'
   readonly archiveAfter?: number | 'never' | 'default'
   readonly keepLocal?: number | 'default'
   readonly guarantee?: number | 'none'
   readonly validate?: StreamPolicy['validate']
   readonly tag?: readonly string[]
+  readonly removeTag?: readonly string[]
 }
 
 function option(flags: string, help: string, parse: (text: string) => unknown): Option {
@@ -90,6 +92,16 @@ export function addPolicyOptions(command: Command): Command {
     )
 }
 
+export function removeTagOption(): Option {
+  return new Option('--remove-tag <name>', 'remove a tag; repeatable').argParser(
+    (name: string, before?: readonly string[]) => {
+      if (name.includes('='))
+        throw new InvalidArgumentError('It must be the name of a tag, without its value.')
+      return [...(before ?? []), name]
+    },
+  )
+}
+
 export function addRetentionOptions(command: Command): Command {
   return command
     .addOption(
@@ -102,8 +114,8 @@ export function addRetentionOptions(command: Command): Command {
     .addOption(
       option(
         '--retain-for-max <duration>',
-        'hard age limit, which applies even to events that a group has not read',
-        parseDuration,
+        'hard age limit, which applies even to events that a group has not read; none removes it',
+        orNone(parseDuration),
       ),
     )
     .addOption(
@@ -116,8 +128,8 @@ export function addRetentionOptions(command: Command): Command {
     .addOption(
       option(
         '--retain-bytes-max <size>',
-        'hard size limit, which applies even to events that a group has not read',
-        parseSize,
+        'hard size limit, which applies even to events that a group has not read; none removes it',
+        orNone(parseSize),
       ),
     )
 }
@@ -139,9 +151,7 @@ function durationOr(...words: readonly string[]): (text: string) => number | str
   }
 }
 
-/** An omitted option keeps its value in `present`. */
-export function tieringOf(options: PolicyOptions, present: Tiering = {}): Tiering {
-  const { archiveAfter = present.archiveAfterMs, keepLocal = present.keepLocalMs } = options
+function tieringOf({ archiveAfter, keepLocal }: PolicyOptions): Tiering {
   return {
     ...(archiveAfter !== undefined && archiveAfter !== 'default' && { archiveAfterMs: archiveAfter }),
     ...(keepLocal !== undefined && keepLocal !== 'default' && { keepLocalMs: keepLocal }),
@@ -162,6 +172,39 @@ export function policyOf(options: PolicyOptions): StreamPolicy {
     }),
     ...(validate !== undefined && { validate }),
   }
+}
+
+/** For an update, in which each option changes one value. */
+export function patchOf(options: PolicyOptions): PolicyPatch {
+  const { retainFor, retainForMax, retainBytes, retainBytesMax, segmentsMin, ...others } = options
+  const { segments, eventsPerSecond, bytesPerSecond, tag = [], removeTag = [] } = options
+  const keepsRate = (segments ?? eventsPerSecond ?? bytesPerSecond) === undefined
+  return (
+    givenOf({
+      ...policyOf(others),
+      scaling: keepsRate && segmentsMin !== undefined ? { segmentsMin } : scalingOf(options),
+      retention: givenOf({
+        ageMs: orNull(retainFor),
+        ageMsMax: orNull(retainForMax),
+        bytes: orNull(retainBytes),
+        bytesMax: orNull(retainBytesMax),
+      }),
+      tiering: givenOf({
+        archiveAfterMs: orNull(options.archiveAfter),
+        keepLocalMs: orNull(options.keepLocal),
+      }),
+      tags: givenOf({ ...Object.fromEntries(removeTag.map((name) => [name, null])), ...tagsFrom(tag) }),
+    }) ?? {}
+  )
+}
+
+function orNull<T>(value: T | 'none' | 'default'): T | null {
+  return value === 'none' || value === 'default' ? null : value
+}
+
+/** Undefined if all the values are. */
+function givenOf<T extends object>(values: T): T | undefined {
+  return Object.values(values).some((value) => value !== undefined) ? values : undefined
 }
 
 /** Pravega's scaling policies store the rate in whole KiB. */
@@ -190,7 +233,9 @@ function scalingOf(options: PolicyOptions): Scaling | undefined {
 }
 
 function retentionOf(options: PolicyOptions): Retention | null | undefined {
-  const { retainFor, retainForMax, retainBytes, retainBytesMax } = options
+  const { retainFor, retainBytes } = options
+  const retainForMax = orNull(options.retainForMax) ?? undefined
+  const retainBytesMax = orNull(options.retainBytesMax) ?? undefined
   if (retainForMax !== undefined && typeof retainFor !== 'number')
     throw new CommandError(Exit.usage, '--retain-for-max needs --retain-for')
   if (retainBytesMax !== undefined && typeof retainBytes !== 'number')

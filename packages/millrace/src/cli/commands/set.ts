@@ -2,15 +2,24 @@
 import { Command } from 'commander'
 import type { StreamSet } from '../../client/set/set.ts'
 import { scopedName } from '../../protocol/names.ts'
-import type { SetChange, SetInfo, SetSettings, SetUpdate } from '../../protocol/admin/sets.ts'
+import type { SetChange, SetInfo, SetSettings, SetPatch } from '../../protocol/admin/sets.ts'
 import type { Retention } from '../../client/metadata/policy.ts'
+import type { PolicyPatch } from '../../client/metadata/policy-patch.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { parseName } from '../names.ts'
 import { withController, withStore } from '../session.ts'
 import { showBytes, showCount, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parseSize } from '../units.ts'
-import { addRetentionOptions, orNone, type PolicyOptions, policyOf, showRetention } from './policy-options.ts'
+import {
+  addRetentionOptions,
+  orNone,
+  type PolicyOptions,
+  patchOf,
+  policyOf,
+  removeTagOption,
+  showRetention,
+} from './policy-options.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 
 interface Options extends VerbOptions, PolicyOptions {
@@ -36,6 +45,7 @@ export function setCommand(terminal: Terminal): Command {
     .option('--if-not-exists', 'succeed if the set already exists')
     .action(run(create))
   addSettings(addVerb(command, 'update', [SET], 'change the given settings of a set'))
+    .addOption(removeTagOption())
     .option('--no-prefix', 'select by tags only')
     .option('--no-tags', 'select by prefix only')
     .option('--no-policy', 'stop setting the retention of the members, which keep their present one')
@@ -79,9 +89,8 @@ function addSettings(verb: Command): Command {
     .option('--yes', 'skip the confirmation prompt before events are deleted')
 }
 
-function updateOf(options: Options): SetUpdate {
+function updateOf(options: Options, { tags, retention }: PolicyPatch): SetPatch {
   const { prefix, size, writesTo } = options
-  const { tags, retention } = policyOf(options)
   return {
     prefix: prefix === false ? null : prefix,
     tags: options.tags === false ? null : tags,
@@ -105,7 +114,7 @@ async function isConfirmed(
 
 async function create(terminal: Terminal, set: StreamSet, options: Options): Promise<void> {
   const { name } = set
-  const settings = updateOf(options) as SetSettings
+  const settings = updateOf(options, policyOf(options)) as SetSettings
   const { created: isNew, ...change } = await set.create(settings, { dryRun: true })
   if (isNew && !(await isConfirmed(terminal, { name, options, change }))) return
   const created = isNew && (await set.create(settings)).created
@@ -119,12 +128,12 @@ async function create(terminal: Terminal, set: StreamSet, options: Options): Pro
 
 async function update(terminal: Terminal, set: StreamSet, options: Options): Promise<void> {
   const { name } = set
-  const settings = updateOf(options)
+  const settings = updateOf(options, patchOf(options))
   if (Object.values(settings).every((value) => value === undefined))
     throw new CommandError(Exit.usage, 'Nothing to change. See millrace set update --help')
-  const change = await set.update(settings, { dryRun: true })
+  const change = await set.update(settings, { merge: true, dryRun: true })
   if (!(await isConfirmed(terminal, { name, options, change }))) return
-  const result = { set: name, updated: true, ...(await set.update(settings)) }
+  const result = { set: name, updated: true, ...(await set.update(settings, { merge: true })) }
   await terminal.result(options, result, `Updated the set ${name}`)
 }
 

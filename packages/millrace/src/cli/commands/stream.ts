@@ -16,11 +16,12 @@ import { parseName, parseNewName } from '../names.ts'
 import {
   addPolicyOptions,
   type PolicyOptions,
+  patchOf,
   policyOf,
+  removeTagOption,
   showRetention,
   showScaling,
   showTiering,
-  tieringOf,
 } from './policy-options.ts'
 import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
@@ -62,6 +63,7 @@ Settings that you omit are unchanged. Setting --segments scales the stream to th
 Examples:
   millrace stream update shop/orders --events-per-second 5000 --segments-min 4
   millrace stream update shop/clicks --segments 8
+  millrace stream update shop/clicks --tag team=growth --remove-tag draft
   millrace stream update shop/audit --archive-after 5m --keep-local 1d`
 
 const SCALE_HELP = `
@@ -105,6 +107,7 @@ export function streamCommand(terminal: Terminal): Command {
     )
     .action((name: string, options: DescribeOptions) => describe(terminal, name, options))
   addPolicyOptions(addVerb(command, 'update', [STREAM], 'change the policy of a stream'))
+    .addOption(removeTagOption())
     .addHelpText('after', UPDATE_HELP)
     .action((name: string, options: Options) => update(terminal, name, options))
   addVerb(
@@ -221,15 +224,10 @@ async function describe(terminal: Terminal, text: string, options: DescribeOptio
 
 async function update(terminal: Terminal, name: string, options: Options): Promise<void> {
   const stream = fullName(name)
-  const policy = policyOf(options)
+  const policy = patchOf(options)
   if (Object.keys(policy).length === 0)
     throw new CommandError(Exit.usage, 'Nothing to update. Pass at least one policy option')
-  await withStore(options, async (store) => {
-    const target = handle(store, stream)
-    if (policy.tiering === undefined) return target.update(policy)
-    // The API replaces both fields, but `--keep-local` alone must not undo `--archive-after never`.
-    await target.update({ ...policy, tiering: tieringOf(options, (await target.info()).policy.tiering) })
-  })
+  await withStore(options, (store) => handle(store, stream).update(policy, { merge: true }))
   await terminal.result(options, { stream, updated: true }, `Updated the stream ${stream}`)
 }
 

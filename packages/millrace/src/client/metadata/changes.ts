@@ -6,11 +6,12 @@ import {
   type StreamConfig,
   UpdateStreamStatus,
 } from '../../protocol/controller/messages.ts'
-import { type ControllerService, KEEPS_RETENTION, KEEPS_SCALING } from '../../protocol/controller/service.ts'
+import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { invalidArgument, MillraceError, streamNotFound, streamSealed } from '../errors.ts'
 import { isTruncatedTo } from '../read/cuts.ts'
 import type { Cut, StreamMetadata } from './metadata.ts'
-import { configOf, hasTiering, hasTwoLimits, isInForce, type StreamPolicy } from './policy.ts'
+import { configOf, hasTiering, hasTwoLimits, isInForce, policyOf, type StreamPolicy } from './policy.ts'
+import { checkFinite, type PolicyUpdate, updatedConfig } from './policy-patch.ts'
 
 /** After this many attempts, a competing update of the same field wins. */
 const UPDATE_TRIES_MAX = 5
@@ -27,13 +28,15 @@ export class StreamChanges {
   }
 
   async create(policy: StreamPolicy): Promise<boolean> {
-    const config = configOf(policy, this.#metadata.info)
-    const call = policy.retention === null ? { metadata: { [KEEPS_RETENTION]: 'true' } } : undefined
-    let { status } = await this.#controller.createStream(config, call)
+    const config = {
+      ...configOf(policy, this.#metadata.info),
+      ...(policy.retention === null && { hasUnlimitedRetention: true }),
+    }
+    let { status } = await this.#controller.createStream(config)
     // Create the scope only on demand: permission to create streams does not imply permission to create scopes.
     if (status === CreateStreamStatus.SCOPE_NOT_FOUND) {
       await this.#controller.createScope({ scope: config.streamInfo.scope })
-      status = (await this.#controller.createStream(config, call)).status
+      status = (await this.#controller.createStream(config)).status
     }
     if (status === CreateStreamStatus.STREAM_EXISTS) return false
     if (status !== CreateStreamStatus.SUCCESS)
@@ -46,8 +49,16 @@ export class StreamChanges {
   }
 
   async truncate(cut: Cut): Promise<void> {
-    const { status } = await this.#controller.truncateStream({ streamInfo: this.#metadata.info, cut })
+    const { info } = this.#metadata
     const { FAILURE, STREAM_SEALED } = UpdateStreamStatus
+    let { status } = await this.#controller.truncateStream({ streamInfo: info, cut })
+    if (status === STREAM_SEALED) {
+      const request = {
+        ...info,
+        cut: Object.fromEntries([...cut].map(([id, offset]) => [String(id), offset])),
+      }
+      status = (await unlessPravega(this.#controller.truncateSealedStream(request)))?.status ?? status
+    }
     // A retry after a lost response also fails, as does a call after another client has truncated further.
     if ((status === FAILURE || status === STREAM_SEALED) && (await isTruncatedTo(this.#metadata, cut))) return
     if (status !== FAILURE) return this.#check(status, UpdateStreamStatus)
@@ -76,22 +87,27 @@ export class StreamChanges {
     if (status !== STREAM_NOT_FOUND && status !== STREAM_NOT_SEALED) this.#check(status, DeleteStreamStatus)
   }
 
-  /** The controller replaces the whole, unversioned policy, so verify that no concurrent update undid the change. */
-  async update(policy: StreamPolicy): Promise<void> {
-    const flags = {
-      ...(policy.scaling === undefined && { [KEEPS_SCALING]: 'true' }),
-      ...(policy.retention === undefined && { [KEEPS_RETENTION]: 'true' }),
-    }
-    const meant = { metadata: { ...(await this.#metadata.presentStream()).metadata, ...flags } }
-    let present = await this.#presentConfig(policy)
+  async update(update: PolicyUpdate): Promise<void> {
+    checkFinite(update.policy)
+    const meant = await this.#metadata.presentStream()
+    const patched = await unlessPravega(
+      this.#controller.patchStream({ ...this.#metadata.info, ...update }, meant),
+    )
+    if (patched === undefined) await this.#replace(update)
+    else this.#check(patched.status, UpdateStreamStatus)
+  }
+
+  /** Pravega's controller replaces the whole, unversioned policy, so verify that no concurrent update undid the change. */
+  async #replace(update: PolicyUpdate): Promise<void> {
+    let present = await this.#presentConfig(update)
     for (let tries = 0; tries < UPDATE_TRIES_MAX; tries++) {
-      const config = configOf(policy, this.#metadata.info, present)
-      const { status } = await this.#controller.updateStream(config, meant)
+      const config = updatedConfig(present, update)
+      const { status } = await this.#controller.updateStream(config)
       this.#check(status, UpdateStreamStatus)
-      present = await this.#presentConfig(policy)
-      if (isInForce(policy, present)) return
+      present = await this.#presentConfig(update)
+      if (isInForce(updatedConfig(present, update), present)) return
+      this.#checkSupported(policyOf(config), present)
     }
-    this.#checkSupported(policy, present)
   }
 
   /** Pravega's server silently drops the fields that Millrace has added to its protocol. */
@@ -117,7 +133,7 @@ export class StreamChanges {
    * The base configuration for an update. If the update leaves scaling alone, it carries the current segment count:
    * given the original count, Pravega's controller would undo `scale`.
    */
-  async #presentConfig({ scaling }: StreamPolicy): Promise<StreamConfig> {
+  async #presentConfig({ policy: { scaling } }: PolicyUpdate): Promise<StreamConfig> {
     const [config, { length }] = await Promise.all([
       this.#metadata.config(),
       scaling === undefined ? this.#metadata.current() : [],
@@ -136,4 +152,12 @@ export class StreamChanges {
       stream: this.#name,
     })
   }
+}
+
+/** Undefined if the server does not have the call. */
+function unlessPravega<T>(call: Promise<T>): Promise<T | undefined> {
+  return call.catch((error: unknown) => {
+    if (error instanceof ControllerError && error.code === 'unimplemented') return undefined
+    throw error
+  })
 }

@@ -133,15 +133,20 @@ slowTest('metadata: the cut for a time is right although the stream forgets its 
   }),
 )
 
-test('metadata: an update of the scaling does not bring back a retention that is removed meanwhile', () =>
+test('metadata: an update of the scaling undoes no other change that is made meanwhile', () =>
   atEachAnswer(async ({ orders, counted, interrupt }) => {
     await orders.create({ retention: { ageMs: 60_000 } })
     await interrupt(
-      () => counted.update({ scaling: { segments: 2 } }),
-      () => orders.update({ retention: null }),
+      async () => {
+        for (const segments of [3, 2]) await counted.update({ scaling: { segments } })
+      },
+      () => orders.update({ retention: null, tags: { team: 'growth' } }),
     )
     const { policy, topology } = await orders.info()
-    deepStrictEqual([policy.retention, topology.segments.length], [undefined, 2])
+    deepStrictEqual(
+      [policy.retention, policy.tags, topology.segments.length],
+      [undefined, { team: 'growth' }, 2],
+    )
   }))
 
 test('metadata: info() describes one stream, although it is recreated meanwhile', () =>

@@ -9,6 +9,7 @@ import {
   type StreamConfig,
   type TieringPolicy,
 } from '../../protocol/controller/messages.ts'
+import { joinRetention } from '../../protocol/controller/retention-limits.ts'
 import type { Validation } from '../../protocol/admin/schemas.ts'
 import { NEVER, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { invalidArgument } from '../errors.ts'
@@ -113,7 +114,9 @@ export type Retention = {
 } & ({ readonly ageMs: number } | { readonly bytes: number })
 
 /** Throws `invalid-argument` for an unknown field. */
-export function checkPolicy(policy: StreamPolicy): void {
+export function checkPolicy(
+  policy: { readonly [Field in keyof StreamPolicy]?: unknown } & Pick<StreamPolicy, 'validate'>,
+): void {
   checkOptions('a stream policy', policy, {
     scaling: true,
     retention: true,
@@ -168,9 +171,9 @@ function guaranteedRateOf(guarantee: Guarantee | null): bigint {
   return checkedLong('bytesPerSecond', guarantee.bytesPerSecond)
 }
 
-/** Whether the stream's configuration matches every field of the policy. */
-export function isInForce(policy: StreamPolicy, present: StreamConfig): boolean {
-  return show({ ...present, ...configOf(policy, present.streamInfo, present) }) === show(present)
+/** Whether the stream's configuration matches every field that `wanted` has. */
+export function isInForce(wanted: StreamConfig, present: StreamConfig): boolean {
+  return show({ ...present, ...wanted }) === show(present)
 }
 
 /** A canonical form, independent of the order in which the server returns tags. */
@@ -221,7 +224,7 @@ function tieringOf({ archiveAfterMs, keepLocalMs }: TieringPolicy = {}): Tiering
 }
 
 export function tagsOf(tags: Readonly<Record<string, string>>): string[] {
-  if (typeof tags !== 'object' || Array.isArray(tags))
+  if (typeof tags !== 'object' || tags === null || Array.isArray(tags))
     throw invalidArgument('tags must be an object with string values')
   return Object.entries(tags).map(([name, value]) => {
     if (name === '' || name.includes('='))
@@ -303,11 +306,11 @@ function scalingOf({ scaleType, targetRate, minNumSegments }: ScalingPolicy): Sc
 export function retentionPolicyOf(retention: Retention | null): RetentionPolicy | undefined {
   if (retention === null) return undefined
   checkOptions('retention', retention, { ageMs: true, ageMsMax: true, bytes: true, bytesMax: true })
-  const time = limitsOf('ageMs', retention.ageMs, retention.ageMsMax)
-  const sizeLimit = limitsOf('bytes', retention.bytes, retention.bytesMax)
-  if (time !== undefined)
-    return { retentionType: RetentionType.TIME, ...time, ...(sizeLimit && { sizeLimit }) }
-  if (sizeLimit !== undefined) return { retentionType: RetentionType.SIZE, ...sizeLimit }
+  const policy = joinRetention({
+    age: limitsOf('ageMs', retention.ageMs, retention.ageMsMax),
+    size: limitsOf('bytes', retention.bytes, retention.bytesMax),
+  })
+  if (policy !== undefined) return policy
   throw invalidArgument('retention requires `ageMs` or `bytes`')
 }
 
@@ -316,7 +319,11 @@ export function hasTwoLimits({ retention }: StreamPolicy): boolean {
   return retention?.ageMs !== undefined && retention.bytes !== undefined
 }
 
-function limitsOf(name: string, min: number | undefined, max: number | undefined): SizeLimit | undefined {
+export function limitsOf(
+  name: string,
+  min: number | undefined,
+  max: number | undefined,
+): SizeLimit | undefined {
   if (min === undefined) {
     if (max !== undefined) throw invalidArgument(`${name}Max requires ${name}`)
     return undefined

@@ -7,10 +7,12 @@ import type {
   SetName,
   SetRequest,
   SetSettings,
+  SetPatch,
   SetUpdate,
 } from '../../protocol/admin/sets.ts'
 import { called, isMillraceError } from '../errors.ts'
 import type { Group, GroupOptions } from '../group/group.ts'
+import { checkFinite } from '../metadata/policy-patch.ts'
 import { checkOptions } from '../options.ts'
 import type { ReadOptions, StreamReader } from '../read/reader.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -55,7 +57,9 @@ export interface StreamSet<T = Json> {
    *
    * @throws The same codes as {@link StreamSet.create}.
    */
-  update(settings: SetUpdate, options?: SetChangeOptions): Promise<SetChange>
+  update(settings: SetUpdate, options?: SetChangeOptions & { readonly merge?: boolean }): Promise<SetChange>
+  /** Changes single tags and retention limits, and keeps the others. `null` removes one. */
+  update(settings: SetPatch, options: SetChangeOptions & { readonly merge: true }): Promise<SetChange>
   /** Returns the settings and the members. */
   info(options?: Wait): Promise<SetInfo>
   /** Returns the members as `scope/stream`, sorted. */
@@ -108,10 +112,14 @@ export class SetHandle<T> implements StreamSet<T> {
     })
   }
 
-  update(settings: SetUpdate, options: SetChangeOptions = {}): Promise<SetChange> {
-    return this.#call(({ controller }) =>
-      controller.updateSet(this.#request(settings, options), { signal: options.signal }),
-    )
+  update(
+    settings: SetPatch,
+    { merge, ...options }: SetChangeOptions & { readonly merge?: boolean } = {},
+  ): Promise<SetChange> {
+    return this.#call(async ({ controller }) => {
+      checkFinite(settings)
+      return controller.updateSet({ ...this.#request(settings, options), merge }, { signal: options.signal })
+    })
   }
 
   info({ signal }: Wait = {}): Promise<SetInfo> {
@@ -145,7 +153,7 @@ export class SetHandle<T> implements StreamSet<T> {
     return this.#call(async ({ controller }) => void (await controller.deleteSet(this.#set)))
   }
 
-  #request(settings: SetUpdate, options: SetChangeOptions): SetRequest {
+  #request(settings: SetPatch, options: SetChangeOptions): SetRequest {
     checkOptions('a set', settings, SETTINGS)
     checkOptions('a change of a set', options, { dryRun: true, signal: true })
     return { ...this.#set, settings, dryRun: options.dryRun ?? false }

@@ -1,6 +1,8 @@
 /** Validates requests and converts them to what the controller stores. Invalid ones throw `invalid-argument`. */
 import type { Random } from '../../base/host.ts'
+import { isMillraceError } from '../../client/errors.ts'
 import {
+  type CutMap,
   GroupRetention,
   type KeyValueTableConfig,
   type Idempotency,
@@ -68,6 +70,25 @@ function tieringOf({ archiveAfterMs, keepLocalMs }: TieringPolicy = {}): Pick<St
       `A duration of a tiering policy is 0 to ${Number.MAX_SAFE_INTEGER} ms, not ${ms}`,
     )
   return { tiering: { archiveAfterMs, keepLocalMs } }
+}
+
+/** Runs one of the client's checks. */
+export function orInvalid<T>(parse: () => T): T {
+  try {
+    return parse()
+  } catch (error) {
+    throw isMillraceError(error) ? new ControllerError('invalid-argument', error.message) : error
+  }
+}
+
+export function cutFromJson(cut: Readonly<Record<string, number>>): CutMap {
+  const entries = Object.entries(cut ?? {})
+  check(
+    entries.length > 0 &&
+      entries.every(([id, offset]) => /^\d{1,19}$/.test(id) && Number.isSafeInteger(offset)),
+    'A cut is an object with an offset for each decimal segment id',
+  )
+  return new Map(entries.map(([id, offset]) => [BigInt(id), offset]))
 }
 
 export function tableSettingsOf(config: KeyValueTableConfig): TableSettings {

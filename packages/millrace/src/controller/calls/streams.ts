@@ -1,7 +1,10 @@
 /** Controller calls that create, change, scale, delete and describe streams. */
 import type { Clock } from '../../base/host.ts'
+import { checkPolicy } from '../../client/metadata/policy.ts'
+import { type PolicyUpdate, updatedConfig } from '../../client/metadata/policy-patch.ts'
 import {
   CreateStreamStatus,
+  type CutMap,
   DeleteStreamStatus,
   type RetentionPolicy,
   SubscribersResponse,
@@ -16,20 +19,27 @@ import {
   type CallContext,
   ControllerError,
   type ControllerService,
-  KEEPS_RETENTION,
-  KEEPS_SCALING,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
-import { rejection } from '../../protocol/controller/rejection.ts'
+import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { NEVER } from '../../protocol/segment/segment-attributes.ts'
 import type { Aliases } from '../names/aliases.ts'
 import { NoTableError } from '../records/records.ts'
-import { settingsOf } from './requests.ts'
+import { cutFromJson, orInvalid, settingsOf } from './requests.ts'
+import { configOfRecord, patchedSettings, replacedRetention, replacedSettings } from './stream-settings.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
-import { type IncarnationGuard, isSwitched, type StreamRecord } from '../stream/lifecycle.ts'
-import type { Refused } from '../stream/refusal.ts'
+import {
+  changeStream,
+  type IncarnationGuard,
+  isSealed,
+  isSwitched,
+  type SettingsPatch,
+  type StreamChange,
+  type StreamRecord,
+} from '../stream/lifecycle.ts'
+import { refuse, type Refused } from '../stream/refusal.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import type { StreamSubscribers } from '../stream/subscribers.ts'
@@ -40,7 +50,9 @@ type StreamCalls = Pick<
   ControllerService,
   | 'createStream'
   | 'updateStream'
+  | 'patchStream'
   | 'truncateStream'
+  | 'truncateSealedStream'
   | 'sealStream'
   | 'deleteStream'
   | 'scale'
@@ -88,6 +100,36 @@ export function streamCalls(
     return changed(open, stream, number === undefined ? {} : { segmentNumber: Number(number) })
   }
 
+  /** `patchOf` runs under the stream's lock. */
+  async function configure(
+    name: StreamInfo,
+    call: CallContext | undefined,
+    patchOf: (record: StreamRecord) => SettingsPatch | Refused,
+  ): Promise<UpdateStreamStatus> {
+    const to = (record: StreamRecord): StreamChange => {
+      const settings = patchOf(record)
+      return 'refused' in settings
+        ? settings
+        : changeStream(record, { kind: 'configure', settings, nowMs: clock.now() })
+    }
+    const outcome = await change(name, call, (open, stream, which) =>
+      streams.apply(open, stream, { ...which, kind: 'change', to }),
+    )
+    return { status: updateStatus(outcome) }
+  }
+
+  async function truncate(
+    name: StreamInfo,
+    cut: CutMap,
+    call: CallContext | undefined,
+  ): Promise<UpdateStreamStatus> {
+    const inUseSince = (): number => transactions.firstEpoch(name)
+    const outcome = await change(name, call, (open, stream, which) =>
+      streams.truncate(open, stream, { ...which, cut, inUseSince }),
+    )
+    return { status: updateStatus(outcome) }
+  }
+
   async function read({ scope, stream }: StreamInfo): Promise<StreamRecord | undefined> {
     const open = await scopes.open(scope)
     return open === undefined ? undefined : streams.read(open, stream)
@@ -106,12 +148,14 @@ export function streamCalls(
   }
 
   return {
-    async createStream(config, call) {
+    async createStream(config) {
       const { scope, stream } = config.streamInfo
       const asked = supportedSettingsOf(config)
-      const keepsAll = isInternalName(stream) || call?.metadata?.[KEEPS_RETENTION] !== undefined
-      const own = asked.retentionPolicy ?? (keepsAll ? undefined : retentionOfNew)
-      const settings = { ...asked, retentionPolicy: own }
+      const isOwn =
+        asked.retentionPolicy !== undefined || config.hasUnlimitedRetention || isInternalName(stream)
+      const settings = isOwn
+        ? asked
+        : { ...asked, retentionPolicy: retentionOfNew, hasDefaultAge: true as const }
       if (
         anyNameProblem('stream', stream) !== undefined ||
         isReservedStreamName(stream) ||
@@ -133,34 +177,46 @@ export function streamCalls(
     },
 
     async updateStream(config, call) {
+      const { streamInfo } = config
       const settings = supportedSettingsOf(config)
-      const keepsScaling = call?.metadata?.[KEEPS_SCALING] !== undefined
-      const keepsRetention = call?.metadata?.[KEEPS_RETENTION] !== undefined
-      const setsTiering = config.tiering !== undefined
-      if (settings.guaranteedBytesPerSecond !== undefined)
-        await tenants.prepareGuarantee(config.streamInfo.scope)
-      const event = {
-        kind: 'configure',
-        settings,
-        keepsScaling,
-        keepsRetention,
-        setsTiering,
-        setsValidate: config.validate !== undefined,
-        setsGuarantee: config.guaranteedBytesPerSecond !== undefined,
-        nowMs: clock.now(),
-      } as const
-      const outcome = await change(config.streamInfo, call, (open, stream, which) =>
-        streams.apply(open, stream, { ...event, ...which }),
+      if (settings.guaranteedBytesPerSecond !== undefined) await tenants.prepareGuarantee(streamInfo.scope)
+      const replace = (retentionOf: (record: StreamRecord) => SettingsPatch): Promise<UpdateStreamStatus> =>
+        configure(streamInfo, call, (record) =>
+          isSealed(record)
+            ? refuse('sealed', "Pravega's protocol cannot update a sealed stream")
+            : { ...replacedSettings(config, settings), ...retentionOf(record) },
+        )
+      return replace((record) => replacedRetention(record, settings.retentionPolicy)).catch(
+        (error: unknown) => {
+          // Pravega's clients replace the whole configuration to change a tag. Without a retention, that of a set stays.
+          if (settings.retentionPolicy !== undefined || parseRejection(error)?.code !== 'conflict')
+            throw error
+          return replace(() => ({}))
+        },
       )
-      return { status: updateStatus(outcome) }
+    },
+
+    async patchStream({ scope, stream, ...asked }, call) {
+      const update: PolicyUpdate = asked
+      orInvalid(() => checkPolicy(update.policy))
+      if (update.policy.guarantee) await tenants.prepareGuarantee(scope)
+      return configure({ scope, stream }, call, (record) => {
+        const config = orInvalid(() => updatedConfig(configOfRecord({ scope, stream }, record), update))
+        return patchedSettings(update, supportedSettingsOf(config))
+      })
     },
 
     async truncateStream({ streamInfo, cut }, call) {
-      const inUseSince = (): number => transactions.firstEpoch(streamInfo)
-      const truncate = (open: ScopeTable, stream: string, which: IncarnationGuard): Promise<StreamOutcome> =>
-        streams.truncate(open, stream, { ...which, cut, inUseSince })
-      return { status: updateStatus(await change(streamInfo, call, truncate)) }
+      const open = await scopes.open(streamInfo.scope)
+      const record = open && (await streams.peek(open, streamInfo.stream))
+      // As in Pravega. A stream that a switch has sealed is still the start of a live one.
+      if (record && isSealed(record) && !record.continuedIn)
+        return { status: UpdateStreamStatus.STREAM_SEALED }
+      return truncate(streamInfo, cut, call)
     },
+
+    truncateSealedStream: async ({ scope, stream, cut }, call) =>
+      truncate({ scope, stream }, cutFromJson(cut), call),
 
     async sealStream(streamInfo, call) {
       const outcome = await change(streamInfo, call, (open, stream, which) =>
@@ -214,14 +270,11 @@ export function streamCalls(
     },
 
     async getStreamConfiguration({ scope, stream }) {
-      const { settings, mirror } = await streams.describe(await scopes.open(scope), { scope, stream })
-      const { tags, ...rest } = settings
+      const record = await streams.describe(await scopes.open(scope), { scope, stream })
       return {
-        ...rest,
-        streamInfo: { scope, stream },
-        tags: { tag: tags },
+        ...configOfRecord({ scope, stream }, record),
         ...(hasArchive && { hasArchive }),
-        ...(mirror && { isMirror: true }),
+        ...(record.mirror && { isMirror: true }),
       }
     },
 

@@ -23,7 +23,7 @@ import {
   withFinished,
 } from '../stream/cut.ts'
 import { currentSegments, firstNumber, successorsSince } from '../stream/history.ts'
-import { canBeTruncated, haveSameRetention, headOf, type StreamRecord } from '../stream/lifecycle.ts'
+import { haveSameRetention, headOf, isSealed, type StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -50,12 +50,9 @@ export interface EnforcementResult {
 }
 
 export interface RetainableStreams {
-  /** Deletes what the stream's policy does not retain. Undefined if it has no enforceable policy. */
+  /** Deletes what the stream's policy does not retain. Undefined if it has no enforceable policy, or is sealed and empty. */
   enforce(name: StreamName, growth: { readonly bytesPerMs: number }): Promise<EnforcementResult | undefined>
-  /**
-   * Deletes the oldest events of a scope, or of `only` some of its streams, until they hold about `bytes`. Sealed
-   * streams are not touched or counted.
-   */
+  /** Deletes the oldest events of a scope, or of `only` some of its streams, until they hold about `bytes`. */
   enforceScope(scope: string, bytes: number, only?: Selection): Promise<EnforcementResult>
   /**
    * Calls `forget` if the stream has no enforceable policy. Holds the stream's lock, so it cannot get one meanwhile.
@@ -92,7 +89,8 @@ export function retainableStreams(
     const open = await scopes.open(scope)
     const record = open === undefined ? undefined : await streams.read(open, stream)
     if (open === undefined || !isRetained(record)) return undefined
-    return { retained: new RetainedStream(controlled, { open, stream, record }), ...limitsOfStream(record) }
+    const retained = new RetainedStream(controlled, { open, stream, record })
+    return (await retained.staysEmpty()) ? undefined : { retained, ...limitsOfStream(record) }
   }
   return {
     async enforce(name, growth) {
@@ -125,7 +123,12 @@ export function retainableStreams(
     async unlessRetained({ scope, stream }, forget) {
       const open = await scopes.open(scope)
       const decideNow = async (record: StreamRecord | undefined): Promise<boolean> => {
-        if (isRetained(record)) return false
+        if (
+          open &&
+          isRetained(record) &&
+          !(await new RetainedStream(controlled, { open, stream, record }).staysEmpty())
+        )
+          return false
         await forget()
         return true
       }
@@ -156,12 +159,12 @@ function limitsOfStream({ settings: { retentionPolicy } }: Retained): PolicyLimi
 }
 
 function isRetained(record: StreamRecord | undefined): record is Retained {
-  return record?.settings.retentionPolicy !== undefined && canBeTruncated(record)
+  return record?.settings.retentionPolicy !== undefined && losesOldEvents(record)
 }
 
 /** Whether a limit that covers several streams applies to this one. A compacted topic keeps its old events. */
 export function losesOldEvents(record: StreamRecord): boolean {
-  return isDeleting(record.topic?.configs ?? {}) && canBeTruncated(record)
+  return isDeleting(record.topic?.configs ?? {}) && record.state.kind !== 'deleting'
 }
 
 /** About how many bytes of the streams are beyond their policies, or beyond a total of `bytesMax`. */
@@ -393,12 +396,19 @@ class RetainedStream {
       isKept,
     })
     if (outcome === 'done') return 'done'
-    // The stream was truncated, sealed or deleted concurrently. The next check sees its new state.
+    // The stream was truncated or deleted concurrently. The next check sees its new state.
     if (outcome === 'missing') return 'none'
     const { code, reason } = outcome.refused
-    if (code === 'backwards-cut' || code === 'sealed') return 'none'
+    if (code === 'backwards-cut') return 'none'
     if (code === 'kept') return 'kept'
     throw new Error(reason)
+  }
+
+  /** Whether the stream is sealed and has no events. A corrupt segment may have some after its repair. */
+  async staysEmpty(): Promise<boolean> {
+    if (!isSealed(this.#record)) return false
+    const { extents } = await this.measure()
+    return [...extents.values()].every((extent) => extent !== NOTHING && extent.start === extent.end)
   }
 
   async measure(): Promise<MeasuredStream> {

@@ -23,7 +23,7 @@ import { FORMER_MAX } from '../names/aliases.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { bytesBeyond, losesOldEvents } from '../retention/retainable-streams.ts'
 import type { SetSize } from '../retention/retainer.ts'
-import { haveSameRetention, type StreamRecord } from '../stream/lifecycle.ts'
+import { haveSameRetention, isSameRetention, type StreamRecord, withSettings } from '../stream/lifecycle.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import { type Member, membersOf, setsOf } from './members.ts'
@@ -73,9 +73,9 @@ export class Sets {
       return { created, ...change }
     },
 
-    updateSet: ({ scope, set, settings, dryRun }, call) =>
+    updateSet: ({ scope, set, settings, dryRun, merge }, call) =>
       this.#change({ scope, set, dryRun, call }, (before) =>
-        updated(before ?? noSet({ scope, set }), settings),
+        updated(before ?? noSet({ scope, set }), settings, merge),
       ),
 
     deleteSet: async (name) => {
@@ -108,10 +108,7 @@ export class Sets {
     },
   }
 
-  /**
-   * The record of a new or reconfigured stream with the policy of its set. A request without retention keeps the set's,
-   * because Pravega's clients replace the whole configuration to change a tag.
-   */
+  /** The record of a new or reconfigured stream with the policy of its set. Rejects a change to any other retention. */
   async withPolicy(
     open: ScopeTable,
     stream: string,
@@ -120,8 +117,8 @@ export class Sets {
     const found = governing(await setsOf(this.#with.names, open), { open, stream, record })
     if (found === undefined) return record
     const next = withRetention(record, found.set)
-    const isOwn = before !== undefined && record.settings.retentionPolicy !== undefined
-    if (isOwn && !haveSameRetention(record, before) && !haveSameRetention(record, next))
+    const isOwn = before && !isSameRetention(record.settings.retentionPolicy, before.settings.retentionPolicy)
+    if (isOwn && !haveSameRetention(record, next))
       throw rejection(
         'conflict',
         `The set ${open.scope}/${found.name} sets the retention of ${open.scope}/${stream}. Update the set instead`,
@@ -336,7 +333,7 @@ function governing(
 }
 
 function withRetention(record: StreamRecord, { policy }: SetSettings): StreamRecord {
-  return { ...record, settings: { ...record.settings, retentionPolicy: retentionOf(policy!) } }
+  return withSettings(record, { retentionPolicy: retentionOf(policy!), hasDefaultAge: undefined })
 }
 
 function noSet({ scope, set }: SetName): never {

@@ -1,11 +1,17 @@
 /** Validates the definition of a set, and decides which streams it selects. */
 import { isMillraceError } from '../../client/errors.ts'
-import { type Retention, retentionPolicyOf, tagsOf } from '../../client/metadata/policy.ts'
+import {
+  type Retention,
+  retentionOf as publicRetentionOf,
+  retentionPolicyOf,
+  tagsOf,
+} from '../../client/metadata/policy.ts'
+import { merged, mergedRetention } from '../../client/metadata/policy-patch.ts'
 import { checkOptions } from '../../client/options.ts'
 import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { isInternalName, userNameProblem } from '../../protocol/names.ts'
-import type { SetPolicy, SetSettings, SetUpdate } from '../../protocol/admin/sets.ts'
+import type { SetPolicy, SetSettings, SetPatch } from '../../protocol/admin/sets.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 
@@ -20,17 +26,29 @@ export function retentionOf({ retention }: SetPolicy): RetentionPolicy | undefin
 }
 
 /** Throws `invalid-argument` unless the result is a valid definition. */
-export function updated(before: SetSettings, update: SetUpdate): SetSettings {
+export function updated(before: SetSettings, update: SetPatch, merge = false): SetSettings {
   check(typeof update === 'object' && update !== null, 'The settings of a set must be an object')
-  const given = Object.entries(update).filter(([, value]) => value !== undefined)
-  const all = Object.entries({ ...before, ...Object.fromEntries(given) })
-  const set: SetSettings = Object.fromEntries(all.filter(([, value]) => value !== null))
   try {
+    const set = merged('a set', before, merge ? completed(before, update) : update)
     validate(set)
+    return set
   } catch (error) {
     throw isMillraceError(error) ? new ControllerError('invalid-argument', error.message) : error
   }
-  return set
+}
+
+/** Adds the tags and retention limits that the update does not name. */
+function completed(before: SetSettings, update: SetPatch): SetPatch {
+  const { tags, policy } = update
+  const limits =
+    policy?.retention && mergedRetention(before.policy && retentionOf(before.policy), policy.retention)
+  return {
+    ...update,
+    ...(tags && { tags: merged('tags', before.tags, tags) }),
+    ...(policy?.retention && {
+      policy: { ...policy, retention: publicRetentionOf(limits ?? undefined) ?? null },
+    }),
+  }
 }
 
 function validate(set: SetSettings): void {

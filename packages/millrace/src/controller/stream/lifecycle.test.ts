@@ -12,6 +12,7 @@ import {
   afterWork,
   changeStream,
   headOf,
+  isSealed,
   isReadable,
   hasWork,
   newStream,
@@ -106,9 +107,9 @@ test('stream lifecycle: events change active and sealed streams as expected', ()
     [{ ...manual, seal: [0n], into: splitEvenly(2) }, 'wrong-ranges', 'sealed'],
     [{ ...manual, seal: [0n, 1n], into: splitEvenly(1) }, 'below-minimum', 'sealed'],
     [{ kind: 'roll', epoch: 0, transactions: ['a'], nowMs: 2000 }, 'rolling', 'sealed'],
-    [truncation(cutOf({ 0: 1, 1: 0 })), 'truncating', 'sealed'],
-    [truncation(cutOf({ 0: 0, 1: 0 })), 'same', 'sealed'],
-    [truncation(cutOf({ 0: 1 })), 'invalid-cut', 'sealed'],
+    [truncation(cutOf({ 0: 1, 1: 0 })), 'truncating', 'truncating'],
+    [truncation(cutOf({ 0: 0, 1: 0 })), 'same', 'same'],
+    [truncation(cutOf({ 0: 1 })), 'invalid-cut', 'invalid-cut'],
     [{ kind: 'seal' }, 'sealing', 'same'],
     [{ kind: 'delete', force: false }, 'not-sealed', 'deleting'],
     [{ kind: 'delete', force: true }, 'deleting', 'deleting'],
@@ -301,12 +302,12 @@ test('stream lifecycle: any sequence of events keeps the invariants of the histo
   const arrows: Readonly<Record<StreamState['kind'], readonly StreamState['kind'][]>> = {
     creating: ['active'],
     active: ['active', 'truncating', 'scaling', 'rolling', 'sealing', 'deleting'],
-    truncating: ['active'],
+    truncating: ['active', 'sealed'],
     scaling: ['active'],
     rolling: ['rolled'],
     rolled: ['active'],
     sealing: ['sealed'],
-    sealed: ['sealed', 'deleting'],
+    sealed: ['sealed', 'truncating', 'deleting'],
     deleting: [],
   }
   const step = fc.oneof(
@@ -324,6 +325,8 @@ test('stream lifecycle: any sequence of events keeps the invariants of the histo
         if (before === undefined || next === undefined) return
         if (next !== before) ok(arrows[before.state.kind].includes(next.state.kind))
         strictEqual(isBefore(headOf(next), headOf(before)), false)
+        if (before.state.kind !== 'sealing' && next.state.kind !== 'deleting')
+          strictEqual(isSealed(next), isSealed(before))
         checkEpochs(next)
         const value = encode(next)
         const { record: stored } = decodeRecord(STREAM_CODEC, { key: 'k', value })

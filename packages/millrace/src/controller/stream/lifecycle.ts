@@ -3,6 +3,7 @@
  *
  *     (nothing) --create--> creating --> active --seal--> sealing --> sealed --delete--> deleting --> (nothing)
  *                                        active --truncate--> truncating --> active
+ *                                        sealed --truncate--> truncating --> sealed
  *                                        active --scale, configure--> scaling --> active
  *                                        active --roll--> rolling --> rolled --> active
  *
@@ -29,6 +30,7 @@ import type {
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import { showSegmentId } from '../../protocol/names.ts'
+import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
 import { type MirrorRecord, readOnlyReason, type StagedRound } from './mirror.ts'
@@ -67,7 +69,10 @@ import { type EpochCause, newSegment, type StreamSegment } from './segment.ts'
 
 export interface StreamSettings {
   readonly scalingPolicy: ScalingPolicy
+  /** See `retentionInForce`. */
   readonly retentionPolicy: RetentionPolicy | undefined
+  /** Set if nobody chose the limit by age, or its absence. It was copied from the server's default, and does not follow that. */
+  readonly hasDefaultAge?: true
   readonly tags: readonly string[]
   readonly timestampAggregationTimeout: bigint
   readonly rolloverSizeBytes: bigint
@@ -90,6 +95,7 @@ export type StreamState =
       readonly cut: CutMap
       readonly obsolete: Obsolete
       readonly pages?: readonly string[]
+      readonly isSealed?: true
     }
   /** The current epoch is the new one. */
   | { readonly kind: 'scaling' }
@@ -160,20 +166,15 @@ export interface IncarnationGuard {
   readonly segmentNumber?: number | undefined
 }
 
-/** `keepsScaling` preserves the scaling policy and segments despite `settings`, and `keepsRetention` the retention. */
-interface Configuration {
-  readonly settings: StreamSettings
-  readonly keepsScaling?: boolean
-  readonly keepsRetention?: boolean
-  /** Otherwise the tiering policy is preserved, because Pravega's clients do not know it. */
-  readonly setsTiering?: boolean
-  /** The same for the guarantee, and for `validate`. */
-  readonly setsGuarantee?: boolean
-  readonly setsValidate?: boolean
+/** An absent setting stays as it is. One that is present and undefined is removed. */
+export type SettingsPatch = {
+  readonly [Name in keyof StreamSettings]?:
+    | StreamSettings[Name]
+    | (undefined extends StreamSettings[Name] ? undefined : never)
 }
 
 export type StreamUpdate =
-  | ({ readonly kind: 'configure'; readonly nowMs: number } & Configuration)
+  | { readonly kind: 'configure'; readonly settings: SettingsPatch; readonly nowMs: number }
   /** Epochs from `inUseSince` on may have transactions. */
   | {
       readonly kind: 'truncate'
@@ -250,8 +251,16 @@ export function matchesIncarnation(
   return firstNumber(record) <= segmentNumber
 }
 
+/** As in Kafka, the retention of a topic that is only compacted is stored, but applies only once the topic deletes too. */
+export function retentionInForce({ settings, topic }: StreamRecord): RetentionPolicy | undefined {
+  return isDeleting(topic?.configs ?? {}) ? settings.retentionPolicy : undefined
+}
+
 export function haveSameRetention(one: StreamRecord, other: StreamRecord): boolean {
-  const [a, b] = [one.settings.retentionPolicy, other.settings.retentionPolicy]
+  return isSameRetention(retentionInForce(one), retentionInForce(other))
+}
+
+export function isSameRetention(a: RetentionPolicy | undefined, b: RetentionPolicy | undefined): boolean {
   return (
     a?.retentionType === b?.retentionType &&
     a?.retentionParam === b?.retentionParam &&
@@ -412,7 +421,7 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
     case 'truncating':
       return {
         ...record,
-        state: { kind: record.continuedIn === undefined ? 'active' : 'sealed' },
+        state: { kind: state.isSealed ? 'sealed' : 'active' },
         truncatedAt: state.cut,
       }
     case 'sealing':
@@ -432,9 +441,9 @@ function restarted({ mirror, settings, hasMark, createdAtMs }: StreamRecord): St
   return { ...empty, ...mirror.restart, mirror: { site, groups, isComplete: false } }
 }
 
-/** A sealed stream keeps what it has, as in Pravega. One that a switch sealed is still the start of a live stream. */
-export function canBeTruncated({ state, continuedIn }: StreamRecord): boolean {
-  return state.kind !== 'deleting' && (state.kind !== 'sealed' || continuedIn !== undefined)
+/** Use this for a record that may have pending work, because a sealed stream can be in the middle of a truncation. */
+export function isSealed({ state }: StreamRecord): boolean {
+  return state.kind === 'sealed' || (state.kind === 'truncating' && state.isSealed === true)
 }
 
 /** Whether readers may be in this stream for some keys, and in another one for the rest. */
@@ -485,41 +494,46 @@ export function withAttributesPending(record: StreamRecord): StreamRecord {
   return { ...record, hasPendingAttributes: true }
 }
 
+/** Changes the settings, and checks nothing. */
+export function withSettings(record: StreamRecord, patch: SettingsPatch): StreamRecord {
+  const before = record.settings
+  const { hasDefaultAge, tiering, guaranteedBytesPerSecond, validate, ...required } = { ...before, ...patch }
+  const settings = {
+    ...required,
+    // Without its tag, the size limit of a scope or set would truncate the history of a `store.state()`.
+    ...(before.tags.includes(STATE_TAG) && { tags: [...new Set([...required.tags, STATE_TAG])] }),
+    ...(hasDefaultAge && { hasDefaultAge }),
+    ...(tiering && { tiering }),
+    ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
+    ...(validate && { validate }),
+  }
+  const changesSegments = 'tiering' in patch || validate !== before.validate
+  return { ...(changesSegments ? withAttributesPending(record) : record), settings }
+}
+
 /** If the policy requires a different number of segments, the key space is repartitioned evenly, as in Pravega. */
-function configure(before: StreamRecord, event: Configuration & { nowMs: number }): StreamChange {
-  if (before.state.kind === 'sealed')
-    return refuse('sealed', 'The configuration of a sealed stream cannot change')
-  const { nowMs, setsTiering = false } = event
-  const { validate } = event.setsValidate === true ? event.settings : before.settings
-  const record = setsTiering || validate !== before.settings.validate ? withAttributesPending(before) : before
-  const { tiering } = setsTiering ? event.settings : record.settings
-  const { retentionPolicy } = event.keepsRetention === true ? record.settings : event.settings
-  if (retentionPolicy !== undefined && !isDeleting(record.topic?.configs ?? {}))
+function configure(
+  before: StreamRecord,
+  { settings, nowMs }: StreamEvent & { kind: 'configure' },
+): StreamChange {
+  const { scalingPolicy, retentionPolicy } = settings
+  if (retentionPolicy !== undefined && !isDeleting(before.topic?.configs ?? {}))
     return refuse(
       'is-topic',
       'The stream is a compacted Kafka topic, and retention would delete the last values of its keys. To allow that, first set cleanup.policy=compact,delete',
     )
-  const { guaranteedBytesPerSecond } = event.setsGuarantee === true ? event.settings : record.settings
-  const settings = {
-    ...event.settings,
-    retentionPolicy,
-    ...(tiering && { tiering }),
-    ...(validate && { validate }),
-    ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
-  }
-  const changesScaling =
-    !event.keepsScaling && !isDeepStrictEqual(settings.scalingPolicy, record.settings.scalingPolicy)
-  if (record.mirror !== undefined && changesScaling)
+  const record = withSettings(before, settings)
+  if (scalingPolicy === undefined) return { record }
+  if (record.mirror !== undefined || isSealed(record)) {
+    if (isDeepStrictEqual(scalingPolicy, before.settings.scalingPolicy)) return { record }
+    if (record.mirror === undefined) return refuse('sealed', 'A sealed stream cannot scale')
     return refuse('is-mirror', readOnlyReason(record.mirror, 'has the scaling policy of its source'))
-  if (event.keepsScaling === true || record.mirror !== undefined) {
-    const { scalingPolicy } = record.settings
-    return { record: { ...record, settings: { ...settings, scalingPolicy } } }
   }
-  const { scaleType, minNumSegments } = settings.scalingPolicy
+  const { scaleType, minNumSegments } = scalingPolicy
   const open = currentSegments(record)
   const isFixed = scaleType === ScaleType.FIXED_NUM_SEGMENTS
   const isServed = isFixed ? open.length === minNumSegments : open.length >= minNumSegments
-  if (isServed) return { record: { ...record, settings } }
+  if (isServed) return { record }
   const ids = open.map(({ id }) => id)
   const detail = `${isFixed ? '' : 'at least '}${minNumSegments} segments instead of ${open.length}`
   const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
@@ -529,7 +543,7 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
       `The stream is a Kafka topic with ${borders.length} partitions, and needs a segment for each`,
     )
   const into = splitWithin(borders, minNumSegments)
-  return scale({ ...record, settings }, { seal: ids, into, nowMs, cause: 'policy', detail })
+  return scale(record, { seal: ids, into, nowMs, cause: 'policy', detail })
 }
 
 function seal(record: StreamRecord, continuedIn: Continuation | undefined): StreamChange {
@@ -570,7 +584,6 @@ function truncate(
   record: StreamRecord,
   { cut, inUseSince, pagesKept }: StreamEvent & { kind: 'truncate' },
 ): StreamChange {
-  if (!canBeTruncated(record)) return refuse('sealed', 'A sealed stream cannot be truncated')
   const from = headOf(record)
   const to = frontierOf(record, withEndsOf(cutOf(from), cut))
   if ('refused' in to) return to
@@ -593,6 +606,7 @@ function truncate(
     cut: head,
     obsolete,
     ...(pages.length === 0 ? {} : { pages }),
+    ...(isSealed(record) && { isSealed: true as const }),
   } as const
   // The old cut is no longer needed. With both cuts, the record of a stream with many segments could be too large.
   return { record: { ...record, ...history, truncatedAt: undefined, state } }

@@ -7,7 +7,6 @@ import {
   ScaleType,
   UpdateStreamStatus,
 } from '../../protocol/controller/messages.ts'
-import { KEEPS_SCALING } from '../../protocol/controller/service.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import {
   type ControllerFixture,
@@ -453,7 +452,7 @@ test('scale: an update that is not about scaling leaves segments and policy alon
   const stale = streamConfig('shop/orders', { scalingPolicy: fixed(1), tags: { tag: ['new'] } })
   await service.updateStream(streamConfig('shop/orders', { scalingPolicy: fixed(2) }))
   const segments = await current(fixture)
-  const { status } = await service.updateStream(stale, { metadata: { [KEEPS_SCALING]: 'true' } })
+  const { status } = await service.patchStream({ ...orders, policy: { tags: { new: '' } } })
   strictEqual(status, UpdateStreamStatus.SUCCESS)
   deepStrictEqual(await current(fixture), segments)
   const { scalingPolicy, tags } = await service.getStreamConfiguration(orders)

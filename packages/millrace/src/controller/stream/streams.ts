@@ -18,7 +18,6 @@ import { CALL_CONCURRENCY, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../l
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
   afterWork,
-  canBeTruncated,
   changeStream,
   type Continuation,
   matchesIncarnation,
@@ -30,6 +29,7 @@ import {
   type Merge,
   newStream,
   renumbered,
+  retentionInForce,
   type Roll,
   type Scale,
   type SegmentWork,
@@ -187,7 +187,11 @@ export class Streams {
           if (record?.state.kind === 'scaling') dependencies.onScale?.(`${key.scope}/${key.stream}`)
           const isListed = record !== undefined && record.state.kind !== 'deleting'
           this.#directory.update(key.table, key.stream, isListed ? record.settings.tags : undefined)
-          if (record?.settings.retentionPolicy === undefined || record.state.kind === 'sealed')
+          if (
+            record === undefined ||
+            retentionInForce(record) === undefined ||
+            record.state.kind === 'sealed'
+          )
             this.#retention?.onChange(key, 'policy')
           if (record !== undefined && this.#configured.delete(record))
             this.#sets?.onChange(key, key.stream, record.settings.tags)
@@ -286,7 +290,7 @@ export class Streams {
         nowMs: this.#clock.now(),
       })
       const next = await this.#withPolicy(scope, stream, { record: { ...made, ...more }, before: undefined })
-      if (next.settings.retentionPolicy !== undefined)
+      if (retentionInForce(next) !== undefined)
         await this.#retention?.remember({ scope: scope.scope, stream })
       return { next, answerFor: () => 'created' }
     })
@@ -361,7 +365,7 @@ export class Streams {
     })
     const problemOf = async (record: StreamRecord): Promise<Refused | undefined> => {
       // Validate under the lock, because a queued scale may have created the segments that the cut names.
-      if (!canBeTruncated(record) || 'refused' in frontierOf(record, event.cut)) return undefined
+      if ('refused' in frontierOf(record, event.cut)) return undefined
       const head = cutOf(headOf(record))
       const moved = new Map(
         [...withEndsOf(head, event.cut)].filter(([id, offset]) => head.get(id) !== offset),
@@ -707,7 +711,9 @@ export class Streams {
 }
 
 function changesRetention(before: StreamRecord, after: StreamRecord): boolean {
-  return after.settings.retentionPolicy !== undefined && !haveSameRetention(before, after)
+  // Retention has forgotten a stream that is sealed and empty. One that rejoins its source gets events again.
+  const restarts = after.mirror?.restart !== undefined
+  return retentionInForce(after) !== undefined && (restarts || !haveSameRetention(before, after))
 }
 
 function keyOf({ scope, table }: ScopeTable, stream: string): StreamKey {

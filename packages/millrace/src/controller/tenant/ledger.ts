@@ -1,7 +1,7 @@
 /** Counts the streams, open segments and guarantees of one scope. It reads all records once, and then follows their writes. */
 import { isInternalName } from '../../protocol/names.ts'
 import { currentSegments } from '../stream/history.ts'
-import type { StreamRecord } from '../stream/lifecycle.ts'
+import { isSealed, type StreamRecord } from '../stream/lifecycle.ts'
 
 export interface Counts {
   readonly streams: number
@@ -18,8 +18,7 @@ const NOTHING: Counts = { streams: 0, segments: 0, guaranteedBytesPerSecond: 0 }
 
 export function countsOf(stream: string, record: StreamRecord | undefined): Counts {
   if (record === undefined || record.state.kind === 'deleting' || isInternalName(stream)) return NOTHING
-  const isSealed = record.state.kind === 'sealing' || record.state.kind === 'sealed'
-  const segments = isSealed ? 0 : currentSegments(record).length
+  const segments = record.state.kind === 'sealing' || isSealed(record) ? 0 : currentSegments(record).length
   const guaranteedBytesPerSecond = segments * Number(record.settings.guaranteedBytesPerSecond ?? 0n)
   return { streams: 1, segments, guaranteedBytesPerSecond }
 }

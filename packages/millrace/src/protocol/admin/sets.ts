@@ -22,7 +22,7 @@ export interface SetSettings {
   readonly tags?: Readonly<Record<string, string>> | undefined
   /** Replaces the retention of every member, also of later ones. A stream can be in only one set with a policy. */
   readonly policy?: SetPolicy | undefined
-  /** The total size of the open members, in bytes. Beyond it their oldest events are deleted, read or not. */
+  /** The total size of the members, in bytes. Beyond it their oldest events are deleted, read or not. */
   readonly bytesMax?: number | undefined
   /** The member that gets the events written to the set's name, without its scope. By default such writes fail. */
   readonly writesTo?: string | undefined
@@ -30,6 +30,21 @@ export interface SetSettings {
 
 /** An omitted field stays as it is, and `null` removes it. */
 export type SetUpdate = { readonly [Field in keyof SetSettings]?: SetSettings[Field] | null | undefined }
+
+/** A {@link SetUpdate} for `merge`, in which single tags and retention limits are also omitted or `null`. */
+export interface SetPatch extends Omit<SetUpdate, 'tags' | 'policy'> {
+  /** Adds, changes or removes the named tags. */
+  readonly tags?: Readonly<Record<string, string | null>> | null | undefined
+  /** Changes or removes the named limits. */
+  readonly policy?:
+    | {
+        readonly retention:
+          | { readonly [Limit in keyof NonNullable<SetPolicy['retention']>]?: number | null | undefined }
+          | null
+      }
+    | null
+    | undefined
+}
 
 /** A set with its present members. */
 export interface SetInfo extends SetSettings {
@@ -54,6 +69,7 @@ export interface SetName {
 }
 
 export interface SetRequest extends SetName {
-  readonly settings: SetUpdate
+  readonly settings: SetPatch
+  readonly merge?: boolean | undefined
   readonly dryRun?: boolean | undefined
 }

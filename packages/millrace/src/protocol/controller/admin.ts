@@ -13,7 +13,7 @@ import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts
 import type { OpenTransaction } from '../admin/resource-views.ts'
 import type { EpochSpan } from '../admin/stream-history.ts'
 import type { CallContext } from './call-context.ts'
-import type { KVTablesInScopeRequest, KVTablesInScopeResponse } from './messages.ts'
+import type { KVTablesInScopeRequest, KVTablesInScopeResponse, UpdateStreamStatus } from './messages.ts'
 import type { RegistryService } from './registry.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
@@ -34,6 +34,10 @@ export interface NodeService {
 /* biome-ignore format: one line an RPC */
 export interface AdminService extends RegistryService, MirrorService, NodeService {
   describeName(request: StreamName, call?: CallContext): Promise<{ readonly kind: NameKind }>
+  /** Changes only the settings in `policy`, which has the form of `stream.update()`. */
+  patchStream(request: StreamName & { readonly policy: object; readonly merge?: boolean | undefined }, call?: CallContext): Promise<UpdateStreamStatus>
+  /** Like `truncateStream`, which refuses a sealed stream (pravega.md 77). `cut` has offsets by decimal segment id. */
+  truncateSealedStream(request: StreamName & { readonly cut: Readonly<Record<string, number>> }, call?: CallContext): Promise<UpdateStreamStatus>
   pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   deleteAlias(request: AliasName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>

@@ -63,7 +63,7 @@ interface Call<Request> {
    * - `node`: any node, before the guard. The handler checks rights and audits.
    */
   readonly servedBy: 'controller' | 'registry' | 'mirrors' | 'guard' | 'roster' | 'node'
-  /** The message that can take megabytes: a request with a schema, or a response with a list. */
+  /** The message that can take megabytes: a request with a schema, tags or a cut, or a response with a list. */
   readonly large?: 'request' | 'response'
 }
 
@@ -222,6 +222,20 @@ const PRAVEGA: { readonly [N in keyof PravegaService]: Entry<N> } = {
 }
 
 const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
+  patchStream: {
+    ...CHANGE,
+    names: ['scope', 'stream'],
+    rights: stream('update'),
+    streamPath: [],
+    large: 'request',
+  },
+  truncateSealedStream: {
+    ...CHANGE,
+    names: ['scope', 'stream'],
+    rights: stream('update'),
+    streamPath: [],
+    large: 'request',
+  },
   describeName: { ...ROUTINE, names: ['scope', 'stream'], rights: stream('describe'), streamPath: [] },
   pointAlias: {
     ...CHANGE,

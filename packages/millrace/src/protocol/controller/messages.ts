@@ -136,6 +136,8 @@ export interface StreamConfig {
   readonly hasArchive?: boolean | undefined
   /** Ours, only in responses: set if the stream is a mirror. */
   readonly isMirror?: boolean | undefined
+  /** Ours, only in `createStream`: the server's default retention does not apply. */
+  readonly hasUnlimitedRetention?: boolean | undefined
   /** For each segment. An update without it keeps the stream's guarantee, and 0 removes it. */
   readonly guaranteedBytesPerSecond?: bigint | undefined
   /** A `Validation`. An update without it keeps the stream's setting. Responses omit `off`. */

@@ -37,18 +37,6 @@ export const SEGMENT_NUMBER = 'millrace-segment-number'
 /** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 
-/**
- * Metadata key: `updateStream` ignores the request's scaling policy, and keeps the stream's policy and segments.
- * Pravega's controller and clients do not know this key.
- */
-export const KEEPS_SCALING = 'millrace-keeps-scaling'
-
-/**
- * The same for retention. Writing back a stale policy could delete events that another client has chosen to keep. With
- * `createStream`, the server's default retention does not apply.
- */
-export const KEEPS_RETENTION = 'millrace-keeps-retention'
-
 /** Metadata key for `Basic` or `Bearer` credentials. The transport authenticates them and does not pass them on. */
 export const AUTHORIZATION = 'authorization'
 

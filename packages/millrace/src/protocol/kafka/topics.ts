@@ -58,6 +58,8 @@ export interface Topic extends StreamName {
   readonly partitions: readonly PartitionRange[]
   /** The configs that differ from the defaults. `retention.ms` is the stream's retention policy. */
   readonly configs: Readonly<Record<string, string>>
+  /** Set if `retention.ms` is not the topic's own, but the default that the server had when the topic got it. */
+  readonly hasDefaultAge?: true
   readonly continues?: Continuation
   /** The site from which the stream is mirrored. */
   readonly mirrorOf?: string
@@ -92,6 +94,13 @@ export interface PartitionSegment extends KeyRange {
   readonly startOffset: number
 }
 
+export interface ConfigChange {
+  /** Null removes a config. */
+  readonly changes: Readonly<Record<string, string | null>>
+  /** Also removes the other configs that Kafka's clients have set. */
+  readonly replaces: boolean
+}
+
 /**
  * The calls check no rights. They reject with `ControllerError`: `not-found` if there is no such scope or topic, and
  * `failed-precondition` if the stream refuses a change.
@@ -106,10 +115,12 @@ export interface TopicCalls {
     partitions: number
     configs: Topic['configs']
   }): Promise<{ topic: Topic | undefined }>
-  /** Null removes a config. */
+  /** The `retention.ms` of a new topic. In a cluster, only the options of the controller's node count. */
+  defaults(request: object): Promise<{ retentionMs: string }>
+  /** Changes nothing unless the topic's configs are `ifConfigs`, which the caller has checked the change against. */
   configure(
-    request: TopicKey & { changes: Readonly<Record<string, string | null>> },
-  ): Promise<{ topic: Topic }>
+    request: TopicKey & { change: ConfigChange; ifConfigs: Topic['configs'] },
+  ): Promise<{ topic: Topic; isApplied: boolean }>
   /** Halves the widest partitions until there are `count`. */
   addPartitions(request: TopicKey & { count: number }): Promise<{ topic: Topic }>
   /** Fixes the topic's partitions, and creates this one's order log. */
@@ -151,3 +162,5 @@ export function isDeleting(configs: Topic['configs']): boolean {
 
 /** Confluent's topic config. It is true unless the stream's `validate` is `off`, and setting it turns `off` into `id`. */
 export const VALIDATION_CONFIG = 'confluent.value.schema.validation'
+
+export const RETENTION_CONFIG = 'retention.ms'

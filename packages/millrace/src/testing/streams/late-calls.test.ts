@@ -136,7 +136,7 @@ test('late calls: a retry after a lost response reports success, even after a re
     })
 })
 
-test('truncation: a sealed stream refuses one that would delete events', async () => {
+test('truncation: a sealed stream loses the events before the cut, and stays sealed', async () => {
   await simulate('sealed', async (world) => {
     await new CrashingServer(world).start()
     const orders = openOrders(world, 'a')
@@ -147,8 +147,12 @@ test('truncation: a sealed stream refuses one that would delete events', async (
     const scaled = await orders.cut('tail')
     await orders.write('second')
     await orders.seal()
-    for (const place of [first, scaled, 'tail'] as const)
-      await rejects(orders.truncate(place), { code: 'stream-sealed' })
+    for (const place of [first, scaled, 'tail'] as const) {
+      await orders.truncate(place)
+      const { events, sealed } = await orders.info()
+      strictEqual(events, place === 'tail' ? 0 : 1)
+      strictEqual(sealed, true)
+    }
     await orders.truncate('head')
   })
 })
@@ -165,7 +169,7 @@ test('late calls: requests of an exited client spare a stream that another clien
       await new CrashingServer(world).start()
       const late = silentAtTimes(
         world,
-        (rpc) => (rpc === 'sealStream' || rpc === 'updateStream' ? LATE_MS_MAX : undefined),
+        (rpc) => (rpc === 'sealStream' || rpc === 'patchStream' ? LATE_MS_MAX : undefined),
         connectLocalController(world.node('network').host, CONTROLLER),
       )
       const store = connect(world.node('a').host, late)

@@ -70,9 +70,7 @@ export function parseRetention(config: RetentionConfig): RetentionPolicy {
   const refusal = (problem: string): HttpError =>
     new HttpError(400, `The body at /retentionPolicy ${problem}`)
   if (config.exact !== undefined)
-    throw refusal(
-      'has `exact`, which is read-only. Remove it to set one limit, or use `millrace stream update`',
-    )
+    throw refusal('has `exact`, which is read-only. Remove it, or use `millrace stream update`')
   if (
     config.value === undefined &&
     (config.type === 'LIMITED_SIZE_MB' || config.timeBasedRetention === undefined)

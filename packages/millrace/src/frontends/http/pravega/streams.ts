@@ -10,14 +10,9 @@ import {
   type StreamInfo,
   UpdateStreamStatus,
 } from '../../../protocol/controller/messages.ts'
-import {
-  ControllerError,
-  type ControllerErrorCode,
-  KEEPS_RETENTION,
-} from '../../../protocol/controller/service.ts'
+import { ControllerError, type ControllerErrorCode } from '../../../protocol/controller/service.ts'
 import { INT32_MAX, SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import { isInternalName, scopedName } from '../../../protocol/names.ts'
-import { STATE_TAG } from '../../../protocol/serialization/state-changes.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, INTEGER, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -180,21 +175,17 @@ export function streamRoutes(app: FastifyInstance): void {
     }),
     async ({ session: { controller }, params, body: sent }) => {
       const [info, body] = [infoOf(params), withoutNulls(sent)]
-      const { retentionPolicy: retention, tags } = await controller.getStreamConfiguration(info)
-      const keepsRetention =
-        retention !== undefined &&
-        body.retentionPolicy !== undefined &&
-        isUnchanged(body.retentionPolicy, retention)
-      // Without its tag, the size limit of the scope would truncate the history of a `store.state()`.
-      const stateTag = tags?.tag.filter((tag) => tag === STATE_TAG) ?? []
-      const config = parse(info, {
-        ...body,
-        ...(keepsRetention && { retentionPolicy: undefined }),
-        streamTags: [...new Set([...(body.streamTags ?? []), ...stateTag])],
-      })
-      const metadata = keepsRetention ? { [KEEPS_RETENTION]: 'yes' } : {}
-      checkUpdated(await controller.updateStream(config, { metadata }), info)
-      return show(keepsRetention ? { ...config, retentionPolicy: retention } : config)
+      const { retentionPolicy: exact } = await controller.getStreamConfiguration(info)
+      // The controller keeps the size limit.
+      const config =
+        exact && body.retentionPolicy && isUnchanged(body.retentionPolicy, exact)
+          ? {
+              ...parse(info, { ...body, retentionPolicy: undefined }),
+              retentionPolicy: { ...exact, sizeLimit: undefined },
+            }
+          : parse(info, body)
+      checkUpdated(await controller.updateStream(config), info)
+      return show(await controller.getStreamConfiguration(info))
     },
   )
 

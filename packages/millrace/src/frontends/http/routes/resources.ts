@@ -29,6 +29,15 @@ export const optional = (properties: Properties): Schema => object(properties, O
 export const DRY_RUN: Schema = optional({
   dryRun: { ...BOOLEAN, default: false, description: 'Changes nothing, and reports what would happen' },
 })
+export const MERGE: Properties = {
+  merge: {
+    ...BOOLEAN,
+    default: false,
+    description: 'Changes single tags and limits, and keeps the others. `null` removes one (RFC 7396)',
+  },
+}
+/** For a value that `merge` can remove. */
+export const orNull = (schema: Schema): Schema => ({ ...schema, type: [schema['type'], 'null'] })
 export const RESET_PREVIEW: Properties = {
   lag: { ...COUNT, description: 'The events that are unread after the reset' },
   skipped: { ...COUNT, description: 'Unread events that the group will not read' },

@@ -5,20 +5,30 @@ import { scopedName } from '../../../protocol/names.ts'
 import type { SetSettings, SetUpdate } from '../../../protocol/admin/sets.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
-import { addNameList, COUNT, DRY_RUN, ok, optional, type Params, routesOf } from './resources.ts'
+import {
+  addNameList,
+  COUNT,
+  DRY_RUN,
+  MERGE,
+  orNull,
+  ok,
+  optional,
+  type Params,
+  routesOf,
+} from './resources.ts'
 
 const POSITIVE = { type: 'integer', minimum: 1 }
-const SETTINGS: Readonly<Record<keyof SetSettings, Schema>> = {
+const settingsOf = (tag: Schema, limit: Schema): Readonly<Record<keyof SetSettings, Schema>> => ({
   prefix: { ...TEXT, description: 'Selects the streams of the scope whose names begin with this' },
   tags: {
     type: 'object',
-    additionalProperties: TEXT,
+    additionalProperties: tag,
     description: 'Selects the streams with all these tags',
   },
   policy: {
     ...object({
       retention: {
-        ...optional({ ageMs: POSITIVE, ageMsMax: POSITIVE, bytes: POSITIVE, bytesMax: POSITIVE }),
+        ...optional({ ageMs: limit, ageMsMax: limit, bytes: limit, bytesMax: limit }),
         type: ['object', 'null'],
       },
     }),
@@ -26,9 +36,10 @@ const SETTINGS: Readonly<Record<keyof SetSettings, Schema>> = {
   },
   bytesMax: { ...POSITIVE, description: 'The total size beyond which the oldest events are deleted' },
   writesTo: { ...NAME, description: 'The member that gets the events written to the name of the set' },
-}
+})
+const SETTINGS = settingsOf(TEXT, POSITIVE)
 const UPDATE = Object.fromEntries(
-  Object.entries(SETTINGS).map(([name, schema]) => [name, { ...schema, type: [schema['type'], 'null'] }]),
+  Object.entries(settingsOf(orNull(TEXT), orNull(POSITIVE))).map(([name, schema]) => [name, orNull(schema)]),
 )
 const STREAMS = { ...arrayOf(TEXT), description: 'The members, as `scope/stream`' }
 const CHANGE = {
@@ -75,19 +86,19 @@ export function setRoutes(app: FastifyInstance): void {
     (request, reply) => setOf(request, request.params).info({ signal: signalOf(reply) }),
   )
 
-  route<SetUpdate, { dryRun: boolean }>(
+  route<SetUpdate, { dryRun: boolean; merge: boolean }>(
     'PATCH /api/sets/:scope/:set',
     {
       operationId: 'updateSet',
       summary: 'Replace the given settings of a set. `null` removes one',
       body: { ...optional(UPDATE), minProperties: 1 },
-      querystring: DRY_RUN,
+      querystring: optional({ ...(DRY_RUN['properties'] as Record<string, Schema>), ...MERGE }),
       response: ok('Updated, unless this was a dry run', { ...CHANGE, updated: BOOLEAN }),
     },
     async (request) => {
       const set = setOf(request, request.params)
-      const { dryRun } = request.query
-      return { set: set.name, ...(await set.update(request.body, { dryRun })), updated: !dryRun }
+      const { dryRun, merge } = request.query
+      return { set: set.name, ...(await set.update(request.body, { dryRun, merge })), updated: !dryRun }
     },
   )
 

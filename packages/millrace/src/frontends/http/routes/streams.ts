@@ -27,6 +27,8 @@ import {
   pageOf,
   type Paging,
   paging,
+  MERGE,
+  orNull,
   RANGE,
   routesOf,
   streamOf,
@@ -36,7 +38,7 @@ import {
 const POSITIVE = { type: 'integer', minimum: 1 }
 const SEGMENTS = { ...POSITIVE, maximum: SEGMENTS_MAX }
 const MS = { ...COUNT, maximum: Number.MAX_SAFE_INTEGER }
-const policyOf = (amount: Schema, segments: Schema): Schema =>
+const policyOf = (amount: Schema, segments: Schema, removable = (one: Schema): Schema => one): Schema =>
   optional({
     scaling: {
       ...optional({
@@ -49,13 +51,21 @@ const policyOf = (amount: Schema, segments: Schema): Schema =>
         'A fixed number of `segments`, or one target rate per segment with an optional `segmentsMin`',
     },
     retention: {
-      ...optional({ ageMs: amount, ageMsMax: amount, bytes: amount, bytesMax: amount }),
+      ...optional({
+        ageMs: removable(amount),
+        ageMsMax: removable(amount),
+        bytes: removable(amount),
+        bytesMax: removable(amount),
+      }),
       type: ['object', 'null'],
       description: 'Limits by `ageMs`, by `bytes` or by both. `null` keeps all events',
     },
-    tags: { type: 'object', additionalProperties: TEXT },
+    tags: { type: 'object', additionalProperties: removable(TEXT) },
     tiering: {
-      ...optional({ archiveAfterMs: { anyOf: [MS, { ...TEXT, enum: ['never'] }] }, keepLocalMs: MS }),
+      ...optional({
+        archiveAfterMs: { anyOf: [removable(MS), { ...TEXT, enum: ['never'] }] },
+        keepLocalMs: removable(MS),
+      }),
       description: 'When events are archived, and how long they then stay local. `{}` restores the defaults',
     },
     guarantee: {
@@ -175,17 +185,18 @@ export function streamRoutes(app: FastifyInstance, { backend }: RouteContext): v
     (request, reply) => streamOf(request, request.params).info({ signal: signalOf(reply) }),
   )
 
-  route<StreamPolicy>(
+  route<StreamPolicy, { merge: boolean }>(
     'PATCH /api/streams/:scope/:stream',
     {
       operationId: 'updateStream',
       summary: 'Replace the given members of the policy of a stream',
-      body: { ...POLICY, minProperties: 1 },
+      body: { ...policyOf(POSITIVE, SEGMENTS, orNull), minProperties: 1 },
+      querystring: optional(MERGE),
       response: ok('Updated', { stream: TEXT, updated: BOOLEAN }),
     },
     async (request) => {
       const stream = streamOf(request, request.params)
-      await stream.update(request.body)
+      await stream.update(request.body, { merge: request.query.merge })
       return { stream: stream.name, updated: true }
     },
   )

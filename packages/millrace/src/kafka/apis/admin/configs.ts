@@ -1,6 +1,6 @@
 /** The configs of topics and brokers. A broker's follow from the server's options, and are read-only. */
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import type { Topic } from '../../../protocol/kafka/topics.ts'
+import { RETENTION_CONFIG, type Topic, type TopicCalls } from '../../../protocol/kafka/topics.ts'
 import type { Call, Handlers } from '../call.ts'
 import {
   checkedConfigs,
@@ -34,11 +34,12 @@ export interface DescribedConfig {
 export const CONFIG_APIS: Handlers = {
   async DescribeConfigs({ resources, includeSynonyms }, call) {
     const results = []
+    const defaults = defaultsOf(call)
     // Unlike a change, a question may be repeated. It gets one answer, which can be a thousand times as large.
     for (const resource of new Map(resources.map((one) => [JSON.stringify(one), one])).values())
       results.push(
         ...(await outcomesOf(call, [resource], nameOf, async ({ configurationKeys: keys }) => {
-          const all = await describe(call, resource)
+          const all = await describe(call, resource, defaults)
           const configs = all
             .filter(({ name }) => keys === null || keys.length === 0 || keys.includes(name))
             .map((one) => ({ ...one, synonyms: includeSynonyms ? one.synonyms : [], documentation: null }))
@@ -48,16 +49,21 @@ export const CONFIG_APIS: Handlers = {
     return { results }
   },
 
-  /** Replaces all configs of a topic. */
+  /** Replaces the configs that Kafka's clients have set. */
   async AlterConfigs({ resources, validateOnly }, call) {
     const responses = await outcomesOf(call, resources, nameOf, (resource) =>
-      alter(call, resource, { validateOnly }, (present) => {
-        const wanted = new Map<string, string | null>(
-          Object.entries(present).filter(([name]) => name === EVENTS),
-        )
-        for (const { name, value } of resource.configs) if (value !== null) wanted.set(name, value)
-        return wanted
-      }),
+      alter(
+        call,
+        resource,
+        { validateOnly, replaces: true },
+        (present) =>
+          new Map([
+            ...Object.entries(present).filter(([name]) => name === EVENTS),
+            ...resource.configs.flatMap(({ name, value }) =>
+              value === null && name === EVENTS ? [] : [[name, value] as const],
+            ),
+          ]),
+      ),
     )
     return { responses }
   },
@@ -65,12 +71,12 @@ export const CONFIG_APIS: Handlers = {
   /** KIP-339. */
   async IncrementalAlterConfigs({ resources, validateOnly }, call) {
     const responses = await outcomesOf(call, resources, nameOf, (resource) =>
-      alter(call, resource, { validateOnly }, (present) => {
-        const wanted = new Map<string, string | null>(Object.entries(present))
+      alter(call, resource, { validateOnly, replaces: false }, (present) => {
+        const wanted = new Map<string, string | null>()
         for (const { name, configOperation, value } of resource.configs) {
           const { type, default: fallback } = topicConfig(name)
-          const [items, given] = [itemsOf(wanted.get(name) ?? fallback), itemsOf(value ?? '')]
-          if (configOperation === OPERATION.delete) wanted.delete(name)
+          const [items, given] = [itemsOf(present[name] ?? fallback), itemsOf(value ?? '')]
+          if (configOperation === OPERATION.delete) wanted.set(name, null)
           else if (value === null) throw new KafkaError(Code.INVALID_REQUEST, `${name} needs a value`)
           else if (configOperation === OPERATION.set) wanted.set(name, value)
           else if (type !== ConfigType.list)
@@ -90,20 +96,38 @@ export const CONFIG_APIS: Handlers = {
   },
 }
 
-/** All configs of a topic that has these of its own. */
-export function describeTopicConfigs(own: Topic['configs']): DescribedConfig[] {
-  return Array.from(TOPIC_CONFIGS, ([name, { type: configType, default: fallback, synonym }]) => {
-    const value = own[name]
+/** Resolves with the server's default of `retention.ms`. One request asks the controller at most once. */
+export function defaultsOf(call: Call): () => Promise<string> {
+  let asked: Promise<{ retentionMs: string }> | undefined
+  return async () => (await (asked ??= call.broker.env.topics('defaults', {}))).retentionMs
+}
+
+/** All configs of a topic. `retentionMs` is the server's default. */
+export function describeTopicConfigs(
+  { configs, hasDefaultAge }: Pick<Topic, 'configs' | 'hasDefaultAge'>,
+  retentionMs: string,
+): DescribedConfig[] {
+  return Array.from(TOPIC_CONFIGS, ([name, { type: configType, synonym }]) => {
+    // A topic keeps the default that it got, also if the server has another one by now.
+    const isInherited = name === RETENTION_CONFIG && hasDefaultAge
+    const own = isInherited ? undefined : configs[name]
+    const inherited = defaultOf(name, isInherited ? configs[name] : retentionMs)
+    const { value, source } = own === undefined ? inherited : { value: own, source: ConfigSource.topic }
     const synonyms = [
-      ...(value === undefined ? [] : [{ name, value, source: ConfigSource.topic }]),
-      ...(synonym === undefined ? [] : [{ name: synonym, value: fallback, source: ConfigSource.default }]),
+      ...(own === undefined ? [] : [{ name, value, source }]),
+      ...(synonym === undefined ? [] : [{ name: synonym, ...inherited }]),
     ]
-    const configSource = value === undefined ? ConfigSource.default : ConfigSource.topic
-    return { name, value: value ?? fallback, readOnly: name === EVENTS, configSource, configType, synonyms }
+    return { name, value, readOnly: name === EVENTS, configSource: source, configType, synonyms }
   })
 }
 
-function describeBrokerConfigs({ session }: Call, id: string): DescribedConfig[] {
+function defaultOf(name: string, retentionMs: string | undefined): { value: string; source: number } {
+  const builtIn = topicConfig(name).default
+  const value = name === RETENTION_CONFIG ? (retentionMs ?? builtIn) : builtIn
+  return { value, source: value === builtIn ? ConfigSource.default : ConfigSource.staticBroker }
+}
+
+function describeBrokerConfigs({ session }: Call, id: string, retentionMs: string): DescribedConfig[] {
   const { createsTopics, partitions } = session.settings
   const { boolean, int, long, string } = ConfigType
   const rows: [name: string, value: string | number | boolean, type: number, source?: number][] = [
@@ -121,30 +145,37 @@ function describeBrokerConfigs({ session }: Call, id: string): DescribedConfig[]
     ['offsets.retention.minutes', 10_080, int],
     ['transaction.max.timeout.ms', session.broker.env.transactionMsMax, int, ConfigSource.staticBroker],
   ]
-  for (const { synonym, default: value, type } of TOPIC_CONFIGS.values())
-    if (synonym !== undefined) rows.push([synonym, value, type])
+  for (const [name, { synonym, type }] of TOPIC_CONFIGS) {
+    const { value, source } = defaultOf(name, retentionMs)
+    if (synonym !== undefined) rows.push([synonym, value, type, source])
+  }
   return rows.map(([name, value, configType, source = ConfigSource.default]) => {
     const own = { name, value: String(value) }
     return { ...own, readOnly: true, configSource: source, configType, synonyms: [{ ...own, source }] }
   })
 }
 
-async function describe(call: Call, { resourceType, resourceName }: Resource): Promise<DescribedConfig[]> {
+async function describe(
+  call: Call,
+  { resourceType, resourceName }: Resource,
+  defaults: () => Promise<string>,
+): Promise<DescribedConfig[]> {
   if (resourceType === RESOURCE.topic)
-    return describeTopicConfigs((await currentTopic(call, 'describe', resourceName)).configs)
+    return describeTopicConfigs(await currentTopic(call, 'describe', resourceName), await defaults())
   if (resourceType !== RESOURCE.broker)
     throw new KafkaError(Code.INVALID_REQUEST, 'Only topics and brokers have configs')
   // The empty name asks for the dynamic defaults of all brokers.
   if (resourceName === '') return []
   if (!call.brokers().some(({ id }) => String(id) === resourceName))
     throw new KafkaError(Code.INVALID_REQUEST, `There is no broker ${resourceName}`)
-  return describeBrokerConfigs(call, resourceName)
+  return describeBrokerConfigs(call, resourceName, await defaults())
 }
 
 async function alter(
   call: Call,
   { resourceType, resourceName, configs }: Resource & { readonly configs: readonly { name: string }[] },
-  { validateOnly }: { readonly validateOnly: boolean },
+  { validateOnly, replaces }: { readonly validateOnly: boolean; readonly replaces: boolean },
+  /** Returns the configs that change. Null removes one. */
   change: (present: Topic['configs']) => ReadonlyMap<string, string | null>,
 ): Promise<void> {
   if (resourceType !== RESOURCE.topic)
@@ -152,20 +183,36 @@ async function alter(
       Code.INVALID_REQUEST,
       "Only the configs of topics can be altered. Those of brokers follow from the options of 'millrace serve'",
     )
-  const { scope, stream, id, configs: present } = await currentTopic(call, 'update', resourceName)
+  const topic = await currentTopic(call, 'update', resourceName)
   if (new Set(configs.map(({ name }) => name)).size < configs.length)
     throw new KafkaError(Code.INVALID_REQUEST, 'The request names a config twice')
-  const wanted = checkedConfigs(change(present))
-  if ((wanted[EVENTS] === 'false') !== (present[EVENTS] === 'false'))
-    throw new KafkaError(Code.INVALID_CONFIG, `${EVENTS} is fixed when a topic is created`)
+  const requestFor = ({
+    scope,
+    stream,
+    id,
+    configs: present,
+  }: Topic): Parameters<TopicCalls['configure']>[0] => {
+    const given = change(present)
+    const all = new Map([...(replaces ? [] : Object.entries(present)), ...given])
+    const wanted = checkedConfigs([...all].filter(([, value]) => value !== null))
+    if ((wanted[EVENTS] === 'false') !== (present[EVENTS] === 'false'))
+      throw new KafkaError(Code.INVALID_CONFIG, `${EVENTS} is fixed when a topic is created`)
+    const names = [...given.keys()].filter((name) => TOPIC_CONFIGS.has(name))
+    const changes = Object.fromEntries(names.map((name) => [name, wanted[name] ?? null]))
+    return { scope, stream, id, change: { changes, replaces }, ifConfigs: present }
+  }
+  let request = requestFor(topic)
   if (validateOnly) return
-  // Only the differences, so that a concurrent change of other configs stays.
-  const names = Object.keys({ ...present, ...wanted }).filter((name) => wanted[name] !== present[name])
-  const changes = Object.fromEntries(names.map((name) => [name, wanted[name] ?? null]))
-  const { topic } = await call.audited(call.topicResource(resourceName), () =>
-    call.broker.env.topics('configure', { scope, stream, id, changes }),
-  )
-  call.broker.topics.learn(topic)
+  await call.audited(call.topicResource(resourceName), async () => {
+    // An appended list and the checks depend on the present configs, so a concurrent change makes it start again.
+    for (;;) {
+      const outcome = await call.broker.env.topics('configure', request)
+      call.broker.topics.learn(outcome.topic)
+      if (outcome.isApplied) return
+      call.session.signal.throwIfAborted()
+      request = requestFor(outcome.topic)
+    }
+  })
 }
 
 function nameOf({ resourceType, resourceName }: Resource): Resource {

@@ -9,7 +9,7 @@ import { unknownTopic } from '../../env.ts'
 import type { Call, Handlers } from '../call.ts'
 import { collision, createTopic } from '../metadata.ts'
 import { checkedConfigs } from './config-table.ts'
-import { describeTopicConfigs } from './configs.ts'
+import { defaultsOf, describeTopicConfigs } from './configs.ts'
 import { currentTopic, outcomesOf } from './outcome.ts'
 
 /** Asks for the broker's default (KIP-464). */
@@ -18,6 +18,7 @@ const DEFAULT = -1
 export const TOPIC_APIS: Handlers = {
   async CreateTopics({ topics, validateOnly }, call) {
     const { broker, scope } = call
+    const defaults = defaultsOf(call)
     const outcomes = await outcomesOf(call, topics, nameOf, async (asked) => {
       const { name } = asked
       call.require('update', scopeResource(scope), Code.TOPIC_AUTHORIZATION_FAILED)
@@ -28,11 +29,12 @@ export const TOPIC_APIS: Handlers = {
       if (existing !== undefined) throw existing === name ? exists : collision(name)
       const partitions = partitionsOf(call, asked)
       const configs = checkedConfigs(asked.configs.map((config) => [config.name, config.value]))
+      const retentionMs = await defaults()
       const topic = validateOnly
         ? { id: NO_UUID, configs }
         : await createTopic(call, { name, partitions, configs })
       if (topic === undefined) throw exists
-      const described = describeTopicConfigs(topic.configs)
+      const described = describeTopicConfigs(topic, retentionMs)
       return { topicId: topic.id, numPartitions: partitions, replicationFactor: 1, configs: described }
     })
     return { topics: outcomes }

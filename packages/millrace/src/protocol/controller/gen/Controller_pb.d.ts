@@ -558,6 +558,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool isMirror = 1005;
    */
   isMirror?: boolean | undefined;
+
+  /**
+   * Ours, only in createStream: the server's default retention does not apply.
+   *
+   * @generated from field: optional bool hasUnlimitedRetention = 1006;
+   */
+  hasUnlimitedRetention?: boolean | undefined;
 };
 
 /**
