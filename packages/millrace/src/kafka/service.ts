@@ -7,6 +7,7 @@ import { decodeRecords, encodeBatch, type KafkaRecord } from '../protocol/kafka/
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import { partitionOfKey } from '../protocol/kafka/partitioner.ts'
 import type {
+  From,
   GroupInfo,
   GroupName,
   NewRecord,
@@ -20,7 +21,8 @@ import type { KafkaReset, OpenTransaction } from '../protocol/admin/resource-vie
 import type { KafkaSettings } from './apis/call.ts'
 import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'
-import { groupResource } from './groups/names.ts'
+import { checkGroupId, groupResource } from './groups/names.ts'
+import type { Commit } from './groups/offsets.ts'
 import { limitsOf } from './partition/limits.ts'
 import { unknownTopic } from './env.ts'
 
@@ -59,6 +61,7 @@ export function topicService(broker: Broker, client: Client): TopicService {
     listGroups: (request) => service.listGroups(request).catch(translate),
     describeGroup: (name) => service.describeGroup(name).catch(translate),
     deleteGroup: (name) => service.deleteGroup(name).catch(translate),
+    createGroup: (request) => service.createGroup(request).catch(translate),
     resetGroup: (request) => service.resetGroup(request).catch(translate),
     listTransactions: (name) => service.listTransactions(name).catch(translate),
     abortTransaction: (name) => service.abortTransaction(name).catch(translate),
@@ -211,6 +214,24 @@ class Service implements TopicService {
     return isDeleted ?? false
   }
 
+  async createGroup(request: Parameters<TopicService['createGroup']>[0]): Promise<boolean> {
+    const broker = this.#broker
+    const { scope, group: id, topic: name, to } = request
+    checkGroupId(id)
+    const [call, resource] = ['createKafkaGroup', groupResource(scope, id)]
+    // These are the rights with which a consumer creates its group.
+    this.#require(call, 'read', resource)
+    const topic = await broker.topics.current(scope, name)
+    this.#requireOn(call, 'read', request, topic)
+    const container = broker.groups.containerOf(scope, id)
+    if (await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)) return false
+    if (topic === undefined) throw unknownTopic(name)
+    const commits = (await this.#commitsAt(topic, name, to)).map(({ commit }) => commit)
+    await broker.call(container, 'resetGroup', { scope, id, commits })
+    this.#client.backend.audit(this.#client.caller, { call, resource: resource!, outcome: 'done' })
+    return true
+  }
+
   async resetGroup(request: Parameters<TopicService['resetGroup']>[0]): Promise<KafkaReset | undefined> {
     const broker = this.#broker
     const { scope, group: id, to } = request
@@ -230,20 +251,11 @@ class Service implements TopicService {
       this.#requireOn(call, 'read', { scope, topic: name }, topic)
       // Finding offsets would fix the partitions of a plain stream, even in a dry run.
       if (topic?.isUsed !== true) throw unknownTopic(name)
-      const found = await mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
-        const { id: leader } = broker.partitions.containerOf(topic, partition)
-        const place = { topic: name, partition }
-        const { offset, stable } = await broker.call(leader, 'findOffset', { scope, ...place, from: to })
-        const commit = { ...place, topicId: topic.id, offset, leaderEpoch: -1, metadata: '' }
-        return {
-          commit,
-          lag: stable - offset,
-          ...place,
-          from: committed.get(`${topic.id}/${partition}`),
-          to: offset,
-        }
-      })
-      moves.push(...found)
+      for (const { commit, lag } of await this.#commitsAt(topic, name, to)) {
+        const { partition, offset } = commit
+        const from = committed.get(`${topic.id}/${partition}`)
+        moves.push({ commit, lag, topic: name, partition, from, to: offset })
+      }
     }
     if (!request.isDryRun) {
       await broker.call(container, 'resetGroup', { scope, id, commits: moves.map(({ commit }) => commit) })
@@ -284,6 +296,22 @@ class Service implements TopicService {
     await broker.call(broker.transactions.containerOf(scope, id), 'abortTransaction', { scope, id, topics })
     this.#client.backend.audit(this.#client.caller, { call, resource: resource!, outcome: 'done' })
     return true
+  }
+
+  /** For each partition, the commit that puts a group at `from`, and the group's lag there. */
+  #commitsAt(topic: Topic, name: string, from: From): Promise<{ commit: Commit; lag: number }[]> {
+    const broker = this.#broker
+    return mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
+      const { id: leader } = broker.partitions.containerOf(topic, partition)
+      const place = { topic: name, partition }
+      const { offset, stable } = await broker.call(leader, 'findOffset', {
+        scope: topic.scope,
+        ...place,
+        from,
+      })
+      const commit = { ...place, topicId: topic.id, offset, leaderEpoch: -1, metadata: '' }
+      return { commit, lag: stable - offset }
+    })
   }
 
   async #infoOf(topic: Topic): Promise<TopicInfo> {

@@ -1,5 +1,5 @@
 /** Answers the calls of `NodeService` on the controller's port. */
-import { isMillraceError } from '../client/errors.ts'
+import { type ErrorCode, isMillraceError } from '../client/errors.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { Caller } from '../frontends/backend.ts'
 import { EVERYTHING } from '../protocol/access/resources.ts'
@@ -10,14 +10,25 @@ import {
   ROWS_MAX,
   STREAM_SORTS,
 } from '../protocol/admin/activity.ts'
-import { type CallContext, ControllerError, type ControllerService } from '../protocol/controller/service.ts'
-import type { TopicService } from '../protocol/kafka/service.ts'
+import type { NodeService } from '../protocol/controller/admin.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerErrorCode,
+  type ControllerService,
+} from '../protocol/controller/service.ts'
+import type { GroupPosition, TopicService } from '../protocol/kafka/service.ts'
 import type { AccessControl } from './security/access-control.ts'
 
 interface Parts {
   readonly node: ClusterNode | undefined
   activityFor(query: ActivityQuery, caller: Caller, guard?: AccessControl): Promise<Activity>
   topicsOf(caller: Caller, guard?: AccessControl): Promise<TopicService>
+}
+
+const CODES: Readonly<Partial<Record<ErrorCode, ControllerErrorCode>>> = {
+  'stream-not-found': 'not-found',
+  'invalid-argument': 'invalid-argument',
 }
 
 /** Without `guard`, callers have all rights. */
@@ -31,11 +42,11 @@ export function withNodeCalls(
     work: (topics: TopicService) => Promise<T>,
   ): Promise<T> =>
     work(await parts.topicsOf(callerOf(call), guard)).catch((error: unknown) => {
+      if (!isMillraceError(error)) throw error
       // With `unavailable`, the command would report that the server is down.
-      throw isMillraceError(error) ? new ControllerError('failed-precondition', error.message) : error
+      throw new ControllerError(CODES[error.code] ?? 'failed-precondition', error.message)
     })
-  return {
-    ...service,
+  const calls: NodeService = {
     async describeCluster(_request, call) {
       if (parts.node === undefined) return {}
       // The status names hosts and storage, so it needs the same right as the metrics.
@@ -46,10 +57,29 @@ export function withNodeCalls(
     getTopicOfStream: async (name, call) => ({ topic: await kafka(call, (one) => one.topicOfStream(name)) }),
     listKafkaGroups: async (scope, call) => ({ ids: await kafka(call, (one) => one.listGroups(scope)) }),
     describeKafkaGroup: async (name, call) => ({ info: await kafka(call, (one) => one.describeGroup(name)) }),
+    async createKafkaGroup(request, call) {
+      checkPosition(request)
+      return { created: await kafka(call, (one) => one.createGroup(request)) }
+    },
+    async resetKafkaGroup(request, call) {
+      checkPosition(request)
+      return { moved: await kafka(call, (one) => one.resetGroup({ ...request, isDryRun: false })) }
+    },
     deleteKafkaGroup: async (name, call) => ({
       wasDeleted: await kafka(call, (one) => one.deleteGroup(name)),
     }),
   }
+  return { ...service, ...calls }
+}
+
+function checkPosition({ to, topic = '' }: GroupPosition): void {
+  const isTime = typeof to === 'object' && Number.isSafeInteger(to?.ms)
+  if (to !== 'head' && to !== 'tail' && !isTime)
+    throw new ControllerError(
+      'invalid-argument',
+      "`to` must be 'head', 'tail' or { ms }, in milliseconds since 1970",
+    )
+  if (typeof topic !== 'string') throw new ControllerError('invalid-argument', '`topic` must be a string')
 }
 
 function callerOf({ identity, authorization, peer, remoteAddress }: CallContext = {}): Caller {

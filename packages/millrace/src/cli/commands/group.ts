@@ -20,7 +20,7 @@ import {
 } from '../../protocol/names.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
-import { parseGroupName, showGroup } from './kafka.ts'
+import { kafkaPosition, parseGroupName, showGroup, showReset } from './kafka.ts'
 import { noScope, scopesOf } from './listing.ts'
 import { parseName, parseNewName } from '../names.ts'
 import { handle } from './raw-events.ts'
@@ -36,10 +36,11 @@ const CREATE_HELP = `
 A group belongs to the scope of its stream. \`millrace read --group\` also creates the group. Use this command to set
 the start position before the first reader joins.
 
-Example:
-  millrace group create shop/billing shop/orders --from tail`
+Examples:
+  millrace group create shop/billing shop/orders --from tail
+  millrace group create shop/audit shop/orders --kafka --from 1h`
 
-interface CreateOptions extends VerbOptions {
+interface CreateOptions extends KindOptions {
   readonly from?: Position
   readonly keeps?: Kept
 }
@@ -50,13 +51,14 @@ interface KindOptions extends VerbOptions {
 
 const KAFKA_ONLY = "a group of Kafka's clients, even if a reader group has the same name"
 
-interface ResetOptions extends VerbOptions {
+interface ResetOptions extends KindOptions {
+  readonly topic?: string
   readonly to: Position
 }
 
 export function groupCommand(terminal: Terminal): Command {
   const command = new Command('group').description(
-    'create, list, describe, reset and delete reader groups; list, describe and delete Kafka groups',
+    'create, list, describe, reset and delete reader groups and Kafka groups',
   )
   addVerb(command, 'create', [GROUP, '<stream>'], 'create a group that reads a stream')
     .option('--from <position>', `start position: ${POSITIONS} (default: head)`, parsePosition)
@@ -66,6 +68,7 @@ export function groupCommand(terminal: Terminal): Command {
         'unreleased',
       ]),
     )
+    .option('--kafka', "create a group for Kafka's clients; <stream> is the name of its topic")
     .option('--if-not-exists', 'succeed if the group already exists, and leave it unchanged')
     .addHelpText('after', CREATE_HELP)
     .action((name: string, stream: string, options: CreateOptions) =>
@@ -79,6 +82,8 @@ export function groupCommand(terminal: Terminal): Command {
     .action((name: string, options: KindOptions) => describe(terminal, name, options))
   addVerb(command, 'reset', [GROUP], 'move a group to another position')
     .requiredOption('--to <position>', POSITIONS, parsePosition)
+    .option('--topic <name>', 'move a Kafka group only in this topic (default: all for which it has offsets)')
+    .option('--kafka', KAFKA_ONLY)
     .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: ResetOptions) => reset(terminal, name, options))
   addVerb(command, 'delete', [GROUP], 'delete a group and its position')
@@ -93,7 +98,9 @@ async function create(
   names: { name: string; stream: string },
   options: CreateOptions,
 ): Promise<void> {
-  const { scope, name } = parseNewName('reader group', names.name)
+  const { kafka = false } = options
+  if (!kafka) parseNewName('reader group', names.name)
+  const { scope, group: name } = parseGroupName(names.name)
   const stream = parseName(names.stream)
   if (stream.scope !== scope)
     throw new CommandError(
@@ -101,16 +108,37 @@ async function create(
       `A group belongs to the scope of its stream: ${scopedName(stream.scope, name)}, not ${names.name}`,
     )
   const group = scopedName(scope, name)
-  const created = await withStore(options, async (store) => {
+  const created = await (kafka ? createKafkaGroup : createReaderGroup)(name, stream, options)
+  const existing = `${kafka ? 'Kafka group' : 'Group'} ${group} already exists`
+  if (!created && options.ifNotExists !== true) throw new CommandError(Exit.failed, existing)
+  const text = created ? `Created the ${kafka ? 'Kafka group' : 'group'} ${group}` : existing
+  await terminal.result(options, { group, ...(kafka && { kafka }), created }, text)
+}
+
+function createReaderGroup(name: string, stream: ScopedName, options: CreateOptions): Promise<boolean> {
+  const { scope } = stream
+  return withStore(options, async (store) => {
     if (await withController(options, (controller) => exists(controller, { scope, name }))) return false
     const { from, keeps } = options
-    await handle(store, scopedName(stream.scope, stream.name)).group(name, { from, keeps }).create()
+    await handle(store, scopedName(scope, stream.name)).group(name, { from, keeps }).create()
     return true
   })
-  if (!created && options.ifNotExists !== true)
-    throw new CommandError(Exit.failed, `Group ${group} already exists`)
-  const text = created ? `Created the group ${group}` : `Group ${group} already exists`
-  await terminal.result(options, { group, created }, text)
+}
+
+async function createKafkaGroup(group: string, topic: ScopedName, options: CreateOptions): Promise<boolean> {
+  if (options.keeps !== undefined)
+    throw new CommandError(
+      Exit.usage,
+      '--keeps applies only to reader groups. Retention does not wait for a Kafka group',
+    )
+  const to = kafkaPosition(options.from ?? 'head', Date.now())
+  const request = { scope: topic.scope, group, topic: topic.name, to }
+  const answer = await withController(options, (controller) =>
+    controller.createKafkaGroup(request).catch(unlessUnimplemented),
+  )
+  if (answer === undefined)
+    throw new CommandError(Exit.failed, 'The server has no Kafka groups. They need a Millrace server')
+  return answer.created
 }
 
 async function exists(controller: ControllerService, { scope, name }: ScopedName): Promise<boolean> {
@@ -148,12 +176,16 @@ function ownStream(streams: readonly string[], scope: string): string | undefine
 }
 
 async function reset(terminal: Terminal, text: string, options: ResetOptions): Promise<void> {
+  const kafka = await kafkaGroup(text, options)
+  if (kafka !== undefined) return resetKafkaGroup(terminal, kafka, options)
   const { scope, name } = parseName(text)
   const group = scopedName(scope, name)
   const streams = streamsOf(
     await withController(options, (controller) => configOf(controller, { scope, name })),
   )
   const stream = ownStream(streams, scope)
+  if (options.topic !== undefined)
+    throw new CommandError(Exit.usage, `--topic applies only to Kafka groups, and ${group} is a reader group`)
   if (stream === undefined)
     throw new CommandError(
       Exit.failed,
@@ -167,16 +199,40 @@ async function reset(terminal: Terminal, text: string, options: ResetOptions): P
   await terminal.result(options, { group, reset: true }, `Reset the group ${group}`)
 }
 
+async function resetKafkaGroup(
+  terminal: Terminal,
+  { group, offsets, members }: GroupInfo,
+  options: ResetOptions,
+): Promise<void> {
+  const { topic } = options
+  const nowMs = Date.now()
+  const request = { ...parseGroupName(group), topic, to: kafkaPosition(options.to, nowMs) }
+  if (topic === undefined && offsets.length === 0 && members.length === 0)
+    throw new CommandError(Exit.usage, `The Kafka group ${group} has no offsets. Name a topic with --topic`)
+  const where = topic === undefined ? '' : ` in ${topic}`
+  await terminal.confirm(
+    `Reset the Kafka group ${group} to ${writtenPosition(options.to, nowMs)}${where}?`,
+    options.yes === true,
+  )
+  const { moved } = await withController(options, (controller) => controller.resetKafkaGroup(request))
+  if (moved === undefined) throw new CommandError(Exit.notFound, `There is no Kafka group ${group}`)
+  const text = `Reset the Kafka group ${group}\n${showReset(moved)}`
+  await terminal.result(options, { group, kafka: true, reset: true, ...moved }, text)
+}
+
 /** Undefined if the name means a reader group, or nothing. */
 async function kafkaGroup(text: string, options: KindOptions): Promise<GroupInfo | undefined> {
   const name = parseGroupName(text)
   const { scope, group } = name
-  const mayBeReaderGroup = options.kafka !== true && userNameProblem('reader group', group) === undefined
+  const mayBeReaderGroup = userNameProblem('reader group', group) === undefined
   return withController(options, async (controller) => {
-    if (mayBeReaderGroup && (await exists(controller, { scope, name: group }))) return undefined
+    const isReaderGroup = async (): Promise<boolean> =>
+      mayBeReaderGroup && exists(controller, { scope, name: group })
+    if (options.kafka !== true && (await isReaderGroup())) return undefined
     const info = (await controller.describeKafkaGroup(name).catch(unlessUnimplemented))?.info
     if (info !== undefined || options.kafka !== true) return info
-    throw new CommandError(Exit.notFound, `There is no Kafka group ${scopedName(scope, group)}`)
+    const hint = (await isReaderGroup()) ? '. A reader group has that name: omit --kafka' : ''
+    throw new CommandError(Exit.notFound, `There is no Kafka group ${scopedName(scope, group)}${hint}`)
   })
 }
 

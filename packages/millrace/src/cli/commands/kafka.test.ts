@@ -54,16 +54,57 @@ test("group, stream: the commands show a Kafka consumer's group and topic, over 
         /state +Stable\n +lag +2 offsets\n.*\n +my_orders +1 +1 +3 +2 +till-.*\n.*\n +till-\S+ +till +\S+ +my_orders:0,1\n/,
       )
       strictEqual((await millrace(['group', 'describe', 'shop/my_group', '--data', data])).stdout, described)
-      const refused = await millrace(['group', 'delete', 'shop/my_group', '--yes', ...server])
-      strictEqual(refused.status, 1)
-      match(refused.stderr, /member/)
+      for (const verb of [['delete'], ['reset', '--to', 'head']]) {
+        const refused = await millrace(['group', ...verb, 'shop/my_group', '--yes', ...server])
+        strictEqual(refused.status, 1)
+        match(refused.stderr, /member/)
+      }
     } finally {
       await Promise.all([producer.disconnect(), consumer.disconnect()])
     }
+    match(
+      await run('group', 'reset', 'shop/my_group', '--to', 'tail', '--yes'),
+      /^Reset the Kafka group shop\/my_group\n.*\n +my_orders +0 +- +0\n +my_orders +1 +1 +3\n$/,
+    )
     match(await run('group', 'delete', 'shop/my_group', '--yes'), /^Deleted the Kafka group/)
     strictEqual(await run('group', 'list', '--kafka'), '')
     match(
       (await millrace(['group', 'describe', 'shop/readers', '--kafka', ...server])).stderr,
-      /no Kafka group/,
+      /no Kafka group.*A reader group has that name/,
     )
+  }))
+
+test('group: creates and resets either kind in a directory, and says which options a kind lacks', () =>
+  inDirectory(async (data) => {
+    const { store } = await openDirectory(data, {})
+    const orders = store.stream('shop/orders', { key: null })
+    await Promise.all([
+      orders.write(1),
+      orders.write(2),
+      store.stream('shop/refunds', { key: null }).write(3),
+    ])
+    const { tail } = await orders.info()
+    await store.close()
+    const run = async (line: string, status = 0): Promise<string> => {
+      const ran = await millrace(['group', ...line.split(' '), '--data', data])
+      strictEqual(ran.status, status, ran.stderr)
+      return status === 0 ? ran.stdout : ran.stderr
+    }
+
+    match(await run('create shop/billing shop/orders --kafka --from tail'), /^Created the Kafka group/)
+    match(await run('create shop/billing shop/orders --kafka', 1), /already exists/)
+    match(await run('reset shop/billing --to 1h --yes'), /orders +0 +2 +0\n$/)
+
+    // From here on, the commands join this process instead of opening the directory each time.
+    await using _owner = (await openDirectory(data, {})).store
+    await run('create shop/a/b_c shop/refunds --kafka')
+    match(await run('reset shop/a/b_c --to tail --topic orders --yes'), /TO\n +orders +0 +- +2\n$/)
+    match(await run(`reset shop/billing --to ${tail} --yes`, 2), /stream cut applies only to reader groups/)
+    match(await run('create shop/other shop/orders --kafka --keeps unread', 2), /only to reader groups/)
+    match(await run('create shop/other shop/none --kafka', 4), /none/)
+
+    await run('create shop/billing shop/orders')
+    match(await run('reset shop/billing --to tail --topic orders --yes', 2), /only to Kafka groups/)
+    match(await run('reset shop/billing --to tail --yes'), /^Reset the group/)
+    match(await run('reset shop/billing --to tail --kafka --yes'), /orders +0 +0 +2\n$/)
   }))

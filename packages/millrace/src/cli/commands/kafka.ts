@@ -1,12 +1,32 @@
 /** What `millrace group` and `millrace stream` show of Kafka's groups and topics. */
-import type { GroupInfo, GroupName, TopicInfo } from '../../protocol/kafka/service.ts'
+import { type Position, timeOf } from '../../client/read/positions.ts'
+import type { KafkaReset } from '../../protocol/admin/resource-views.ts'
+import type { From, GroupInfo, GroupName, TopicInfo } from '../../protocol/kafka/service.ts'
+import { CommandError, Exit } from '../exit.ts'
 import { DEFAULT_SCOPE } from '../names.ts'
 import { showCount, showNumber, showTable } from '../show.ts'
+
+const known = (value: number | undefined): string => (value === undefined ? '-' : showNumber(value))
 
 /** A group's id may have any character, so only the first slash ends the scope. */
 export function parseGroupName(text: string): GroupName {
   const at = text.indexOf('/')
   return { scope: at < 0 ? DEFAULT_SCOPE : text.slice(0, at), group: text.slice(at + 1) }
+}
+
+export function kafkaPosition(position: Position, nowMs: number): From {
+  const at = timeOf(position, nowMs)
+  if (typeof at === 'number') return { ms: Math.floor(at) }
+  if (at === 'head' || at === 'tail') return at
+  throw new CommandError(
+    Exit.usage,
+    'A stream cut applies only to reader groups. For a Kafka group, use head, tail or a time',
+  )
+}
+
+export function showReset({ offsets }: KafkaReset): string {
+  const rows = offsets.map(({ topic, partition, from, to }) => [topic, ...[partition, from, to].map(known)])
+  return showTable([['TOPIC', 'PARTITION', 'FROM', 'TO'], ...rows], { indent: '  ', right: [1, 2, 3] })
 }
 
 export function showGroup({ group, type, state, members, offsets }: GroupInfo): string {
@@ -17,7 +37,6 @@ export function showGroup({ group, type, state, members, offsets }: GroupInfo): 
       ),
     ),
   )
-  const known = (value: number | undefined): string => (value === undefined ? '-' : showNumber(value))
   const total = offsets.reduce((sum, { lag = 0 }) => sum + lag, 0)
   const isPartial = offsets.some(({ lag }) => lag === undefined)
   const facts = [

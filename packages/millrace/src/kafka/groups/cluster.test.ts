@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
@@ -61,7 +61,7 @@ test('groups in a cluster: any node describes a group, and its member outlives t
   })
 })
 
-test('groups in a cluster: any node resets a group, and lists and aborts a transaction', async () => {
+test('groups in a cluster: any node creates and resets a group, and lists and aborts a transaction', async () => {
   await simulate(1, async (world) => {
     const cluster = new SimCluster(world, { containers: 6 })
     const clients: KafkaClient[] = []
@@ -105,6 +105,15 @@ test('groups in a cluster: any node resets a group, and lists and aborts a trans
       })
       strictEqual(reset?.repeated, 1)
       strictEqual((await service.describeGroup({ scope, group: groupId }))?.offsets[0]?.offset, 0)
+      const controller = server.connectController()
+      const made = { scope, group: `of-${server.controllerAddress!.host}`, topic: 't' }
+      ok((await controller.createKafkaGroup({ ...made, to: 'tail' })).created)
+      strictEqual((await controller.resetKafkaGroup({ ...made, to: 'head' })).moved?.repeated, 3)
+      for (const wrong of [{ to: null }, { to: -1 }, { to: 'head', topic: 1 }])
+        await rejects(controller.resetKafkaGroup({ ...made, ...wrong } as never), {
+          code: 'invalid-argument',
+        })
+      await controller.close()
       ok(await service.abortTransaction({ scope, topic: 't', id: transactionalId }))
       deepStrictEqual(await service.listTransactions({ scope, stream: 't' }), [])
     }

@@ -5,12 +5,12 @@
 import type { Activity, ActivityQuery } from '../admin/activity.ts'
 import type { AliasChange, AliasInfo, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
-import type { GroupInfo, GroupName, TopicInfo } from '../kafka/service.ts'
+import type { GroupInfo, GroupName, GroupPosition, TopicInfo } from '../kafka/service.ts'
 import type { MirrorService } from '../admin/mirrors.ts'
 import type { StreamName } from '../names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest } from '../admin/sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts'
-import type { OpenTransaction } from '../admin/resource-views.ts'
+import type { KafkaReset, OpenTransaction } from '../admin/resource-views.ts'
 import type { EpochSpan } from '../admin/stream-history.ts'
 import type { CallContext } from './call-context.ts'
 import type { KVTablesInScopeRequest, KVTablesInScopeResponse, UpdateStreamStatus } from './messages.ts'
@@ -28,6 +28,9 @@ export interface NodeService {
   getTopicOfStream(request: StreamName, call?: CallContext): Promise<{ readonly topic?: TopicInfo | undefined }>
   listKafkaGroups(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly ids: readonly string[] }>
   describeKafkaGroup(request: GroupName, call?: CallContext): Promise<{ readonly info?: GroupInfo | undefined }>
+  createKafkaGroup(request: GroupPosition & { readonly topic: string }, call?: CallContext): Promise<{ readonly created: boolean }>
+  /** Without `moved`, there is no such group. */
+  resetKafkaGroup(request: GroupPosition, call?: CallContext): Promise<{ readonly moved?: KafkaReset | undefined }>
   deleteKafkaGroup(request: GroupName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
 }
 

@@ -460,7 +460,10 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   getTopicOfStream: { ...ON_NODE, names: ['scope', 'stream'] },
   listKafkaGroups: { ...ON_NODE, names: ['scope'] },
   describeKafkaGroup: { ...ON_NODE, names: ['scope', 'group'] },
-  deleteKafkaGroup: { ...ON_NODE, names: ['scope', 'group'] },
+  // A node keeps no responses, so a retry could discard offsets that a consumer has committed since.
+  createKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group', 'topic'] },
+  resetKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group'] },
+  deleteKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group'] },
 }
 
 export const CALLS: typeof PRAVEGA & typeof ADMIN = { ...PRAVEGA, ...ADMIN }

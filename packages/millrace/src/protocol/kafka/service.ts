@@ -32,6 +32,12 @@ export interface GroupName {
   readonly group: string
 }
 
+/** Where a group goes in all partitions of `topic`, or else of the topics for which it has offsets. */
+export interface GroupPosition extends GroupName {
+  readonly to: From
+  readonly topic?: string | undefined
+}
+
 /** Acts with the rights of one caller, on any node. The calls reject with `MillraceError` or `ControllerError`. */
 export interface TopicService {
   /** Undefined if the stream is not used as a topic. Unlike `describeTopic`, it never makes it one. */
@@ -43,13 +49,10 @@ export interface TopicService {
   /** False if there is no such group. A group with members is refused. */
   deleteGroup(name: GroupName): Promise<boolean>
   describeTopic(name: TopicName): Promise<TopicInfo>
-  /**
-   * Moves a group in all partitions of `topic`, or else of the topics for which it has offsets. Undefined if there is no
-   * such group. A group with members is refused.
-   */
-  resetGroup(
-    request: GroupName & { to: From; topic: string | undefined; isDryRun: boolean },
-  ): Promise<KafkaReset | undefined>
+  /** Commits the group's first offsets, which makes a plain stream a topic. False if the group exists. */
+  createGroup(request: GroupPosition & { readonly topic: string }): Promise<boolean>
+  /** Undefined if there is no such group. A group with members is refused. */
+  resetGroup(request: GroupPosition & { isDryRun: boolean }): Promise<KafkaReset | undefined>
   /** The unfinished transactions that have written to the stream, if the caller may update all their topics. */
   listTransactions(name: { scope: string; stream: string }): Promise<OpenTransaction[]>
   /** Aborts a transaction that `listTransactions` shows as open, and fences its producer. False if there is none. */
