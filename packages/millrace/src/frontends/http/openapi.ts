@@ -45,7 +45,7 @@ export interface StreamParams {
 
 export const STREAM_PARAMS: Schema = object({ scope: SCOPE, stream: NAME })
 
-const PROBLEM = object(
+export const PROBLEM: Schema = object(
   {
     type: { type: 'string' },
     title: { type: 'string' },

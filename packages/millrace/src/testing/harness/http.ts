@@ -1,5 +1,5 @@
 /** A real server with an HTTP port, for tests. */
-import { strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { mkdtemp, rename, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,6 +12,7 @@ import { createStore, type Store } from '../../client/store.ts'
 import type { Problem } from '../../frontends/http/problems.ts'
 import type { KafkaOptions } from '../../kafka/listener.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
+import { watchResponses } from './http-responses.ts'
 import { userLine } from './users.ts'
 import { isServerFault } from './events.ts'
 
@@ -51,7 +52,10 @@ export interface ServedHttp {
   readonly setUsers: (users: Users) => Promise<void>
 }
 
-/** The server closes when the test ends. The test fails if a request has failed through the server's fault. */
+/**
+ * The server closes when the test ends. The test fails if a request has failed through the server's fault, or if a JSON
+ * response does not fit the schema of its route.
+ */
 export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): Promise<ServedHttp> {
   const { users, origins = [], tls, kafka, consoleDirectory, ...limits } = options
   const data = await mkdtemp(join(tmpdir(), 'millrace-http-'))
@@ -87,11 +91,14 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     },
   })
   const store = createStore({ host: server.host, controller: server.connectController() })
+  const stopWatching = watchResponses()
   t.after(async () => {
+    const mismatches = stopWatching()
     await store.close()
     await server.close()
     await rm(data, { recursive: true })
     for (const event of events) if (isServerFault(event)) throw event.error
+    deepStrictEqual(mismatches, [], `Responses differ from their schemas:\n${mismatches.join('\n')}`)
   })
   const { port } = server.httpAddress!
   const url = `http://127.0.0.1:${port}`
