@@ -1,5 +1,6 @@
 /** The JSON of the HTTP API. */
 import type { MirrorStatus } from '../../../millrace/src/protocol/admin/mirror-health.ts'
+import type { StreamPolicy } from '../../../millrace/src/protocol/admin/policy.ts'
 
 export type * from '../../../millrace/src/protocol/admin/activity.ts'
 export type * from '../../../millrace/src/protocol/admin/aliases.ts'
@@ -7,6 +8,7 @@ export type * from '../../../millrace/src/protocol/admin/cluster-status.ts'
 export { readerGroupOfId } from '../../../millrace/src/protocol/kafka/group-name.ts'
 export { healthOf } from '../../../millrace/src/protocol/admin/mirror-health.ts'
 export type * from '../../../millrace/src/protocol/admin/mirror-health.ts'
+export type * from '../../../millrace/src/protocol/admin/policy.ts'
 export type * from '../../../millrace/src/protocol/admin/resource-views.ts'
 export type * from '../../../millrace/src/protocol/admin/sets.ts'
 export type * from '../../../millrace/src/protocol/admin/stream-history.ts'
@@ -23,26 +25,6 @@ export interface KeyRange {
   readonly high: number
 }
 
-export interface StreamPolicy {
-  readonly scaling?: {
-    readonly segments?: number
-    readonly eventsPerSecond?: number
-    readonly bytesPerSecond?: number
-    readonly segmentsMin?: number
-  }
-  readonly retention?: {
-    readonly ageMs?: number
-    readonly ageMsMax?: number
-    readonly bytes?: number
-    readonly bytesMax?: number
-  } | null
-  readonly tags?: Readonly<Record<string, string>>
-  readonly guarantee?: { readonly bytesPerSecond: number } | null
-  readonly tiering?: { readonly archiveAfterMs?: number | 'never'; readonly keepLocalMs?: number }
-}
-
-export type Validation = 'off' | 'id' | 'full'
-
 export interface StreamInfo {
   /** `scope/stream` */
   readonly name: string
@@ -56,7 +38,7 @@ export interface StreamInfo {
   readonly events: number
   readonly oldest?: string
   readonly damaged: readonly string[]
-  readonly policy: StreamPolicy & { readonly validate?: Validation }
+  readonly policy: StreamPolicy
   readonly topology: {
     readonly epoch: number
     readonly segments: readonly { readonly id: string; readonly range: KeyRange }[]

@@ -3,7 +3,7 @@ import { useQuery } from '@tanstack/react-query'
 import { type ReactNode, useState } from 'react'
 import { useGet, useMay } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
-import type { Listed, SetChange, SetInfo, SetSettings, SetUpdate } from '../../api/types.ts'
+import type { Listed, Retention, SetChange, SetInfo, SetSettings, SetUpdate } from '../../api/types.ts'
 import {
   ActionDialog,
   Amount,
@@ -130,7 +130,7 @@ function Settings({ method, name, initial, onClose, children }: SettingsProps) {
   const edit = (field: keyof SetSettings, value: unknown) =>
     setEdits({ ...edits, [field]: value || (isNew ? undefined : null) })
   const { prefix, policy, bytesMax, writesTo } = { ...initial, ...edits }
-  const retain = (limit: { ageMs: number | undefined } | { bytes: number | undefined }) => {
+  const retain = (limit: Partial<Retention>) => {
     const next = { ...policy?.retention, ...limit }
     const { ageMs, bytes } = next
     // A maximum is valid only with its limit.

@@ -18,7 +18,7 @@ import {
   useSettled,
 } from '../../ui/index.ts'
 import { Promote } from '../mirrors/dialogs.tsx'
-import { describePolicy, usePolicyForm } from './policy.tsx'
+import { describePolicy, scalingFields, usePolicyForm } from './policy.tsx'
 
 interface Props {
   stream: StreamInfo
@@ -56,7 +56,7 @@ function Edit({ stream, onClose }: Props) {
   const { ageMs, bytes = Infinity } = changes.retention ?? {}
   const oldest = useSettled(ageMs ? new Date(Math.max(0, openedMs - ageMs)).toISOString() : undefined)
   const open = stream.topology.segments.length
-  const { segments = open } = changes.scaling ?? {}
+  const { segments = open } = scalingFields(changes.scaling)
   const lines = changed.map((part) => [
     part[0]!.toUpperCase() + part.slice(1),
     <>
@@ -147,7 +147,9 @@ function Scale({ stream: { name, policy, topology }, onClose }: Props) {
             {isIdle
               ? 'The stream already has these segments.'
               : `Replaces ${format.plural(now.length - kept.size, 'segment')} with ${format.count(next.length - kept.size)}. Writers and readers continue, and each key stays in order.`}
-            {!isIdle && !policy.scaling?.segments && ' Auto-scaling may change the segments again.'}
+            {!isIdle &&
+              !scalingFields(policy.scaling).segments &&
+              ' Auto-scaling may change the segments again.'}
           </p>
         </>
       }

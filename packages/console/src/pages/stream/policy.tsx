@@ -1,6 +1,6 @@
 /** A stream's policy, as text and as a form. */
 import { useState } from 'react'
-import type { StreamPolicy } from '../../api/types.ts'
+import type { Retention, Scaling, StreamPolicy } from '../../api/types.ts'
 import { Amount, Field, format, RATES, SIZES, TIMES } from '../../ui/index.ts'
 
 const SCALINGS = {
@@ -9,6 +9,10 @@ const SCALINGS = {
   segments: { label: 'Fixed', amount: 'Segments', usual: 4 },
 }
 type Mode = keyof typeof SCALINGS
+
+/** The fields of all kinds of scaling. */
+export const scalingFields = (scaling?: Scaling): Partial<Record<Mode | 'segmentsMin', number>> =>
+  scaling ?? {}
 
 const either = (ageMs?: number, bytes?: number) =>
   [ageMs && format.duration(ageMs), bytes && format.bytes(bytes)].filter(Boolean).join(' or ')
@@ -25,8 +29,8 @@ export function parseTags(text: string): Record<string, string> {
 }
 
 /** A phrase for each part of the policy. */
-export function describePolicy({ scaling = {}, retention, tiering = {}, tags, guarantee }: StreamPolicy) {
-  const { segments, eventsPerSecond, bytesPerSecond, segmentsMin = 1 } = scaling
+export function describePolicy({ scaling, retention, tiering = {}, tags, guarantee }: StreamPolicy) {
+  const { segments, eventsPerSecond, bytesPerSecond, segmentsMin = 1 } = scalingFields(scaling)
   const target = eventsPerSecond
     ? `${format.count(eventsPerSecond)} events/s`
     : format.byteRate(bytesPerSecond)
@@ -57,14 +61,14 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canSca
   const { scaling = { bytesPerSecond: SCALINGS.bytesPerSecond.usual }, retention, tiering } = policy
   const modes = Object.keys(SCALINGS) as Mode[]
   const mode = modes.find((one) => one in scaling) ?? 'segments'
-  const retain = (limits: StreamPolicy['retention']) => {
+  const retain = (limits: Partial<Retention>) => {
     const next = { ...retention, ...limits }
     const { ageMs, bytes } = next
     // A maximum is valid only with its limit.
     edit({
       retention:
         ageMs || bytes
-          ? { ...next, ageMsMax: ageMs && next.ageMsMax, bytesMax: bytes && next.bytesMax }
+          ? ({ ...next, ageMsMax: ageMs && next.ageMsMax, bytesMax: bytes && next.bytesMax } as Retention)
           : null,
     })
   }
@@ -79,7 +83,7 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canSca
             <select
               value={mode}
               onChange={({ target }) =>
-                edit({ scaling: { [target.value]: SCALINGS[target.value as Mode].usual } })
+                edit({ scaling: { [target.value]: SCALINGS[target.value as Mode].usual } as Scaling })
               }
             >
               {modes.map((one) => (
@@ -93,7 +97,7 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canSca
             key={mode}
             label={SCALINGS[mode].amount}
             units={mode === 'bytesPerSecond' ? RATES : undefined}
-            value={scaling[mode]}
+            value={scalingFields(scaling)[mode]}
             onChange={(value) => edit({ scaling: { ...scaling, [mode]: value } })}
           />
         </div>
@@ -148,7 +152,7 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canSca
       </Field>
     </>
   )
-  const changed = (Object.keys(edits) as (keyof StreamPolicy)[]).filter(
+  const changed = (Object.keys(edits) as Exclude<keyof StreamPolicy, 'validate'>[]).filter(
     (part) => JSON.stringify(edits[part]) !== JSON.stringify(initial[part] ?? null),
   )
   const changes: StreamPolicy = Object.fromEntries(changed.map((part) => [part, edits[part]]))

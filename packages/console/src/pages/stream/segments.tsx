@@ -27,6 +27,7 @@ import {
   type Tile,
   tileAt,
 } from './history.ts'
+import { scalingFields } from './policy.tsx'
 
 const SPANS = { 300: '5 min', 3600: '1 h', 86400: '24 h', 604800: '7 days', all: 'All' }
 const MEASURES = { eventsPerSecond: 'Events', bytesPerSecond: 'Bytes' }
@@ -48,7 +49,7 @@ export function Segments({ stream: { name, policy, topology } }: { stream: Strea
   })
   // Parsing, preparing and painting each get a task of their own.
   const data = useDeferredValue(history.data)
-  const target = policy.scaling?.[measure]
+  const target = scalingFields(policy.scaling)[measure]
   const picture = useMemo(
     () => data && pictureOf(data, measure in MEASURES ? measure : 'eventsPerSecond', target),
     [data, measure, target],

@@ -18,7 +18,7 @@ import {
 } from '../../ui/index.ts'
 import { MirrorCard, MirrorNotice, MirrorState } from '../mirrors/status.tsx'
 import { StreamActions } from './actions.tsx'
-import { describePolicy } from './policy.tsx'
+import { describePolicy, scalingFields } from './policy.tsx'
 import { Segments } from './segments.tsx'
 import { TABS } from './tabs.tsx'
 import './stream.css'
@@ -115,7 +115,11 @@ function Summary({ stream }: { stream: StreamInfo }) {
           label="Open segments"
           value={format.count(live?.segments ?? stream.topology.segments.length)}
           note={
-            stream.mirror ? 'Follows the source' : policy.scaling?.segments ? 'Fixed' : 'Scales with the load'
+            stream.mirror
+              ? 'Follows the source'
+              : scalingFields(policy.scaling).segments
+                ? 'Fixed'
+                : 'Scales with the load'
           }
         />
         <Stat label="Stored" value={format.bytes(bytes)} note={format.plural(events, 'event')} />

@@ -3,7 +3,6 @@ import { Command } from 'commander'
 import type { StreamSet } from '../../client/set/set.ts'
 import { scopedName } from '../../protocol/names.ts'
 import type { SetChange, SetInfo, SetSettings, SetPatch } from '../../protocol/admin/sets.ts'
-import type { Retention } from '../../client/metadata/policy.ts'
 import type { PolicyPatch } from '../../client/metadata/policy-patch.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { parseName } from '../names.ts'
@@ -147,7 +146,7 @@ function rowsOf({ prefix, tags = {}, policy, bytesMax, writesTo, streams }: SetI
   return [
     ['prefix', prefix ?? 'any'],
     ['tags', shownTags.join(', ') || 'any'],
-    ['retention', policy ? showRetention(policy.retention as Retention | null) : 'as each member has it'],
+    ['retention', policy ? showRetention(policy.retention) : 'as each member has it'],
     ['size', bytesMax === undefined ? 'unlimited' : showBytes(bytesMax)],
     ['writes to', writesTo ?? 'none'],
     ['members', String(streams.length)],

@@ -10,108 +10,12 @@ import {
   type TieringPolicy,
 } from '../../protocol/controller/messages.ts'
 import { joinRetention } from '../../protocol/controller/retention-limits.ts'
-import type { Validation } from '../../protocol/admin/schemas.ts'
+import type { Guarantee, Retention, Scaling, StreamPolicy, Tiering } from '../../protocol/admin/policy.ts'
 import { NEVER, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 
-/**
- * The configuration of a stream. On creation, omitted fields get their defaults. In `stream.update()`, omitted fields
- * stay as they are.
- *
- * @example
- * ```ts
- * await orders.update({ scaling: { segments: 8 }, retention: { ageMs: 7 * 24 * 3_600_000 } })
- * ```
- */
-export interface StreamPolicy {
-  /** How many segments the stream has. By default it starts with one and auto-scales at 32 MiB/s per segment. */
-  readonly scaling?: Scaling | undefined
-  /**
-   * When old events are deleted. By default they are kept forever, unless the server was started with `--retention`.
-   * Pass `null` for no limit.
-   */
-  readonly retention?: Retention | null | undefined
-  /**
-   * Labels for filtering `store.streams()`. An update replaces all of them. Names must not be empty or contain `=`.
-   * Java clients see each tag as `name=value`, or as `name` if the value is empty.
-   */
-  readonly tags?: Readonly<Record<string, string>> | undefined
-  /**
-   * When events move to the store's archive, if it has one. An update replaces both fields and also applies to stored
-   * events. Pass `{}` for the defaults. A Pravega server rejects it with `unsupported`.
-   */
-  readonly tiering?: Tiering | undefined
-  /**
-   * A write rate that each segment gets even while other clients saturate the server. Pass `null` for none. A change that
-   * needs more than the server or the scope's quota has left is rejected with `no-capacity`; that includes scaling. A
-   * Pravega server rejects it with `unsupported`.
-   */
-  readonly guarantee?: Guarantee | null | undefined
-  /**
-   * What the server checks of each new event, from any client. With `id`, it must begin with the id of a version of the
-   * subject `STREAM-value`. With `full`, it must also fit that version, or be plain JSON that fits one. Other events are
-   * rejected with `invalid-value`. The default is `off`. A Pravega server rejects it with `unsupported`.
-   */
-  readonly validate?: Validation | undefined
-}
-
-/** A minimum write rate, averaged over 10 s. What a segment does not use goes to others. */
-export interface Guarantee {
-  /** For each segment. A positive integer. */
-  readonly bytesPerSecond: number
-}
-
-/** When events are copied to the archive, and when their local copy is deleted. Durations are integers, 0 or more. */
-export interface Tiering {
-  /**
-   * The longest time that an event waits to be archived, in milliseconds. The default is one hour. Busy and sealed
-   * segments are archived sooner. `'never'` keeps the events out of the archive; those already there stay there.
-   */
-  readonly archiveAfterMs?: number | 'never' | undefined
-  /**
-   * How long archived events also stay on the local disk, in milliseconds. By default they stay until the server's
-   * `--local-size` needs the space, which can also shorten this time.
-   */
-  readonly keepLocalMs?: number | undefined
-}
-
-/**
- * A fixed number of segments, or a target write rate per segment for auto-scaling. Each segment has at most one reader
- * in a group, so the segment count limits read parallelism. All values are positive integers.
- */
-export type Scaling =
-  | {
-      /** The number of segments, up to 10,000. The stream does not auto-scale. */
-      readonly segments: number
-    }
-  | {
-      /** The target number of events per second for each segment. Busier segments split, and idle ones merge. */
-      readonly eventsPerSecond: number
-      /** The initial and minimum number of segments. The default is 1. */
-      readonly segmentsMin?: number | undefined
-    }
-  | {
-      /** The target number of bytes per second for each segment, a multiple of 1024. */
-      readonly bytesPerSecond: number
-      /** The initial and minimum number of segments. The default is 1. */
-      readonly segmentsMin?: number | undefined
-    }
-
-/**
- * A retention limit by age, by size, or both. An event is deleted once it is beyond either limit, unless a reader group
- * `keeps` it. Other events are never deleted automatically. All values are positive integers.
- */
-export type Retention = {
-  /** How long to keep an event after it is stored, in milliseconds. */
-  readonly ageMs?: number | undefined
-  /** The age at which events are deleted even if a group `keeps` them. At least `ageMs`; unlimited by default. */
-  readonly ageMsMax?: number | undefined
-  /** How many bytes of the newest events to keep. */
-  readonly bytes?: number | undefined
-  /** The size above which events are deleted even if a group `keeps` them. At least `bytes`; unlimited by default. */
-  readonly bytesMax?: number | undefined
-} & ({ readonly ageMs: number } | { readonly bytes: number })
+export type { Guarantee, Retention, Scaling, StreamPolicy, Tiering }
 
 /** Throws `invalid-argument` for an unknown field. */
 export function checkPolicy(

@@ -71,7 +71,10 @@ test('sets: bad input is refused and changes nothing', () =>
     for (const settings of [{}, { prefix: '', tags: {} }, { prefix: 'a/b' }, { prefix: 'eu-', bytesMax: 0 }])
       await rejects(eu.create(settings), failsWith('invalid-argument'))
     await rejects(eu.create({ prefix: 'eu-', writesTo: 'us-a' }), /must be a member/)
-    await rejects(eu.create({ prefix: 'eu-', policy: { retention: {} } }), /requires `ageMs` or `bytes`/)
+    await rejects(
+      eu.create({ prefix: 'eu-', policy: { retention: {} as never } }),
+      /requires `ageMs` or `bytes`/,
+    )
     await rejects(store.set('shop/eu-a').create({ prefix: 'eu-' }), failsWith('conflict'))
     await rejects(eu.update({ prefix: 'eu-' }), failsWith('not-found'))
 

@@ -1,11 +1,6 @@
 /** Validates the definition of a set, and decides which streams it selects. */
 import { isMillraceError } from '../../client/errors.ts'
-import {
-  type Retention,
-  retentionOf as publicRetentionOf,
-  retentionPolicyOf,
-  tagsOf,
-} from '../../client/metadata/policy.ts'
+import { retentionOf as publicRetentionOf, retentionPolicyOf, tagsOf } from '../../client/metadata/policy.ts'
 import { merged, mergedRetention } from '../../client/metadata/policy-patch.ts'
 import { checkOptions } from '../../client/options.ts'
 import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
@@ -22,7 +17,7 @@ export function selects(set: SetSettings, stream: string, tags: readonly string[
 }
 
 export function retentionOf({ retention }: SetPolicy): RetentionPolicy | undefined {
-  return retentionPolicyOf(retention as Retention | null)
+  return retentionPolicyOf(retention)
 }
 
 /** Throws `invalid-argument` unless the result is a valid definition. */

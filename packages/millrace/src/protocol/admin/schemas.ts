@@ -1,9 +1,7 @@
 /** The schema registry's records, as the controller, the HTTP API and the clients exchange them. The names are Confluent's. */
+import type { Validation } from './policy.ts'
 
 export type SchemaType = 'AVRO' | 'JSON' | 'PROTOBUF'
-
-/** What a stream checks of each new event: nothing, that it names a version of the subject, or also that it fits. */
-export type Validation = 'off' | 'id' | 'full'
 
 /** A version of another subject that a schema uses under `name`: an Avro type, a `$ref`, or the path of an `import`. */
 export interface SchemaReference {

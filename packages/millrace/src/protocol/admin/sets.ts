@@ -1,4 +1,5 @@
 /** Sets of streams, as the controller's calls, our client and HTTP describe them. */
+import type { Retention } from './policy.ts'
 
 /** The most members that can be read as one. */
 export const SET_MEMBERS_MAX = 1000
@@ -6,12 +7,7 @@ export const SET_MEMBERS_MAX = 1000
 /** What a set writes into each of its members. */
 export interface SetPolicy {
   /** The retention of each member, as in a stream's policy. `null` keeps all events. */
-  readonly retention: {
-    readonly ageMs?: number | undefined
-    readonly ageMsMax?: number | undefined
-    readonly bytes?: number | undefined
-    readonly bytesMax?: number | undefined
-  } | null
+  readonly retention: Retention | null
 }
 
 /** The definition of a set. It needs `prefix`, `tags` or both. */

@@ -1,5 +1,5 @@
 /** Ids of the attributes that Pravega's servers give each segment: sixteen bytes, as latin1 characters. */
-import type { Validation } from '../admin/schemas.ts'
+import type { Validation } from '../admin/policy.ts'
 
 /** The id of one of Pravega's own attributes: Long.MIN, then a small number. */
 function coreAttribute(number: number): string {
