@@ -235,7 +235,7 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
   const { host = '127.0.0.1', tls, insecure = false, httpPort, httpOrigins = [] } = listen
   const users = joined(data, 'users')
   if (tls !== undefined) await checkTls(tls())
-  if (!insecure && lacksUsers({ host, data, users }))
+  if (!insecure && lacksUsers({ host, users }))
     throw invalidArgument(
       `Refusing to listen on ${host} without authentication. Create a user with \`millrace user add NAME --data ${data}\`, or set \`listen.insecure\` to give every client full access`,
     )

@@ -5,9 +5,8 @@
  *     OWNER/NAME:KEY:ACCESS LIST    an API token
  *     @GROUP:$group:ACCESS LIST     an OIDC group
  *
- * Pravega reads tokens and groups as users whom no password matches. A `write` entry is stored as `RESOURCE=WRITE`:
- * versions without that permission skip an entry that has no comma, but would refuse to start on an unknown permission.
- * For the same reason, a user's SCRAM verifier is stored as the entry `prn::scram=VERIFIER`.
+ * Pravega reads tokens and groups as users whom no password matches. A `write` entry is stored as `RESOURCE=WRITE`,
+ * and a user's SCRAM verifier is stored as the entry `prn::scram=VERIFIER`.
  */
 import { hash } from 'node:crypto'
 import {

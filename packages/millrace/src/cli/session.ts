@@ -117,7 +117,7 @@ export function hasStore(data: string): boolean {
 
 /** Rejects if the directory has no store. */
 export async function checkStore(data: string): Promise<void> {
-  await (await import('../server/directory/cluster-directory.ts')).refuseIfOfCluster(data)
+  await (await import('../server/directory/cluster-directory.ts')).refuseIfUnusable(data)
   if (hasStore(data)) return
   throw new CommandError(
     Exit.notFound,

@@ -5,6 +5,7 @@ import type { Objects } from '../segment-store/archive/objects.ts'
 import {
   CLUSTER_IDENTITY_NAME,
   markArchive,
+  checkArchiveFormat,
   PROBE_ROUNDS,
   STORE_NAME,
 } from '../segment-store/archive/ownership.ts'
@@ -54,7 +55,9 @@ export async function found(
     ...wanted
   }: Pick<ClusterIdentity, 'backend' | 'format'> & { containers?: number | undefined },
 ): Promise<ClusterIdentity> {
-  if ((await objects.read(STORE_NAME)) !== undefined) {
+  const mark = await objects.read(STORE_NAME)
+  if (mark !== undefined) {
+    checkArchiveFormat(objects.store.url, mark)
     const known = await readIdentity(objects)
     if (known !== undefined) return known
     throw new ClusterError(

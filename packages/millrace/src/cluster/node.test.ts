@@ -173,7 +173,7 @@ test('cluster: a node with a wrong clock, an unreachable peer port, an old forma
       cluster.start('c', { cluster: { peerHost: 'b' } }),
       /The node a cannot reach this node at b:9091/,
     )
-    await rejects(cluster.start('d', { cluster: { formatMax: 2 } }), /The cluster uses format 4/)
+    await rejects(cluster.start('d', { cluster: { formatMax: 2 } }), /--cluster-format is 2, but .* at least/)
     const listen = { tls: () => serverCertificate() }
     await rejects(cluster.start('f', { listen }), /a serves clients without TLS, unlike this node/)
     await rejects(cluster.start('e', { containers: 4 }), /The cluster has 16 containers/)

@@ -3,15 +3,16 @@ import { crc32 } from 'node:zlib'
 import { Histogram } from '../base/collections/histogram.ts'
 import type { Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
-import { Archive, type NodeClaim } from '../segment-store/archive/archive.ts'
+import { Archive } from '../segment-store/archive/archive.ts'
 import { Objects, type OperationCounts } from '../segment-store/archive/objects.ts'
-import { markArchive, untilPresent } from '../segment-store/archive/ownership.ts'
+import { type Claim, markArchive, untilPresent } from '../segment-store/archive/ownership.ts'
 import {
-  ARCHIVE_VERSION,
   IDENTITY_NAME,
   MOVED_NAME,
   SCRATCH_NAME,
+  tooOld,
   VERSION,
+  VERSION_MIN,
 } from '../segment-store/identity.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
 import { type SegmentStoreOptions, sharedByContainers } from '../segment-store/open-store.ts'
@@ -77,7 +78,11 @@ export interface OpenedNode {
 export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   const { host, directory, cluster, onEvent } = options
   const { url, localBytesMax } = options.archive ?? {}
-  const formatMax = Math.min(cluster.formatMax ?? VERSION, VERSION)
+  const formatMax = Math.min(cluster.formatMax ?? Infinity, cluster.formatNewest ?? VERSION)
+  if (formatMax < VERSION_MIN)
+    throw new ClusterError(
+      `--cluster-format is ${formatMax}, but this Millrace needs at least format ${VERSION_MIN}. Raise or remove it`,
+    )
   if (url === undefined)
     throw new ClusterError('A cluster needs an archive that all its nodes reach. Add --archive URL')
   if (options.archive?.takeOver === true)
@@ -119,6 +124,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       onRequest: requests.count,
     })
     let roster = await backend.membership.read()
+    const format = (roster ?? known)?.format ?? formatMax
+    if (format < VERSION_MIN) throw new ClusterError(tooOld(`The cluster of ${bucket.url}`, format))
     const wanted = { backend: kind, format: formatMax, containers: options.containers } as const
     const identity =
       known ?? (roster === undefined ? await found(host, first, wanted) : await readIdentity(first))
@@ -293,7 +300,7 @@ export async function openBackend(
  * A node may change the chunks of the containers that it has. Their term is the version of its roster, which is below the term
  * of any later owner (rule F1).
  */
-function claimOf({ clock }: Host, objects: Objects, rosters: Rosters): NodeClaim {
+function claimOf({ clock }: Host, objects: Objects, rosters: Rosters): Claim {
   return {
     get file() {
       const { store, version } = rosters.current
@@ -301,7 +308,6 @@ function claimOf({ clock }: Host, objects: Objects, rosters: Rosters): NodeClaim
       return { store, term: version, since: Infinity, sweptMs: clock.now() }
     },
     isOwner: true,
-    untilMade: () => rosters.until(({ format }) => format >= ARCHIVE_VERSION),
     untilPresent: () => untilPresent(objects, rosters.current.store),
     confirm: async () => true,
     update: async () => undefined,

@@ -21,6 +21,8 @@ export interface ClusterOptions {
   readonly tls?: BookKeeperOptions['tls']
   /** The newest format that the cluster may use while this node is in it. Default: the newest that this release knows. */
   readonly formatMax?: number | undefined
+  /** For tests: stands in for a later release, whose newest format this is. */
+  readonly formatNewest?: number | undefined
   /** With `archive`: the mean time between two writes under a light load. Default: 100 ms on S3, otherwise 5 ms. */
   readonly intervalMs?: number | undefined
   /** How long a drained node goes on redirecting clients. Default: 25 s, because Java's client keeps an address for 20 s. */

@@ -102,12 +102,11 @@ export class Reports implements LoadSource, GrowthSource, Volume {
     if (report === undefined) return
     reporter.last = report
     for (const [container, bytes] of report.logged) this.balancer.count(container, bytes)
-    for (const { segment, bytes, isFirst } of report.growth) {
+    for (const { segment, bytes } of report.growth) {
       const known = this.#growth.get(segment)
       this.#growth.set(segment, {
         segment,
         bytes: bytes + (known?.bytes ?? 0),
-        isFirst: isFirst || known?.isFirst === true,
       })
     }
     if (report.growth.length === 0) return

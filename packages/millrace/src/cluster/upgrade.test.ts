@@ -1,6 +1,7 @@
-/** Nodes with `formatMax: 2` stand in for an older release. `CheckedCluster` checks the format of every object. */
+/** Nodes with `formatNewest` stand in for a later release. `CheckedCluster` checks the format of every object. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { VERSION } from '../segment-store/identity.ts'
 import { until } from '../testing/archive/archive-checks.ts'
 import { ENVELOPE_BYTES, headerOf, positionOf } from '../testing/cluster/bucket-monitor.ts'
 import { CheckedCluster } from '../testing/cluster/checked-cluster.ts'
@@ -8,19 +9,21 @@ import { Numbers } from '../testing/cluster/races.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { sized } from '../testing/size.ts'
 
-const OLD = { cluster: { formatMax: 2 } }
+const NEXT = VERSION + 1
+const OLD = {}
+const NEW = { cluster: { formatNewest: NEXT } }
+const HELD_BACK = { cluster: { formatNewest: NEXT, formatMax: VERSION } }
 const SETTINGS = { containers: 6, cluster: { fileCostMax: 1024 * 1024, lingerMs: 500 } }
 /** In a `CheckedCluster`, the controller looks at the formats within this time. */
 const LOOK_MS = 4500
 
-/** The newest format among the records, the checkpoints and the chunks. */
+/** The newest format among the records and among the checkpoints. */
 function formatsIn({ bucket }: CheckedCluster): number[] {
-  const newest = [0, 0, 0]
+  const newest = [0, 0]
   const note = (kind: number, format: number): void => void (newest[kind] = Math.max(newest[kind]!, format))
   for (const [name, content] of bucket.objects) {
     if (positionOf(name) !== undefined) note(0, content[ENVELOPE_BYTES] ?? 0)
     if (name.startsWith('cluster/checkpoints/')) note(1, headerOf(content).format)
-    if (name.startsWith('streams/')) note(2, 3)
   }
   return newest
 }
@@ -30,7 +33,7 @@ test('upgrade: under load, nodes of two formats serve side by side until the las
     await simulate(seed, (world) => {
       const cluster = new CheckedCluster(world, SETTINGS)
       const play = async (): Promise<void> => {
-        for (const name of 'abc') await cluster.start(name, OLD)
+        for (const name of 'abc') await cluster.start(name, name === 'c' ? HELD_BACK : OLD)
         const numbers = new Numbers(cluster)
         await numbers.write()
         await numbers.stream.update({ tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
@@ -42,7 +45,7 @@ test('upgrade: under load, nodes of two formats serve side by side until the las
             longestMs = Math.max(longestMs, world.nowMs - startMs)
           }
         })()
-        const replace = async (name: string, settings = {}): Promise<void> => {
+        const replace = async (name: string, settings: object = NEW): Promise<void> => {
           await cluster.stop(name)
           await cluster.start(name, settings)
         }
@@ -52,14 +55,18 @@ test('upgrade: under load, nodes of two formats serve side by side until the las
         await replace('a', OLD)
         await replace('c')
         await world.sleep(LOOK_MS)
-        deepStrictEqual(formatsIn(cluster), [2, 2, 0])
-        strictEqual(cluster.monitor.roster!.format, 2)
+        deepStrictEqual(formatsIn(cluster), [VERSION, VERSION])
+        strictEqual(cluster.monitor.roster!.format, VERSION)
 
         await replace('a')
-        await until(world, () => formatsIn(cluster).join() !== '4,4,3' && 'the format is old', 30_000)
+        await until(
+          world,
+          () => formatsIn(cluster).some((format) => format < NEXT) && 'the format is old',
+          30_000,
+        )
         await rejects(
           cluster.start('d', OLD),
-          /The cluster uses format 4, but this node supports only up to 2/,
+          new RegExp(`The cluster uses format ${NEXT}, but this node supports only up to ${VERSION}`),
         )
         isOver = true
         await writing

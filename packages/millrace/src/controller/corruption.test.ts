@@ -618,7 +618,7 @@ test('corruption: a change whose copy hits a full disk reaches the follower desp
   deepStrictEqual([...fake.dump(replica).keys()].toSorted(), ['early', 'late'])
 })
 
-test('corruption: a store from a version without replicated tables gets second copies when opened', async () => {
+test('corruption: missing second copies of tables are made when the store is opened', async () => {
   const first = await openOrders()
   await first.close()
   const { fake } = first

@@ -31,7 +31,7 @@ export interface ScopeRecord {
    * Random part of the table name. Keeps delayed calls for a deleted scope from reaching a new one of the same name.
    */
   readonly id: string
-  /** Absent until something is set. Earlier releases keep this field, and ignore it. */
+  /** Absent until something is set. */
   readonly tenant?: TenantRecord
 }
 

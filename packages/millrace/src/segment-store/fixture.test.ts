@@ -8,7 +8,7 @@ import { describeStore, openFixture } from '../testing/stores/fixture-store.ts'
 
 const FIXTURES = join(import.meta.dirname, '../testing/fixtures')
 
-test('compatibility: a store written by any earlier version opens with all its data and accepts requests', async (t) => {
+test('compatibility: a store of every supported format opens with all its data and accepts requests', async (t) => {
   const versions = readdirSync(FIXTURES)
   ok(versions.length > 0)
   for (const version of versions) {

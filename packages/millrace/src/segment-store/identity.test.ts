@@ -1,6 +1,5 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { crc32 } from 'node:zlib'
 import type { Host } from '../base/host.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
@@ -47,7 +46,7 @@ test('identity: a crash during creation leaves an empty directory or a store', a
 /** Each of the two copies begins a page. */
 const COPIES = [0, 4096]
 
-test('identity: repairs one corrupt copy, and adds the second copy to an older file', () =>
+test('identity: repairs one corrupt copy', () =>
   inWorld(async (world) => {
     const { disk, host } = world.node('a')
     const path = `${directory}/store`
@@ -61,14 +60,6 @@ test('identity: repairs one corrupt copy, and adds the second copy to an older f
     disk.losePage(path, 0)
     deepStrictEqual(await openIdentity(host, { directory, onCorruption }), first)
     deepStrictEqual(repairs, ['damaged', 'damaged', 'damaged'])
-
-    const file = await host.disk.open(path, 'write')
-    const bytes = await file.size()
-    await file.truncate(36)
-    await file.close()
-    deepStrictEqual(await openIdentity(host, { directory, onCorruption }), first)
-    strictEqual(await (await host.disk.open(path, 'read')).size(), bytes)
-    strictEqual(repairs.length, 3, 'It was not damaged')
   }))
 
 test('identity: reports a doubly corrupt or newer file, and leaves it unchanged', () =>
@@ -91,28 +82,6 @@ test('identity: reports a doubly corrupt or newer file, and leaves it unchanged'
       for (const copy of COPIES) disk.flipBit(path, copy + position, 4)
     }
     strictEqual((await open(host)).containers, 16)
-  }))
-
-test('identity: upgrades the version of an older store, so that earlier versions refuse it', () =>
-  inWorld(async (world) => {
-    const { disk, host } = world.node('a')
-    const path = `${directory}/store`
-    const first = await open(host)
-    const [earlier, present] = [1, 2].map((version) => {
-      const bytes = Buffer.alloc(36)
-      bytes.write('MILLRACE', 'latin1')
-      bytes.writeUInt32BE(version, 8)
-      bytes.set(first.storeId, 12)
-      bytes.writeUInt32BE(first.containers, 28)
-      bytes.writeUInt32BE(crc32(bytes.subarray(0, 32)), 32)
-      return bytes
-    }) as [Buffer, Buffer]
-    for (const copy of COPIES) disk.damage(path, (bytes) => bytes.set(earlier, copy))
-    deepStrictEqual(await open(host), { ...first, version: 2 })
-    const file = await host.disk.open(path, 'read')
-    const stored = Buffer.alloc(await file.size())
-    await file.read(stored, 0)
-    for (const copy of COPIES) deepStrictEqual(stored.subarray(copy, copy + 36), present)
   }))
 
 test('identity: a log without its identity file is not mistaken for a new store', () =>

@@ -12,11 +12,9 @@ import { CONTAINERS_DEFAULT } from './limits.ts'
 import { type HeldFile, LogError } from './log/durable-log.ts'
 import { type DiskDirectory, readStart, readWholeFile } from './log/files/files.ts'
 import { parseNames } from './log/format/names.ts'
-import { heldTwice, readEither, rewrite, writeTwice } from './log/files/two-copies.ts'
+import { heldTwice, readEither, writeTwice } from './log/files/two-copies.ts'
 
 export const IDENTITY_NAME = 'store'
-/** An empty marker file: remote access needs authentication. Stores from versions without users lack it. */
-export const LOCKED_NAME = 'locked'
 /** The users file, unless the server is configured with another. */
 export const USERS_NAME = 'users'
 /** An empty marker file: the store has had a log, so a missing log means data loss and not a new store. */
@@ -35,11 +33,9 @@ const MAGIC = 'MILLRACE'
  * A store keeps its version until `millrace upgrade --finish`, and new formats must not be
  * written before that.
  */
-export const VERSION = 4
-/** The first version that can have an archive. */
-export const ARCHIVE_VERSION = 3
-/** Older stores are raised to this version when they are opened. */
-const VERSION_MIN = 2
+export const VERSION = 5
+/** The oldest format that this release opens. Until the first release, raise it together with `VERSION`. */
+export const VERSION_MIN = 5
 const BYTES = 36
 const CONTAINERS_MAX = 4096
 
@@ -47,8 +43,7 @@ const CONTAINERS_MAX = 4096
  * Names allowed in the directory of a new store: the lock, sockets, leftovers of an interrupted first startup, and the
  * volume's own entries.
  */
-const MAY_BE_THERE =
-  /^(\..*|lock|lock-holder|locked|begun|store\.new|users(\.new)?|.*\.socket(\.new)?|lost\+found)$/
+const MAY_BE_THERE = /^(\..*|lock|lock-holder|begun|store\.new|users(\.new)?|.*\.socket(\.new)?|lost\+found)$/
 
 export interface IdentityOptions {
   readonly directory: string
@@ -56,8 +51,6 @@ export interface IdentityOptions {
   readonly containers?: number | undefined
   /** Refuse a directory without a store, instead of creating one. */
   readonly mustExist?: boolean | undefined
-  /** Raise the store to the newest version. */
-  readonly upgrades?: boolean | undefined
   /** Called for corruption that was repaired. */
   readonly onCorruption?: ((error: LogError) => void) | undefined
 }
@@ -102,13 +95,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
         `${directory}/log is missing or empty, so the store has no events. Put it back or restore a backup. To start a new store, empty ${directory}`,
         { path: `${directory}/log` },
       )
-    const raised = {
-      ...known,
-      version: options.upgrades === true ? VERSION : Math.max(known.version, VERSION_MIN),
-    }
-    if (raised.version > known.version)
-      await rewrite({ disk: host.disk, directory }, IDENTITY_NAME, encode(raised))
-    return raised
+    return known
   }
   if (await hasLog(host.disk, directory))
     throw new LogError(
@@ -127,16 +114,32 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
   return identity
 }
 
-/** Call before taking the lock, so that no lock file is left in a directory that has another purpose. */
+/** Call before taking the lock, so that no lock file is left in a directory that has another purpose or format. */
 export async function refuseForeignDirectory(disk: Disk, options: IdentityOptions): Promise<void> {
   const { directory } = options
   const names = await disk.list(directory).catch((error: unknown) => {
     throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
   })
   await refuseClusterDirectory({ disk, directory }, names)
+  if (names.includes(IDENTITY_NAME)) return refuseOtherFormat({ disk, directory })
   // A lock file may belong to a process that is creating or restoring a store.
-  if (names.includes(IDENTITY_NAME) || names.includes(LOCK_NAME) || (await hasLog(disk, directory))) return
+  if (names.includes(LOCK_NAME) || (await hasLog(disk, directory))) return
   refuseNew(names, options)
+}
+
+/**
+ * Rejects with `LogError` `unknown-version` if the store is too old or too new. It only reads, so it needs no lock. Other
+ * problems are left to the caller, which reads the file again.
+ */
+export async function refuseOtherFormat(target: DiskDirectory, name: string = IDENTITY_NAME): Promise<void> {
+  await readIdentity(target, name).catch((error: unknown) => {
+    if (error instanceof LogError && error.code === 'unknown-version') throw error
+  })
+}
+
+/** The message for a store, a backup or a cluster below `VERSION_MIN`. */
+export function tooOld(what: string, format: number): string {
+  return `${what} has format ${format}, but this Millrace needs at least format ${VERSION_MIN}. Read its events with the version that wrote it, and write them to a new store. Nothing was changed`
 }
 
 /** Rejects with `DiskError` `exists` if a directory with these entries is a node's, or its store has moved to a cluster. */
@@ -197,14 +200,8 @@ export async function markBegun({ disk, directory }: DiskDirectory): Promise<voi
   await file?.close().catch(() => undefined)
 }
 
-/** Makes a directory a store. */
+/** Makes a directory a store, or raises its version. */
 export async function writeIdentity(target: DiskDirectory, identity: StoreIdentity): Promise<void> {
-  const { disk, directory } = target
-  const locked = await disk.open(`${directory}/${LOCKED_NAME}`, 'create').catch((error: unknown) => {
-    // Left by an interrupted attempt.
-    if (!(error instanceof DiskError) || error.code !== 'exists') throw error
-  })
-  await locked?.close()
   await writeTwice(target, IDENTITY_NAME, encode(identity))
 }
 
@@ -221,10 +218,25 @@ export async function readIdentity(
   name: string,
   onRepair?: IdentityOptions['onCorruption'],
 ): Promise<StoreIdentity> {
-  const known = await readEither({ disk, directory }, name, { bytesMax: BYTES, decode, onRepair })
-  if (known !== undefined) return known
   const path = `${directory}/${name}`
+  // Throws before a corrupt copy is repaired, so that an old store stays as it is.
+  const decodeSupported = (bytes: Buffer): StoreIdentity | undefined => {
+    const found = decode(bytes)
+    if (found === undefined || found.version >= VERSION_MIN) return found
+    throw new LogError('unknown-version', tooOld(`The store in ${directory}`, found.version), {
+      path,
+      position: 8,
+    })
+  }
+  const known = await readEither({ disk, directory }, name, {
+    bytesMax: BYTES,
+    decode: decodeSupported,
+    onRepair,
+  })
+  if (known !== undefined) return known
   const start = await readStart(disk, path, BYTES)
+  // Format 1 had a single copy.
+  decodeSupported(start)
   const version = start.length < BYTES || !hasMagic(start) ? VERSION : start.readUInt32BE(8)
   if (version <= VERSION)
     throw new LogError('damaged', `${path} is corrupt. Restore the file from a backup`, { path, position: 0 })

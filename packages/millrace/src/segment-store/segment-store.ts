@@ -120,11 +120,6 @@ export class SegmentStore {
     this.#watchClock()
   }
 
-  /** The version in the identity file. */
-  get format(): number {
-    return this.#parts.identity.version
-  }
-
   /** See `publicIdOf`. */
   get publicId(): string {
     return publicIdOf(this.#parts.identity)

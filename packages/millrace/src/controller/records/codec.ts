@@ -17,12 +17,10 @@ export interface RecordCodec<T> {
    * The version to write. Increment it, and `VERSION` in identity.ts, for any change an older release would misread.
    */
   readonly version: number
-  /** Versions that can still be read. */
-  readonly olderVersions?: readonly number[]
   /** Bytes to keep free below the size limit, so that later updates of the record still fit. */
   headroomBytes?(record: T): number
   toJson(record: T): unknown
-  fromJson(json: unknown, version: number): T
+  fromJson(json: unknown): T
 }
 
 /** A codec for records that need no conversion. */
@@ -67,13 +65,12 @@ export function decodeRecord<T>(
     throw new ControllerError('data-loss', `${what} cannot be read`, { cause: error })
   }
   const { v: version, w: writeId } = json
-  const readable = [...(codec.olderVersions ?? []), codec.version]
-  if (typeof version !== 'number' || !readable.includes(version) || typeof writeId !== 'string')
+  if (version !== codec.version || typeof writeId !== 'string')
     throw new ControllerError(
       'data-loss',
-      `${what} has version ${version === undefined ? 'none' : JSON.stringify(version)}, this controller reads version ${readable.join(' and ')}`,
+      `${what} has version ${version === undefined ? 'none' : JSON.stringify(version)}, this controller reads version ${codec.version}`,
     )
-  return { record: codec.fromJson(json.r, version), writeId }
+  return { record: codec.fromJson(json.r), writeId }
 }
 
 function tagged(_key: string, value: unknown): unknown {

@@ -40,7 +40,6 @@ export class Records<T> {
   readonly #segments: SegmentCalls
   readonly #random: Random
   readonly #codec: RecordCodec<T>
-  readonly #complete: (key: RecordKey, record: T) => Promise<T>
   readonly #cache: LruCache<string, StoredRecord<T> | 'absent'>
   readonly #cachesAbsence: (key: RecordKey) => boolean
   /** In-flight reads, shared by all callers. A write removes the read of its key, because the result may be stale. */
@@ -53,14 +52,11 @@ export class Records<T> {
       cacheBytesMax: number
       /** Enables negative caching for a few hot keys. For client-chosen names it would only pollute the cache. */
       cachesAbsence?: (key: RecordKey) => boolean
-      /** Fills in fields that a record from an earlier version lacks. */
-      complete?: (key: RecordKey, record: T) => Promise<T>
     },
   ) {
     this.#segments = dependencies.segments
     this.#random = dependencies.random
     this.#codec = options.codec
-    this.#complete = options.complete ?? (async (_key, record) => record)
     this.#cache = new LruCache(options.cacheBytesMax)
     this.#cachesAbsence = options.cachesAbsence ?? ((): boolean => false)
   }
@@ -204,7 +200,7 @@ export class Records<T> {
     }
   }
 
-  /** Yields unordered pages of the records whose key starts with `prefix`. Bypasses the cache and `complete`. */
+  /** Yields unordered pages of the records whose key starts with `prefix`. Bypasses the cache. */
   async *list(
     table: string,
     prefix: string,
@@ -235,8 +231,7 @@ export class Records<T> {
   ): Promise<(StoredRecord<T> & { readonly writeId: string; readonly bytes: number }) | undefined> {
     const [entry] = (await unlessMissing(this.#segments.readTable(key.table, [bytesOf(key)]))) ?? []
     if (entry === undefined) return undefined
-    const { record: bare, writeId } = decodeRecord(this.#codec, { key: key.key, value: entry.value })
-    const record = await this.#complete(key, bare)
+    const { record, writeId } = decodeRecord(this.#codec, { key: key.key, value: entry.value })
     return { record, writeId, version: entry.version, bytes: entry.value.length }
   }
 

@@ -49,7 +49,7 @@ const GENERATION = 'table generation'
 const MISSING = -1
 /** The generation of a replica that lacks entries. It never leads. */
 const INCOMPLETE = 0
-/** Also the implicit generation of a table written by a version without replication. */
+/** Also the generation of a first copy that stores none. */
 const FIRST = 1
 
 interface Options {

@@ -58,15 +58,13 @@ export interface RetainableStreams {
    * Calls `forget` if the stream has no enforceable policy. Holds the stream's lock, so it cannot get one meanwhile.
    */
   unlessRetained(name: StreamName, forget: () => Promise<void>): Promise<boolean>
-  /** All streams with a policy, in pages. Slow in a large store. */
-  everyRetained(): AsyncIterable<readonly StreamName[]>
 }
 
 /** Selects streams of a scope by name and tags. */
 export type Selection = (stream: string, tags: readonly string[]) => boolean
 
 interface Controlled {
-  readonly scopes: Pick<Scopes, 'open' | 'everyScope'>
+  readonly scopes: Pick<Scopes, 'open'>
   readonly streams: Streams
   readonly transactions: Pick<Transactions, 'firstEpoch'>
   readonly segments: SegmentCalls
@@ -133,13 +131,6 @@ export function retainableStreams(
         return true
       }
       return open === undefined ? decideNow(undefined) : streams.hold(open, stream, decideNow)
-    },
-    async *everyRetained() {
-      for await (const open of scopes.everyScope())
-        for await (const page of streams.everyRecord(open))
-          yield page
-            .filter(({ record }) => isRetained(record))
-            .map(({ stream }) => ({ scope: open.scope, stream }))
     },
   }
 }

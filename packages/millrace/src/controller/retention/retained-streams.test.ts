@@ -15,26 +15,23 @@ function open(fake: FakeSegments, containers = 16, corrupt?: number): RetainedSt
   return retainedStreams({ segments, random: new SimRandom('retained'), containers })
 }
 
-async function listed(retained: RetainedStreams): Promise<Record<string, number | undefined>> {
-  const found: [string, number | undefined][] = []
-  for await (const page of retained.list())
-    found.push(...page.map(({ stream, fromMs }): [string, number | undefined] => [stream, fromMs]))
-  return Object.fromEntries(found)
+async function listed(retained: RetainedStreams): Promise<Set<string>> {
+  const found = new Set<string>()
+  for await (const page of retained.list()) for (const { stream } of page) found.add(stream)
+  return found
 }
 
-test('retained streams: the index and its completeness survive a restart with a corrupt container', async () => {
+test('retained streams: the index survives a restart with a corrupt container', async () => {
   for (let containers = 2; containers <= 32; containers++) {
     const fake = new FakeSegments()
     const before = open(fake, containers)
-    deepStrictEqual([await listed(before), await before.isComplete()], [{}, false])
-    for (const stream of ['a', 'b', 'c', 'd']) await before.add({ scope: 'shop', stream, fromMs: 5 })
+    deepStrictEqual(await listed(before), new Set())
+    for (const stream of ['a', 'b', 'c', 'd']) await before.add({ scope: 'shop', stream })
     await before.add({ scope: 'shop', stream: 'a' })
     await before.remove({ scope: 'shop', stream: 'b' })
-    await before.markComplete(7)
     for (let corrupt = -1; corrupt < containers; corrupt++) {
       const after = open(fake, containers, corrupt)
-      deepStrictEqual(await listed(after), { a: undefined, c: 5, d: 5 })
-      strictEqual(await after.isComplete(), true)
+      deepStrictEqual(await listed(after), new Set('acd'))
     }
     strictEqual(RETAINED_STREAMS_TABLES.filter((table) => fake.tables.has(table)).length, 2)
   }

@@ -7,7 +7,6 @@ import { GrownSegments } from '../../segment-store/load/growth.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import type { EnforcementResult } from './retainable-streams.ts'
-import type { RetainedStream } from './retained-streams.ts'
 import { Retainer, type RetentionEvent } from './retainer.ts'
 
 const SECOND = 1000
@@ -26,15 +25,11 @@ class Scene {
   readonly checks: { readonly stream: string; readonly atMs: number }[] = []
   /** The growth rate of each stream at its last check. */
   readonly rates = new Map<string, number>()
-  readonly remembered = new Map<string, RetainedStream>()
-  isComplete = true
+  readonly remembered = new Map<string, StreamName>()
   growth = new GrownSegments()
   retainer!: Retainer
   scopeSizes: ReadonlyMap<string, number> = new Map()
   wakeUps = 0
-  /** Whether the scan of all streams fails. */
-  isCorrupt = false
-  searches = 0
   readonly #segments = new Map<string, Segment>()
 
   constructor(world: World) {
@@ -79,11 +74,6 @@ class Scene {
           await forget()
           return true
         },
-        everyRetained: async function* (this: Scene) {
-          this.searches++
-          if (this.isCorrupt) throw new Error('a scope is corrupt')
-          yield [...this.finds.keys()].map(nameOf)
-        }.bind(this),
       },
       retained: {
         add: async (stream) => void this.remembered.set(stream.stream, stream),
@@ -91,10 +81,6 @@ class Scene {
         list: async function* (this: Scene) {
           yield [...this.remembered.values()]
         }.bind(this),
-        isComplete: async () => this.isComplete,
-        markComplete: async () => {
-          this.isComplete = true
-        },
       },
     })
     this.retainer.start()
@@ -136,7 +122,7 @@ play('without policies, sets no timer and rarely wakes for appends', async (scen
     await scene.world.sleep(SECOND)
   }
   ok(scene.wakeUps <= 13, `${scene.wakeUps} wake-ups`)
-  deepStrictEqual([scene.checks, scene.events, scene.searches], [[], [], 0])
+  deepStrictEqual([scene.checks, scene.events], [[], []])
 })
 
 play(
@@ -266,54 +252,4 @@ play('a hundred checks that wait for disk space do not block the one that frees 
   await scene.add('old', async () => ({ ...AT_REST, truncated: true }))
   await scene.world.sleep(30 * SECOND)
   deepStrictEqual(scene.events, [{ kind: 'truncated', ...nameOf('old') }])
-})
-
-play('policies from an earlier version are reported, and enforced after a day', async (scene) => {
-  scene.isComplete = false
-  for (const stream of ['old', 'older']) scene.finds.set(stream, async () => AT_REST)
-  scene.start()
-  await scene.world.sleep(HOUR)
-  const [found] = scene.events
-  ok(found?.kind === 'found')
-  deepStrictEqual(found.streams, ['old', 'older'].map(nameOf))
-  await scene.retainer.close()
-  scene.start()
-  await scene.world.sleep(22 * HOUR)
-  deepStrictEqual([scene.checks.length, scene.searches], [0, 1])
-  // A newly set policy gets no grace period.
-  await scene.retainer.remember(nameOf('older'))
-  await scene.world.sleep(10 * SECOND)
-  deepStrictEqual([scene.checksAt('old').length, scene.checksAt('older').length], [0, 1])
-  await scene.world.sleep(2 * HOUR)
-  deepStrictEqual([scene.checksAt('old').length, scene.checksAt('older').length], [1, 1])
-  strictEqual(scene.events.length, 1)
-})
-
-play('a policy stored during a downgrade is found on the next append', async (scene) => {
-  scene.start()
-  scene.finds.set('orders', async () => AT_REST)
-  scene.append('orders', 1)
-  scene.append('clicks', 1)
-  await scene.world.sleep(HOUR)
-  deepStrictEqual(
-    scene.events.map((event) => event.kind === 'found' && event.streams),
-    [[nameOf('orders')]],
-  )
-  await scene.world.sleep(DAY)
-  strictEqual(scene.checksAt('orders').length, 1)
-})
-
-play('while a corrupt scope hides old policies, other streams are checked', async (scene) => {
-  scene.isComplete = false
-  scene.isCorrupt = true
-  scene.start()
-  await scene.world.sleep(1)
-  await scene.add('orders', async () => ({ ...AT_REST, next: { bytes: 10, inMs: 0 } }))
-  await scene.world.sleep(HOUR)
-  scene.append('orders', 20)
-  await scene.world.sleep(10 * SECOND)
-  strictEqual(scene.checksAt('orders').length, 2)
-  scene.isCorrupt = false
-  await scene.world.sleep(300 * SECOND)
-  ok(scene.isComplete)
 })

@@ -51,8 +51,6 @@ export type RetentionEvent =
   | (Retained & { readonly kind: 'truncated' })
   /** Will be retried. Without a name, the failure concerns the index of retained streams. */
   | { readonly kind: 'failed'; readonly name: Retained | undefined; readonly error: unknown }
-  /** An earlier version stored these streams' policies without enforcing them. Enforcement starts at `fromMs`. */
-  | { readonly kind: 'found'; readonly streams: readonly StreamName[]; readonly fromMs: number }
 
 export interface RetainerParts {
   readonly clock: Clock
@@ -68,9 +66,6 @@ export interface RetainerParts {
 
 /** Delay from the first append until growth is collected. */
 const GROWTH_MS = 8000
-
-/** Grace period before policies stored by an earlier version are enforced, so that an operator can review them. */
-const GRACE_MS = 24 * 3_600_000
 
 /** Delay after a change, to coalesce it with those that follow. */
 const SOON_MS = 1000
@@ -178,17 +173,12 @@ export class Retainer {
   // Finding streams.
 
   async #load(): Promise<void> {
-    const { growth, retained } = this.#parts
+    const { growth } = this.#parts
     // The first call starts growth tracking.
     growth.take()
-    let isComplete = false
-    await this.#retryWithBackoff(async () => {
-      isComplete = await retained.isComplete()
-    })
     for (const scope of this.#parts.scopeSizes.keys()) this.#checkSoon(this.#watch({ scope }))
     await this.#retryWithBackoff(() => this.#watchRemembered())
     this.#awaitGrowth()
-    if (!isComplete) await this.#retryWithBackoff(() => this.#findOld())
   }
 
   /** Retries with exponential backoff until the work succeeds or the controller is closed. */
@@ -208,36 +198,12 @@ export class Retainer {
     for await (const page of retained.list()) {
       // Rotate the start, so that a short-lived process does not check the same few streams every time.
       const first = Math.floor(clock.now()) % page.length
-      for (const { scope, stream, fromMs = 0 } of [...page.slice(first), ...page.slice(0, first)]) {
+      for (const { scope, stream } of [...page.slice(first), ...page.slice(0, first)]) {
         if (this.#closing.signal.aborted) return
         const watched = this.#watch({ scope, stream })
-        this.#checkIn(watched, Math.max(fromMs - clock.now(), (delayMs += START_PAUSE_MS)))
+        this.#checkIn(watched, (delayMs += START_PAUSE_MS))
       }
     }
-  }
-
-  /** Scans all streams for unindexed policies, once per store. */
-  async #findOld(): Promise<void> {
-    const { clock, retained, streams } = this.#parts
-    let isEmpty = true
-    for await (const page of streams.everyRetained()) {
-      if (this.#closing.signal.aborted) return
-      isEmpty = false
-      await this.#startGracePeriod(page)
-    }
-    // An empty store has nothing from an earlier version, so skip the write.
-    if (!isEmpty) await retained.markComplete(clock.now())
-  }
-
-  /** Starts the grace period for unindexed policies. They come from an earlier version, which did not enforce them. */
-  async #startGracePeriod(names: readonly StreamName[]): Promise<void> {
-    const fromMs = this.#parts.clock.now() + GRACE_MS
-    const found = names.filter(({ scope, stream }) => !this.#watched.has(scopedName(scope, stream)))
-    for (const { scope, stream } of found) {
-      await this.#parts.retained.add({ scope, stream, fromMs })
-      this.#checkIn(this.#watch({ scope, stream }), GRACE_MS)
-    }
-    if (found.length > 0) this.#report({ kind: 'found', streams: found, fromMs })
   }
 
   #watch(name: Retained): Watched {
@@ -273,12 +239,11 @@ export class Retainer {
   }
 
   #takeGrowth(): void {
-    const unknown = new Map<string, StreamName>()
     const grown = new Map<Watched, number>()
     const count = (watched: Watched | undefined, bytes: number): void => {
       if (watched !== undefined) grown.set(watched, (grown.get(watched) ?? 0) + bytes)
     }
-    for (const { segment, bytes, isFirst } of this.#parts.growth.take()) {
+    for (const { segment, bytes } of this.#parts.growth.take()) {
       const name = streamOf(segment)
       if (name === undefined) continue
       const key = scopedName(name.scope, name.stream)
@@ -288,7 +253,6 @@ export class Retainer {
       for (const set of this.#sets.get(name.scope) ?? [])
         count(this.#watched.get(keyOf({ scope: name.scope, set })), bytes)
       count(watched, bytes)
-      if (watched === undefined && isFirst) unknown.set(key, name)
     }
     const nowMs = this.#parts.clock.monotonicMs()
     for (const [watched, bytes] of grown) {
@@ -299,7 +263,6 @@ export class Retainer {
       this.#grow(watched, bytes)
     }
     this.#takenMs = nowMs
-    if (unknown.size > 0) this.#run(this.#examine([...unknown.values()]))
     this.#awaitGrowth()
   }
 
@@ -310,18 +273,6 @@ export class Retainer {
     watched.growth = undefined
     // The first bytes may have arrived up to `GROWTH_MS` ago.
     this.#checkIn(watched, Math.max(0, growth.inMs - GROWTH_MS))
-  }
-
-  /** An earlier version may have run since the full scan and stored policies without indexing them. */
-  async #examine(names: readonly StreamName[]): Promise<void> {
-    for (const name of names)
-      try {
-        if (this.#closing.signal.aborted) return
-        const isRetained = !(await this.#parts.streams.unlessRetained(name, async () => undefined))
-        if (isRetained) await this.#startGracePeriod([name])
-      } catch (error) {
-        this.#report({ kind: 'failed', name, error })
-      }
   }
 
   // Checks.

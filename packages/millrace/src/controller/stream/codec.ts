@@ -17,23 +17,14 @@ type PageJson = readonly [id: string, createdFirst: number, sealedLast: number, 
 interface StreamJson extends Omit<StreamRecord, 'segments' | 'epochs' | 'past' | 'forgotten'> {
   readonly segments: readonly SegmentJson[]
   readonly epochs: readonly EpochJson[]
-  /**
-   * Absent if there are no pages. An entry is a bare id if its bounds equal the previous page's, and in versions 1 to
-   * 3.
-   */
+  /** Absent if there are no pages. An entry is a bare id if its bounds equal the previous page's. */
   readonly past?: readonly (PageJson | string)[]
   readonly forgotten?: Forgotten
-}
-
-/** Version 1 predates scaling: a stream had one epoch, without a cause. */
-interface StreamJson1 extends Omit<StreamJson, 'epochs'> {
-  readonly epochs: readonly { readonly epoch: number; readonly startedAtMs: number }[]
 }
 
 export const STREAM_CODEC: RecordCodec<StreamRecord> = {
   what: 'stream',
   version: 4,
-  olderVersions: [1, 2, 3],
   // These states have longer names. Reserve the bytes so that a stream can always be sealed and deleted.
   headroomBytes: ({ state }) => (['sealing', 'sealed', 'deleting'].includes(state.kind) ? 0 : 16),
   toJson(record): StreamJson {
@@ -46,8 +37,8 @@ export const STREAM_CODEC: RecordCodec<StreamRecord> = {
       ...(past.length > 0 ? { past: past.map(pageToJson) } : {}),
     }
   },
-  fromJson(json, version): StreamRecord {
-    const stored = version === 1 ? fromVersion1(json as StreamJson1) : (json as StreamJson)
+  fromJson(json): StreamRecord {
+    const stored = json as StreamJson
     const { settings, past = [], ...rest } = stored
     return {
       ...rest,
@@ -79,9 +70,6 @@ export const PAST_CODEC: RecordCodec<PastContent> = {
   },
 }
 
-/** Placeholder bounds for pages in records of earlier versions, until `StreamRecords` has read the pages. */
-export const ANY_BOUNDS: PageBounds = { createdFirst: 0, sealedLast: Infinity, epochsUntil: Infinity }
-
 function pageToJson(page: PastPage, index: number, past: readonly PastPage[]): PageJson | string {
   const { id, createdFirst, sealedLast, epochsUntil } = page
   const previous = past[index - 1]
@@ -93,7 +81,7 @@ function pageToJson(page: PastPage, index: number, past: readonly PastPage[]): P
 }
 
 function pagesFromJson(past: readonly (PageJson | string)[]): readonly PastPage[] {
-  let bounds = ANY_BOUNDS
+  let bounds: PageBounds
   return past.map((page) => {
     if (typeof page === 'string') return { id: page, ...bounds }
     const [id, createdFirst, sealedLast, epochsUntil] = page
@@ -116,8 +104,4 @@ function epochToJson({ epoch, startedAtMs, cause, detail }: Epoch): EpochJson {
 
 function epochFromJson([epoch, startedAtMs, cause, detail]: EpochJson): Epoch {
   return { epoch, startedAtMs, cause, ...(detail === undefined ? {} : { detail }) }
-}
-
-function fromVersion1(json: StreamJson1): StreamJson {
-  return { ...json, epochs: json.epochs.map(({ epoch, startedAtMs }) => [epoch, startedAtMs, 'created']) }
 }

@@ -214,24 +214,6 @@ test('stream records: a missing page is reported as data loss, with its name', a
   })
 })
 
-test('stream records: a record of an earlier version, which has only the ids of its pages, is read and written as one of this version', async () => {
-  const stream = await openOrders()
-  await scaleOften(stream, 1000)
-  const { table, key } = stream.key
-  const stored = JSON.parse(stream.fake.dump(table).get(key)!) as {
-    r: { past: (string | [id: string])[]; forgotten?: object }
-  }
-  const { forgotten, past, ...rest } = stored.r
-  deepStrictEqual(forgotten, { before: 0, firstNumber: 0 })
-  const earlier = { ...stored, v: 3, r: { ...rest, past: past.map((page) => [page].flat()[0]) } }
-  const value = Buffer.from(JSON.stringify(earlier))
-  await stream.fake.connect().updateTable(table, [{ key: Buffer.from(key), value, condition: 'any' }])
-  const records = recordsOver(stream.fake)
-  const found = (await records.get(stream.key))!
-  await records.put(stream.key, found.record, found)
-  deepStrictEqual((JSON.parse(stream.fake.dump(table).get(key)!) as typeof stored).r, stored.r)
-})
-
 test('stream records: writes, scales and transactions need no history pages', async () => {
   const stream = await openOrders()
   const last = currentSegments(await scaleOften(stream, 1000)).map(({ id }) => id)

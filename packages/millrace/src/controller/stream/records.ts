@@ -13,13 +13,13 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { firstNumber, type History } from './history.ts'
-import { contentsOf, pageOf, PastContent, type PastPage, UnreadPages } from './past-page.ts'
+import { pageOf, PastContent, type PastPage, UnreadPages } from './past-page.ts'
 import { encodeRecord } from '../records/codec.ts'
 import { type RecordKey, Records, type StoredRecord, untilKnown, WRITE_ID_BYTES } from '../records/records.ts'
 import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import type { StreamRecord } from './lifecycle.ts'
 import type { Epoch } from './segment.ts'
-import { ANY_BOUNDS, PAST_CODEC, STREAM_CODEC } from './codec.ts'
+import { PAST_CODEC, STREAM_CODEC } from './codec.ts'
 import type { RecordStore } from '../records/workflow.ts'
 
 export const HISTORIES_TABLES: readonly string[] = withFallbacks('_system/_tables/stream-histories')
@@ -41,11 +41,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     this.#segments = dependencies.segments
     this.#containers = dependencies.containers
     const cacheBytesMax = options.cacheBytesMax / 2
-    this.#records = new Records(dependencies, {
-      codec: STREAM_CODEC,
-      cacheBytesMax,
-      complete: (key, record) => this.#complete(key, record),
-    })
+    this.#records = new Records(dependencies, { codec: STREAM_CODEC, cacheBytesMax })
     this.#pages = new Records(dependencies, { codec: PAST_CODEC, cacheBytesMax })
   }
 
@@ -137,21 +133,6 @@ export class StreamRecords implements RecordStore<StreamRecord> {
       return { ...record, past: record.past.map(withoutContent) }
     }
     return { ...record, ...rest, past: [...record.past, ...added].map(withoutContent) }
-  }
-
-  /** Records from earlier versions lack page bounds and, if they have pages, may lack the first number. */
-  async #complete(key: RecordKey, record: StreamRecord): Promise<StreamRecord> {
-    if (record.past.every(({ sealedLast }) => sealedLast !== ANY_BOUNDS.sealedLast)) return record
-    const read = await this.#read(key, record, record.past)
-    const past = record.past.map(({ id }) => {
-      const content = read.get(id) ?? (record.state.kind === 'deleting' ? EMPTY : undefined)
-      if (content === undefined) throw missingPage(key, id)
-      return pageOf(id, content)
-    })
-    const segments = contentsOf(past).flatMap((page) => [...page.segments({ createdBy: 0, sealedAfter: -1 })])
-    const first = firstNumber({ ...record, segments: [...segments, ...record.segments] })
-    const forgotten = record.forgotten ?? { before: 0, firstNumber: first }
-    return { ...record, forgotten, past: past.map(withoutContent) }
   }
 
   /** Page content by id. Missing pages are omitted. */

@@ -532,30 +532,3 @@ test('scale: a stream that is created again uses higher segment numbers, even af
   await service.createStream(streamConfig('shop/orders'))
   deepStrictEqual(await current(fixture), ['3.0'])
 })
-
-test('scale: a record of version 1 is read, and written again as the current version', async () => {
-  const fixture = await openOrders(2)
-  const { fake } = fixture
-  const table = [...fake.tables.keys()].find((name) => name.startsWith('_system/_tables/shop/'))!
-  const json = JSON.parse(fake.dump(table).get('s/orders')!) as { v: number; r: Record<string, unknown> }
-  const value = Buffer.from(
-    JSON.stringify({ ...json, v: 1, r: { ...json.r, epochs: [{ epoch: 0, startedAtMs: 5 }] } }),
-  )
-  await fake.connect().updateTable(table, [{ key: Buffer.from('s/orders'), value, condition: 'any' }])
-  const later = openController(fake)
-  deepStrictEqual(await current(later), ['0.0', '1.0'])
-  strictEqual(
-    (
-      await scale(
-        later,
-        ['0.0'],
-        [
-          [0, 0.1],
-          [0.1, 0.5],
-        ],
-      )
-    ).status,
-    ScaleResponse.STARTED,
-  )
-  deepStrictEqual(stored(fake).epochs[0], { epoch: 0, startedAtMs: 5, cause: 'created' })
-})

@@ -351,7 +351,7 @@ function withCut(stream: History, known: Subscriber | undefined, report: Reporte
   const now = frontierOf(stream, withEndsOf(known.cut, cut))
   if ('refused' in now) return now
   const before = known.cut === undefined ? undefined : frontierOf(stream, known.cut)
-  // A cut stored by an earlier version may be invalid, and must not block updates forever.
+  // A stored cut that is not valid any more must not block updates forever.
   if (before !== undefined && !('refused' in before) && isBefore(now, before))
     return refuse('backwards-cut', 'The subscriber has already reported a later cut')
   return { ...known, cut: cutOf(now) }

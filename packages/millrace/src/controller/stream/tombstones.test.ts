@@ -2,7 +2,6 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { fixed, openController, streamConfig, streamInfo } from '../../testing/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { slowTest } from '../../testing/size.ts'
 import { Tombstones, TOMBSTONES_TABLE } from './tombstones.ts'
@@ -117,25 +116,4 @@ test('tombstones: a name that has used up many numbers keeps its tombstone, and 
     },
     UNLIMITED,
   )
-})
-
-test('tombstones: tombstones of an earlier version, which lack a time, are forgotten safely', async () => {
-  const fake = new FakeSegments()
-  const { service } = openController(fake)
-  await service.createScope({ scope: 'shop' })
-  await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(3) }))
-  await service.deleteScopeRecursive({ scope: 'shop' })
-  const table = fake.tables.get(TOMBSTONES_TABLE)!
-  for (const [id, entry] of table) {
-    const value = Buffer.from(String(entry.value).replace(/,"deletedAtMs":\d+/, ''))
-    table.set(id, { ...entry, value })
-  }
-  const next = openController(fake).service
-  await next.createScope({ scope: 'shop' })
-  await next.createStream(streamConfig('shop/returns'))
-  await next.deleteScopeRecursive({ scope: 'shop' })
-  await next.createScope({ scope: 'shop' })
-  await next.createStream(streamConfig('shop/orders'))
-  const { segmentRanges } = await next.getCurrentSegments(streamInfo('shop/orders'))
-  strictEqual(Number(segmentRanges[0]!.segmentId.segmentId), 3)
 })

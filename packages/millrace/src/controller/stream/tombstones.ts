@@ -25,8 +25,7 @@ type Listed = StoredRecord<Tombstone> & { readonly key: string }
 interface Tombstone {
   /** Number for the first segment of the next stream of this name. */
   readonly nextNumber: number
-  /** Missing in tombstones from earlier versions, which expire immediately. */
-  readonly deletedAtMs?: number
+  readonly deletedAtMs: number
 }
 
 const CODEC: RecordCodec<Tombstone> = plainCodec('deleted stream')
@@ -175,7 +174,7 @@ export class Tombstones {
         EVERY_INTERNAL,
         tombstones.filter(({ key }) => isInternal(key)),
       )
-      const old = tombstones.filter(({ record: { deletedAtMs = 0 } }) => deletedAtMs <= forgottenMs)
+      const old = tombstones.filter(({ record: { deletedAtMs } }) => deletedAtMs <= forgottenMs)
       await this.#forget(
         EVERY_STREAM,
         old.filter(({ key }) => !isInternal(key)),

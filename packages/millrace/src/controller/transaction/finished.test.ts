@@ -3,7 +3,6 @@ import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { uuidHex } from '../../protocol/uuid.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { type FinishedTransaction, FinishedTransactions } from './finished.ts'
 import { NUMBER_BLOCKS_CACHED_MAX } from '../limits.ts'
@@ -112,23 +111,6 @@ test('finished transactions: only one letter per transaction remains of a delete
   await first.forget(BILLS)
   deepStrictEqual(slice(), ['ends/0'])
   deepStrictEqual(await first.newest(BILLS), [])
-})
-
-test('finished transactions: listings have the transactions of version 0.1, which gave each an entry of its own', async () => {
-  const fake = new FakeSegments()
-  const all = ended(ORDERS, 0, 120)
-  await open(fake.connect()).add(ORDERS, all.slice(3))
-  const [slice = ''] = [...fake.tables.keys()].filter((name) => name.includes('finished-transactions.'))
-  const earlier = all.slice(0, 3).map(({ id, state }, turn) => {
-    const record = { id: uuidHex(id), state, endedAtMs: clock.now() - 1000, turn }
-    const value = Buffer.from(JSON.stringify({ v: 1, w: '', r: record }))
-    return { key: Buffer.from(`members.1/orders/0/newest/${turn}`), value, condition: 'absent' } as const
-  })
-  await fake.connect().updateTable(slice, earlier)
-  const later = open(fake.connect())
-  deepStrictEqual(await later.newest(ORDERS), all.toReversed())
-  await later.add(ORDERS, ended(ORDERS, 120, 121))
-  deepStrictEqual(await later.newest(ORDERS), ended(ORDERS, 0, 121).toReversed())
 })
 
 test('finished transactions: a late outcome in a block that is no longer cached keeps the others of that block', async () => {

@@ -18,9 +18,8 @@ import {
   unlessMissing,
 } from '../../client/wire/segment-calls.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
-import { uuidOfHex } from '../../protocol/uuid.ts'
 import { FINISHED_LISTED_MAX, FINISHED_WRITTEN_MAX, NUMBER_BLOCKS_CACHED_MAX } from '../limits.ts'
-import { decodeRecord, encodeRecord, type RecordCodec } from '../records/codec.ts'
+import { decodeRecord, encodeRecord, plainCodec, type RecordCodec } from '../records/codec.ts'
 import { pagesOf, untilKnown } from '../records/records.ts'
 import { inHealthyTable, withFallbacks } from '../records/fallback-tables.ts'
 import type { FinishedState } from './lifecycle.ts'
@@ -52,18 +51,7 @@ interface Page {
   readonly ended: string
 }
 
-const PAGE_CODEC: RecordCodec<Page> = {
-  what: 'finished transactions',
-  version: 2,
-  olderVersions: [1],
-  toJson: (page) => page,
-  fromJson(json, version) {
-    if (version === 2) return json as Page
-    // Version 1 stores a single transaction, with its id as 32 hexadecimal digits.
-    const { id, state, endedAtMs, turn } = json as Listed
-    return { turn, ended: pack({ id: uuidOfHex(id), state }, endedAtMs) }
-  },
-}
+const PAGE_CODEC: RecordCodec<Page> = { ...plainCodec<Page>('finished transactions'), version: 2 }
 
 /** One letter for each number of the block. */
 const ENDS_CODEC: RecordCodec<Buffer> = {
@@ -175,10 +163,7 @@ export class FinishedTransactions {
 
   /** Newest first. */
   async newest(incarnation: StreamIncarnation): Promise<readonly FinishedTransaction[]> {
-    const { entries, failed } = await this.#readAll([
-      ...pageKeys(incarnation),
-      ...keysOfVersion1(incarnation),
-    ])
+    const { entries, failed } = await this.#readAll(pageKeys(incarnation))
     if (failed !== undefined) throw failed.reason
     const newestFirst = entries
       .flatMap((entry) => unpack(incarnation, decode(PAGE_CODEC, entry)))
@@ -424,12 +409,6 @@ function pageKey(incarnation: StreamIncarnation, turn: number): string {
 function pageKeys(incarnation: StreamIncarnation): readonly Buffer[] {
   return Array.from({ length: PAGES }, (_, page) =>
     Buffer.from(pageKey(incarnation, page * PAGE_TRANSACTIONS)),
-  )
-}
-
-function keysOfVersion1(incarnation: StreamIncarnation): readonly Buffer[] {
-  return Array.from({ length: 500 }, (_, turn) =>
-    Buffer.from(`${incarnationKey(incarnation)}/newest/${turn}`),
   )
 }
 

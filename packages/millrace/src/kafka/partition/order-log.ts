@@ -129,8 +129,8 @@ export class OrderLog {
   requireWritable(): void {
     if (!this.isCopy) return
     if (this.isOver) throw this.signal.reason
-    const env = readOnlySourceOf(this.entries.segment)!
-    throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(this.topic.name, env))
+    const site = readOnlySourceOf(this.entries.segment)!
+    throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(this.topic.name, site))
   }
 
   /** For messages. */

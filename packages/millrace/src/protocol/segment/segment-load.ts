@@ -24,6 +24,4 @@ export interface SegmentGrowth {
   readonly segment: string
   /** Growth since the previous report. */
   readonly bytes: number
-  /** Whether this is the segment's first report since the process started. */
-  readonly isFirst: boolean
 }

@@ -1,13 +1,13 @@
 /** Tiered storage: an object store behind the log. Loaded only for a store that has one. See docs/formats/chunks.md. */
 import { assert } from '../../base/assert.ts'
 import type { Host } from '../../base/host.ts'
-import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
-import { orAborted, pause } from '../../base/concurrency/waiting.ts'
+import type { ObjectStore } from '../../base/object-store.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import type { ArchivedChunk } from '../../protocol/segment/archived-chunk.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Container, ContainerArchive } from '../container/container.ts'
 import type { ArchivedPiece } from '../container/reader.ts'
-import { ARCHIVE_VERSION, publicIdOf, type StoreIdentity } from '../identity.ts'
+import { publicIdOf, type StoreIdentity } from '../identity.ts'
 import { type DurableLog, type HeldFile, LogError } from '../log/durable-log.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
@@ -77,11 +77,6 @@ export async function openArchive(
     takeOver = false,
   }: { directory: string; identity: StoreIdentity; hasFile: boolean } & ArchiveOptions,
 ): Promise<OpenedArchive> {
-  if (identity.version < ARCHIVE_VERSION)
-    throw new ObjectStoreError(
-      'invalid',
-      `The store in ${directory} has an older format, which cannot have an archive. Run \`millrace upgrade --finish --data ${directory}\` first`,
-    )
   const known = hasFile ? await readOwnArchiveFile({ disk: host.disk, directory }) : undefined
   const given = url ?? known!.url
   const store = await host.objectStores.open(given)
@@ -102,15 +97,10 @@ export async function openArchive(
   }
 }
 
-/** A node's claim, which is made once all nodes can read chunks. */
-export interface NodeClaim extends Claim {
-  untilMade(): Promise<void>
-}
-
 export interface ArchiveParts extends ArchiveOptions {
   readonly store: ObjectStore
   /** The file `archive` of one machine, or the claim of a node in a cluster. */
-  readonly file: ArchiveFile | ((objects: Objects) => NodeClaim)
+  readonly file: ArchiveFile | ((objects: Objects) => Claim)
   readonly host: Host
   readonly directory: string
   readonly log: DurableLog
@@ -128,7 +118,7 @@ export class Archive implements ContainerArchive {
   readonly #parts: ArchiveParts
   readonly #closing = new AbortController()
   readonly #running = new Set<Promise<void>>()
-  readonly #ownership: Ownership | NodeClaim
+  readonly #ownership: Claim
   readonly #pieces: Pieces
   readonly #archiver: Archiver
   readonly #removal: Removal
@@ -180,7 +170,7 @@ export class Archive implements ContainerArchive {
     const had = lengthsNow(containers)
     this.#spawn(async () => {
       await this.#untilDone(() =>
-        ownership instanceof Ownership ? this.#start(ownership, had) : this.#join(ownership),
+        ownership instanceof Ownership ? this.#start(ownership, had) : this.#join(),
       )
       this.isStarted = true
       this.#spawn(() => this.#sweepDaily(had))
@@ -305,8 +295,7 @@ export class Archive implements ContainerArchive {
   }
 
   /** The first sweep waits until the node has its containers. */
-  async #join(claim: NodeClaim): Promise<void> {
-    await orAborted(claim.untilMade(), this.closing)
+  async #join(): Promise<void> {
     this.#archiver.start()
     await pause(this.#parts.host.clock, RETRY_MS, this.closing, { weak: true })
     const survey = await this.#removal.survey(() => true)

@@ -13,7 +13,7 @@ export const STORE_NAME = 'store'
 /** Present if the archive is a cluster's. */
 export const CLUSTER_IDENTITY_NAME = 'cluster/identity'
 const ROSTERS = 'rosters/'
-const FORMAT = 1
+const FORMAT = 2
 export const PROBE_ROUNDS = 3
 /** How long one look at the rosters is trusted. */
 const CONFIRMED_MS = 10_000
@@ -116,17 +116,24 @@ export async function checkIdentity(
       'invalid',
       `${url} is not the archive of this store: it has no object '${STORE_NAME}'. Check the URL and any mount. To move an archive, copy all its objects first`,
     )
-  const { format, store } = parsed(bytes)
-  if (store !== storeId)
+  checkArchiveFormat(url, bytes)
+  if (parsed(bytes).store !== storeId)
     throw new ObjectStoreError(
       'invalid',
       `${url} is the archive of another store. Give each store its own prefix`,
     )
-  if (format !== FORMAT)
-    throw new ObjectStoreError(
-      'invalid',
-      `${url} was written by a newer version of Millrace. Upgrade Millrace`,
-    )
+}
+
+/** Throws `ObjectStoreError` if the object `store` names another format. */
+export function checkArchiveFormat(url: string, bytes: Buffer): void {
+  const { format } = parsed(bytes)
+  if (typeof format !== 'number' || format === FORMAT) return
+  throw new ObjectStoreError(
+    'invalid',
+    format > FORMAT
+      ? `${url} was written by a newer version of Millrace. Upgrade Millrace`
+      : `${url} is an archive of an older format, which this Millrace cannot use. Choose an empty prefix. Nothing was changed`,
+  )
 }
 
 /** The right to change the archive. One machine has it for all containers, and a node of a cluster for its own. */

@@ -47,7 +47,7 @@ export interface BackupManifest {
   readonly files: readonly CopiedFile[]
   /** Checkpoints that the log's manifest names, but of which the backup has no intact copy. */
   readonly lost?: readonly string[]
-  /** The text of the users file, if the store has one. Not in `files`, where earlier versions would reject its name. */
+  /** The text of the users file, if the store has one. */
   readonly users?: string | undefined
   /** As in `HeldFiles`. */
   readonly archive?: string | undefined

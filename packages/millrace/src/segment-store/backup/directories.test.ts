@@ -9,6 +9,7 @@ import type { LogError } from '../log/durable-log.ts'
 import { withFile } from '../log/files/files.ts'
 import { openSegmentStore } from '../open-store.ts'
 import type { SegmentStore } from '../segment-store.ts'
+import { VERSION } from '../identity.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from './copy-store.ts'
 import { FILES_NAME, readBackupManifest, writeBackupManifest } from './backup-manifest.ts'
 import { restoreStore } from './restore-store.ts'
@@ -404,7 +405,7 @@ test('backup: restore refuses a corrupt, incomplete or newer backup, and leaves 
     const identity = `backup/files/${files.find((name) => name.startsWith('store'))!}`
     setVersion(identity, 9, 32)
     await rejects(restore(), refusal('unknown-version', /version 9/))
-    setVersion(identity, 2, 32)
+    setVersion(identity, VERSION, 32)
 
     // One of its two copies is enough.
     disk.flipBit('backup/manifest', 100, 0)

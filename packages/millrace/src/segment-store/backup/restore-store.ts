@@ -7,9 +7,9 @@ import { type Disk, DiskError, type File, type Host, VOLUME_NAME } from '../../b
 import {
   BEGUN_NAME,
   IDENTITY_NAME,
-  LOCKED_NAME,
   markBegun,
   readIdentity,
+  refuseOtherFormat,
   USERS_NAME,
   writeIdentity,
 } from '../identity.ts'
@@ -52,7 +52,7 @@ const LOG_NAME = 'log'
  * - the signal's reason;
  * - `DiskError`: `exists` if the target is not empty, `not-found` if there is no backup, `locked` if a backup is
  *   running, `full` and others;
- * - `LogError`: `damaged` if the backup is incomplete or corrupt, `unknown-version` if a newer Millrace wrote it.
+ * - `LogError`: `damaged` if the backup is incomplete or corrupt, `unknown-version` if its format is too old or too new.
  */
 export async function restoreStore(options: RestoreStoreOptions): Promise<RestoredStore> {
   const { host, from, to } = options
@@ -85,6 +85,8 @@ async function readComplete(disk: Disk, from: string): Promise<BackupManifest> {
     const path = `${from}/${FILES_NAME}/${copy}`
     if (((await sizeOf(disk, path)) ?? -1) < bytes) throw corrupt(from, `${path} is missing or too short`)
   }
+  const identity = manifest.files.find(({ name }) => name === IDENTITY_NAME)!
+  await refuseOtherFormat({ disk, directory: `${from}/${FILES_NAME}` }, identity.copy)
   return manifest
 }
 
@@ -123,7 +125,7 @@ async function restore(
     // No power cut may leave the identity file without the file `archive`.
     if (archive !== undefined) await disk.syncDirectory(to)
     await adoptCheckpoints(log, owners)
-    made.push(...[USERS_NAME, BEGUN_NAME, LOCKED_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
+    made.push(...[USERS_NAME, BEGUN_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
     const usersPath = users === undefined ? undefined : await restoreUsers(disk, to, users)
     await markBegun({ disk, directory: to })
     await writeIdentity({ disk, directory: to }, { storeId: owners.after, containers, version })

@@ -24,7 +24,7 @@ function append(state: ContainerState, offset: number, nowMs: number): void {
   state.apply({ kind: 'append', offset, nowMs, ...written }, effects)
 }
 
-test('checkpoint: events stored by an earlier version count as arriving when the store is opened', () => {
+test('checkpoint: restores the arrival times of events', () => {
   const state = new ContainerState()
   const effects = { changed: new Set<never>(), released: [], linked: 0 }
   state.apply({ kind: 'create', id: 1, name: 'a', type: 'stream', nowMs: 0, attributes: [] }, effects)
@@ -34,20 +34,9 @@ test('checkpoint: events stored by an earlier version count as arriving when the
   ])
   strictEqual(encodedBytes({ state, extents: new Extents(() => undefined) }), bytes.length)
 
-  const restore = (nowMs: number): ContainerState => {
-    const restored = new ContainerState()
-    decodeState(bytes, { state: restored, extents: new Extents(() => undefined) }, nowMs)
-    return restored
-  }
-  deepStrictEqual(restore(50_000).find('a')!.sparseIndex.numbers, state.find('a')!.sparseIndex.numbers)
-
-  // An earlier version preserves the sparse indexes, but writes the number of its own last operation.
-  bytes.writeBigInt64BE(7n, 1)
-  const segment = restore(50_000).find('a')!
-  const time = new StoreTime(nodeHost())
-  strictEqual(answerOfIndex(segment, { about: 'time', value: 9001 }, time), 20)
-  strictEqual(answerOfIndex(segment, { about: 'time', value: 50_001 }, time), 30)
-  strictEqual(answerOfIndex(segment, { about: 'arrival', value: 0 }, time), 1000)
+  const restored = new ContainerState()
+  decodeState(bytes, { state: restored, extents: new Extents(() => undefined) })
+  deepStrictEqual(restored.find('a')!.sparseIndex.numbers, state.find('a')!.sparseIndex.numbers)
 })
 
 test('checkpoint: tolerates an event count forged by a client', () => {
@@ -59,7 +48,7 @@ test('checkpoint: tolerates an event count forged by a client', () => {
     append(state, 0, 1000)
     const pieces = [...encodeState({ state, extents: new Extents(() => undefined), operations: 2 })]
     const restored = new ContainerState()
-    decodeState(Buffer.concat(pieces), { state: restored, extents: new Extents(() => undefined) }, 2000)
+    decodeState(Buffer.concat(pieces), { state: restored, extents: new Extents(() => undefined) })
     const time = new StoreTime(nodeHost())
     for (const segment of [state.find('a')!, restored.find('a')!]) {
       const events = answerOfIndex(segment, { about: 'offset', value: 5 }, time)
@@ -90,7 +79,7 @@ test('checkpoint: restores chunks and the evicted offset, as does a replay of th
   const bytes = Buffer.concat([...encodeState({ state, extents, operations: 8 })])
   strictEqual(encodedBytes({ state, extents }), bytes.length)
   const restored = new ContainerState()
-  decodeState(bytes, { state: restored, extents }, 2000)
+  decodeState(bytes, { state: restored, extents })
   const { startOffset, localFrom, chunks } = restored.find('a')!
   deepStrictEqual([startOffset, localFrom, chunks!.length, chunks!.find(0)], [10, 20, 2, chunk])
   deepStrictEqual(chunks, state.find('a')!.chunks)
@@ -216,6 +205,6 @@ test("checkpoint: one extent's ranges are encoded in small pieces, from a snapsh
   }
   ok(pieces.every(({ length }) => length < 70_000))
   const restored = new Extents(() => undefined)
-  decodeState(Buffer.concat(pieces), { state: new ContainerState(), extents: restored }, 0)
+  decodeState(Buffer.concat(pieces), { state: new ContainerState(), extents: restored })
   strictEqual(restored.rangeCount, 20_000)
 })

@@ -17,7 +17,6 @@ import {
   writeAttributes,
   writeType,
 } from '../state/operation.ts'
-import { eventsIn } from '../state/attributes.ts'
 import { CHUNK_NUMBERS, Chunks } from '../state/chunks.ts'
 import { SparseIndex } from '../state/sparse-index.ts'
 import { Table } from '../state/table.ts'
@@ -31,10 +30,7 @@ const PIECE_BUFFER_BYTES: number = PIECE_BYTES + 4 * 1024
 const SEALED = 1
 const HAS_TABLE = 2
 const HAS_CHUNKS = 4
-/**
- * The sparse indexes of all segments are stored as a pseudo-table with this id, which no segment has. Earlier versions
- * preserve it without understanding it.
- */
+/** The sparse indexes of all segments are stored as a table with this id, which no segment has. */
 const SPARSE_INDEX_ID = 0
 const SPARSE_INDEX_NAME = '_system/_marks'
 
@@ -66,7 +62,7 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
     sparseIndex.add(segment)
     if (to.length >= PIECE_BYTES) yield to.take()
   }
-  yield* sparseIndex.finish(to, operations)
+  yield* sparseIndex.finish(to)
   const all = [...extents.values()]
   to.uint32(all.length)
   for (const { id, ranges } of all) {
@@ -94,49 +90,30 @@ export function encodedBytes({ state, extents }: CheckpointParts): number {
   return 109 + state.encodedBytes + 12 * extents.size + 24 * extents.rangeCount
 }
 
-/**
- * Fills an empty state and returns the number of its last operation. Events that the sparse index does not cover are
- * treated as arriving at `nowMs`. Throws `FormatError`.
- */
-export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number): number {
+/** Fills an empty state and returns the number of its last operation. Throws `FormatError`. */
+export function decodeState(bytes: Buffer, into: CheckpointParts): number {
   const from = new BinaryReader(bytes)
   const version = from.byte()
-  if (version < 1 || version > VERSION) throw new FormatError(`Unknown checkpoint version ${version}`)
+  if (version !== VERSION) throw new FormatError(`Unknown checkpoint version ${version}`)
   const operations = from.integer()
   into.state.restoreLastId(from.integer())
-  if (version > 1) into.state.writersTurnedAtMs = from.integer()
-  let sparseIndex: Segment | undefined
+  into.state.writersTurnedAtMs = from.integer()
   for (let left = countOf(from, 30); left > 0; left--) {
-    const segment = readSegment(from, version)
-    if (segment.id === SPARSE_INDEX_ID) sparseIndex = segment
+    const segment = readSegment(from)
+    if (segment.id === SPARSE_INDEX_ID) restoreSparseIndexes(into.state, segment)
     else into.state.restore(segment)
   }
-  restoreSparseIndex(into.state, { sparseIndex, operations, nowMs })
   into.state.recount()
   for (let left = countOf(from, 12); left > 0; left--) {
     const extent = from.integer()
-    if (version === 1) readOldRanges(from, extent, into.extents)
-    else
-      for (let ranges = countOf(from, 24); ranges > 0; ranges--)
-        into.extents.add({ extent, from: from.integer(), to: from.integer() }, from.integer())
+    for (let ranges = countOf(from, 24); ranges > 0; ranges--)
+      into.extents.add({ extent, from: from.integer(), to: from.integer() }, from.integer())
   }
-  if (version > 2)
-    for (let left = countOf(from, 12); left > 0; left--)
-      into.state.deletedWriters.keep(from.text(), readWriters(from))
+
+  for (let left = countOf(from, 12); left > 0; left--)
+    into.state.deletedWriters.keep(from.text(), readWriters(from))
   if (from.left > 0) throw new FormatError(`${from.left} unexpected bytes after the end of a checkpoint`)
   return operations
-}
-
-/** Version 1 has an unreliable reference count per extent, and each range ends where the next one begins. */
-function readOldRanges(from: Reader, extent: number, extents: Extents): void {
-  from.uint32()
-  const end = from.integer()
-  const ranges = repeated(countOf(from, 16), () => ({
-    from: from.integer(),
-    file: from.integer(),
-  }))
-  for (const [index, range] of ranges.entries())
-    extents.add({ extent, from: range.from, to: ranges[index + 1]?.from ?? end }, range.file)
 }
 
 function* writeSegment(to: BinaryWriter, segment: SegmentCut): Generator<Buffer> {
@@ -180,7 +157,7 @@ function* writeSegment(to: BinaryWriter, segment: SegmentCut): Generator<Buffer>
   }
 }
 
-function readSegment(from: Reader, version: number): Segment {
+function readSegment(from: Reader): Segment {
   const id = from.integer()
   const name = from.text()
   const type = readType(from)
@@ -189,8 +166,7 @@ function readSegment(from: Reader, version: number): Segment {
   const length = from.integer()
   const lastModifiedMs = from.integer()
   const attributes = readValues(from)
-  // Version 1 stores writers' event numbers among the attributes, where `attributeOf` still finds them.
-  const writers = version === 1 ? new Writers() : readWriters(from)
+  const writers = readWriters(from)
   const runs: MergedRun[] = repeated(countOf(from, 32), () => ({
     start: from.integer(),
     length: from.integer(),
@@ -247,15 +223,14 @@ class SparseIndexWriter {
     if (to.length >= PIECE_BYTES) this.#pieces.push(to.take())
   }
 
-  *finish(to: BinaryWriter, operations: number): Generator<Buffer> {
+  *finish(to: BinaryWriter): Generator<Buffer> {
     to.integer(SPARSE_INDEX_ID)
     to.text(SPARSE_INDEX_NAME)
     writeType(to, 'table')
     to.byte(HAS_TABLE)
     to.integer(0)
     to.integer(this.#count)
-    // If this differs from the checkpoint's number, a version without sparse indexes has written since.
-    to.integer(operations)
+    to.integer(0)
     // No attributes, no writers of either generation, no runs.
     for (let nth = 0; nth < 4; nth++) to.uint32(0)
     to.uint32(this.#count)
@@ -265,25 +240,15 @@ class SparseIndexWriter {
   }
 }
 
-function restoreSparseIndex(
-  state: ContainerState,
-  stored: { readonly sparseIndex: Segment | undefined; readonly operations: number; readonly nowMs: number },
-): void {
-  const isComplete = stored.sparseIndex?.lastModifiedMs === stored.operations
-  for (const { key, value } of stored.sparseIndex?.table?.from(0) ?? []) {
+function restoreSparseIndexes(state: ContainerState, { table }: Segment): void {
+  for (const { key, value } of table?.from(0) ?? []) {
     const from = new BinaryReader(value)
     const segment = state.byId(Number(key.readBigInt64BE()))
     segment?.sparseIndex.restore(repeated(value.length / 8, () => numberOf(from.long())))
   }
-  if (isComplete) return
-  for (const { sparseIndex, attributes, startOffset, length, table, lastModifiedMs } of state.segments) {
-    if (table !== undefined || length === startOffset) continue
-    const events = eventsIn(attributes)
-    sparseIndex.adopt({ startOffset, length, events, nowMs: Math.max(stored.nowMs, lastModifiedMs) })
-  }
 }
 
-/** Clamps the impossible event counts that an earlier version could store. */
+/** A client can set the event count of a segment to any value. */
 function numberOf(value: Long): number {
   return Math.min(Number(value), Number.MAX_SAFE_INTEGER)
 }

@@ -781,7 +781,7 @@ export class Container implements FrameSource {
   }
 
   #restore(bytes: Buffer): void {
-    this.#accepted = decodeState(bytes, { state: this.#state, extents: this.#extents }, this.time.now())
+    this.#accepted = decodeState(bytes, { state: this.#state, extents: this.#extents })
   }
 
   #replay(frame: RecoveredFrame): void {

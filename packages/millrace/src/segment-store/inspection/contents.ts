@@ -54,7 +54,7 @@ export async function readContents(snapshot: Snapshot): Promise<Contents> {
       }
     }
     return {
-      checkpoint: (state) => apply(() => decodeState(state, parts, 0)),
+      checkpoint: (state) => apply(() => decodeState(state, parts)),
       frame: (frame) => apply(() => replayFrame(frame, parts, operations).last),
       end: () => {
         parts.extents.keepOnly(parts.state.liveRanges())

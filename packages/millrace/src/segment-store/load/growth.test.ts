@@ -19,12 +19,12 @@ test('growth: lists the segments that have grown since the last call', () => {
   append(growth, b, 5)
   strictEqual(calls, 1)
   deepStrictEqual(growth.take(), [
-    { segment: 'a', bytes: 30, isFirst: true },
-    { segment: 'b', bytes: 5, isFirst: true },
+    { segment: 'a', bytes: 30 },
+    { segment: 'b', bytes: 5 },
   ])
   append(growth, b, 7)
   growth.onceGrown(() => calls++)
   strictEqual(calls, 2)
-  deepStrictEqual(growth.take(), [{ segment: 'b', bytes: 7, isFirst: false }])
+  deepStrictEqual(growth.take(), [{ segment: 'b', bytes: 7 }])
   deepStrictEqual(growth.take(), [])
 })

@@ -11,7 +11,6 @@ export class GrownSegments {
    * `take`, which turns tracking on.
    */
   #grown: Map<string, SegmentGrowth & { bytes: number }> | undefined
-  readonly #known = new WeakSet<Segment>()
   #onGrown: (() => void) | undefined
 
   record(segment: Segment, bytes: number): void {
@@ -21,8 +20,7 @@ export class GrownSegments {
       growth.bytes += bytes
       return
     }
-    this.#grown.set(segment.name, { segment: segment.name, bytes, isFirst: !this.#known.has(segment) })
-    this.#known.add(segment)
+    this.#grown.set(segment.name, { segment: segment.name, bytes })
     const callback = this.#onGrown
     this.#onGrown = undefined
     callback?.()

@@ -533,23 +533,6 @@ test('log corruption: repairs a manifest with one corrupt copy', async () => {
     })
 })
 
-test('log corruption: reads an old single-copy manifest and adds the second copy', async () => {
-  await simulate(13, async (world) => {
-    const { node, store } = await prepared(world)
-    const host = node.restart()
-    const path = `${LOG_DIRECTORY}/anchor`
-    const file = await host.disk.open(path, 'write')
-    const bytes = await file.size()
-    await file.truncate(bytes - ANCHOR_COPIES[1]!)
-    // Left by a crash during the next manifest write.
-    await host.disk.open(`${path}.new`, 'create')
-    await store.open(host)
-    for (const container of store.containers) await container.verify()
-    deepStrictEqual(store.damage, [])
-    strictEqual(await (await host.disk.open(path, 'read')).size(), bytes)
-  })
-})
-
 test('log corruption: refuses a log without its manifest, and changes nothing', async () => {
   for (const how of ['flipped', 'removed'] as const) {
     await simulate(13, async (world) => {

@@ -412,7 +412,7 @@ class FileLog implements DurableLog {
   }
 
   /**
-   * Skips missing files: older versions wrote no checkpoint copies, and a quarantined container may have lost its
+   * Skips missing files: a full volume gets no checkpoint copies, and a quarantined container may have lost its
    * checkpoint.
    */
   async #filesNamed(names: readonly string[]): Promise<HeldFile[]> {

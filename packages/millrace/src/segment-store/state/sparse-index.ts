@@ -85,18 +85,6 @@ export class SparseIndex {
     this.#join(offset, atMs, Math.min(RANGES_MAX, share))
   }
 
-  /**
-   * Covers events that an earlier version stored without indexing them. They are treated as arriving now, so that
-   * retention deletes none too early.
-   */
-  adopt(segment: { startOffset: number; length: number; events: number; nowMs: number }): void {
-    const { startOffset, length, events, nowMs } = segment
-    const numbers = this.#numbers
-    if (numbers.length === 0)
-      numbers.push(startOffset, Math.round((events * startOffset) / length), nowMs, nowMs)
-    numbers[numbers.length - SIZE + UNTIL] = nowMs
-  }
-
   /** Drops ranges that end at or before this offset. */
   truncate(offset: number): void {
     const first = this.#indexOf(OFFSET, offset)

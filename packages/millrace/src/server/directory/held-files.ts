@@ -131,7 +131,7 @@ export async function requestHold(
   // The owner may be suspended and never respond.
   const answer = orAborted(list.promise, signal)
   answer.catch(() => connection.destroy())
-  const { users, ...held } = JSON.parse(await answer) as Pick<HeldFiles, 'atMs' | 'storeId' | 'files'> &
+  const { users, ...held } = JSON.parse(await answer) as Omit<HeldFiles, 'release'> &
     Pick<RemoteHold, 'users'>
   const release = (): Promise<void> => {
     if (!isAsked) connection.write(LINE_END)
@@ -144,6 +144,5 @@ export async function requestHold(
     notedMs = clock.monotonicMs()
     connection.write(PROGRESS)
   }
-  // Earlier versions do not send `missing` and `shutThrough`.
-  return { held: { missing: [], shutThrough: 0, ...held, release }, users, lost: lost.signal, noteProgress }
+  return { held: { ...held, release }, users, lost: lost.signal, noteProgress }
 }

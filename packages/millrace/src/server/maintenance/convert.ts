@@ -25,6 +25,7 @@ import {
   MOVED_NAME,
   openIdentity,
   readMoved,
+  refuseOtherFormat,
   USERS_NAME,
 } from '../../segment-store/identity.ts'
 import { replaceFile } from '../../segment-store/log/files/files.ts'
@@ -84,6 +85,7 @@ export async function convertStore(options: ConvertOptions): Promise<Converted> 
   const { host, directory, cluster } = options
   const names = await host.disk.list(directory)
   const target = { disk: host.disk, directory }
+  await refuseOtherFormat(target)
   const known = names.includes(MOVED_NAME) ? await readMoved<Moved>(target) : undefined
   const archive =
     options.archive ??

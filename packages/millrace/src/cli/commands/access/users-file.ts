@@ -18,7 +18,7 @@ import { Command } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
 import { connectLocalController } from '../../../client/wire/local-controller.ts'
 import { AUTHORIZATION } from '../../../protocol/controller/service.ts'
-import { refuseIfOfCluster } from '../../../server/directory/cluster-directory.ts'
+import { refuseIfUnusable } from '../../../server/directory/cluster-directory.ts'
 import { socketFiles } from '../../../server/directory/socket-files.ts'
 import { type Entry, NO_USERS, parseUsers, type Users } from '../../../access/users.ts'
 import { addDataOption, usersOption } from '../../data-option.ts'
@@ -52,7 +52,8 @@ export function addUsersVerb(
 async function refuseIfMeantForCluster(verb: Command): Promise<void> {
   const { data, users } = verb.opts<UsersOptions>()
   if (users !== undefined) return
-  await refuseIfOfCluster(data).catch((cause: unknown) => {
+  await refuseIfUnusable(data).catch((cause: unknown) => {
+    if ((cause as { code?: unknown }).code === 'unknown-version') throw cause
     const message = `${data} belongs to a cluster, whose users are not in a data directory. Pass the nodes' users file with --users`
     throw new CommandError(Exit.usage, message, { cause })
   })

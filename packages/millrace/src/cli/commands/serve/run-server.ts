@@ -326,16 +326,6 @@ function logRetention(log: ServerLog, event: RetentionEvent): void {
         scope === undefined ? {} : stream === undefined ? { scope } : { stream: nameOf({ scope, stream }) }
       return log.write('warn', { ...name, err: event.error }, 'retention failed and will be retried')
     }
-    case 'found': {
-      const streams = event.streams.map(nameOf)
-      const from = new Date(event.fromMs).toISOString()
-      const what = 'an earlier version stored retention policies but did not enforce them. From'
-      return log.write(
-        'warn',
-        { streams, obeyedFrom: from },
-        `${what} ${from} they will delete events in ${streams.join(', ')}`,
-      )
-    }
   }
 }
 

@@ -1,5 +1,5 @@
 import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
-import { chmod, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { chmod, readFile, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
@@ -150,26 +150,16 @@ test('serve: audits changes even without users', () =>
     deepStrictEqual(line, { call: 'createScope', resource: 'prn::/scope:shop', outcome: 'done' })
   }))
 
-slowTest('serve: a store from before access control stays open with a warning until it has a user', () =>
+slowTest('serve: a store without users gets an admin when it is first served beyond loopback', () =>
   inDirectory(async (directory) => {
     const data = join(directory, 'data')
     const first = await serveProcess(data)
     await first.server.end('SIGTERM')
-    // A store of the current version would require authentication.
     const missing = await millrace(['serve', '--data', data, '--users', join(directory, 'nobody')])
     match(missing.stderr, /Users file .*nobody not found/)
     const locked = await serveProcess(data, OUTSIDE)
     deepStrictEqual(locked.ready.event, 'admin-added')
     await locked.server.end('SIGKILL')
-    await Promise.all(['users', 'locked'].map((name) => rm(join(data, name))))
-    const { server, ready } = await serveProcess(data, OUTSIDE)
-    await using _ = server
-    const at = reach(ready.controller)
-    strictEqual((await millrace(['write', 'demo/x', ...at], { input: '1\n' })).status, 0)
-    match(server.stderr, /any client that reaches 0\.0\.0\.0 has full access/)
-    await millrace(['user', 'add', 'alice', '--generate', '--data', data])
-    while ((await millrace(['read', 'demo/x', ...at])).status === 0) await new Promise(setImmediate)
-    strictEqual((await millrace(['read', 'demo/x', '--data', data])).stdout, '1\n')
   }),
 )
 

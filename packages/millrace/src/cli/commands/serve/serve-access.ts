@@ -7,7 +7,7 @@ import type { LoginEvent } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import { textOfFile } from '../../../base/parsing/text.ts'
-import { holdsStore, refuseIfOfCluster } from '../../../server/directory/cluster-directory.ts'
+import { holdsStore, refuseIfUnusable } from '../../../server/directory/cluster-directory.ts'
 import type { AuditLine, AuditLog } from '../../../server/security/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
 import type { LoginSource } from '../../../server/security/access-control.ts'
@@ -25,7 +25,7 @@ export interface ServedAccess {
 
 /**
  * A server on a loopback address needs no authentication until a user is added. Any other server creates an admin user
- * on its first start, unless `--insecure` is given. A store from a version without access control stays open.
+ * on its first start, unless `--insecure` is given.
  */
 export async function openAccess(options: {
   readonly config: ServerConfig
@@ -38,24 +38,19 @@ export async function openAccess(options: {
   const file = resolve(config.users ?? join(config.data, 'users'))
   const { host, data, insecure } = config
   if (config.cluster !== undefined) checkUsersOfNode(config, file)
-  else await refuseIfOfCluster(data)
+  else await refuseIfUnusable(data)
   if (insecure && existsSync(file))
     throw new ConfigError(`${file} has users, so --insecure has no effect. Remove the flag or the file`)
   if (config.users !== undefined && !existsSync(file) && existsSync(join(data, 'store')))
     throw new ConfigError(
       `Users file ${file} not found. Create it with \`millrace user add NAME --users ${file}\``,
     )
-  if (!insecure && config.cluster === undefined && lacksUsers({ host, data, users: file })) {
+  if (!insecure && config.cluster === undefined && lacksUsers({ host, users: file })) {
     // Check the ports first: the password is shown only once, so a start that will fail must not create it.
     for (const port of [config.controllerPort, config.segmentStorePort])
       await (await nodeHost().network.listen({ host, port }, (connection) => connection.destroy())).close()
     await addAdmin(file, options)
-  } else if (!insecure && config.oidcIssuer === undefined && !isLoopback(host) && !existsSync(file))
-    log.write(
-      'warn',
-      { host },
-      `authentication is off, so any client that reaches ${host} has full access: add a user with \`millrace user add\`, or start with --insecure`,
-    )
+  }
   const onFailure = (error: Error): void =>
     log.write('error', { err: error }, 'cannot load the users; refusing all clients until that succeeds')
   let audit: AuditLog | undefined

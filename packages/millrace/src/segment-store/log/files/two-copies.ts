@@ -1,7 +1,7 @@
 /**
  * Files that the whole store depends on hold their content twice, in separate pages, so that one corrupt copy is
  * harmless. Two separate files would not work: after a crash they could differ, and the older one could refer to files
- * that have since been removed. Older versions wrote a single copy.
+ * that have since been removed.
  */
 import { roundUp } from '../../../base/parsing/bytes.ts'
 import { isFull } from './disk-failure.ts'
@@ -20,7 +20,7 @@ export function heldTwice(name: string, content: Buffer): HeldFile {
 }
 
 /** Rewrites a file that is still usable. On a full volume the old file stays, and the next startup tries again. */
-export async function rewrite(target: DiskDirectory, name: string, content: Buffer): Promise<void> {
+async function rewrite(target: DiskDirectory, name: string, content: Buffer): Promise<void> {
   try {
     await writeTwice(target, name, content)
   } catch (error) {
@@ -52,7 +52,7 @@ export async function readEither<T>(
     const whole = twice(copy)
     if (onRepair === undefined || whole.equals(bytes)) return value
     const message = `${path} is corrupt, but one of the two copies in it is intact`
-    if (whole.length === bytes.length) onRepair(new LogError('damaged', message, { path }))
+    onRepair(new LogError('damaged', message, { path }))
     await rewrite(target, name, copy)
     return value
   }
@@ -67,9 +67,8 @@ function twice(content: Buffer): Buffer {
   return bytes
 }
 
-/** Candidate copies: the whole file (the older, single-copy format), then each half. */
 function copiesIn(bytes: Buffer): Buffer[] {
   const second = roundUp(bytes.length / 2, PAGE_BYTES)
-  if (bytes.length <= second) return [bytes]
-  return [bytes, bytes.subarray(0, bytes.length - second), bytes.subarray(second)]
+  if (bytes.length <= second) return []
+  return [bytes.subarray(0, bytes.length - second), bytes.subarray(second)]
 }
