@@ -57,6 +57,8 @@ export interface NodeServices extends ControllerHost {
   readonly guard: HandshakeGuard
   /** As clients reach them. */
   readonly addresses: Pick<Member, 'controller' | 'store'>
+  /** Known before `join`. */
+  readonly kafkaAddress: () => Address | undefined
   takeFrontend(connection: Connection): void
   serveBroker(request: object): Promise<object>
   serveActivity(part: 'vitals' | 'lists'): Promise<object>
@@ -418,7 +420,7 @@ export class ClusterNode {
     const { cluster, onEvent } = this.#options
     const { clock, processes } = this.#host
     const tenure = (this.#tenure = { run: processes.begin(), ended: new AbortController() })
-    const { addresses } = this.#started!.services
+    const { addresses, kafkaAddress } = this.#started!.services
     const member = {
       ...addresses,
       run: tenure.run.name,
@@ -442,7 +444,7 @@ export class ClusterNode {
         if (problem !== undefined) throw new UnreachableError(problem)
         closing.signal.throwIfAborted()
         if (this.#draining !== undefined) throw new ControllerError('unavailable', 'The node is stopping')
-        await rosters.change((next) => (checkFormat(next), admitted(next, member)))
+        await rosters.change((next) => (checkFormat(next), admitted(next, member, kafkaAddress())))
         return tenure
       } catch (error) {
         const mayPass =

@@ -1,6 +1,5 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
 import type { TokenFeed } from '../access/delegation-tokens.ts'
-import type { Address } from '../base/host.ts'
 import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
 import type { NodeHealth } from '../protocol/admin/cluster-status.ts'
 import type { CallContext, RpcName } from '../protocol/controller/service.ts'
@@ -76,8 +75,6 @@ export interface ServerState {
   readonly http?: string | undefined
   /** Eight hex digits that are equal on nodes with the same users, or `none` while authentication is off. */
   readonly users?: string | undefined
-  /** Its Kafka port, as clients reach it. */
-  readonly kafka?: Address | undefined
   readonly hasTls?: boolean
   /** The settings that take effect only on the controller's node, as text, by the flags that set them. */
   readonly settings?: Readonly<Record<string, string>>

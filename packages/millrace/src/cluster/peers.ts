@@ -84,11 +84,6 @@ export class Peers {
     return [...this.#peers.values()]
   }
 
-  /** From the member's last heartbeat. */
-  stateOf(id: MemberId): NodeState | undefined {
-    return this.#peers.get(id)?.state
-  }
-
   start(): void {
     this.#parts.rosters.onChange(() => this.follow())
     this.follow()

@@ -2,7 +2,7 @@
  * The roster says which nodes are members, and which of them owns each container. It is all the coordination that a cluster
  * has. These functions compute its changes: each gets the next version, and returns undefined if there is nothing to change.
  */
-import type { Address } from '../base/host.ts'
+import { type Address, showAddress } from '../base/host.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { Ended } from '../segment-store/shared-log/replay.ts'
 
@@ -23,7 +23,17 @@ export interface Member {
   readonly peer: Address
   readonly controller: Address
   readonly store: Address
+  /** Absent without a Kafka port. */
+  readonly broker?: Broker
 }
+
+/** A node as Kafka's clients know it. Its id is that of the member that it first was, so no two brokers share one. */
+export interface Broker extends Address {
+  readonly id: number
+}
+
+/** Bounds the roster of a cluster whose nodes get a new name and address at each start. */
+export const FORMER_BROKERS_MAX = 128
 
 export interface Owner {
   readonly member: MemberId
@@ -45,16 +55,34 @@ export interface Roster {
   readonly owners: readonly Owner[]
   /** Fenced journals, for as long as an adoption may replay them. */
   readonly ended: readonly Ended[]
+  /** The brokers that have left, latest first. Nodes have no state, so this is where one finds its id again. */
+  readonly formerBrokers?: readonly (Broker & Pick<Member, 'name'>)[]
 }
 
 export function memberOf({ members }: Roster, id: MemberId | undefined): Member | undefined {
   return members.find((member) => member.id === id)
 }
 
-export function admitted(roster: Roster, member: Omit<Member, 'id' | 'state'>): Roster | undefined {
+/** `kafka` is the node's Kafka port, as clients reach it. Clients keep state by broker id, so a node that returns gets its old one. */
+export function admitted(
+  roster: Roster,
+  member: Omit<Member, 'id' | 'state' | 'broker'>,
+  kafka?: Address,
+): Roster | undefined {
   if (roster.members.some(({ run }) => run === member.run)) return undefined
   const id = roster.lastMember + 1
-  return { ...roster, lastMember: id, members: [...roster.members, { ...member, id, state: 'joining' }] }
+  const { formerBrokers = [] } = roster
+  const former =
+    kafka &&
+    (formerBrokers.find((one) => showAddress(one) === showAddress(kafka)) ??
+      formerBrokers.find(({ name }) => name === member.name))
+  const broker = kafka && { ...kafka, id: former?.id ?? id }
+  return {
+    ...roster,
+    lastMember: id,
+    members: [...roster.members, { ...member, id, state: 'joining', ...(broker && { broker }) }],
+    ...(former && { formerBrokers: formerBrokers.filter((one) => one !== former) }),
+  }
 }
 
 /** The member takes an equal share from those that have the most. The controller stays where it is. */
@@ -79,9 +107,13 @@ export function draining(roster: Roster, id: MemberId): Roster | undefined {
 
 /** Rule F4: the member's journal must be fenced. */
 export function evicted(roster: Roster, ended: Ended): Roster | undefined {
-  if (memberOf(roster, ended.member) === undefined) return undefined
+  const member = memberOf(roster, ended.member)
+  if (member === undefined) return undefined
+  const { broker, name } = member
+  const formerBrokers =
+    broker && [{ ...broker, name }, ...(roster.formerBrokers ?? [])].slice(0, FORMER_BROKERS_MAX)
   const members = roster.members.filter(({ id }) => id !== ended.member)
-  return { ...roster, members, ended: [...roster.ended, ended] }
+  return { ...roster, members, ended: [...roster.ended, ended], ...(formerBrokers && { formerBrokers }) }
 }
 
 /**

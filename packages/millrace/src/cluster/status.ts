@@ -1,5 +1,5 @@
 /** Describes the cluster for its operator. Any node can, also while there is no controller. */
-import { type Clock, showAddress } from '../base/host.ts'
+import { type Clock, isLoopback, showAddress } from '../base/host.ts'
 import { within } from '../base/concurrency/waiting.ts'
 import type {
   ClusterStatus,
@@ -102,7 +102,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
     Promise.allSettled(members.map(async ({ id }) => healths.set(id, await parts.ask(id, over)))),
   )
   const nodes = members.map(
-    ({ id, name, state, release, formatMax, controller, peer, last, aheadMs }): NodeStatus => ({
+    ({ id, name, state, release, formatMax, controller, peer, broker, last, aheadMs }): NodeStatus => ({
       name,
       state: healths.has(id) ? state : 'unreachable',
       release,
@@ -110,7 +110,8 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
       controller: showAddress(controller),
       peer: showAddress(peer),
       http: last?.http,
-      kafka: last?.kafka && showAddress(last.kafka),
+      kafka: broker && showAddress(broker),
+      brokerId: broker?.id,
       containers: roster.owners.flatMap(({ member }, container) => (member === id ? [container] : [])),
       quarantined: last?.quarantined ?? [],
       clockAheadMs: Math.round(aheadMs),
@@ -129,6 +130,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
     nodes: nodes.toSorted((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
     problems: [
       ...problemsOfCluster(parts, nodes),
+      ...problemsOfBrokers(roster),
       ...nodes.flatMap((node, nth) => [...problemsOf(node, parts, members[nth]!.last)]),
     ],
   }
@@ -154,6 +156,21 @@ function* problemsOfCluster(
     if (alike.length > 1)
       yield `The nodes differ in ${setting}: ${alike.map((some) => some.map(({ name }) => name).join(', ')).join(' against ')}. The controller's node decides, so start all alike`
   }
+}
+
+/** Checks what Kafka's clients are told, which is all in the roster. */
+function* problemsOfBrokers({ members, owners }: Roster): Generator<string> {
+  const brokers = members.flatMap(({ name, broker }) => (broker ? [{ ...broker, name }] : []))
+  if (brokers.length === 0) return
+  for (const [address, alike] of Map.groupBy(brokers, (broker) => showAddress(broker)))
+    if (alike.length > 1)
+      yield `${alike.map(({ name }) => name).join(' and ')} advertise the same Kafka address, ${address}, so clients reach only one of them. Give each its own --advertise or --kafka-advertise-port`
+  const local = brokers.filter(({ host }) => isLoopback(host))
+  for (const broker of local.length < brokers.length ? local : [])
+    yield `${broker.name} advertises the Kafka address ${showAddress(broker)}, which clients on other machines cannot reach. Start it with --advertise`
+  for (const { id, name, broker } of members)
+    if (broker === undefined && owners.some(({ member }) => member === id))
+      yield `${name} has no Kafka port, so the partitions and groups of its containers have no leader. Start it with --kafka-port`
 }
 
 function* problemsOf(

@@ -1,10 +1,7 @@
 /** Connects the Kafka broker to its server. Loaded only when it is needed. */
-import { type Address, showAddress } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
-import type { Member } from '../cluster/roster.ts'
 import { Broker } from '../kafka/broker.ts'
-import type { BrokerAddress, Cluster, BrokerEnv } from '../kafka/env.ts'
-import { javaHashCode } from '../protocol/hash.ts'
+import type { Cluster, BrokerEnv } from '../kafka/env.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 
 export { figuresOf, groupFigures } from '../kafka/figures.ts'
@@ -15,25 +12,19 @@ export { topicService } from '../kafka/service.ts'
 export async function openBroker(
   env: Omit<BrokerEnv, 'cluster'>,
   node: ClusterNode | undefined,
-  /** This node's Kafka port as clients reach it. */
-  own: () => Address | undefined,
 ): Promise<Broker> {
   await CRC_LOADED
-  return new Broker({ ...env, cluster: node && clusterOf(node, own) })
+  return new Broker({ ...env, cluster: node && clusterOf(node) })
 }
 
-function clusterOf(node: ClusterNode, own: () => Address | undefined): Cluster {
-  const brokerOf = (member: Member['id']): BrokerAddress | undefined => {
-    const address = member === node.self?.id ? own() : node.peers.stateOf(member)?.kafka
-    // Clients keep state for each id, so a node that restarts at its address should keep its id.
-    return address && { ...address, id: javaHashCode(showAddress(address)) >>> 1 }
-  }
+/** Brokers and leaders come from one roster, so every leader is in the list of brokers. */
+function clusterOf(node: ClusterNode): Cluster {
   return {
-    brokers() {
-      const all = node.roster.members.flatMap(({ id }) => brokerOf(id) ?? [])
-      return [...new Map(all.map((broker) => [broker.id, broker])).values()]
+    brokers: () => node.roster.members.flatMap(({ broker }) => broker ?? []),
+    ownerOf(container) {
+      const { members, owners } = node.roster
+      return members.find(({ id }) => id === owners[container]!.member)?.broker
     },
-    ownerOf: (container) => brokerOf(node.roster.owners[container]!.member),
     forward: async (container, request, signal) =>
       (
         await node.routes.forward(

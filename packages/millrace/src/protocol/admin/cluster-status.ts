@@ -30,6 +30,8 @@ export interface NodeStatus {
   readonly http?: string | undefined
   /** `HOST:PORT` for Kafka's clients. */
   readonly kafka?: string | undefined
+  /** Its id for Kafka's clients. A node keeps it through restarts. */
+  readonly brokerId?: number | undefined
   readonly containers: readonly number[]
   readonly quarantined: readonly number[]
   /** How far its clock is ahead of that of the node in `seenBy`. */

@@ -138,7 +138,7 @@ function lazyBroker(
         transactionMsMax,
         onFailure,
       }
-      return openBroker(env, node, () => kafkaAddress(context))
+      return openBroker(env, node)
     })())
   const topicsOf = async (caller: Caller, guard?: AccessControl): Promise<TopicService> => {
     const { topicService, settingsOf } = modules.kafka ?? (await import('../kafka.ts'))
@@ -180,6 +180,7 @@ function attachNode(
     guard: admission.guard,
     tenants: admission.tenants,
     addresses: advertisedAddresses(listen, listeners!),
+    kafkaAddress: () => kafkaAddress(context),
     takeInside: segmentServer.takeInside,
     takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
     onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
@@ -187,7 +188,6 @@ function attachNode(
     serveActivity: async (part) => (await loadActivity()).own[part](),
     state: () => ({
       http: httpUrl(context),
-      kafka: kafkaAddress(context),
       users: access?.usersDigest ?? 'none',
       ...fixedState,
     }),

@@ -55,10 +55,10 @@ function showStatus(status: ClusterStatus): string {
     String(node.containers.length),
     health === undefined ? '-' : `${showBytes(health.bytesPerSecond)}/s`,
     health === undefined ? '-' : showBytes(health.unarchivedBytes),
-    ...(hasKafka ? [node.kafka ?? '-'] : []),
+    ...(hasKafka ? [node.kafka ?? '-', String(node.brokerId ?? '-')] : []),
   ]
   const head = ['NODE', 'STATE', 'ADDRESS', 'RELEASE', 'FORMAT', 'CONTAINERS', 'LOAD', 'UNARCHIVED']
-  if (hasKafka) head.push('KAFKA')
+  if (hasKafka) head.push('KAFKA', 'BROKER')
   return [
     `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}`,
     showTable([head, ...nodes.map(rowOf)], { right: [4, 5, 6, 7] }),

@@ -26,13 +26,14 @@ const NODE = object(
     peer: TEXT,
     http: TEXT,
     kafka: { ...TEXT, description: "`HOST:PORT` for Kafka's clients" },
+    brokerId: { ...INTEGER, description: "Its id for Kafka's clients" },
     containers: arrayOf(INTEGER),
     quarantined: arrayOf(INTEGER),
     clockAheadMs: INTEGER,
     users: { ...TEXT, description: 'A digest of its users, or `none` without authentication' },
     health: HEALTH,
   },
-  ['http', 'kafka', 'users', 'health'],
+  ['http', 'kafka', 'brokerId', 'users', 'health'],
 )
 
 const OF_CLUSTER = {
