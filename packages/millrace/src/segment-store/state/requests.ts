@@ -280,10 +280,7 @@ function acceptPut(segment: Segment, request: Request & { kind: 'table-put' }): 
     if (entry === undefined && table.size >= TABLE_KEYS_MAX)
       return invalid(segment, `A table has at most ${TABLE_KEYS_MAX} keys`)
     if (versionFits(entry, version)) continue
-    return refuse({
-      code: entry === undefined && version !== -1 ? 'no-such-key' : 'key-version',
-      segment: segment.name,
-    })
+    return refuseVersion(segment, entry !== undefined)
   }
   return {
     operation: { kind: 'table-put', segment: segment.id, length: table.length, entries: request.entries },
@@ -296,10 +293,18 @@ function acceptRemove(segment: Segment, request: Request & { kind: 'table-remove
   for (const { key, version } of request.keys) {
     const entry = table.get(key)
     if (versionFits(entry, version)) continue
-    return refuse({ code: entry === undefined ? 'no-such-key' : 'key-version', segment: segment.name })
+    return refuseVersion(segment, entry !== undefined)
   }
   const keys = request.keys.map(({ key }) => key)
   return { operation: { kind: 'table-remove', segment: segment.id, length: table.length, keys } }
+}
+
+/** For a missing key, the answer depends on whether the table's keys have a fixed length (pravega.md 49). */
+function refuseVersion(segment: Segment, hasKey: boolean): Outcome {
+  return refuse({
+    code: hasKey || keyLengthOf(segment) > 0 ? 'key-version' : 'no-such-key',
+    segment: segment.name,
+  })
 }
 
 /** The segment's table, if these keys of it may be changed. */

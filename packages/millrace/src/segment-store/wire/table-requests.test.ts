@@ -443,3 +443,11 @@ test('tables: a reply keeps neither the values of the keys that it lists nor its
   const { entries } = answer({ kind: 'read-table', keys: [entry] }) as Message<'table-read'>
   ok(entries[0]!.key.buffer !== request.buffer)
 })
+
+test('tables: with keys of a fixed length, a version for a missing key is a bad version (pravega.md 49)', async (t) => {
+  const client = await openTable(t, 1)
+  const [version] = await put(client, ['a', '1'])
+  await client.call(update([['b', '2', version]]), 'table-key-bad-version')
+  await client.call(remove([['a'], ['b', version]]), 'table-key-bad-version')
+  deepStrictEqual(await get(client, 'a'), [['a', '1', version]])
+})

@@ -7,7 +7,6 @@ import io.pravega.client.KeyValueTableFactory;
 import io.pravega.client.admin.KeyValueTableManager;
 import io.pravega.client.stream.DeleteScopeFailedException;
 import io.pravega.client.tables.BadKeyVersionException;
-import io.pravega.client.tables.ConditionalTableUpdateException;
 import io.pravega.client.tables.Insert;
 import io.pravega.client.tables.IteratorItem;
 import io.pravega.client.tables.KeyValueTable;
@@ -41,6 +40,7 @@ final class KeyValueTableCases {
         return List.of(
                 Case.of("key-value tables: created once, described, listed, deleted", KeyValueTableCases::life),
                 Case.of("key-value tables: conditional and batch updates", KeyValueTableCases::updates),
+                Case.of("key-value tables: a version for a missing key is a bad version", KeyValueTableCases::missing),
                 Case.of("key-value tables: iterators are sorted across partitions", KeyValueTableCases::iterators),
                 Case.of("key-value tables: the largest values and batches, and larger ones", KeyValueTableCases::sizes),
                 Case.of("key-value tables: versions and iterators of a deleted table fail", KeyValueTableCases::deleted),
@@ -120,8 +120,6 @@ final class KeyValueTableCases {
         Version second = table.update(new Put(key, text("2"), first)).get();
         Expect.fails(BadKeyVersionException.class, "a put at an old version", () -> table.update(new Put(key, text("x"), first)).get());
         Expect.fails(BadKeyVersionException.class, "a removal at an old version", () -> table.update(new Remove(key, first)).get());
-        Expect.fails(ConditionalTableUpdateException.class, "a put of a missing key at a version", () ->
-                table.update(new Put(other, text("x"), second)).get());
         Expect.fails(BadKeyVersionException.class, "a batch with one old version", () ->
                 table.update(List.of(new Insert(other, text("x")), new Put(key, text("x"), first))).get());
         Expect.that(table.exists(key).get() && !table.exists(other).get(), "failed updates change nothing");
@@ -134,6 +132,27 @@ final class KeyValueTableCases {
         Expect.equal(List.of(read.get(0).getVersion(), read.get(2).getVersion()), versions, "the versions");
         table.update(List.of(new Remove(other, versions.get(0)), new Remove(key))).get();
         Expect.equal(drain(table.iterator().maxIterationSize(10).all().keys()), List.of(), "the keys");
+    }
+
+    /** The client's Javadoc promises NoSuchKeyException, which Pravega 0.13 does not throw here. */
+    private static void missing(Fixture fixture) throws Exception {
+        KeyValueTable table = create(fixture, 3);
+        TableKey present = key(1, 1);
+        TableKey removed = key(1, 2);
+        Version current = table.update(new Insert(present, text("1"))).get();
+        Version old = table.update(new Insert(removed, text("2"))).get();
+        table.update(new Remove(removed)).get();
+        for (TableKey key : List.of(key(1, 3), removed)) {
+            Expect.fails(BadKeyVersionException.class, "a put", () -> table.update(new Put(key, text("x"), old)).get());
+            Expect.fails(BadKeyVersionException.class, "a removal", () -> table.update(new Remove(key, old)).get());
+            Expect.fails(BadKeyVersionException.class, "a batch of puts", () ->
+                    table.update(List.of(new Put(present, text("x"), current), new Put(key, text("x"), old))).get());
+            Expect.fails(BadKeyVersionException.class, "a batch of removals", () ->
+                    table.update(List.of(new Remove(present, current), new Remove(key, old))).get());
+            Expect.that(!table.exists(key).get(), "the key is still missing");
+            table.update(new Remove(key)).get();
+        }
+        Expect.equal(table.get(present).get().getValue(), text("1"), "the value");
     }
 
     private static void iterators(Fixture fixture) throws Exception {
