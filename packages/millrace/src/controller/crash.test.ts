@@ -256,6 +256,20 @@ const SCENARIOS: readonly Scenario[] = [
     },
   },
   {
+    name: 'truncateSealedStream',
+    given: async (service, fake) => {
+      await givenOrders(service)
+      fake.append('shop/orders/0.#epoch.0', 100)
+      await service.sealStream(orders)
+    },
+    work: (service) => service.truncateSealedStream({ ...orders, cut: { 0: 10, 1: 0 } }),
+    segments: ORDERS,
+    check: (fake) => {
+      strictEqual(fake.segments.get('shop/orders/0.#epoch.0')?.startOffset, 10)
+      ok(hasEntry(fake, 's/orders', '"kind":"sealed"'))
+    },
+  },
+  {
     name: 'scale',
     given: givenOrders,
     work: (service) => service.scale(split),

@@ -19,7 +19,13 @@ import {
 } from '../protocol/kafka/topics.ts'
 import { type KeyRange, overlap } from '../protocol/key-range.ts'
 import { murmur3OfText } from '../protocol/murmur3.ts'
-import { isInternalName, scopedName, type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
+import {
+  isInternalName,
+  scopedName,
+  segmentNameOfId,
+  type StreamName,
+  SYSTEM_SCOPE,
+} from '../protocol/names.ts'
 import { settingsOf } from './calls/requests.ts'
 import { CALL_CONCURRENCY } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
@@ -270,7 +276,16 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         }
       }),
 
-    async truncate({ offsets, ...key }) {
+    async truncate({ offsets: asked, ...key }) {
+      const offsets = new Map(asked)
+      // The last segments of a sealed stream have no successors for the head to move to, so it stops at their ends.
+      const last = await ask(key, (record) => (record.state.kind === 'sealed' ? currentSegments(record) : []))
+      for (const { id } of last)
+        if (offsets.get(id) === -1)
+          offsets.set(
+            id,
+            (await segments.segmentState(segmentNameOfId(key.scope, key.stream, id))).writeOffset,
+          )
       let isDone = true
       await change(key, (record) => {
         const [head, cut] = [cutOf(headOf(record)), advanced(record, offsets)]

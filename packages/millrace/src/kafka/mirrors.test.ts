@@ -309,3 +309,25 @@ for (const [change, reason] of [
       sites.at('us').events.length = 0
     }),
   )
+
+test('mirrored topic: once it is sealed, each site deletes its events by its own retention', async () => {
+  for (const [first, second] of [
+    ['eu', 'us'],
+    ['us', 'eu'],
+  ] as const)
+    await withSites(async (scene) => {
+      succeeded(await scene.eu.produce('t', ['a', 'b']))
+      await scene.stream('eu').seal()
+      await scene.expectEqual()
+      const expire = async (name: Name): Promise<void> => {
+        await scene.stream(name).update({ retention: { ageMs: 1000 } })
+        await scene.sites.world.sleep(25_000)
+        const { events, sealed } = await scene.stream(name).info()
+        deepStrictEqual({ events, sealed }, { events: 0, sealed: true })
+      }
+      await expire(first)
+      deepStrictEqual(await scene.events(second), ['a', 'b'])
+      await expire(second)
+      await scene.expectEqual()
+    })()
+})

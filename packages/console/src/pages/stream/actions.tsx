@@ -49,7 +49,7 @@ function Edit({ stream, onClose }: Props) {
   const { fields, changed, changes } = usePolicyForm(
     stream.policy,
     stream.tiers !== undefined,
-    !stream.mirror,
+    !stream.mirror && !stream.sealed,
   )
   const [before, after] = [describePolicy(stream.policy), describePolicy({ ...stream.policy, ...changes })]
   const [openedMs] = useState(Date.now)
@@ -342,8 +342,8 @@ function Seal({ stream: { name, events }, onClose }: Props) {
       preview={
         <>
           <p>
-            The stream becomes read-only for good, and keeps its {format.plural(events, 'event')}. Writes
-            fail, and readers end after the last event.
+            The stream becomes read-only for good, and keeps its {format.plural(events, 'event')}. Retention
+            still applies. Writes fail, and readers end after the last event.
           </p>
           <Users name={name} />
         </>

@@ -526,3 +526,21 @@ test(
     match((await run(['stream', 'update', 'demo/audit', '--keep-local', 'never'])).stderr, /7d, or default/)
   }),
 )
+
+test(
+  'cli: each option of stream update changes one value',
+  withServer(async (run) => {
+    const stream = (line: string) => run(['stream', ...line.split(' '), 'shop/orders'])
+    await stream(
+      'create --events-per-second 5 --segments-min 2 --retain-for 1s --retain-for-max 9s --retain-bytes 7 --tag a --tag b',
+    )
+    await stream(
+      'update --events-per-second 6 --retain-for 2s --retain-for-max none --tag c=1 --remove-tag a',
+    )
+    deepStrictEqual((JSON.parse((await stream('describe --json')).stdout) as { policy: object }).policy, {
+      scaling: { eventsPerSecond: 6, segmentsMin: 2 },
+      retention: { ageMs: 2000, bytes: 7 },
+      tags: { b: '', c: '1' },
+    })
+  }),
+)

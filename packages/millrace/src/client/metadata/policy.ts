@@ -57,7 +57,7 @@ export function configOf(
     scalingPolicy:
       policy.scaling === undefined && present !== undefined
         ? present.scalingPolicy
-        : scalingPolicyOf(policy.scaling ?? DEFAULT_SCALING),
+        : scalingPolicyOf(policy.scaling === undefined ? DEFAULT_SCALING : policy.scaling),
     retentionPolicy:
       policy.retention === undefined ? present?.retentionPolicy : retentionPolicyOf(policy.retention),
     tags: policy.tags === undefined ? present?.tags : { tag: tagsOf(policy.tags) },

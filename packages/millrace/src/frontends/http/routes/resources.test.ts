@@ -103,7 +103,10 @@ test('streams over HTTP: from creation through scaling to deletion', async (t) =
   match((await refusal(call(path, { ...PUT, json: { scalling: {} } }), 400)).detail, /scalling/)
   await answer(call(path, { ...PUT, json: { scaling: { segments: 2 }, retention: { ageMs: 60_000 } } }), 201)
   deepStrictEqual(await answer(call(path, PUT)), { stream: 'shop/orders', created: false })
-  await answer(call(path, { method: 'PATCH', json: { retention: null, tags: { team: 'sales' } } }))
+  await answer(call(path, { method: 'PATCH', json: { retention: null, tags: { team: 'sales', draft: '' } } }))
+  const removal = { method: 'PATCH', json: { tags: { draft: null } } }
+  await refusal(call(path, removal), 400)
+  await answer(call(`${path}?merge=true`, removal))
   await orders.writeAll([1, 2, 3])
   const info = await orders.info()
   deepStrictEqual(info.policy, { scaling: { segments: 2 }, tags: { team: 'sales' } })

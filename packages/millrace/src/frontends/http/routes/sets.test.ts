@@ -18,6 +18,9 @@ test('sets over HTTP: create, preview, update, list, seal and delete', async (t)
     deletesBytes: 15,
     updated: false,
   })
+  for (const retention of [{ ageMs: 60_000, bytes: 900 }, { bytes: null }])
+    await answer(call(`${PATH}?merge=true`, { method: 'PATCH', json: { policy: { retention } } }))
+  deepStrictEqual((await member.info()).policy.retention, { ageMs: 60_000 })
   await answer(call(PATH, { method: 'PATCH', json: { policy: null, writesTo: 'eu-a' } }))
   const info = { name: 'shop/eu', prefix: 'eu-', writesTo: 'eu-a', streams: ['shop/eu-a'] }
   deepStrictEqual(await answer(call(PATH)), info)
