@@ -55,6 +55,13 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   '': ['base', 'protocol', 'access', 'segment-store', 'client', 'server'],
 }
 
+/** The parts of `controller/`. Each may import only those before it. */
+const CONTROLLER_ORDER =
+  `limits.ts records stream transaction table watermark registry names group tenant scopes.ts
+  autoscale retention sets requests.ts topics.ts aliases name-overview.ts mirror calls token-secret.ts controller.ts`.split(
+    /\s+/,
+  )
+
 /** Third-party packages, and the files that may import them. */
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [
@@ -114,6 +121,15 @@ function layerOf(path: string): string {
   return rest.includes('/') ? (rest.split('/')[0] ?? '') : ''
 }
 
+function orderProblem(file: string, target: string): string | undefined {
+  const [from = '', to = ''] = [file, target].map((path) => path.slice(SOURCE.length).split('/')[1])
+  const unknown = [from, to].find((part) => !CONTROLLER_ORDER.includes(part))
+  if (unknown !== undefined)
+    return `controller/${unknown} has no place in CONTROLLER_ORDER of scripts/tidy.ts`
+  if (CONTROLLER_ORDER.indexOf(to) <= CONTROLLER_ORDER.indexOf(from)) return undefined
+  return `imports ${target}: in the controller, ${from} may not depend on ${to}`
+}
+
 function importProblem(file: string, specifier: string): string | undefined {
   if (specifier.startsWith('node:')) {
     if (NODE_ANYWHERE.test(specifier) || NODE_FILES.test(file)) return undefined
@@ -143,9 +159,8 @@ function importProblem(file: string, specifier: string): string | undefined {
   if (!target.startsWith(SOURCE)) return undefined
   const from = layerOf(file)
   const to = layerOf(target)
-  if (file.includes('/controller/stream/') && target.includes('/controller/transaction/'))
-    return `imports ${specifier}: streams know nothing of transactions`
   if (file.endsWith('.test.ts')) return undefined
+  if (from === 'controller' && to === from) return orderProblem(file, target)
   if (from === to || LAYERS[from]?.includes(to) === true) return undefined
   return `imports ${specifier}: ${from} may not depend on ${to}`
 }
@@ -194,7 +209,7 @@ function findViolations(): string[] {
           findings.push(`${file}: cites pravega.md ${number}, which is not in its table`)
     }
     if (!code) continue
-    const specifiers = text.matchAll(/(?<![.\w'-])(?:from|import)\s*\(?\s*'([^']+)'/g)
+    const specifiers = text.matchAll(/(?<![.\w'-])(?:from|import)\s*\(?\s*'([^'\s]+)'/g)
     for (const [, specifier = ''] of specifiers) {
       const problem = importProblem(file, specifier)
       if (problem !== undefined) findings.push(`${file}: ${problem}`)

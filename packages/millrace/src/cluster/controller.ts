@@ -10,7 +10,7 @@ import type { Host } from '../base/host.ts'
 import { Backoff, orAborted, pause, within } from '../base/concurrency/waiting.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerEnv, ControllerStats } from '../controller/controller.ts'
-import type { NameOverview } from '../controller/names/overview.ts'
+import type { NameOverview } from '../controller/name-overview.ts'
 import { CALLS } from '../protocol/controller/calls.ts'
 import {
   type CallContext,

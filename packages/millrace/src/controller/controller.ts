@@ -38,11 +38,12 @@ import type { Tasks } from '../base/concurrency/tasks.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
 import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
 import type { SiteOptions } from './mirror/parts.ts'
-import { Aliases } from './names/aliases.ts'
+import { Aliases } from './aliases/aliases.ts'
 import { Names, NAMES_CODEC } from './names/names.ts'
-import { everyName, type NameOverview } from './names/overview.ts'
+import { everyName, type NameOverview } from './name-overview.ts'
 import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
-import { aliasKind, chainOf } from './names/through-alias.ts'
+import { chainOf } from './names/chain.ts'
+import { aliasKind } from './names/through-alias.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { withThrottledWrites } from './records/throttled-writes.ts'
 import { Records } from './records/records.ts'
@@ -60,6 +61,7 @@ import { segmentQueries, type Endpoints } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
 import { type HistoryLimits, StreamRecords } from './stream/records.ts'
+import type { NamedRoles } from './stream/rules.ts'
 import type { ScopeMemory, Volume } from './stream/segment-budget.ts'
 import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
@@ -499,6 +501,10 @@ function assemble(
     mayHaveCorruption: options.mayHaveCorruption,
     memory,
     isNameTaken: async (open, name) => (await names.find(open, name)) !== undefined,
+    namedRoles: async (...call): Promise<NamedRoles> => ({
+      ...(await aliases.rolesOf(...call)),
+      ...(await sets.rolesOf(...call)),
+    }),
     tenants: (): Tenants => tenants,
     sets: {
       withPolicy: (...call) => sets.withPolicy(...call),
@@ -605,7 +611,7 @@ function assemble(
     streams,
   })
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
-  const shared = { scopes, streams, transactions, registry }
+  const shared = { aliases, scopes, streams, transactions, registry }
   const mirrors = lazyMirrors({
     ...(options.sites ?? {
       storeId: '',
@@ -624,7 +630,7 @@ function assemble(
     tasks: options.tasks.child({ signal: closing }),
     onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
   })
-  return { ...shared, tenants, watermarks, retainer, resolver, aliases, sets, mirrors }
+  return { ...shared, tenants, watermarks, retainer, resolver, sets, mirrors }
 }
 
 function wallTime(clock: Clock): StoreTime {

@@ -26,7 +26,7 @@ import {
   type StreamName,
   SYSTEM_SCOPE,
 } from '../protocol/names.ts'
-import { settingsOf } from './calls/requests.ts'
+import { settingsOf } from './requests.ts'
 import { CALL_CONCURRENCY } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
 import type { Scopes } from './scopes.ts'
@@ -40,7 +40,13 @@ import {
   segmentsBetweenEpochs,
   successorsOf,
 } from './stream/history.ts'
-import { changeStream, headOf, type StreamChange, type StreamRecord } from './stream/lifecycle.ts'
+import {
+  type ChangeKind,
+  changeStream,
+  headOf,
+  type StreamChange,
+  type StreamRecord,
+} from './stream/lifecycle.ts'
 import { areInSameContainer, bordersOf, cutAt, type Layout, type TopicRecord } from './stream/partitions.ts'
 import { refuse } from './stream/refusal.ts'
 import { firstAttributesOf, segmentSettingsOf } from './stream/segment-worker.ts'
@@ -77,10 +83,12 @@ export function topicCalls(parts: TopicParts): TopicCalls {
 
   async function change(
     key: TopicKey,
+    as: ChangeKind | 'progress',
     to: (record: StreamRecord) => StreamChange,
   ): Promise<{ topic: Topic }> {
     const outcome = await streams.apply(await scopeOf(key.scope), key.stream, {
       kind: 'change',
+      as,
       to: (record) => to(checked(key, record)),
     })
     if (typeof outcome === 'object') throw new ControllerError('failed-precondition', outcome.refused.reason)
@@ -176,7 +184,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
 
     async configure({ change: asked, ifConfigs, ...key }) {
       let isApplied = false
-      const { topic } = await change(key, (record) => {
+      const { topic } = await change(key, 'configure', (record) => {
         isApplied = isDeepStrictEqual(configsOf(record), ifConfigs)
         return { record: isApplied ? withConfigs(record, asked, parts.retentionOfNew) : record }
       })
@@ -184,7 +192,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     },
 
     addPartitions: ({ count, ...key }) =>
-      change(key, (before) => {
+      change(key, 'addPartitions', (before) => {
         const record = withLayout(key, before)
         const { layout } = record.topic
         if (count <= layout.partitions.length) return { record }
@@ -214,7 +222,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
 
     async open({ partition, ...key }) {
       let awaits: TopicRecord['awaits']
-      const { topic } = await change(key, (before) => {
+      const { topic } = await change(key, 'progress', (before) => {
         // Only the source can assign offsets, so the mirror's next round asks it to open the topic.
         if (before.mirror !== undefined) {
           awaits = before.topic?.layout === undefined ? (before.topic?.awaits ?? 'source') : undefined
@@ -287,7 +295,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
             (await segments.segmentState(segmentNameOfId(key.scope, key.stream, id))).writeOffset,
           )
       let isDone = true
-      await change(key, (record) => {
+      await change(key, 'progress', (record) => {
         const [head, cut] = [cutOf(headOf(record)), advanced(record, offsets)]
         isDone = [...offsets.keys()].every((id) => cut.has(id) || isBeforeHead(record, id))
         if ([...cut].every(([id, offset]) => head.get(id) === offset)) return { record }
@@ -336,10 +344,10 @@ export function continuingTopic(
 }
 
 /** Its id is derived from the first topic since it was pointed, so only `point` changes it. */
-function aliasOf(target: Topic, name: string, switchesSincePoint: number): Topic {
+export function aliasOf(target: Topic, name: string, switchesSincePoint: number): Topic {
   const earlier = target.continues?.earlier.slice(0, switchesSincePoint) ?? []
   const id = hashedId(`${name}/${(earlier.at(-1) ?? target).id}`)
-  return { ...target, name, id, alias: { topic: target.name, switches: earlier.length } }
+  return { ...target, name, id, alias: { topic: target.name, id: target.id, switches: earlier.length } }
 }
 
 function checked(key: TopicKey, record: StreamRecord | undefined): StreamRecord {

@@ -99,7 +99,8 @@ export class Aliases {
   announceSwitches(): void {
     for (const partition of this.#broker.partitions.all()) {
       const { log, follower } = partition
-      if (follower.continuedIn === undefined || this.#announced.has(partition) || log.isOver) continue
+      if (follower.continuedIn === undefined || this.#announced.has(partition) || log.isOver || log.isCopy)
+        continue
       this.#announced.add(partition)
       this.#announce(partition, follower.continuedIn).catch(() => this.#announced.delete(partition))
     }
@@ -118,7 +119,7 @@ export class Aliases {
         const { log, follower } = view.partition
         const { state } = log
         await follower.catchUp('all', signal)
-        if (!follower.isSealed) throw notYet()
+        if (log.isCopy ? state.cursors.size + state.open.size > 0 : !follower.isSealed) throw notYet()
         while (state.open.size > 0) {
           await this.#broker.abortTransactionsIn(log.topic.scope, log.topic.name)
           if (state.open.size > 0) await sleep(log.env.host.clock, POLL_MS, signal)
@@ -164,9 +165,11 @@ export class Aliases {
     await follower.refresh.run()
     const { continues } = follower
     if (continues === undefined) return
-    if (state.switched?.epoch !== continues.epoch) await follower.catchUp('all')
+    if (log.isCopy || state.switched?.epoch !== continues.epoch) await follower.catchUp('all')
     const { switched } = state
     if (switched?.epoch !== continues.epoch) throw notYet()
+    // A mirror gets the result from its source.
+    if (log.isCopy && switched.shifts === undefined) throw notYet()
     const { name: topic, id } = continues.earlier[0]!
     const old = {
       scope: log.topic.scope,

@@ -235,11 +235,12 @@ test(
     for (const where of PARTITIONS) ok(succeeded(await us.produce(where, ['new'])).baseOffset > 2 ** 30)
     await sites.world.sleep(1000)
     for (const where of PARTITIONS) deepStrictEqual(await us.values(where, COMMITTED), ['half', 'new'])
-    strictEqual((await us.fetch('t', lost + 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
-    deepStrictEqual(
-      (await us.fetch('t', lost)).records.map(({ value }) => value),
-      ['new'],
-    )
+    // With OFFSET_OUT_OF_RANGE, `auto.offset.reset=latest` would skip the new record.
+    for (const offset of [lost, lost + 1])
+      deepStrictEqual(
+        (await us.fetch('t', offset)).records.map(({ value }) => value),
+        ['new'],
+      )
 
     sites.heal()
     await sites.at('eu').store.mirror(STREAM).rejoin({ from: 'us' })
@@ -331,3 +332,18 @@ test('mirrored topic: once it is sealed, each site deletes its events by its own
       await scene.expectEqual()
     })()
 })
+
+test(
+  'mirrored topic: a group that goes on at the former source is not rewound, and follows once it has moved',
+  withSites(async (scene) => {
+    const committedLater = () => scene.sites.world.sleep(6000).then(() => scene.committed('eu', 'stays'))
+    succeeded(await scene.eu.produce('t', ['a', 'b', 'c']))
+    await scene.commit('eu', 'stays', 1)
+    await scene.expectEqual()
+    await scene.promote('us')
+    await scene.commit('eu', 'stays', 2)
+    strictEqual(await committedLater(), 2)
+    await scene.commit('us', 'stays', 3)
+    strictEqual(await committedLater(), 3)
+  }),
+)

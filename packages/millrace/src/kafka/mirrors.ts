@@ -9,6 +9,7 @@ import { groupResource } from './groups/names.ts'
 import type { Commit } from './groups/offsets.ts'
 import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
+import type { ViewName } from './partition/view.ts'
 import type { Shards } from './shards.ts'
 import { type BrokerEnv, withTimeout } from './env.ts'
 
@@ -20,7 +21,7 @@ const POLL_MS = 20
 const CALLS_AT_ONCE = 32
 
 export interface MirrorCalls {
-  endOffset(request: PartitionName): Promise<{ offset: number }>
+  endOffset(request: ViewName): Promise<{ offset: number }>
   openForMirror(request: PartitionName): Promise<object>
   /** Markers wait until `cutPartition` is called with the same token, but for at most a second. */
   holdMarkers(request: PartitionName & { token: number }): Promise<object>
@@ -82,9 +83,13 @@ export class Mirrors implements MirroredTopics {
 
   async copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number): Promise<void> {
     const broker = this.#broker
-    const { scope, name, id: topicId } = topic
+    const { scope, name, id: topicId, alias } = topic
+    // An alias is asked for by its stream, because a leader may not know of a recent switch yet.
     const ends = await this.#atLeaders(topic, (leader, partition) =>
-      broker.call(leader, 'endOffset', partition),
+      broker.call(leader, 'endOffset', {
+        ...partition,
+        ...(alias && { topic: alias.topic, left: { id: alias.id, switches: alias.switches } }),
+      }),
     )
     await mapInParallel(groups, CALLS_AT_ONCE, ({ group: id, offsets }) => {
       const commits = offsets

@@ -29,7 +29,7 @@ interface Options extends VerbOptions {
 const POLL_MS = 250
 
 const MIRROR_HELP = `
-A name is scope/stream, scope/set, or 'scope/*' for a whole scope. A set or a scope also takes in its later streams.
+A name is scope/stream, scope/alias, scope/set, or 'scope/*' for a whole scope. The last three include later streams.
 
 Examples:
   millrace site add eu tls://eu.example.org:9090 --token-file eu.token
@@ -107,7 +107,7 @@ export function mirrorCommand(terminal: Terminal): Command {
     (name: string, options: Options): Promise<void> =>
       withStore(options, (store) => run(store.mirror(name), options))
 
-  addVerb(command, 'create', ['<name>'], 'start to copy a stream, a set or a scope from a site')
+  addVerb(command, 'create', ['<name>'], 'start to copy a stream, an alias, a set or a scope from a site')
     .requiredOption('--from <site>', 'the site that has the source')
     .option('--groups <names>', 'copy only the positions of these groups, separated by commas', (text) =>
       text.split(','),

@@ -36,8 +36,8 @@ export interface Site {
 }
 
 /**
- * The read-only copy of a stream, a set or a scope of another site. This handle manages it. To read it, pass its name to
- * {@link Store.stream}. For a set or a scope, each method applies to each stream.
+ * The read-only copy of a stream, an alias, a set or a scope of another site. This handle manages it. To read it, pass its name to
+ * {@link Store.stream}. For a name of several streams, each method applies to each stream.
  *
  * All methods but `status` need an administrator. All reject with `unsupported` on a Pravega server.
  */

@@ -9,7 +9,7 @@ import {
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
-import { checkGroupUpdate, newGroupConfig } from './requests.ts'
+import { checkGroupUpdate, newGroupConfig } from '../requests.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Sets } from '../sets/sets.ts'
 

@@ -21,12 +21,12 @@ import {
   type ControllerService,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
-import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
+import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { NEVER } from '../../protocol/segment/segment-attributes.ts'
-import type { Aliases } from '../names/aliases.ts'
+import type { Aliases } from '../aliases/aliases.ts'
 import { NoTableError } from '../records/records.ts'
-import { cutFromJson, orInvalid, settingsOf } from './requests.ts'
+import { cutFromJson, orInvalid, settingsOf } from '../requests.ts'
 import { configOfRecord, patchedSettings, replacedRetention, replacedSettings } from './stream-settings.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
@@ -39,7 +39,7 @@ import {
   type StreamChange,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
-import { refuse, type Refused } from '../stream/refusal.ts'
+import { refuse, type Refused, rejectionOf } from '../stream/refusal.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import type { StreamSubscribers } from '../stream/subscribers.ts'
@@ -113,7 +113,7 @@ export function streamCalls(
         : changeStream(record, { kind: 'configure', settings, nowMs: clock.now() })
     }
     const outcome = await change(name, call, (open, stream, which) =>
-      streams.apply(open, stream, { ...which, kind: 'change', to }),
+      streams.apply(open, stream, { ...which, kind: 'change', as: 'configure', to }),
     )
     return { status: updateStatus(outcome) }
   }
@@ -220,7 +220,7 @@ export function streamCalls(
 
     async sealStream(streamInfo, call) {
       const outcome = await change(streamInfo, call, (open, stream, which) =>
-        aliases.endStream(open, { stream, kind: 'seal', ...which }, () =>
+        aliases.endStream(open, stream, { kind: 'seal', ...which }, () =>
           transactions.endStream(open, stream, { ...which, kind: 'seal' }),
         ),
       )
@@ -230,15 +230,14 @@ export function streamCalls(
     async deleteStream(streamInfo, call) {
       const event = { kind: 'delete', force: false } as const
       const outcome = await change(streamInfo, call, (open, stream, which) =>
-        aliases.endStream(open, { stream, kind: 'delete', ...which }, () =>
+        aliases.endStream(open, stream, { ...event, ...which }, () =>
           transactions.deleteStream(open, stream, () => streams.apply(open, stream, { ...event, ...which })),
         ),
       )
       if (outcome === 'done') return { status: DeleteStreamStatus.SUCCESS }
       if (outcome === 'missing') return { status: DeleteStreamStatus.STREAM_NOT_FOUND }
-      if (outcome.refused.code === 'is-mirror') throw rejection('read-only', outcome.refused.reason)
-      const isOpen = outcome.refused.code === 'not-sealed'
-      return { status: isOpen ? DeleteStreamStatus.STREAM_NOT_SEALED : DeleteStreamStatus.FAILURE }
+      if (outcome.refused.code === 'not-sealed') return { status: DeleteStreamStatus.STREAM_NOT_SEALED }
+      throw rejectionOf(outcome)
     },
 
     async scale({ streamInfo, sealedSegments, newKeyRanges }, call) {
@@ -312,19 +311,21 @@ function updateStatus(outcome: StreamOutcome): UpdateOutcome {
   if (outcome === 'missing') return UpdateStreamStatus.STREAM_NOT_FOUND
   const { code, reason } = outcome.refused
   if (code === 'out-of-numbers') throw new ControllerError('out-of-range', reason)
-  if (code === 'is-mirror') throw rejection('read-only', reason)
+  if (code === 'is-mirror' || code === 'conflict') throw rejectionOf(outcome)
   if (code === 'is-topic') throw new ControllerError('invalid-argument', reason)
   return code === 'sealed' ? UpdateStreamStatus.STREAM_SEALED : UpdateStreamStatus.FAILURE
 }
 
 /** As in Pravega, whose clients treat `PRECONDITION_FAILED` as "not scaled" and `FAILURE` as an error. */
-function refusedScale({ refused: { code, reason } }: Refused): ScaleResponse['status'] {
+function refusedScale(refusal: Refused): ScaleResponse['status'] {
+  const { code, reason } = refusal.refused
   switch (code) {
     case 'wrong-segments':
     case 'below-minimum':
       return ScaleResponse.PRECONDITION_FAILED
     case 'is-mirror':
-      throw rejection('read-only', reason)
+    case 'conflict':
+      throw rejectionOf(refusal)
     case 'is-topic':
     case 'too-many-segments':
       throw new ControllerError('invalid-argument', reason)

@@ -14,7 +14,7 @@ import { NoTableError } from '../records/records.ts'
 import type { Scopes } from '../scopes.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { TableRecord } from '../table/record.ts'
-import { tableSettingsOf } from './requests.ts'
+import { tableSettingsOf } from '../requests.ts'
 
 type TableCalls = Pick<
   ControllerService,

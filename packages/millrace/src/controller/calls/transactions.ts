@@ -10,7 +10,7 @@ import {
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Scopes } from '../scopes.ts'
-import { checkedIdempotency } from './requests.ts'
+import { checkedIdempotency } from '../requests.ts'
 import { rangeOf } from './segments.ts'
 import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'

@@ -2,6 +2,7 @@
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { MirrorService, MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import type { ScopeTable } from '../stream/streams.ts'
+import { AliasCopies } from './aliases.ts'
 import { Copiers } from './copying/copiers.ts'
 import { Failover } from './failover.ts'
 import { GroupCopies } from './groups/group-copies.ts'
@@ -42,7 +43,13 @@ export class Mirroring {
     const copiers: Copiers = (this.copiers = new Copiers({
       ...parts,
       sites,
-      hooks: [failover, schemaHooks(parts, sites), groupCopies, topicCopies],
+      hooks: [
+        failover,
+        schemaHooks(parts, sites),
+        topicCopies,
+        new AliasCopies(parts, () => copiers),
+        groupCopies,
+      ],
       sourceOf: ({ info, context }, name) =>
         (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, parts.storeId),
     }))
@@ -71,6 +78,7 @@ export class Mirroring {
         create,
         promote: (...call) => failover.promote(...call),
         rejoin: (...call) => failover.rejoin(...call),
+        rejoinOne: (...call) => failover.rejoinOne(...call),
         delete: (open, stream) => copiers.delete(open, stream),
       }),
     }

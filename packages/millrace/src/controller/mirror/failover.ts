@@ -3,7 +3,9 @@
  * becomes a mirror. The successor takes over after the first full round that says so, even without a caller. A forced
  * promotion fences the old source as soon as it can be reached.
  */
-import { withDeadline } from '../../base/concurrency/waiting.ts'
+import { sleep, withDeadline } from '../../base/concurrency/waiting.ts'
+import { toArray } from '../../base/concurrency/queues.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -24,7 +26,12 @@ import {
 } from '../stream/history.ts'
 import { changeStream, type StreamRecord, withAttributesPending } from '../stream/lifecycle.ts'
 import type { MirrorRecord } from '../stream/mirror.ts'
+import { bordersOf, cutAt } from '../stream/partitions.ts'
+import { rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable } from '../stream/streams.ts'
+import { chainOf, streamsBefore } from '../names/chain.ts'
+import { finishSwitch, SWITCH_WAIT, unfinishedBefore } from './aliases.ts'
+import type { MirroredRecord } from './copying/replica.ts'
 import type { Copier, CopierHooks } from './copying/copier.ts'
 import { beginningOf, type Copiers } from './copying/copiers.ts'
 import { compareRange, type Divergence, divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
@@ -33,7 +40,7 @@ import { pravegaSourceOf } from './sources/pravega-source.ts'
 import { checkGroups, type Fencing, type Promoted } from './selection.ts'
 import type { Sites } from './sites.ts'
 import { SourceLost } from './sources/source.ts'
-import { SourceTopics, TopicCopies, withTopicPromoted } from './topics.ts'
+import { SourceTopics, TopicCopies, withoutLaterPartitions, withTopicPromoted } from './topics.ts'
 import { reasonOf } from './rules.ts'
 
 interface Parts extends MirrorParts {
@@ -76,7 +83,7 @@ export class Failover implements CopierHooks {
     const { tasks, copiers } = this.#with
     const subject = scopedName(name.scope, name.stream)
     const task = { name: 'promotion', subject, isObsolete: () => !copiers().isRunning(subject) } as const
-    if (!this.#isHandedOver(record.mirror, round)) return tasks.clear(task)
+    if (!this.#isHandedOver(record, round)) return tasks.clear(task)
     // Not awaited, because it halts the caller. After a failure, the next round gets here again.
     void tasks.run(task, () =>
       copiers().paused(open, name.stream, async (copier) => {
@@ -86,8 +93,38 @@ export class Failover implements CopierHooks {
     )
   }
 
-  /** Repeating it after a success changes nothing. */
-  promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promoted> {
+  /**
+   * Also promotes the mirrors that switches have linked to the stream, oldest first, because readers pass from one to the
+   * next. Repeating it after a success changes nothing.
+   */
+  async promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promoted[]> {
+    const { streams } = this.#with
+    // The source may have been switched a moment ago.
+    if (!force && (await streams.peek(open, stream))?.continuedIn === undefined)
+      await this.#with.copiers().paused(open, stream, async (copier) => copier && this.#catchUp(copier))
+    const before = (await streams.peek(open, stream))?.continues?.stream
+    if (before !== undefined) await finishSwitch(this.#with, open, before)
+    const promoted: Promoted[] = []
+    for await (const one of chainOf(
+      streams,
+      open,
+      (await streamsBefore(streams, open, stream)).at(-1) ?? stream,
+    )) {
+      const isDue = async (): Promise<boolean> => {
+        const { mirror, continuedIn } = (await streams.peek(open, one)) ?? {}
+        // The source may have deleted the old stream of a switch. Its copy is whole, and stays readable.
+        return mirror === undefined ? one === stream : force || !mirror.stop || continuedIn === undefined
+      }
+      try {
+        if (await isDue()) promoted.push(await this.#promote(open, one, force))
+      } catch (error) {
+        if (await isDue()) throw error
+      }
+    }
+    return promoted
+  }
+
+  #promote(open: ScopeTable, stream: string, force: boolean): Promise<Promoted> {
     const name = scopedName(open.scope, stream)
     return this.#with.copiers().paused(open, stream, async (copier) => {
       if (copier === undefined) {
@@ -95,9 +132,8 @@ export class Failover implements CopierHooks {
         if (term === undefined) throw rejection('not-found', `There is no mirror ${name}`)
         return { name, term, fencing: fencing && this.#outcomeOf(this.#tryFence(open, stream)) }
       }
-      const { mirror } = await copier.replica.record()
-      if (!mirror.isComplete)
-        throw rejection('conflict', `The first copy of ${name} is not complete. Promote it once it is`)
+      await this.#with.streams.requireAllowed(open, stream, 'promote')
+      await finishSwitch(this.#with, open, stream)
       return { name, ...(await (force ? this.#force(copier) : this.#handOver(copier))) }
     })
   }
@@ -123,7 +159,7 @@ export class Failover implements CopierHooks {
       ...(!forced && { successor }),
       ...((forced || !known) && { stop: { code: 'forked', reason } }),
     }
-    return this.#with.copiers().paused(open, stream, async () => {
+    const response = await this.#with.copiers().paused(open, stream, async (): Promise<StepDownResponse> => {
       const record = await streams.read(open, stream)
       if (record === undefined || (forced && forced.createdAtMs !== record.createdAtMs))
         return { refusal: 'it was deleted' }
@@ -137,10 +173,32 @@ export class Failover implements CopierHooks {
         if (forced ? own >= term : own + 1 !== term)
           return { refusal: `its term is ${own}`, isWritable: true }
         await new SourceTopics(this.#with).endTransactions({ scope, stream })
-        await this.#demote(open, stream, { term, mirror })
+        await this.#demote(open, stream, { term, mirror }, forced ? 'progress' : 'stepDown')
       }
       return { isReversed: known !== undefined }
     })
+    if (forced) await this.#fenceLater(open, stream, forced)
+    return response
+  }
+
+  /** The new source knows nothing of a switch since the fork, and writers here would go on in the next stream. */
+  async #fenceLater(
+    open: ScopeTable,
+    stream: string,
+    { createdAtMs, continuedIn }: NonNullable<StepDownRequest['forced']>,
+  ): Promise<void> {
+    const { streams, copiers } = this.#with
+    const fenced = await streams.read(open, stream)
+    if (fenced?.createdAtMs !== createdAtMs || fenced.mirror?.stop?.code !== 'forked') return
+    if (isDeepStrictEqual(continuedIn, fenced.continuedIn)) return
+    const reason = `It continues ${scopedName(open.scope, stream)}, which site ${fenced.mirror.site} has taken over without that switch. Rejoin that stream. Then save this one's events and delete it, or promote it with --force`
+    const mirror = { ...fenced.mirror, stop: { code: 'forked', reason } } as const
+    for await (const next of chainOf(streams, open, stream))
+      await copiers().paused(open, next, async (copier) => {
+        if (copier !== undefined) return
+        await new SourceTopics(this.#with).endTransactions({ scope: open.scope, stream: next })
+        await this.#demote(open, next, { mirror })
+      })
   }
 
   /**
@@ -168,7 +226,7 @@ export class Failover implements CopierHooks {
     const record = isDeleted ? undefined : await streams.read(open, stream)
     if (record?.fencing === undefined) return {}
     const { site, term, groups } = record.fencing
-    const forced = { createdAtMs: record.createdAtMs }
+    const forced = { createdAtMs: record.createdAtMs, continuedIn: record.continuedIn }
     const request = { scope: open.scope, stream, successor: storeId, term, groups, forced }
     const kind = (await sites.list()).find(({ name }) => name === site)?.kind
     if (kind === 'millrace') {
@@ -198,18 +256,44 @@ export class Failover implements CopierHooks {
     )
   }
 
+  /** Also rejoins the streams that switches have linked to this one, as far as the site has those switches. */
+  async rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining[]> {
+    const { streams, sites } = this.#with
+    const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
+    const rejoined: Rejoining[] = []
+    // Listed first, because a stream that begins again loses its link.
+    for (const one of await toArray(chainOf(streams, open, first))) {
+      const { mirror, continuedIn } = await streams.describe(open, { scope: open.scope, stream: one })
+      const site = await this.#siteToRejoin(scopedName(open.scope, one), mirror, options)
+      const { round } = await sites.ask(site, (calls, signal) =>
+        calls.getMirrorRound({ scope: open.scope, stream: one }, { signal }),
+      )
+      if (round === undefined && continuedIn !== undefined && one !== stream) continue
+      rejoined.push(await this.rejoinOne(open, one, options))
+      if (!isDeepStrictEqual(round?.continuedIn, continuedIn)) break
+    }
+    return rejoined
+  }
+
+  async #siteToRejoin(
+    name: string,
+    mirror: MirrorRecord | undefined,
+    { from }: RejoinOptions,
+  ): Promise<string> {
+    const all = await this.#with.sites.list()
+    const site = from ?? (all.length === 1 ? all[0] : all.find((one) => one.name === mirror?.site))?.name
+    if (site !== undefined) return site
+    throw rejection('conflict', `To rejoin ${name}, name the promoted site with \`from\` or --from`)
+  }
+
   /** Makes the stream a mirror of a site. Events that the site lacks are saved before anything is deleted. */
-  rejoin(open: ScopeTable, stream: string, { from, force }: RejoinOptions): Promise<Rejoining> {
+  rejoinOne(open: ScopeTable, stream: string, { from, force }: RejoinOptions): Promise<Rejoining> {
     const { segments, streams, sites } = this.#with
     const name = scopedName(open.scope, stream)
     return this.#with.copiers().paused(open, stream, async () => {
       const read = (): Promise<StreamRecord> => streams.describe(open, { scope: open.scope, stream })
       const before = await read()
-      const all = await sites.list()
-      const own = all.length === 1 ? all[0] : all.find((one) => one.name === before.mirror?.site)
-      const site = from ?? own?.name
-      if (site === undefined)
-        throw rejection('conflict', `To rejoin ${name}, name the promoted site with \`from\` or --from`)
+      const site = await this.#siteToRejoin(name, before.mirror, { from })
       const { round } = await sites.ask(site, (calls, signal) =>
         calls.getMirrorRound({ scope: open.scope, stream }, { signal }),
       )
@@ -287,17 +371,8 @@ export class Failover implements CopierHooks {
   async #handOver(copier: Copier): Promise<Omit<Promotion, 'name'>> {
     const { sites, storeId, closing } = this.#with
     const { replica, site } = copier
-    const copy = (): Promise<Round> =>
-      copier.round().catch(() => {
-        closing.throwIfAborted()
-        const { state, reason } = copier.status()
-        throw rejection(
-          state === 'stopped' ? 'conflict' : 'unavailable',
-          `Cannot copy the rest from site ${site}: ${reason}`,
-        )
-      })
     // Catching up first keeps the time without a writable site short.
-    let round = await copy()
+    let round = await this.#catchUp(copier)
     // If this failed only after the source has stepped down, no site would be writable.
     await this.#with.copyGroups(copier, { isFinal: false }).catch((error: unknown) => {
       closing.throwIfAborted()
@@ -321,21 +396,54 @@ export class Failover implements CopierHooks {
         throw rejection('conflict', `The stream at site ${site} cannot step down: ${refusal}`)
       source = isReversed ? 'mirror' : 'read-only'
     }
-    do round = await copy()
-    while (round.isPartial)
-    if (!this.#isHandedOver((await replica.record()).mirror, round))
+    round = await this.#catchUp(copier)
+    if (!this.#isHandedOver(await replica.record(), round))
       throw rejection('conflict', `The stream at site ${site} has been promoted again meanwhile`)
     return { term: await this.#takeOver(copier, round), source }
   }
 
-  #isHandedOver(mirror: MirrorRecord, round: Round): boolean {
+  /** Copies all that the source has, and waits for the other stream of a switch. */
+  async #catchUp(copier: Copier): Promise<Round> {
+    const { host, closing } = this.#with
+    const { replica, site } = copier
+    await this.#with.streams.requireAllowed(replica.open, replica.name.stream, 'promote')
+    for (const endMs = host.clock.monotonicMs() + SWITCH_WAIT.ms; ; ) {
+      const round = await copier.round().catch(() => {
+        closing.throwIfAborted()
+        const { state, reason } = copier.status()
+        throw rejection(
+          state === 'stopped' ? 'conflict' : 'unavailable',
+          `Cannot copy the rest from site ${site}: ${reason}`,
+        )
+      })
+      if (round.isPartial && !round.isMirror) continue
+      const next = (await replica.record()).continuedIn === undefined ? round.continuedIn : undefined
+      const awaited = round.isPartial
+        ? replica.name
+        : (await unfinishedBefore(this.#with, replica.open, round))
+          ? round.continues
+          : next
+      if (awaited === undefined) return round
+      if (host.clock.monotonicMs() > endMs)
+        throw rejection(
+          'conflict',
+          `The copy of ${scopedName(replica.name.scope, awaited.stream)} is not complete. Promote again once it is following`,
+        )
+      await sleep(host.clock, SWITCH_WAIT.pollMs, closing)
+    }
+  }
+
+  #isHandedOver({ mirror, continuedIn }: MirroredRecord, round: Round): boolean {
+    if (round.continuedIn !== undefined && continuedIn === undefined) return false
     return !round.isPartial && (mirror.isMigrating ? round.isSealed : round.successor === this.#with.storeId)
   }
 
   async #takeOver(copier: Copier, { term = 1 }: Round): Promise<number> {
     await this.#with.copyGroups(copier, { isFinal: true })
-    await copier.replica.change((record) =>
-      withAttributesPending(withTopicPromoted({ ...record, mirror: undefined, term }, { isForced: false })),
+    await copier.replica.change(
+      (record) =>
+        withAttributesPending(withTopicPromoted({ ...record, mirror: undefined, term }, { isForced: false })),
+      'promote',
     )
     return term
   }
@@ -347,13 +455,15 @@ export class Failover implements CopierHooks {
     const { lagBytes: missingBytes, lagMs, lastContactAgoMs } = copier.status()
     const reason = 'The promotion is unfinished. Run `millrace mirror promote --force` again'
     await replica.change((now) => {
-      const { mirror, ...record } = now
+      const { mirror, ...record } = withoutLaterPartitions(now)
       if (mirror.stop?.code === 'promoting' || record.state.kind === 'sealed') return now
       const open = currentSegments(record)
       const scaled = changeStream(record, {
         kind: 'scale',
         seal: open.map(({ id }) => id),
-        into: open.map(({ low, high }) => ({ low, high })),
+        into: open.flatMap((segment) =>
+          cutAt(bordersOf(record.topic?.layout ?? { partitions: [] }), segment),
+        ),
         leastNumber: nextSegmentNumber(record) + NUMBERS_SKIPPED + host.random.integer(NUMBERS_SKIPPED),
         nowMs: host.clock.now(),
         cause: 'manual',
@@ -383,8 +493,9 @@ export class Failover implements CopierHooks {
     const forks = [...(record.forks ?? []), { id: host.random.bytes(8).toString('hex'), epoch, lengths }]
     const fencing = { site: record.mirror.site, term, groups: record.mirror.groups }
     const fields = { mirror: undefined, term, forks, fencing }
-    await replica.change((now) =>
-      withAttributesPending(withTopicPromoted({ ...now, ...fields }, { isForced: true })),
+    await replica.change(
+      (now) => withAttributesPending(withTopicPromoted({ ...now, ...fields }, { isForced: true })),
+      'promote',
     )
     const fenced = this.fence(replica.open, stream)
     // The promotion is decided, and a partition that fails to open here opens with its first request.
@@ -399,16 +510,21 @@ export class Failover implements CopierHooks {
     open: ScopeTable,
     stream: string,
     fields: Pick<StreamRecord, 'term' | 'mirror'>,
+    as: 'stepDown' | 'progress' = 'progress',
   ): Promise<void> {
     const to = (record: StreamRecord): { record: StreamRecord } => ({
       record: withAttributesPending({ ...record, ...fields }),
     })
-    if ((await this.#with.transactions.endStream(open, stream, { kind: 'change', to })) !== 'done')
-      throw deleted(open, stream)
+    const outcome = await this.#with.transactions.endStream(open, stream, { kind: 'change', as, to })
+    if (outcome !== 'done') throw outcome === 'missing' ? deleted(open, stream) : rejectionOf(outcome)
   }
 
   async #change(open: ScopeTable, stream: string, to: (record: StreamRecord) => StreamRecord): Promise<void> {
-    const event = { kind: 'change', to: (record: StreamRecord) => ({ record: to(record) }) } as const
+    const event = {
+      kind: 'change',
+      as: 'progress',
+      to: (record: StreamRecord) => ({ record: to(record) }),
+    } as const
     if ((await this.#with.streams.apply(open, stream, event)) !== 'done') throw deleted(open, stream)
   }
 }

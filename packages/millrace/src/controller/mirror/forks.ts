@@ -3,6 +3,7 @@
  * This module finds what lies beyond a fork, and saves it in the stream `<name>.unreplicated`.
  */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
@@ -96,7 +97,12 @@ export async function divergence(
     return from < end ? [{ segment, from, to: end }] : []
   })
   const ranges = found.flat()
-  const hasOtherEpochs = forks.length > 0 && (last > forkEpoch || record.state.kind === 'sealed')
+  const endsAsSource =
+    round.isSealed &&
+    round.epochs.at(-1)!.epoch === last &&
+    isDeepStrictEqual(round.continuedIn, record.continuedIn)
+  const hasOtherEpochs =
+    forks.length > 0 && (last > forkEpoch || (record.state.kind === 'sealed' && !endsAsSource))
   return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs, hasOlder }
 }
 

@@ -5,6 +5,7 @@ import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
+import type { Aliases } from '../aliases/aliases.ts'
 import type { Names } from '../names/names.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
 import type { Scopes } from '../scopes.ts'
@@ -35,6 +36,7 @@ export interface MirrorParts extends SiteOptions {
   readonly streams: Streams
   readonly transactions: Transactions
   readonly names: Names
+  readonly aliases: Aliases
   readonly registry: LazyRegistry
   readonly closing: AbortSignal
   /** Stops when `closing` aborts. */

@@ -1,6 +1,6 @@
 /**
- * A rule creates mirrors that cannot be created at once: for the later streams of a set or a scope, or for one stream
- * whose source does not exist yet. Each rule polls its site. The mirrors that it creates are ordinary ones.
+ * A rule creates mirrors that cannot be created at once: for the later streams of an alias, a set or a scope, or for
+ * one stream whose source does not exist yet. Each rule polls its site. The mirrors that it creates are ordinary ones.
  */
 import { inParallel, toArray } from '../../base/concurrency/queues.ts'
 import { anyOf, orAborted, pause } from '../../base/concurrency/waiting.ts'
@@ -17,7 +17,7 @@ import type { Sites } from './sites.ts'
 
 export interface Rule extends ScopeTable, MirrorName {
   /** A rule for one stream ends when its mirror exists. */
-  readonly kind: 'stream' | 'set' | 'scope'
+  readonly kind: 'stream' | 'alias' | 'set' | 'scope'
   readonly site: string
   readonly groups: boolean | readonly string[]
 }
@@ -26,6 +26,8 @@ interface Running {
   readonly rule: Rule
   readonly ending: AbortController
   done: Promise<void>
+  /** The streams that the rule last selected. */
+  selected: readonly string[]
   /** Why a mirror does not exist yet, by stream. `*` stands for the streams that could not be listed. */
   waiting: ReadonlyMap<string, string>
 }
@@ -60,10 +62,10 @@ export class Rules {
   }
 
   /** Replaces a rule of the same name. */
-  async put(rule: Rule): Promise<void> {
+  async put(rule: Rule, selected: readonly string[] = []): Promise<void> {
     await this.#stop(rule)
     await this.#records.update(KEY, (all = []) => [...all.filter((one) => keyOf(one) !== keyOf(rule)), rule])
-    this.#start(rule)
+    this.#start(rule, selected)
   }
 
   /** Without `stream`, removes all rules of the scope. Afterwards they create nothing. False if there were none. */
@@ -76,6 +78,12 @@ export class Rules {
       await this.#stop(rule)
     }
     return named.length > 0
+  }
+
+  /** What a mirrored alias last stood for at its site. Empty for any other name. */
+  streamsOfAlias(name: MirrorName): readonly string[] {
+    const running = this.#running.get(keyOf(name))
+    return running?.rule.kind === 'alias' ? running.selected : []
   }
 
   /** The mirrors that do not exist yet. */
@@ -101,7 +109,11 @@ export class Rules {
           ? controller
               .describeSet({ scope, set: stream! }, { signal })
               .then((set) => set.streams.map(bareName))
-          : toArray(namesIn({ controller }, scope, { signal })),
+          : kind === 'alias'
+            ? controller
+                .listAliases({ scope, alias: stream! }, { signal })
+                .then(({ aliases }) => aliases[0]?.streams ?? [])
+            : toArray(namesIn({ controller }, scope, { signal })),
         isMillrace ? controller.listMirrors({ scope }, { signal }).then((found) => found.mirrors) : [],
       ]),
     )
@@ -124,7 +136,31 @@ export class Rules {
       if (record?.mirror !== undefined || record?.term !== undefined || signal?.aborted === true) return
       await this.#with.create(rule, stream).catch((error: unknown) => failed.set(stream, reasonOf(error)))
     })
+    if (signal?.aborted !== true) await this.#copySets(rule)
     return failed
+  }
+
+  /** Creates the rule's sets with the same selection, because groups read by their names. Their limits are the source's own. */
+  async #copySets(rule: Rule): Promise<void> {
+    const { sites, names, streams, service } = this.#with
+    const { scope, stream, site, kind } = rule
+    const listed =
+      kind === 'scope' && (await sites.connect(site)).info.kind === 'millrace'
+        ? (await sites.ask(site, (at, signal) => at.listSets({ scope }, { signal }))).sets.map(bareName)
+        : []
+    for (const set of kind === 'set' ? [stream!] : listed) {
+      if ((await names.find(rule, set)) ?? (await streams.peek(rule, set))) continue
+      const { prefix, tags, writesTo } = await sites.ask(site, (at, signal) =>
+        at.describeSet({ scope, set }, { signal }),
+      )
+      const { created, streams: members } = await service().createSet({
+        scope,
+        set,
+        settings: { prefix, tags },
+      })
+      if (created && members.some((member) => bareName(member) === writesTo))
+        await service().updateSet({ scope, set, settings: { writesTo } })
+    }
   }
 
   async resume(): Promise<void> {
@@ -136,11 +172,17 @@ export class Rules {
     await Promise.all([...this.#running.values()].map(({ done }) => done))
   }
 
-  #start(rule: Rule): void {
+  #start(rule: Rule, selected: readonly string[] = []): void {
     const waiting = new Map(
       rule.kind === 'stream' ? [[rule.stream!, `Site ${rule.site} has not answered yet`]] : [],
     )
-    const running: Running = { rule, ending: new AbortController(), done: Promise.resolve(), waiting }
+    const running: Running = {
+      rule,
+      ending: new AbortController(),
+      done: Promise.resolve(),
+      selected,
+      waiting,
+    }
     this.#running.get(keyOf(rule))?.ending.abort()
     this.#running.set(keyOf(rule), running)
     running.done = this.#run(running).finally(() => {
@@ -164,6 +206,7 @@ export class Rules {
         // A rule ends with its scope, and does not apply to a new scope of the same name.
         if ((await scopes.open(rule.scope))?.table !== rule.table) return await this.#forget(rule)
         const names = rule.kind === 'stream' ? [rule.stream!] : await orAborted(this.selected(rule), signal)
+        running.selected = names
         running.waiting = await this.createMissing(rule, names, signal)
         if (rule.kind === 'stream' && running.waiting.size === 0 && !signal.aborted)
           return await this.#forget(rule)

@@ -1,4 +1,4 @@
-/** Answers the admin calls on the name of a stream, a set or a scope, by applying them to each stream. */
+/** Answers the admin calls on the name of a stream, an alias, a set or a scope, by applying them to each stream. */
 import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import { scopeResource, streamResource } from '../../protocol/access/resources.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
@@ -11,7 +11,14 @@ import type {
   Rejoining,
   RejoinOptions,
 } from '../../protocol/admin/mirrors.ts'
-import { isInternalName, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
+import {
+  isInternalName,
+  parseScopedName,
+  scopedName,
+  type StreamName,
+  userNameProblem,
+} from '../../protocol/names.ts'
+import { streamsBefore } from '../names/chain.ts'
 import { membersOf, setsOf } from '../sets/members.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { type MirrorParts, STREAMS_AT_ONCE } from './parts.ts'
@@ -28,8 +35,9 @@ interface Parts extends MirrorParts {
   /** Sorted by name. */
   mirrors(): Promise<readonly MirrorStatus[]>
   create(rule: Rule, stream: string): Promise<'created' | 'exists'>
-  promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promoted>
-  rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining>
+  promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promoted[]>
+  rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining[]>
+  rejoinOne(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining>
   delete(open: ScopeTable, stream: string): Promise<unknown>
 }
 
@@ -43,7 +51,7 @@ export interface Promoted extends Promotion {
 type Calls = Pick<MirrorService, `${'create' | 'promote' | 'rejoin' | 'delete'}Mirror` | 'listMirrors'>
 
 export function selectionCalls(parts: Parts): Calls {
-  const { sites, rules, scopes, streams, names } = parts
+  const { sites, rules, scopes, streams, names, aliases } = parts
 
   /** The local streams that a name stands for. */
   async function resolve(name: MirrorName): Promise<{ open: ScopeTable; kind: Rule['kind']; all: string[] }> {
@@ -54,6 +62,16 @@ export function selectionCalls(parts: Parts): Calls {
       const all = (await toArray(streams.everyName(open))).filter((one) => !isInternalName(one))
       return { open, kind: 'scope', all: all.sort() }
     }
+    return streamsNamed(open, stream)
+  }
+
+  async function streamsNamed(open: ScopeTable, stream: string): ReturnType<typeof resolve> {
+    // An alias arrives only with the first complete copy of its stream.
+    const all = [
+      ...((await aliases.list(open, stream))[0]?.streams ?? []),
+      ...rules.streamsOfAlias({ ...open, stream }),
+    ]
+    if (all.length > 0) return { open, kind: 'alias', all: [...new Set(all)] }
     const set = (await setsOf(names, open)).get(stream)
     if (set === undefined) return { open, kind: 'stream', all: [stream] }
     return { open, kind: 'set', all: (await membersOf(streams, open, set)).map((one) => one.stream) }
@@ -72,20 +90,20 @@ export function selectionCalls(parts: Parts): Calls {
       throw rejection('not-found', `Site ${site} has no scope ${scope}`)
     }
     if ((await sites.connect(site)).info.kind === 'pravega') return 'stream'
-    const { kind } = await sites.ask(site, (at, signal) => at.describeName({ scope, stream }, { signal }))
-    if (kind !== 'alias') return kind
-    throw new ControllerError(
-      'invalid-argument',
-      `${scope}/${stream} is an alias at site ${site}. Mirror its streams instead`,
-    )
+    return (await sites.ask(site, (at, signal) => at.describeName({ scope, stream }, { signal }))).kind
   }
 
-  /** Gives the mirror a set of the same name and selection. Its limits are the source's own. */
-  async function copySet({ scope, stream, site }: Rule, isComplete: boolean): Promise<void> {
-    const name = { scope, set: stream! }
-    const { prefix, tags, writesTo } = await sites.ask(site, (at, signal) => at.describeSet(name, { signal }))
-    const { created } = await parts.service().createSet({ ...name, settings: { prefix, tags } })
-    if (created && isComplete) await parts.service().updateSet({ ...name, settings: { writesTo } })
+  /** The streams that an alias reads before this one at the site, oldest first. Groups may still be in them. */
+  async function earlierAt({ site, scope }: Rule, stream: string): Promise<string[]> {
+    if ((await sites.connect(site)).info.kind === 'pravega') return []
+    const chain: string[] = []
+    for (let next: string | undefined = stream; next !== undefined; ) {
+      const request: StreamName = { scope, stream: next }
+      const { round } = await sites.ask(site, (at, signal) => at.getMirrorRound(request, { signal }))
+      if (round !== undefined && next !== stream) chain.unshift(next)
+      next = round?.aliases?.some(({ switches }) => switches > 0) ? round.continues?.stream : undefined
+    }
+    return chain
   }
 
   const calls: Calls = {
@@ -95,8 +113,11 @@ export function selectionCalls(parts: Parts): Calls {
       const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name)
       await scopes.create(scope)
       const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: checkGroups(groups) }
-      if (kind === 'stream' && wait !== true)
+      if (kind === 'stream' && wait !== true) {
+        if ((await streams.peek(rule, stream!)) === undefined)
+          for (const earlier of await earlierAt(rule, stream!)) await parts.create(rule, earlier)
         return { created: (await parts.create(rule, stream!)) === 'created' }
+      }
       const before = await rules.find(rule)
       if (before !== undefined && before.site !== site)
         throw rejection('conflict', `${show(name)} is already mirrored from site ${before.site}`)
@@ -110,19 +131,21 @@ export function selectionCalls(parts: Parts): Calls {
           )
         if (record !== undefined && kind === 'stream') return { created: false }
       }
-      if (kind === 'set' && (await streams.peek(rule, stream!)) !== undefined)
-        throw rejection('conflict', `${show(name)} is a set at site ${site}, but a stream here`)
+      if (kind !== 'stream' && stream !== undefined && (await streams.peek(rule, stream)) !== undefined)
+        throw rejection(
+          'conflict',
+          `${show(name)} is ${kind === 'set' ? 'a set' : 'an alias'} at site ${site}, but a stream here`,
+        )
       // The rule retries and reports the streams that fail.
-      const failed = kind === 'stream' ? undefined : await rules.createMissing(rule, selected)
-      if (kind === 'set') await copySet(rule, failed?.size === 0)
-      await rules.put(rule)
+      if (kind !== 'stream') await rules.createMissing(rule, selected)
+      await rules.put(rule, selected)
       return { created: before === undefined }
     },
 
     async listMirrors({ scope, stream }, call) {
       const open = scope === undefined || stream === undefined ? undefined : await scopes.open(scope)
       const set = open && (await setsOf(names, open)).get(stream!)
-      const members = set && (await membersOf(streams, open, set)).map((one) => one.stream)
+      const members = open && (await streamsNamed(open, stream!)).all
       const mirrors = (await parts.mirrors()).filter((status) => {
         const { scope: within, name } = parseScopedName(status.name)
         // A member that does not exist yet has no tags.
@@ -152,13 +175,16 @@ export function selectionCalls(parts: Parts): Calls {
         parts.promote(open, one, { force: force === true }),
       )
       await rules.remove(name)
-      return { streams: await Promise.all(promoted.map(withFencing)) }
+      // The streams of a switch promote each other. Only the call that did so knows `source`.
+      const byName = Map.groupBy(promoted.flat(), (one) => one.name)
+      const results = Array.from(byName.values(), (same) => same.find(({ source }) => source) ?? same[0]!)
+      return { streams: await Promise.all(results.map(withFencing)) }
     },
 
     async rejoinMirror({ from, force, ...name }) {
       const { open, kind, all } = await resolve(name)
-      const rejoin = (stream: string): Promise<Rejoining> => parts.rejoin(open, stream, { from, force })
-      if (kind === 'stream') return { streams: await forEach(open, all, rejoin) }
+      if (kind === 'stream' || kind === 'alias')
+        return { streams: await parts.rejoin(open, all.at(-1)!, { from, force }) }
       if (typeof from !== 'string')
         throw new ControllerError(
           'invalid-argument',
@@ -175,21 +201,25 @@ export function selectionCalls(parts: Parts): Calls {
       const rejoined = await forEach(
         open,
         all.filter((one) => selected.has(one)),
-        rejoin,
+        (stream) => parts.rejoinOne(open, stream, { from, force }),
       )
       await rules.put(rule)
       return { streams: rejoined }
     },
 
     async deleteMirror(name) {
-      let hadRule = await rules.remove(checked(name))
+      const copying = rules.streamsOfAlias(checked(name))
+      let hadRule = await rules.remove(name)
       // A member of a set that waits for its source has a rule of its own.
       for (const { name: member, state } of (await calls.listMirrors(name)).mirrors)
         if (state === 'waiting' && (await rules.remove({ ...name, stream: bareName(member) }))) hadRule = true
       const { open, all } = await resolve(name)
-      const mirrors = await mirrorsAmong(open, all)
+      const mirrors = await mirrorsAmong(open, [...new Set([...all, ...copying])])
       if (mirrors.length === 0 && !hadRule) throw noMirror(name)
-      await forEach(open, mirrors, (stream) => parts.delete(open, stream))
+      await forEach(open, mirrors, async (stream) => {
+        const earlier = (await streamsBefore(streams, open, stream)).filter((one) => mirrors.includes(one))
+        for (const one of [...earlier.toReversed(), stream]) await parts.delete(open, one)
+      })
       return { streams: mirrors.map((stream) => scopedName(open.scope, stream)) }
     },
   }

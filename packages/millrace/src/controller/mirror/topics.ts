@@ -15,20 +15,24 @@ import {
   SNAPSHOT_ATTRIBUTE,
   type TopicRound,
 } from '../../protocol/kafka/mirrors.ts'
-import { PARTITION_SEGMENTS, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
+import {
+  OWN_CONFIGS,
+  PARTITION_SEGMENTS,
+  partitionSegmentName,
+  type Topic,
+} from '../../protocol/kafka/topics.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import { batchesOf } from '../../protocol/segment/segment-copy.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
+import { currentEpoch } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { TopicRecord } from '../stream/partitions.ts'
 import { firstAttributesOf, segmentSettingsOf } from '../stream/segment-worker.ts'
-import { topicOf } from '../topics.ts'
+import { aliasOf, topicOf } from '../topics.ts'
 import type { CopierHooks, CopyContext } from './copying/copier.ts'
 import type { MirrorParts } from './parts.ts'
 import { type Part, transfer } from './copying/transfer.ts'
-
-const OWN_CONFIGS: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
 
 /** The source's side. Each method does nothing for a stream that is no topic, and so loads no broker for it. */
 export class SourceTopics {
@@ -46,10 +50,10 @@ export class SourceTopics {
   /** Call under the stream's lock, before the lengths are read. `retry` if a partition is not ready. */
   async cut(name: StreamName, record: StreamRecord): Promise<TopicRound | 'retry' | undefined> {
     if (record.topic?.layout === undefined) return undefined
-    const { name: own, configs, layout, forcedTerm } = record.topic
+    const { name: own, configs, layout, continues, forcedTerm } = record.topic
     try {
       const cuts = await (await this.#with.topics()).cut(topicOf(name, record))
-      return { name: own, configs, partitions: layout.partitions, forcedTerm, cuts }
+      return { name: own, configs, partitions: layout.partitions, continues, forcedTerm, cuts }
     } catch (error) {
       if (error instanceof KafkaError) return 'retry'
       throw error
@@ -63,13 +67,13 @@ export class SourceTopics {
 
   /** See `MirrorSourceService.getTopicOffsets`. */
   async offsets(name: StreamName, call?: CallContext): Promise<{ groups: GroupOffsets[] }> {
-    let groups: GroupOffsets[] = []
+    const groups: GroupOffsets[] = []
     const list = async (broker: MirroredTopics, topic: Topic): Promise<void> => {
       await broker.open(topic)
-      groups = (await broker.committedOffsets(topic)).flatMap(({ resource, ...group }) => {
-        const identity = call?.identity
-        return identity === undefined || includes(identity.permissionOn(resource), 'read') ? [group] : []
-      })
+      for (const named of await withAliases(this.#with, topic))
+        for (const { resource, ...group } of await broker.committedOffsets(named))
+          if (call?.identity === undefined || includes(call.identity.permissionOn(resource), 'read'))
+            groups.push(group)
     }
     await withTopic(this.#with, name, list, { evenIfUnused: true })
     return { groups }
@@ -129,8 +133,14 @@ export class TopicCopies implements CopierHooks {
       ({ group }) =>
         wanted === true || wanted.includes(group) || wanted.includes(scopedName(name.scope, group)),
     )
-    if (chosen.length > 0)
-      await withTopic(this.#with, name, (broker, topic) => broker.copyOffsets(topic, chosen, sinceMs))
+    if (chosen.length === 0) return
+    await withTopic(this.#with, name, async (broker, topic) => {
+      // After a switch, the mirror of the next stream copies the alias's offsets.
+      for (const named of record.continuedIn ? [topic] : await withAliases(this.#with, topic)) {
+        const own = chosen.filter(({ topicId }) => topicId === named.id)
+        if (own.length > 0) await broker.copyOffsets(named, own, sinceMs)
+      }
+    })
   }
 
   /** Call after a promotion, so that the partitions end their transactions without waiting for a client. */
@@ -145,8 +155,8 @@ export class TopicCopies implements CopierHooks {
     else await connection.context.controllerOnce.getTopicOffsets(name, { signal })
   }
 
-  async #adopt({ name, record, replica }: CopyContext, source: TopicRound): Promise<void> {
-    const { segments, containers, host } = this.#with
+  async #adopt({ open, name, record, replica }: CopyContext, source: TopicRound): Promise<void> {
+    const { segments, streams, containers, host } = this.#with
     const { partitions } = source
     // After a forced promotion elsewhere, this site's order logs may have entries that the source lacks.
     if (record.topic?.forcedTerm !== source.forcedTerm) {
@@ -159,19 +169,22 @@ export class TopicCopies implements CopierHooks {
       })
       replica.forgetLengths()
     }
+    const before = source.continues && (await streams.peek(open, source.continues.earlier[0]!.stream))
     const adopted = ({ topic: own }: StreamRecord): TopicRecord => ({
       ...(source.name !== undefined && { name: source.name }),
       ...(source.forcedTerm !== undefined && { forcedTerm: source.forcedTerm }),
-      ...(own?.continues && { continues: own.continues }),
+      ...(source.continues && { continues: source.continues }),
       configs: Object.fromEntries([
         ...Object.entries(source.configs).filter(([key]) => !OWN_CONFIGS.has(key)),
         ...Object.entries(own?.configs ?? {}).filter(([key]) => OWN_CONFIGS.has(key)),
       ]),
       layout: { stream: scopedName(name.scope, name.stream), containers, partitions },
-      // The groups of a former source have had members, and must get their offsets back.
-      mirroredSinceMs:
+      // The groups of a former source have had members, and must get their offsets back, also after a switch.
+      mirroredSinceMs: Math.max(
+        before?.topic?.mirroredSinceMs ?? 0,
         own?.mirroredSinceMs ??
-        (own?.layout === undefined && source.forcedTerm === undefined ? 0 : Math.floor(host.clock.now())),
+          (own?.layout === undefined && source.forcedTerm === undefined ? 0 : Math.floor(host.clock.now())),
+      ),
     })
     if (JSON.stringify(adopted(record)) !== JSON.stringify(record.topic))
       await replica.change((own) => ({ ...own, topic: adopted(own) }))
@@ -226,6 +239,22 @@ export class TopicCopies implements CopierHooks {
   }
 }
 
+/** For a forced promotion. The source may have added partitions, or been switched to, in an epoch that has not arrived. */
+export function withoutLaterPartitions<R extends StreamRecord>(record: R): R {
+  if (record.topic?.layout === undefined) return record
+  const { continues, layout, ...topic } = record.topic
+  const epoch = currentEpoch(record)
+  const partitions = layout.partitions.filter(({ sinceEpoch }) => sinceEpoch <= epoch)
+  return {
+    ...record,
+    topic: {
+      ...topic,
+      ...(continues && continues.epoch <= epoch && { continues }),
+      layout: { ...layout, partitions },
+    },
+  }
+}
+
 /** Call with the record that a promotion writes, which has the new term. */
 export function withTopicPromoted(
   record: StreamRecord,
@@ -234,6 +263,13 @@ export function withTopicPromoted(
   if (record.topic === undefined) return record
   const { mirroredSinceMs: _, awaits: _awaits, ...topic } = record.topic
   return { ...record, topic: { ...topic, ...(isForced && { forcedTerm: record.term }) } }
+}
+
+/** The topic under each of its names. */
+async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promise<Topic[]> {
+  const open = await scopes.open(topic.scope)
+  const aliases = open === undefined ? [] : await names.aliasesOf(open, topic.stream)
+  return [topic, ...aliases.map(({ name, switches }) => aliasOf(topic, name, switches))]
 }
 
 async function withTopic(

@@ -10,6 +10,7 @@ import type { SetSettings } from '../../protocol/admin/sets.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { streamsBefore } from './chain.ts'
 
 export interface AliasRecord {
   readonly kind: 'alias'
@@ -37,6 +38,9 @@ export interface ScopeNames {
 }
 
 export const NAMES_CODEC: RecordCodec<ScopeNames> = plainCodec('aliases and sets')
+
+/** How many earlier targets an alias or a set remembers for their writers. */
+export const FORMER_MAX = 8
 
 const NONE: ScopeNames = { byName: new Map(), targets: [] }
 const NAMES_MAX = 1000
@@ -71,6 +75,24 @@ export class Names {
 
   async find(open: ScopeTable, name: string): Promise<NameRecord | undefined> {
     return (await this.all(open)).byName.get(name)
+  }
+
+  /**
+   * The aliases that read the stream. `switches` counts the switches that have led each of them there since it was pointed.
+   * It takes no lock.
+   */
+  async aliasesOf(
+    open: ScopeTable,
+    stream: string,
+  ): Promise<(AliasRecord & { name: string; switches: number })[]> {
+    const { byName, targets } = await this.all(open)
+    if (!targets.includes(stream)) return []
+    const chain = [stream, ...(await streamsBefore(this.#with.streams, open, stream))]
+    const found = []
+    for (const [name, record] of byName)
+      if (record.kind === 'alias' && chain.includes(record.first))
+        found.push({ ...record, name, switches: record.deleted + chain.indexOf(record.first) })
+    return found
   }
 
   /** Serializes the changes of a scope's names. Take it before the lock of any stream. */

@@ -18,7 +18,6 @@ import {
 } from '../../protocol/controller/service.ts'
 import { markStreamOf, type StreamName, streamOfMarks } from '../../protocol/names.ts'
 import type { SetName } from '../../protocol/admin/sets.ts'
-import type { Scopes } from '../scopes.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { NameRecord, Names } from './names.ts'
 
@@ -45,7 +44,7 @@ export interface NameKind<R> {
 }
 
 export interface ResolverParts {
-  readonly scopes: Pick<Scopes, 'open'>
+  readonly scopes: { open(scope: string): Promise<ScopeTable | undefined> }
   readonly names: Names
   readonly kinds: { readonly [K in NameRecord['kind']]: NameKind<Extract<NameRecord, { kind: K }>> }
   /** A stream, and those that continue it. */

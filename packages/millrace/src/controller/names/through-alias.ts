@@ -4,27 +4,14 @@ import type { SegmentRanges, TxnRequest } from '../../protocol/controller/messag
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { uuidOfLongs } from '../../protocol/uuid.ts'
 import { firstNumber } from '../stream/history.ts'
-import { matchesIncarnation } from '../stream/lifecycle.ts'
-import type { ScopeTable, Streams } from '../stream/streams.ts'
+import type { Streams } from '../stream/streams.ts'
 import { numberOf } from '../transaction/numbers.ts'
+import { chainOf } from './chain.ts'
 import type { AliasRecord } from './names.ts'
 import type { NamedCall, NameKind } from './resolver.ts'
 
 /** A token is sent with every request, so it names only the newest streams of a long chain. */
 const TOKEN_STREAMS_MAX = 8
-
-/** A stream and those that continue it. Waits for a switch that is in progress, or finishes it after a crash. */
-export async function* chainOf(streams: Streams, open: ScopeTable, first: string): AsyncGenerator<string> {
-  yield first
-  let next = (await streams.read(open, first))?.continuedIn
-  while (next !== undefined) {
-    const { stream, number: segmentNumber } = next
-    const record = await streams.read(open, stream)
-    if (record === undefined || !matchesIncarnation(record, { segmentNumber })) return
-    yield stream
-    next = (await streams.read(open, stream))?.continuedIn
-  }
-}
 
 export function aliasKind(streams: Streams): NameKind<Pick<AliasRecord, 'first' | 'former'>> {
   /** A switch may seal the target between resolving the alias and the call. The call then goes to the next stream. */

@@ -18,6 +18,8 @@ export interface WorkflowRules<T, K extends RecordKey> {
   isReadable?(record: T): boolean
   /** Performs the pending work and returns the next record, or undefined to delete it. Must be idempotent. */
   execute(key: K, record: T): Promise<T | undefined>
+  /** Called before each write that replaces a record. Throws if the new one breaks an invariant. */
+  check?(before: T, after: T): void
   /** Called after each successful write. `record` is undefined after a delete. */
   written?(key: K, record: T | undefined): void
   /** Called after a write that failed or lost a race, so the stored record is unknown. */
@@ -126,6 +128,7 @@ export class Workflow<T, K extends RecordKey> {
 
   /** Resolves with false on a version conflict. */
   async #write(key: K, next: T | undefined, expected: StoredRecord<T> | undefined): Promise<boolean> {
+    if (expected !== undefined && next !== undefined) this.#rules.check?.(expected.record, next)
     try {
       let isWritten = true
       if (next !== undefined) isWritten = (await this.#records.put(key, next, expected)) !== undefined

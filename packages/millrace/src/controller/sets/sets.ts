@@ -19,11 +19,12 @@ import { isInternalName, markStreamOf, scopedName, userNameProblem } from '../..
 import type { SetChange, SetName, SetSettings } from '../../protocol/admin/sets.ts'
 import type { Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
-import { FORMER_MAX } from '../names/aliases.ts'
+import { FORMER_MAX } from '../names/names.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { bytesBeyond, losesOldEvents } from '../retention/retainable-streams.ts'
 import type { SetSize } from '../retention/retainer.ts'
-import { haveSameRetention, isSameRetention, type StreamRecord, withSettings } from '../stream/lifecycle.ts'
+import { haveSameRetention, type StreamRecord, withSettings } from '../stream/lifecycle.ts'
+import type { NamedRoles } from '../stream/rules.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import { type Member, membersOf, setsOf } from './members.ts'
@@ -108,22 +109,21 @@ export class Sets {
     },
   }
 
-  /** The record of a new or reconfigured stream with the policy of its set. Rejects a change to any other retention. */
-  async withPolicy(
-    open: ScopeTable,
-    stream: string,
-    { record, before }: { record: StreamRecord; before: StreamRecord | undefined },
-  ): Promise<StreamRecord> {
+  /** The record of a new or reconfigured stream with the policy of its set. */
+  async withPolicy(open: ScopeTable, stream: string, record: StreamRecord): Promise<StreamRecord> {
     const found = governing(await setsOf(this.#with.names, open), { open, stream, record })
-    if (found === undefined) return record
-    const next = withRetention(record, found.set)
-    const isOwn = before && !isSameRetention(record.settings.retentionPolicy, before.settings.retentionPolicy)
-    if (isOwn && !haveSameRetention(record, next))
-      throw rejection(
-        'conflict',
-        `The set ${open.scope}/${found.name} sets the retention of ${open.scope}/${stream}. Update the set instead`,
+    return found === undefined ? record : withRetention(record, found.set)
+  }
+
+  async rolesOf(open: ScopeTable, stream: string, record: StreamRecord): Promise<NamedRoles> {
+    for (const [name, set] of await setsOf(this.#with.names, open))
+      if (
+        set.policy &&
+        selects(set, stream, record.settings.tags) &&
+        !haveSameRetention(record, withRetention(record, set))
       )
-    return next
+        return { setMember: scopedName(open.scope, name) }
+    return {}
   }
 
   /** Call when a stream was created or reconfigured. Without `tags`, the outcome of the write is unknown. */
@@ -314,6 +314,7 @@ export class Sets {
 /** New settings make `Streams` call `withPolicy`, under the stream's lock. */
 const RECONFIGURE = {
   kind: 'change',
+  as: 'progress',
   to: (record: StreamRecord) => ({ record: { ...record, settings: { ...record.settings } } }),
 } as const
 

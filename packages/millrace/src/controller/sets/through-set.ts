@@ -5,7 +5,8 @@ import { ControllerError, type RpcName } from '../../protocol/controller/service
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { SetRecord } from '../names/names.ts'
 import type { NamedCall, NameKind } from '../names/resolver.ts'
-import { aliasKind, chainOf } from '../names/through-alias.ts'
+import { chainOf } from '../names/chain.ts'
+import { aliasKind } from '../names/through-alias.ts'
 import type { Streams } from '../stream/streams.ts'
 import { membersOf, readFromHead, requireReadable } from './members.ts'
 

@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { ScaleType } from '../../protocol/controller/messages.ts'
@@ -25,6 +25,8 @@ import {
 } from './lifecycle.ts'
 import { STREAM_CODEC } from './codec.ts'
 import type { RefusalCode } from './refusal.ts'
+import { checkRecord } from './invariants.ts'
+import { decideChange, type Subject } from './rules.ts'
 import {
   currentEpoch,
   currentSegments,
@@ -67,9 +69,14 @@ function truncation(cut: Map<bigint, number>): StreamEvent {
   return { kind: 'truncate', cut, inUseSince: Number.POSITIVE_INFINITY }
 }
 
+const SUBJECT: Subject = { name: 'shop/orders', namedRoles: async () => ({}) }
+
 /** The next state, `same` if the record does not change, or the code of the refusal. */
-function outcome(record: StreamRecord, event: StreamEvent): StreamState['kind'] | RefusalCode | 'same' {
-  const change = changeStream(record, event)
+async function outcome(
+  record: StreamRecord,
+  event: StreamEvent,
+): Promise<StreamState['kind'] | RefusalCode | 'same'> {
+  const change = await decideChange(SUBJECT, record, event)
   if ('refused' in change) return change.refused.code
   return change.record === record ? 'same' : change.record.state.kind
 }
@@ -90,7 +97,7 @@ function works(record: StreamRecord): string[][] {
   return workOf(record).map((stage) => stage.map(show))
 }
 
-test('stream lifecycle: events change active and sealed streams as expected', () => {
+test('stream lifecycle: events change active and sealed streams as expected', async () => {
   const configure = (minNumSegments: number, scaleType?: 2): StreamEvent => {
     return { kind: 'configure', settings: settings(minNumSegments, scaleType), nowMs: 2000 }
   }
@@ -115,8 +122,8 @@ test('stream lifecycle: events change active and sealed streams as expected', ()
     [{ kind: 'delete', force: true }, 'deleting', 'deleting'],
   ]
   for (const [event, active, sealed] of cases) {
-    strictEqual(outcome(inState('active'), event), active, JSON.stringify(event.kind))
-    strictEqual(outcome(inState('sealed'), event), sealed, JSON.stringify(event.kind))
+    strictEqual(await outcome(inState('active'), event), active, JSON.stringify(event.kind))
+    strictEqual(await outcome(inState('sealed'), event), sealed, JSON.stringify(event.kind))
   }
 })
 
@@ -153,25 +160,25 @@ test('stream lifecycle: truncation moves the head at once, truncates segments an
   deepStrictEqual(after === undefined ? undefined : cutOfFrontier(headOf(after)), cut)
 })
 
-test('stream lifecycle: truncation keeps segments that the cut has not reached', () => {
+test('stream lifecycle: truncation keeps segments that the cut has not reached', async () => {
   const history = scaled(born(), [0, 1], [[0, 1]])
   const record: StreamRecord = { ...born(), ...history, state: { kind: 'active' } }
   const change = changeStream(record, truncation(cutOf({ 1: 9, '1.2': -1 })))
   if ('refused' in change) throw new Error(change.refused.reason)
   deepStrictEqual(works(change.record), [['truncate-segment 1.0 9'], ['delete-segment 0.0']])
   const truncated = { ...record, truncatedAt: cutOf({ 1: 9, '1.2': -1 }) }
-  strictEqual(outcome(truncated, truncation(cutOf({ 0: 9, 1: 8 }))), 'backwards-cut')
+  strictEqual(await outcome(truncated, truncation(cutOf({ 0: 9, 1: 8 }))), 'backwards-cut')
   // The length of the first segment is no longer known.
-  strictEqual(outcome(truncated, truncation(cutOf({ 0: 9, 1: 9 }))), 'same')
+  strictEqual(await outcome(truncated, truncation(cutOf({ 0: 9, 1: 9 }))), 'same')
 })
 
-test('stream lifecycle: truncation deletes a segment that the cut has at its end, but never an open one', () => {
+test('stream lifecycle: truncation deletes a segment that the cut has at its end, but never an open one', async () => {
   const history = scaled(born(), [0, 1], [[0, 1]])
   const record: StreamRecord = { ...born(), ...history, state: { kind: 'active' } }
   const change = changeStream(record, truncation(cutOf({ 0: -1, 1: 9 })))
   if ('refused' in change) throw new Error(change.refused.reason)
   deepStrictEqual(works(change.record), [['truncate-segment 1.0 9'], ['delete-segment 0.0']])
-  strictEqual(outcome(record, truncation(cutOf({ '1.2': -1 }))), 'invalid-cut')
+  strictEqual(await outcome(record, truncation(cutOf({ '1.2': -1 }))), 'invalid-cut')
 })
 
 test('stream lifecycle: sealing seals only open segments; deletion leaves a tombstone, then deletes all segments', () => {
@@ -298,7 +305,7 @@ function someScale(record: StreamRecord, { at, size }: { at: number; size: numbe
   return { seal: sealed.map(({ id }) => id), into }
 }
 
-test('stream lifecycle: any sequence of events keeps the invariants of the history, the diagram of states and the stored form', () => {
+test('stream lifecycle: any sequence of events keeps the invariants of the history, the diagram of states and the stored form', async () => {
   const arrows: Readonly<Record<StreamState['kind'], readonly StreamState['kind'][]>> = {
     creating: ['active'],
     active: ['active', 'truncating', 'scaling', 'rolling', 'sealing', 'deleting'],
@@ -316,8 +323,8 @@ test('stream lifecycle: any sequence of events keeps the invariants of the histo
     { weight: 1, arbitrary: sized(['truncate']) },
     { weight: 1, arbitrary: plain(['seal', 'delete']) },
   )
-  fc.assert(
-    fc.property(fc.array(step, { minLength: 1, maxLength: 40 }), (steps) => {
+  await fc.assert(
+    fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 40 }), async (steps) => {
       let record: StreamRecord | undefined = born()
       const take = (next: StreamRecord | undefined): void => {
         const before = record
@@ -328,6 +335,7 @@ test('stream lifecycle: any sequence of events keeps the invariants of the histo
         if (before.state.kind !== 'sealing' && next.state.kind !== 'deleting')
           strictEqual(isSealed(next), isSealed(before))
         checkEpochs(next)
+        checkRecord(before, next)
         const value = encode(next)
         const { record: stored } = decodeRecord(STREAM_CODEC, { key: 'k', value })
         deepStrictEqual(JSON.parse(String(encode(stored))), JSON.parse(String(value)))
@@ -336,12 +344,24 @@ test('stream lifecycle: any sequence of events keeps the invariants of the histo
       for (const [i, each] of steps.entries()) {
         while (record !== undefined && hasWork(record)) take(afterWork(record))
         if (record === undefined) return
-        const change = changeStream(record, eventOf(record, each, 2000 + i))
+        const change = await decideChange(SUBJECT, record, eventOf(record, each, 2000 + i))
         if (!('refused' in change)) take(change.record)
       }
     }),
     { seed: 1, numRuns: 200 },
   )
+})
+
+test('stream lifecycle: a record that breaks an invariant is not written', () => {
+  const [active, sealed] = [inState('active'), inState('sealed')]
+  const continuedIn = { stream: 'next', epoch: 1, number: 9 }
+  const partitions = [0, 0.25].map((low, home) => ({ low, home, sinceEpoch: 0 }))
+  const topic = { configs: {}, layout: { stream: 'shop/orders', containers: 1, partitions } }
+  throws(() => checkRecord({ ...active, term: 1 }, active), /term/)
+  throws(() => checkRecord(active, { ...active, segments: active.segments.slice(0, 1) }), /segment number/)
+  throws(() => checkRecord(sealed, active), /stays sealed/)
+  throws(() => checkRecord({ ...sealed, continuedIn }, sealed), /successor/)
+  throws(() => checkRecord(active, { ...active, topic }), /two partitions/)
 })
 
 function sized<K extends (Step & { size: number })['kind']>(kinds: readonly K[]): fc.Arbitrary<Step> {

@@ -19,7 +19,6 @@
  * merges the transactions into the duplicates and seals them. It then adds both epochs to the history and replaces the
  * current segments with their own duplicates. Readers and writers wait only for this short second phase.
  */
-import { isDeepStrictEqual } from '../../base/equal.ts'
 import { assert, unreachable } from '../../base/assert.ts'
 import type {
   CutMap,
@@ -28,12 +27,13 @@ import type {
   TieringPolicy,
 } from '../../protocol/controller/messages.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
+import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
-import { type MirrorRecord, readOnlyReason, type StagedRound } from './mirror.ts'
+import type { MirrorRecord, StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
 import { forgetPassed } from './forgetting.ts'
@@ -130,8 +130,8 @@ export interface StreamRecord extends History {
   readonly topic?: TopicRecord
   /** Set when the switch of an alias seals the stream. */
   readonly continuedIn?: Continuation
-  /** The latest switch to this stream, and its first epoch. It was only begun unless that stream's `continuedIn` agrees. */
-  readonly continues?: { readonly stream: string; readonly epoch: number }
+  /** The latest switch to this stream. It was only begun unless that stream's `continuedIn` agrees. */
+  readonly continues?: Continues
   /** Present while the stream is a read-only copy of a stream at another site. */
   readonly mirror?: MirrorRecord | undefined
   /** Rises with each promotion of a mirror. Absent for 0. */
@@ -142,18 +142,29 @@ export interface StreamRecord extends History {
   readonly fencing?: (Pick<MirrorRecord, 'site' | 'groups'> & { readonly term: number }) | undefined
 }
 
-/** The epoch of another stream of the scope whose segments succeed the last ones of a stream. */
-export interface Continuation {
-  readonly stream: string
-  readonly epoch: number
-  /** No segment of that epoch has a lower number, and all segments of the continued stream do. */
-  readonly number: number
-}
+/** What a user can ask of a stream. These are the columns of the table in rules.ts. */
+export type ChangeKind =
+  | 'configure'
+  | 'setRetention'
+  | 'configureTopic'
+  | 'compact'
+  | 'scale'
+  | 'addPartitions'
+  | 'truncate'
+  | 'seal'
+  | 'delete'
+  | 'point'
+  | 'switchFrom'
+  | 'switchTo'
+  | 'promote'
+  | 'stepDown'
+  | 'deleteMirror'
 
 /** Events that end a stream which may still have transactions. */
 export type StreamEnd = (
   | { readonly kind: 'seal'; readonly continuedIn?: Continuation }
-  | { readonly kind: 'delete'; readonly force: true }
+  /** Without `as`, it is part of deleting a scope, a group or another stream, and is never refused. */
+  | { readonly kind: 'delete'; readonly force: true; readonly as?: 'deleteMirror' }
   | Extract<StreamUpdate, { kind: 'change' }>
 ) &
   IncarnationGuard
@@ -184,8 +195,12 @@ export type StreamUpdate =
     }
   | ({ readonly kind: 'scale'; readonly nowMs: number } & Scale)
   | ({ readonly kind: 'roll'; readonly nowMs: number } & Roll)
-  /** Composes other events, and changes of `topic`. */
-  | { readonly kind: 'change'; readonly to: (record: StreamRecord) => StreamChange }
+  /** Composes other events, and changes of `topic` and `mirror`. `progress` is bookkeeping, which no rule refuses. */
+  | {
+      readonly kind: 'change'
+      readonly as: ChangeKind | 'progress'
+      readonly to: (record: StreamRecord) => StreamChange
+    }
   /** Refused unless the stream is sealed. */
   | { readonly kind: 'delete'; readonly force: false }
 
@@ -282,7 +297,7 @@ export function isReadable(record: StreamRecord): boolean {
   return record.state.kind === 'rolling'
 }
 
-/** Applies an event to a record without pending work. */
+/** Applies an event to a record without pending work. The rules between features must have allowed it. */
 export function changeStream(record: StreamRecord, event: StreamEvent): StreamChange {
   switch (event.kind) {
     case 'configure':
@@ -301,10 +316,6 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
     case 'seal':
       return seal(record, event.continuedIn)
     case 'delete':
-      if (record.mirror !== undefined && record.state.kind !== 'sealed' && !event.force)
-        return refuse('is-mirror', readOnlyReason(record.mirror, 'is not sealed'))
-      if (record.state.kind !== 'sealed' && !event.force)
-        return refuse('not-sealed', 'Only a sealed stream can be deleted')
       return { record: { ...record, state: { kind: 'deleting' } } }
     default:
       return unreachable(event)
@@ -516,19 +527,10 @@ function configure(
   before: StreamRecord,
   { settings, nowMs }: StreamEvent & { kind: 'configure' },
 ): StreamChange {
-  const { scalingPolicy, retentionPolicy } = settings
-  if (retentionPolicy !== undefined && !isDeleting(before.topic?.configs ?? {}))
-    return refuse(
-      'is-topic',
-      'The stream is a compacted Kafka topic, and retention would delete the last values of its keys. To allow that, first set cleanup.policy=compact,delete',
-    )
+  const { scalingPolicy } = settings
   const record = withSettings(before, settings)
-  if (scalingPolicy === undefined) return { record }
-  if (record.mirror !== undefined || isSealed(record)) {
-    if (isDeepStrictEqual(scalingPolicy, before.settings.scalingPolicy)) return { record }
-    if (record.mirror === undefined) return refuse('sealed', 'A sealed stream cannot scale')
-    return refuse('is-mirror', readOnlyReason(record.mirror, 'has the scaling policy of its source'))
-  }
+  // A mirror and a sealed stream keep their segments. The rules refuse another policy for them.
+  if (scalingPolicy === undefined || record.mirror !== undefined || isSealed(record)) return { record }
   const { scaleType, minNumSegments } = scalingPolicy
   const open = currentSegments(record)
   const isFixed = scaleType === ScaleType.FIXED_NUM_SEGMENTS
@@ -547,18 +549,13 @@ function configure(
 }
 
 function seal(record: StreamRecord, continuedIn: Continuation | undefined): StreamChange {
-  if (record.state.kind === 'sealed')
-    return continuedIn === undefined ? { record } : refuse('sealed', 'A sealed stream cannot be continued')
-  if (record.mirror !== undefined)
-    return refuse('is-mirror', readOnlyReason(record.mirror, 'cannot be sealed'))
+  if (record.state.kind === 'sealed') return { record }
   if (continuedIn !== undefined && continuedIn.number < nextSegmentNumber(record))
     return refuse('wrong-segments', 'The stream has scaled since its successors were created')
   return { record: { ...record, ...(continuedIn && { continuedIn }), state: { kind: 'sealing' } } }
 }
 
 function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamChange {
-  if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream cannot scale')
-  if (record.mirror !== undefined) return refuse('is-mirror', readOnlyReason(record.mirror, 'cannot scale'))
   const plan = planScale(record, event, record.settings.scalingPolicy.minNumSegments)
   if ('refused' in plan) return plan
   const { nowMs: startedAtMs, cause, detail } = event

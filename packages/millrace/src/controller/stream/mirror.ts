@@ -1,4 +1,5 @@
 /** The part of a stream's record that makes it a mirror. `controller/mirror/` does the copying. */
+import type { Continuation } from '../../protocol/admin/aliases.ts'
 import type { RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'
 
 /** Says why a mirror refuses a change. */
@@ -23,6 +24,8 @@ export interface MirrorRecord {
   readonly successor?: string | undefined
   /** The source is sealed for a promotion, so the mirror stays open. */
   readonly isMigrating?: boolean | undefined
+  /** The source was switched, and all its events have arrived. The mirror is sealed once the next stream has this epoch. */
+  readonly continuesIn?: Continuation | undefined
   readonly rescue?: Rescue | undefined
   /** The fields with which the stream begins again once it is deleted. */
   readonly restart?: object | undefined

@@ -1,3 +1,5 @@
+import { rejection } from '../../protocol/controller/rejection.ts'
+
 /** The result of a rejected request. The stream is unchanged. */
 export interface Refused {
   readonly refused: {
@@ -25,6 +27,8 @@ export type RefusalCode =
   | 'is-topic'
   /** Only the source of a mirror can change its segments. */
   | 'is-mirror'
+  /** The change does not fit another role of the stream. See rules.ts. */
+  | 'conflict'
   | 'below-minimum'
   | 'too-many-segments'
   /** An automatic split does not fit the scope's quota, or the guarantees. */
@@ -34,4 +38,12 @@ export type RefusalCode =
 
 export function refuse(code: RefusalCode, reason: string): Refused {
   return { refused: { code, reason } }
+}
+
+/** For calls whose response has no status. */
+export function rejectionOf({ refused: { code, reason } }: Refused): Error {
+  return rejection(
+    code === 'sealed' ? 'stream-sealed' : code === 'is-mirror' ? 'read-only' : 'conflict',
+    reason,
+  )
 }

@@ -1,6 +1,7 @@
 /** Creates, changes and lists streams. A stream's record, stored in its scope's table, determines its pending work. */
 import type { Clock } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import type { Continuation } from '../../protocol/admin/aliases.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { type CutMap, ScaleType } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -18,8 +19,8 @@ import { CALL_CONCURRENCY, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../l
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
   afterWork,
+  type ChangeKind,
   changeStream,
-  type Continuation,
   matchesIncarnation,
   isReadable,
   hasWork,
@@ -45,7 +46,9 @@ import type { PostponedWork } from './postponed-work.ts'
 import type { StreamRecords } from './records.ts'
 import { cutOf, frontierOf, withEndsOf } from './cut.ts'
 import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
-import { refuse, type Refused } from './refusal.ts'
+import { checkRecord } from './invariants.ts'
+import { refuse, type Refused, rejectionOf } from './refusal.ts'
+import { changesOf, decideChange, type NamedRoles, refusalOf, type Subject } from './rules.ts'
 import type { StreamSegment } from './segment.ts'
 import { type Reserve, type ScopeMemory, SegmentBudget, type Volume } from './segment-budget.ts'
 import { isUnmergeable, segmentSettingsOf, SegmentWorker } from './segment-worker.ts'
@@ -105,14 +108,13 @@ export interface TenantHooks {
 /** Lets sets follow the streams that are created or reconfigured. */
 export interface SetHooks {
   /** Called under the stream's lock. Resolves with the record to store, or rejects to refuse the change. */
-  withPolicy(
-    scope: ScopeTable,
-    stream: string,
-    change: { record: StreamRecord; before: StreamRecord | undefined },
-  ): Promise<StreamRecord>
+  withPolicy(scope: ScopeTable, stream: string, record: StreamRecord): Promise<StreamRecord>
   /** Called after the write, without `tags` if its outcome is unknown. */
   onChange(scope: ScopeTable, stream: string, tags: readonly string[] | undefined): void
 }
+
+/** Called under the stream's lock, so it must take no lock. */
+type NamedRolesOf = (scope: ScopeTable, stream: string, record: StreamRecord) => Promise<NamedRoles>
 
 const STREAM_PREFIX = 's/'
 
@@ -126,6 +128,7 @@ export class Streams {
   readonly #volume: Volume
   readonly #mayHaveCorruption: () => boolean
   readonly #isNameTaken: ((scope: ScopeTable, name: string) => Promise<boolean>) | undefined
+  readonly #namedRoles: NamedRolesOf
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionHooks | undefined
@@ -151,6 +154,7 @@ export class Streams {
     tenants: () => TenantHooks
     /** Whether an alias or a set has the name. */
     isNameTaken?: (scope: ScopeTable, name: string) => Promise<boolean>
+    namedRoles: NamedRolesOf
     sets?: SetHooks
     /** Undefined if retention policies are not enforced. */
     retention?: RetentionHooks | undefined
@@ -168,6 +172,7 @@ export class Streams {
     this.#mayHaveCorruption = dependencies.mayHaveCorruption ?? ((): boolean => true)
     this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#isNameTaken = dependencies.isNameTaken
+    this.#namedRoles = dependencies.namedRoles
     this.#queue = queue
     this.#tenants = dependencies.tenants
     this.#sets = dependencies.sets
@@ -181,6 +186,7 @@ export class Streams {
       {
         hasWork,
         isReadable,
+        check: checkRecord,
         execute: (key, record) => this.#execute(key, record),
         written: (key, record) => {
           this.#tenants().onStream(key, record)
@@ -296,10 +302,13 @@ export class Streams {
     })
   }
 
-  async #withPolicy(...[scope, stream, change]: Parameters<SetHooks['withPolicy']>): Promise<StreamRecord> {
-    const { record, before } = change
+  async #withPolicy(
+    scope: ScopeTable,
+    stream: string,
+    { record, before }: { record: StreamRecord; before: StreamRecord | undefined },
+  ): Promise<StreamRecord> {
     if (record.settings === before?.settings || isInternalName(stream)) return record
-    const next = (await this.#sets?.withPolicy(scope, stream, change)) ?? record
+    const next = (await this.#sets?.withPolicy(scope, stream, record)) ?? record
     this.#configured.add(next)
     return next
   }
@@ -384,6 +393,30 @@ export class Streams {
     return this.#change(scope, stream, () => event)
   }
 
+  /** Asks the rules in advance, for a change with steps that cannot be undone. Its own write asks again. */
+  async refusalOf(
+    scope: ScopeTable,
+    stream: string,
+    asked: StreamEvent | ChangeKind,
+  ): Promise<Refused | undefined> {
+    const changes = typeof asked === 'string' ? [asked] : changesOf(asked)
+    const record = changes.length === 0 ? undefined : await this.read(scope, stream)
+    return record && refusalOf(this.#subject(scope, stream), record, changes)
+  }
+
+  /** Like `refusalOf`, but rejects. */
+  async requireAllowed(scope: ScopeTable, stream: string, change: ChangeKind): Promise<void> {
+    const refusal = await this.refusalOf(scope, stream, change)
+    if (refusal !== undefined) throw rejectionOf(refusal)
+  }
+
+  #subject(scope: ScopeTable, stream: string): Subject {
+    return {
+      name: scopedName(scope.scope, stream),
+      namedRoles: (record) => this.#namedRoles(scope, stream, record),
+    }
+  }
+
   #change(
     scope: ScopeTable,
     stream: string,
@@ -396,7 +429,8 @@ export class Streams {
         const wasDeleting = interrupted?.state.kind === 'deleting' && matchesIncarnation(interrupted, event)
         return { answer: event.kind === 'delete' && wasDeleting ? 'done' : 'missing' }
       }
-      const change = (await problemOf?.(record)) ?? changeStream(record, event)
+      const change =
+        (await problemOf?.(record)) ?? (await decideChange(this.#subject(scope, stream), record, event))
       if ('refused' in change) return { answer: change }
       if (change.record === record) return { answer: 'done' }
       // Reserve only for growth. A scope that is out of memory must still be able to seal, truncate, delete and change
@@ -495,9 +529,13 @@ export class Streams {
     stream: string,
     asked: Scale & IncarnationGuard,
   ): Promise<Scaled | 'missing' | Refused> {
-    return this.#grow<Scaled | 'missing' | Refused>(scope, stream, (reserve, record) => {
+    return this.#grow<Scaled | 'missing' | Refused>(scope, stream, async (reserve, record) => {
       if (record === undefined || !matchesIncarnation(record, asked)) return { answer: 'missing' }
-      const change = changeStream(record, { ...asked, kind: 'scale', nowMs: this.#clock.now() })
+      const change = await decideChange(this.#subject(scope, stream), record, {
+        ...asked,
+        kind: 'scale',
+        nowMs: this.#clock.now(),
+      })
       if ('refused' in change) return { answer: change }
       reserve(asked.into.length)
       const epoch = currentEpoch(record)

@@ -31,6 +31,8 @@ export type ReadByAll = Frontier | 'nothing' | 'no-subscribers'
 
 /** A mirror subscribes under this prefix and the id of its store. No group can have such a name. */
 export const MIRROR_SUBSCRIBER = '_system/mirror-'
+/** The generation of a mirror that holds a stream only because a switch has led there. */
+const INHERITED = -1n
 
 /** Wider cuts are slow to compare, so the event loop gets an iteration after each. */
 const SEGMENTS_PER_ITERATION = 100
@@ -275,8 +277,15 @@ export class StreamSubscribers {
   async copyTo(to: StreamSubscribers, cut: CutMap): Promise<void> {
     const subscribers = await this.#ifReliable(() => this.#withoutCuts())
     if (subscribers === undefined) await this.#stale.add(to.#table)
-    for (const subscriber of subscribers?.filter(isGroup) ?? [])
-      await to.#orMarkStale(to.add({ ...subscriber, cut }))
+    for (const subscriber of subscribers ?? [])
+      await to.#orMarkStale(
+        to.add({ ...subscriber, cut, ...(!isGroup(subscriber) && { generation: INHERITED }) }),
+      )
+  }
+
+  /** Removes a mirror that `copyTo` has added, unless it has begun to copy this stream. */
+  async removeInherited(name: string): Promise<void> {
+    if ((await this.#records.get(this.#keyOf(name)))?.record.generation === INHERITED) await this.remove(name)
   }
 
   async #orMarkStale(change: Promise<void>): Promise<void> {

@@ -15,7 +15,6 @@ import type {
   SoftLimit,
   TenantRules,
 } from '../../protocol/admin/tenants.ts'
-import type { Scopes } from '../scopes.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { type Counts, countsOf, Ledger } from './ledger.ts'
@@ -56,11 +55,21 @@ export interface TenantOptions extends TenantEnv {
   readonly onEvent?: ((event: QuotaEvent) => void) | undefined
 }
 
+/** See `Scopes`. */
+interface TenantScopes {
+  open(scope: string): Promise<ScopeTable | undefined>
+  everyTenant(): AsyncIterable<ScopeTable & { readonly tenant: TenantRecord }>
+  changeTenant(
+    scope: string,
+    change: (before?: TenantRecord) => TenantRecord | undefined,
+  ): Promise<TenantRecord | undefined>
+}
+
 interface Parts extends TenantOptions {
   readonly clock: Clock
   /** Store time. */
   readonly now: () => number
-  readonly scopes: Pick<Scopes, 'open' | 'everyTenant' | 'changeTenant'>
+  readonly scopes: TenantScopes
   readonly streams: Pick<Streams, 'everyRecord'>
 }
 

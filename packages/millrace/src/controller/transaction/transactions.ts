@@ -403,6 +403,9 @@ export class Transactions {
       // The transactions belong to the current incarnation. Do not abort them for a call aimed at an earlier one.
       const record = await this.#with.streams.peek(scope, streamName)
       if (record !== undefined && !matchesIncarnation(record, event)) return 'missing'
+      const refusal =
+        stream.unfinished.size > 0 && (await this.#with.streams.refusalOf(scope, streamName, event))
+      if (refusal) return refusal
       while (stream.unfinished.size > 0) {
         const open = [...stream.unfinished.values()].filter((transaction) => stateOf(transaction) === 'open')
         await inParallel(open, CALL_CONCURRENCY, async (transaction) => {

@@ -156,7 +156,7 @@ function hasNews({ view, next, error }: Fetch, isCommitted: boolean): boolean {
   if (view === undefined || error !== undefined) return false
   const { log, follower } = view.partition
   const { end, stable } = view
-  const isInRange = next >= view.start && next <= log.state.end + view.shift && !view.isLost(next)
+  const isInRange = next >= view.start && next <= log.state.end + view.shift
   return next < (isCommitted ? stable : end) || !isInRange || log.isOver || follower.problem !== undefined
 }
 
@@ -172,7 +172,7 @@ async function readInto(
   const bytesMax = Math.min(limits.bytesMax, fetch.bytesLeft)
   const requireInRange = (): void => {
     if (log.isOver) throw log.signal.reason
-    if (fetch.next < view.start || fetch.next > log.state.end + shift || view.isLost(fetch.next))
+    if (fetch.next < view.start || fetch.next > log.state.end + shift)
       throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} has no offset ${fetch.next}`)
   }
   try {

@@ -42,6 +42,8 @@ import { type Commit, type OffsetRecord, Offsets, type Transaction } from './off
 export const RETENTION_MS: number = 7 * 24 * 3_600_000
 /** How long a group without members and offsets is still listed. */
 const UNUSED_MS = 10 * 60_000
+/** A mirror stores an unchanged offset again after this time, so that it does not expire soon after a promotion. */
+const RENEW_MS = 3_600_000
 /** So many fit into one table write, also with the longest ids and metadata. */
 const OFFSETS_PER_WRITE = 400
 
@@ -172,20 +174,37 @@ export class GroupCoordinator {
     return this.#durably(() =>
       Array.from(this.#groups, ([group, { offsets }]) => ({
         group,
+        topicId,
         offsets: offsets
           .all()
           .filter((record) => record.topicId === topicId && record.transaction === undefined)
-          .map(({ partition, offset, metadata }) => ({ partition, offset, metadata })),
+          .map(({ partition, offset, metadata, isCopy }) => ({ partition, offset, metadata, isCopy })),
       })).filter(({ offsets }) => offsets.length > 0),
     )
   }
 
-  /** Stores the offsets that the group has at a mirror's source. See `MirroredTopics.copyOffsets`. */
+  /**
+   * Stores the offsets that the group has at a mirror's source, unless the group belongs to this site: it has members, or has
+   * begun here while the site was a mirror. See `MirroredTopics.copyOffsets`.
+   */
   copy(id: string, commits: readonly Commit[], sinceMs: number): Promise<void> {
+    const { time, host } = this.#parts
+    const isNewer = (theirs: Commit, ours: OffsetRecord | undefined): boolean => {
+      if (ours === undefined) return true
+      const ageMs = time.ageOf(ours.atMs)
+      if (theirs.offset === ours.offset && theirs.metadata === ours.metadata)
+        return ours.isCopy === true && ageMs > RENEW_MS
+      if (ours.isCopy === true) return true
+      // A group may go on at a former source. What the new source has copied earlier must not rewind it.
+      const hasMoved = theirs.isCopy !== true && host.clock.now() - ageMs <= sinceMs
+      return sinceMs > 0 && (hasMoved || theirs.offset > ours.offset)
+    }
     return this.#durably(() => {
       const group = this.#groups.get(id) ?? this.#newGroup(id)
       if (group.joinedMs > sinceMs || group.membership.summary().memberCount > 0) return
-      const changed = commits.filter((commit) => !group.offsets.hasSame(commit))
+      const changed = commits
+        .filter((commit) => isNewer(commit, group.offsets.find(commit)))
+        .map((commit) => ({ ...commit, isCopy: true }))
       if (changed.length === 0) return
       this.#shard.requireCapacity({ grows: !changed.every((commit) => group.offsets.has(commit)) })
       this.#groups.set(id, group)

@@ -9,6 +9,8 @@ export interface Commit {
   readonly offset: number
   readonly leaderEpoch: number
   readonly metadata: string
+  /** Set if a mirror has stored it, and no client. */
+  readonly isCopy?: boolean | undefined
 }
 
 export type Transaction = Pick<Marker, 'producerId' | 'number'>
@@ -50,9 +52,10 @@ export class Offsets {
     return this.#committed.has(keyOf(commit))
   }
 
-  hasSame(commit: Commit): boolean {
-    const { topicId, offset, metadata } = this.#committed.get(keyOf(commit)) ?? {}
-    return topicId === commit.topicId && offset === commit.offset && metadata === commit.metadata
+  /** The committed offset that this commit would replace. */
+  find(commit: Commit): OffsetRecord | undefined {
+    const record = this.#committed.get(keyOf(commit))
+    return record?.topicId === commit.topicId ? record : undefined
   }
 
   commit(commits: readonly Commit[], atMs: number, transaction?: Transaction): void {

@@ -78,7 +78,6 @@ export class Follower {
 
   async #refresh(): Promise<void> {
     const log = this.#log
-    if (log.isCopy) return
     const { state, topic, index: partition } = log
     const { scope, stream, id } = topic
     const listing = await log.env
@@ -90,13 +89,14 @@ export class Follower {
     const epochs = [...state.cursors.keys(), ...state.finished.keys()].map(
       (known) => splitSegmentId(known).epoch,
     )
-    if (listing.epoch < state.epoch || epochs.some((epoch) => epoch > listing.epoch)) throw outOfDate()
+    if (!log.isCopy && [state.epoch, ...epochs].some((epoch) => epoch > listing.epoch)) throw outOfDate()
     log.setTopic(listing.topic)
     this.#isStreamSealed = listing.isSealed
     const { continues } = listing.topic
     this.continues = continues !== undefined && log.range.sinceEpoch < continues.epoch ? continues : undefined
     this.continuedIn = listing.continuedIn
     if (this.continuedIn !== undefined) log.changes.notify()
+    if (log.isCopy) return
     const listed = new Map(listing.segments.map((segment) => [segment.id, segment]))
     for (const known of state.finished.keys()) if (!listed.has(known)) state.finished.delete(known)
     this.#segments = listing.segments.filter((segment) => !state.finished.has(segment.id))

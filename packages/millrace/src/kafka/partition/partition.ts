@@ -235,6 +235,7 @@ export class Partition {
         to: base.segment.length,
       },
       home: home && { id: String(home.id), length: home.segment.length },
+      isFinal: log.isCopy || (this.follower.isSealed && state.open.size === 0),
     }
     await log.durable()
     return cut

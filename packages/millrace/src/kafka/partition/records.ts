@@ -20,6 +20,8 @@ interface Found {
 
 interface Range {
   readonly from: number
+  /** Where the next stream of an alias begins. A forced promotion adds a gap after that to the earlier one. */
+  readonly until?: number
   readonly bytesMax: number
   /** Also returns markers and aborted batches, as Fetch does. */
   readonly isComplete?: boolean
@@ -132,7 +134,8 @@ export async function offsetAt(
   if (timestamp < TIMESTAMP.max)
     throw new KafkaError(Code.UNSUPPORTED_VERSION, `There is no timestamp ${timestamp}`)
   const before = earlier && (await broker.callLeader('offsetAt', { ...earlier, timestamp }, signal))
-  if (before !== undefined && before.offset >= 0 && timestamp !== TIMESTAMP.max) return before
+  if (before !== undefined && before.offset >= 0 && timestamp !== TIMESTAMP.max)
+    return { ...before, offset: Math.min(before.offset, view.first) }
   if (timestamp === TIMESTAMP.earliest) return { offset: start, timestamp: -1 }
   const range = { from: start - shift, until: until - shift }
   const record = await findByTime(
@@ -159,7 +162,7 @@ async function offsetOf(broker: Broker, view: View, from: From, signal: AbortSig
 
 /** Reads from one stream, which may be an earlier one of an alias. */
 export async function readStable(broker: Broker, view: View, range: Range): Promise<StableBatches> {
-  const { from, bytesMax, isComplete = false } = range
+  const { from, until = Infinity, bytesMax, isComplete = false } = range
   const { partition, shift, earlier } = view
   const { log, cleaner } = partition
   const { state } = log
@@ -168,20 +171,19 @@ export async function readStable(broker: Broker, view: View, range: Range): Prom
   if (from < view.start) {
     const read =
       earlier &&
-      (await broker.callLeader('readStable', { ...earlier, from, bytesMax, isComplete }, log.signal))
+      (await broker.callLeader(
+        'readStable',
+        { ...earlier, from, until: view.first, bytesMax, isComplete },
+        log.signal,
+      ))
     if (read !== undefined) return read
     throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} begins at offset ${view.start}`)
   }
-  if (view.isLost(from))
-    throw new KafkaError(
-      Code.OFFSET_OUT_OF_RANGE,
-      `${log.name} has lost offset ${from} in a forced promotion`,
-    )
   if (from > state.end + shift)
     throw new KafkaError(Code.INVALID_REQUEST, `${log.name} ends at offset ${state.end + shift}`)
   const read = await readBatches(log, {
     from: from - shift,
-    until: log.visible.stable,
+    until: Math.min(log.visible.stable, until - shift),
     bytesMax,
     atLeastOne: true,
   })

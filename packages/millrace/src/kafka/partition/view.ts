@@ -67,11 +67,6 @@ export class View {
     return { scope: topic.scope, topic: name, partition, left: { id, switches: this.#switches - 1 } }
   }
 
-  /** Whether the offset is in records that a forced promotion has lost. */
-  isLost(offset: number): boolean {
-    return this.partition.log.state.gapAround(offset - this.shift) !== undefined
-  }
-
   /** The streams whose records come before `first`. */
   get earlierStreams(): string[] {
     const { earlier = [] } = this.partition.log.topic.continues ?? {}

@@ -17,3 +17,19 @@ export interface AliasChange extends AliasName {
   /** The change is refused unless the alias has this target. `null` requires that the alias does not exist. */
   readonly ifTarget?: string | null | undefined
 }
+
+/** The epoch of another stream of the scope whose segments succeed the last ones of a stream. */
+export interface Continuation {
+  readonly stream: string
+  readonly epoch: number
+  /** No segment of that epoch has a lower number, and all segments of the continued stream do. */
+  readonly number: number
+}
+
+/** The switch that has led into a stream: from which stream, and into which epoch. */
+export interface Continues {
+  readonly stream: string
+  readonly epoch: number
+  /** The sum of the terms that the earlier streams had at their switches. A group's term rises across them. */
+  readonly terms: number
+}

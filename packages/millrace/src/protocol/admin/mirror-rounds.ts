@@ -3,6 +3,7 @@ import type { CallContext } from '../controller/call-context.ts'
 import type { GroupOffsets, TopicRound } from '../kafka/mirrors.ts'
 import type { KeyRange } from '../key-range.ts'
 import type { StreamName } from '../names.ts'
+import type { Continuation, Continues } from './aliases.ts'
 
 export interface RoundRequest {
   /** The mirror's current epoch. Absent before the mirror exists. */
@@ -26,6 +27,14 @@ export interface RoundSegment extends KeyRange {
   readonly bytes?: { readonly start: number; readonly end: number } | undefined
 }
 
+export interface RoundAlias {
+  readonly name: string
+  /** How many switches have led it to the stream since it was last pointed. */
+  readonly switches: number
+  /** Its streams from before that. Groups may still read them. */
+  readonly former: readonly string[]
+}
+
 export interface Round {
   /** With `firstNumber`, tells the stream from others that have had its name. Absent if the source does not know it. */
   readonly createdAtMs?: number | undefined
@@ -46,6 +55,12 @@ export interface Round {
   readonly head: readonly (readonly [id: string, offset: number])[]
   /** The last of `epochs` is sealed, and its lengths are final. */
   readonly isSealed: boolean
+  /** Set if the switch of an alias has sealed the stream. */
+  readonly continuedIn?: Continuation | undefined
+  /** Set if a switch has led into the stream. */
+  readonly continues?: Continues | undefined
+  /** The aliases that read the stream. Absent if the source is Pravega. */
+  readonly aliases?: readonly RoundAlias[] | undefined
   /** The round may end inside a transaction: later epochs did not fit, or the source is an incomplete mirror. */
   readonly isPartial?: boolean | undefined
   /** Changes when the source's controller does. A restore may have come in between. */
@@ -89,7 +104,7 @@ export interface MirrorSourceService {
   getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round }>
   /** Makes the source a mirror of its successor. Idempotent. */
   stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse>
-  /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read. */
+  /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read, also those of its aliases. */
   getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[] }>
   /** Subscribes a mirror to the stream, moves its position, or removes it. */
   holdForMirror(request: HoldRequest, call?: CallContext): Promise<object>
@@ -109,5 +124,11 @@ export interface StepDownRequest extends StreamName {
   readonly term: number
   readonly groups: boolean | readonly string[]
   /** The successor has already taken over the stream that was created then. `term` may be any higher one. */
-  readonly forced?: { readonly createdAtMs: number } | undefined
+  readonly forced?:
+    | {
+        readonly createdAtMs: number
+        /** Where the stream continues at the successor. */
+        readonly continuedIn?: Continuation | undefined
+      }
+    | undefined
 }

@@ -50,7 +50,7 @@ export interface RejoinOptions {
   readonly force?: boolean | undefined
 }
 
-/** A stream or a set. Without `stream`, the whole scope. */
+/** A stream, an alias or a set. Without `stream`, the whole scope. */
 export interface MirrorName {
   readonly scope: string
   readonly stream?: string | undefined

@@ -25,6 +25,8 @@ export interface PartitionCut {
   readonly base: (Retained & { readonly slot: 0 | 1; readonly id: number }) | undefined
   /** Later bytes of the home may be values of later entries. `id` is the segment's id in decimal. */
   readonly home: { readonly id: string; readonly length: number } | undefined
+  /** The stream is sealed, all its events have offsets, and no transaction is open. */
+  readonly isFinal: boolean
 }
 
 /** The part of a round that describes a topic. The fields are those of the stream's record. */
@@ -32,6 +34,7 @@ export interface TopicRound {
   readonly name?: string | undefined
   readonly configs: Topic['configs']
   readonly partitions: Topic['partitions']
+  readonly continues?: Topic['continues'] | undefined
   readonly forcedTerm?: number | undefined
   /** One for each partition. */
   readonly cuts: readonly PartitionCut[]
@@ -39,7 +42,15 @@ export interface TopicRound {
 
 export interface GroupOffsets {
   readonly group: string
-  readonly offsets: readonly { partition: number; offset: number; metadata: string }[]
+  /** Of the topic or alias by which the group reads. It is the same at every site. */
+  readonly topicId: string
+  /** `isCopy` if no client has committed the offset at this site. */
+  readonly offsets: readonly {
+    partition: number
+    offset: number
+    metadata: string
+    isCopy?: boolean | undefined
+  }[]
 }
 
 /** The calls check no rights, and reach the leaders and coordinators on all nodes. */
@@ -56,8 +67,8 @@ export interface MirroredTopics {
   /** `resource` is what the rights on the group are granted for. */
   committedOffsets(topic: Topic): Promise<(GroupOffsets & { resource: string })[]>
   /**
-   * Stores no offset beyond the end of its partition. Skips each group that has members, or whose first member has joined
-   * after the wall-clock time `sinceMs`.
+   * Stores no offset beyond the end of its partition. `sinceMs` is the wall-clock time at which this site stopped being the
+   * source, or 0 if it never was. See `GroupCoordinator.copy`.
    */
   copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number): Promise<void>
 }

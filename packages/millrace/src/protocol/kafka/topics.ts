@@ -68,8 +68,9 @@ export interface Topic extends StreamName {
   readonly forcedTerm?: number
   /** Set if `name` and `id` are those of an alias. The other fields then are those of its current stream. */
   readonly alias?: {
-    /** The name of that stream's own topic. */
+    /** The name and the id of that stream's own topic. */
     readonly topic: string
+    readonly id: string
     /** How many of `continues.earlier` the alias has named since it was last pointed. */
     readonly switches: number
   }
@@ -164,3 +165,6 @@ export function isDeleting(configs: Topic['configs']): boolean {
 export const VALIDATION_CONFIG = 'confluent.value.schema.validation'
 
 export const RETENTION_CONFIG = 'retention.ms'
+
+/** The configs that each site sets for itself. A mirror copies all others from its source. */
+export const OWN_CONFIGS: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])

@@ -124,7 +124,8 @@ export class Copier {
     const promotion = this.#with.tasks.failureOf({ name: 'promotion', subject: scopedName(scope, stream) })
     const takeOver = promotion && `Cannot finish the promotion: ${messageOf(promotion.error)}`
     const failure = this.#failure ?? silence ?? takeOver ?? upstream ?? this.#periodicFailure
-    const working = mirror.isComplete && this.#cut !== undefined ? 'following' : 'copying'
+    const isSwitching = this.#last?.continuedIn !== undefined && this.#record.continuedIn === undefined
+    const working = mirror.isComplete && this.#cut !== undefined && !isSwitching ? 'following' : 'copying'
     const isCurrent = this.#isIdle && this.#failure === undefined && silentMs <= PROBE_MS && !mirror.stop
     return {
       name: scopedName(scope, stream),
@@ -330,9 +331,10 @@ export class Copier {
       const isSamePolicy = isDeepStrictEqual(scalingPolicy, record.settings.scalingPolicy)
       const next = {
         ...record,
-        ...(round.term !== undefined && { term: round.term }),
+        ...((round.term ?? 0) > (record.term ?? 0) && { term: round.term! }),
         ...(!isSamePolicy && { settings: { ...record.settings, scalingPolicy } }),
         ...(round.isSealed &&
+          round.continuedIn === undefined &&
           !record.mirror.isMigrating &&
           record.state.kind === 'active' && { state: { kind: 'sealing' } as const }),
         mirror: { ...record.mirror, isComplete: true },

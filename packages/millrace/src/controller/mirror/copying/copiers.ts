@@ -8,8 +8,9 @@ import type { Round } from '../../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
 import type { History } from '../../stream/history.ts'
-import type { StreamRecord } from '../../stream/lifecycle.ts'
+import type { StreamRecord, StreamSettings } from '../../stream/lifecycle.ts'
 import type { MirrorRecord } from '../../stream/mirror.ts'
+import { rejectionOf } from '../../stream/refusal.ts'
 import { newSegment } from '../../stream/segment.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import { Copier, type CopierHooks, type CopierParts } from './copier.ts'
@@ -75,6 +76,7 @@ export class Copiers {
     open: ScopeTable,
     stream: string,
     { site, groups }: Pick<MirrorRecord, 'site' | 'groups'>,
+    own: Partial<Pick<StreamSettings, 'retentionPolicy' | 'tiering'>> = {},
   ): Promise<'created' | 'exists'> {
     const { streams, closing } = this.#with
     const name = scopedName(open.scope, stream)
@@ -106,6 +108,7 @@ export class Copiers {
           timestampAggregationTimeout: 0n,
           rolloverSizeBytes: 0n,
           ...(validate && { validate }),
+          ...own,
         }
         const fields = { ...beginningOf(round), mirror: { site, groups, isComplete: false } }
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
@@ -118,10 +121,14 @@ export class Copiers {
 
   /** Deletes the local copy. Resolves with false if the stream is not a mirror. */
   delete(open: ScopeTable, stream: string): Promise<boolean> {
-    const { streams, transactions } = this.#with
+    const { streams, transactions, aliases } = this.#with
     return this.#halted(open, stream, async () => {
       if ((await streams.peek(open, stream))?.mirror === undefined) return false
-      await transactions.endStream(open, stream, { kind: 'delete', force: true })
+      const event = { kind: 'delete', force: true, as: 'deleteMirror' } as const
+      const outcome = await aliases.endStream(open, stream, event, () =>
+        transactions.endStream(open, stream, event),
+      )
+      if (typeof outcome === 'object') throw rejectionOf(outcome)
       return true
     })
   }

@@ -13,6 +13,7 @@ import { CALL_CONCURRENCY } from '../../limits.ts'
 import { currentEpoch, currentSegments, overlapping, withEpoch } from '../../stream/history.ts'
 import type { StreamRecord } from '../../stream/lifecycle.ts'
 import type { MirrorRecord, StagedRound } from '../../stream/mirror.ts'
+import { rejectionOf } from '../../stream/refusal.ts'
 import { newSegment } from '../../stream/segment.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import type { MirrorParts } from '../parts.ts'
@@ -53,12 +54,17 @@ export class Replica {
   }
 
   /** `to` runs under the stream's lock, and returns its argument to change nothing. */
-  async change(to: (record: MirroredRecord) => StreamRecord): Promise<void> {
+  async change(
+    to: (record: MirroredRecord) => StreamRecord,
+    as: 'progress' | 'promote' = 'progress',
+  ): Promise<void> {
     const outcome = await this.#with.streams.apply(this.open, this.name.stream, {
       kind: 'change',
+      as,
       to: (record) => ({ record: to(this.#mirrored(record)) }),
     })
-    if (outcome !== 'done') this.#mirrored(undefined)
+    if (outcome === 'missing') this.#mirrored(undefined)
+    else if (outcome !== 'done') throw rejectionOf(outcome)
   }
 
   update(fields: Partial<MirrorRecord>): Promise<void> {

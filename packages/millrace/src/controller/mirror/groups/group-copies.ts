@@ -1,7 +1,10 @@
 /** Runs the copying of reader groups for each mirror: periodically, and a last time at a planned promotion. */
+import { mapInParallel, toArray } from '../../../base/concurrency/queues.ts'
 import { withDeadline } from '../../../base/concurrency/waiting.ts'
 import { parseScopedName, scopedName } from '../../../protocol/names.ts'
-import { membersOf, setsOf } from '../../sets/members.ts'
+import { CALL_CONCURRENCY } from '../../limits.ts'
+import { chainOf } from '../../names/chain.ts'
+import { membersOf } from '../../sets/members.ts'
 import type { CopierHooks, CopyContext } from '../copying/copier.ts'
 import { GroupCopier, type GroupTarget } from './groups.ts'
 import type { MirrorParts } from '../parts.ts'
@@ -26,8 +29,9 @@ export class GroupCopies implements CopierHooks {
     { name, record, connection, signal }: CopyContext,
     { isFinal }: { isFinal: boolean },
   ): Promise<void> {
-    const { groups, site } = record.mirror
-    if (groups === false) return
+    const { groups, site, isMigrating } = record.mirror
+    // The mirror of the last stream copies the positions in all streams of a switch.
+    if (groups === false || record.continuedIn !== undefined) return
     const key = `${site} ${name.scope}/${name.stream} ${record.term}`
     const copier = this.#waiting.get(key) ?? new GroupCopier(this.#target(), name)
     this.#waiting.delete(key)
@@ -35,7 +39,7 @@ export class GroupCopies implements CopierHooks {
     const deadline = { ms: COPY_MS_MAX, error: () => new Error(reason), signal, weak: true }
     try {
       await withDeadline(this.#with.host.clock, deadline, (limit) =>
-        copier.copy({ source: connection.context, groups, isFinal, signal: limit }),
+        copier.copy({ source: connection.context, groups, isFinal, isMigrating, signal: limit }),
       )
     } finally {
       if (copier.isWaiting && !isFinal) this.#waiting.set(key, copier)
@@ -52,17 +56,25 @@ export class GroupCopies implements CopierHooks {
         const { scope, name } = parseScopedName(stream)
         const open = await scopes.open(scope)
         const record = open && (await streams.peek(open, name))
-        return record?.term ?? (record?.mirror && 0)
+        const term = record?.term ?? (record?.mirror && 0)
+        return term === undefined ? undefined : term + (record?.continues?.terms ?? 0)
       },
-      async membersOf(set) {
-        const { scope, name } = parseScopedName(set)
+      async resolve(scoped) {
+        const { scope, name } = parseScopedName(scoped)
         const open = await scopes.open(scope)
-        const found = open && (await setsOf(names, open)).get(name)
-        return (
-          open &&
-          found &&
-          (await membersOf(streams, open, found)).map(({ stream }) => scopedName(scope, stream))
+        if (open === undefined) return { kind: 'stream', chains: [[scoped]] }
+        const found = await names.find(open, name)
+        const firsts =
+          found?.kind === 'set'
+            ? (await membersOf(streams, open, found.settings)).map(({ stream }) => stream)
+            : [found?.first ?? name]
+        const chains = await mapInParallel(firsts, CALL_CONCURRENCY, (first) =>
+          toArray(chainOf(streams, open, first)),
         )
+        return {
+          kind: found?.kind ?? 'stream',
+          chains: chains.map((chain) => chain.map((one) => scopedName(scope, one))),
+        }
       },
     }
   }

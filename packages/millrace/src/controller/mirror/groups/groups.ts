@@ -40,9 +40,14 @@ export interface GroupTarget extends Side {
   readonly queue: KeyedQueue
   /** The term of a local `scope/stream` that is a mirror or was promoted. Undefined for all others. */
   termOf(stream: string): Promise<number | undefined>
-  /** The members of a local `scope/set`, as `scope/stream`. Undefined if there is no such set. */
-  membersOf(set: string): Promise<readonly string[] | undefined>
+  /** What a local `scope/name` stands for. */
+  resolve(
+    name: string,
+  ): Promise<{ readonly kind: 'stream' | 'alias' | 'set'; readonly chains: readonly Chain[] }>
 }
+
+/** A stream and those that continue it, as `scope/stream`. A group has one position for each key in all of them together. */
+type Chain = readonly string[]
 
 export interface GroupCopy extends Wait {
   readonly source: Side
@@ -50,13 +55,15 @@ export interface GroupCopy extends Wait {
   readonly groups: true | readonly string[]
   /** The source accepts no more writes, and the mirror has all its events. */
   readonly isFinal?: boolean
+  /** The source was sealed for the promotion, and the mirror stays open. */
+  readonly isMigrating?: boolean | undefined
 }
 
 interface Group extends GroupSnapshot {
   readonly config: GroupConfig
 }
 
-/** A group's position in one stream. */
+/** A group's position in one chain. */
 interface Part {
   readonly unassigned: Map<string, number>
   readonly future: CompactGroup['future']
@@ -115,22 +122,23 @@ export class GroupCopier {
     const own = this.#metadata.stream
     // The state lags behind the configuration while the group is reset.
     if (source.state?.config.generation !== source.config.generation) return true
-    const { config, streams, term } = await this.#shared(source.config, source.state)
+    const { config, chains, term } = await this.#shared(source.config, source.state)
+    const streams = new Set(chains.flat())
     if (!streams.has(own)) return true
     let local = await fetchGroup(this.#local, name, copy)
     if (local !== undefined && !mayReplace(local, source, term)) return true
     const isSameGroup = local?.config.groupId === config.groupId
 
     const parts: Part[] = []
-    for (const stream of streams) {
-      const part = await this.#arrived(stream, source.state, copy)
-      if (part === undefined && stream === own) {
-        this.#waiting.set(name, source)
+    for (const chain of chains) {
+      const part = await this.#arrived(chain, source.state, copy)
+      if (typeof part === 'string' && chain.includes(own) && copy.isFinal !== true) {
+        if (part === 'ahead') this.#waiting.set(name, source)
         return true
       }
       // The mirror of that stream brings its position later.
       const previous = isSameGroup && local?.isUsed === false ? local.state : undefined
-      parts.push(part ?? (await this.#fallback(stream, previous, copy)))
+      parts.push(typeof part === 'string' ? await this.#fallback(chain, previous, copy) : part)
     }
 
     if (local !== undefined && !isSameGroup) await controller.deleteReaderGroup(infoOf(name, local.config))
@@ -169,21 +177,27 @@ export class GroupCopier {
   async #shared(
     config: GroupConfig,
     state: GroupState,
-  ): Promise<{ config: GroupConfig; streams: ReadonlySet<string>; term: number }> {
+  ): Promise<{ config: GroupConfig; chains: readonly Chain[]; term: number }> {
+    const local = this.#local
+    const reading = state.positions()
     const names = new Set<string>()
-    const terms = new Map<string, number>()
-    for (const name of config.startingStreamCuts.keys()) {
-      const members = await this.#local.membersOf(name)
-      if (members === undefined) continue
-      names.add(name)
-      for (const member of members) terms.set(member, (await this.#local.termOf(member)) ?? 0)
+    const byLast = new Map<string, Chain>()
+    let hasAlias = false
+    for (const name of [...config.startingStreamCuts.keys(), ...reading.keys()]) {
+      const { kind, chains } = await local.resolve(name)
+      const last = chains[0]?.at(-1) ?? ''
+      if (kind !== 'set' && (await local.termOf(last)) === undefined) continue
+      if (config.startingStreamCuts.has(name) || !(hasAlias || byLast.has(last))) names.add(name)
+      hasAlias ||= kind === 'alias'
+      // A group stays in its stream when its alias is pointed elsewhere, so only its positions tell which one it reads.
+      for (const chain of kind === 'alias' ? [] : chains)
+        if (chain.length > (byLast.get(chain.at(-1)!)?.length ?? 0)) byLast.set(chain.at(-1)!, chain)
     }
-    for (const stream of [...config.startingStreamCuts.keys(), ...state.positions().keys()]) {
-      const term = terms.has(stream) ? undefined : await this.#local.termOf(stream)
-      if (term === undefined) continue
-      names.add(stream)
-      terms.set(stream, term)
-    }
+    const terms = await mapInParallel(
+      [...byLast.keys()],
+      CALL_CONCURRENCY,
+      async (last) => (await local.termOf(last)) ?? 0,
+    )
     const only = (cuts: GroupConfig['startingStreamCuts']): GroupConfig['startingStreamCuts'] =>
       new Map([...names].map((name) => [name, cuts.get(name)]))
     return {
@@ -192,33 +206,37 @@ export class GroupCopier {
         startingStreamCuts: only(config.startingStreamCuts),
         endingStreamCuts: only(config.endingStreamCuts),
       },
-      streams: new Set(terms.keys()),
-      term: [...terms.values()].reduce((sum, term) => sum + term, 0),
+      chains: [...byLast.values()],
+      term: terms.reduce((sum, term) => sum + term, 0),
     }
   }
 
-  /** The position of a source's group in a stream. Undefined if it is ahead of the local data. */
-  async #arrived(stream: string, state: GroupState, copy: GroupCopy): Promise<Part | undefined> {
-    const metadata = this.#metadata.of(stream)
-    const { unassigned, future, ranges } = partOf(state, stream)
-    const current = await metadata.current(copy)
-    const named = [...unassigned.keys(), ...future.keys()]
-    const known = await metadata.rangesOf(named.map(segmentIdOfName), copy)
-    const newest = current.reduce((most, { id }) => (id > most ? id : most), -1n)
-    const areBehind = await mapInParallel(named, CALL_CONCURRENCY, async (segment) => {
-      const id = segmentIdOfName(segment)
-      const local = await unlessMissing(this.#local.segments.segmentState(segment, copy))
-      // An older segment that is missing was truncated away.
-      if (local === undefined) return id < newest || (current.length === 0 && known.has(id))
-      return known.has(id) && (unassigned.get(segment) ?? 0) <= local.writeOffset
-    })
-    if (areBehind.includes(false)) return undefined
-    if (state.config.endingStreamCuts.get(stream) !== undefined) return { unassigned, future, ranges }
+  /** The position of a source's group, unless it is ahead of the local data or lacks some keys. */
+  async #arrived(chain: Chain, state: GroupState, copy: GroupCopy): Promise<Part | 'ahead' | 'partial'> {
+    const { unassigned, future, ranges } = partOf(state, chain)
+    const unread: (KeyRange | undefined)[] = []
+    for (const [stream, named] of Map.groupBy(ranges.keys(), streamOfSegment)) {
+      const metadata = this.#metadata.of(stream)
+      const current = await metadata.current(copy)
+      const known = await metadata.rangesOf(named.map(segmentIdOfName), copy)
+      const newest = current.reduce((most, { id }) => (id > most ? id : most), -1n)
+      const areBehind = await mapInParallel(named, CALL_CONCURRENCY, async (segment) => {
+        const id = segmentIdOfName(segment)
+        unread.push(known.get(id))
+        const local = await unlessMissing(this.#local.segments.segmentState(segment, copy))
+        // An older segment that is missing was truncated away.
+        if (local === undefined) return id < newest || current.length === 0
+        return known.has(id) && (unassigned.get(segment) ?? 0) <= local.writeOffset
+      })
+      if (areBehind.includes(false)) return 'ahead'
+    }
+    if (chain.some((stream) => state.config.endingStreamCuts.get(stream) !== undefined))
+      return { unassigned, future, ranges }
+    const last = chain.at(-1)!
     // A group forgets the last segments of a sealed source once it has read them, but here they are still open.
-    const unread = named.map((segment) => known.get(segmentIdOfName(segment)))
-    for (const { name, low, high } of current) {
+    for (const { name, low, high } of await this.#metadata.of(last).current(copy)) {
       if (unread.some((range) => shareKeys(range, { low, high }))) continue
-      if (copy.isFinal !== true || stream !== this.#metadata.stream) return undefined
+      if (!copy.isFinal || !copy.isMigrating || last !== this.#metadata.stream) return 'partial'
       unassigned.set(name, (await this.#local.segments.segmentState(name, copy)).writeOffset)
       ranges.set(name, { low, high })
     }
@@ -226,10 +244,12 @@ export class GroupCopier {
   }
 
   /** The previous copy of a position, or else the head. */
-  async #fallback(stream: string, previous: GroupState | undefined, wait: Wait): Promise<Part> {
-    if (previous?.positions().has(stream) === true) return partOf(previous, stream)
+  async #fallback(chain: Chain, previous: GroupState | undefined, wait: Wait): Promise<Part> {
+    const copied = previous && partOf(previous, chain)
+    if (copied !== undefined && copied.unassigned.size > 0) return copied
+    const stream = chain[0]!
     const start = await startOf(newGroupConfig(stream, {}, UUID_ZERO), this.#metadata.of(stream), wait)
-    return partOf(new GroupState(start), stream)
+    return partOf(new GroupState(start), chain)
   }
 
   /** Lets local retention pass what the group has read, as its readers do at the source. */
@@ -260,9 +280,10 @@ function bytesOf(init: CompactGroup): Buffer {
 }
 
 /** Where readers would continue if all of them failed now. */
-function partOf(state: GroupState, stream: string): Part {
-  const unassigned = new Map(state.positions().get(stream))
-  const waiting = [...state.future].filter(([segment]) => streamOfSegment(segment) === stream)
+function partOf(state: GroupState, chain: Chain): Part {
+  const positions = state.positions()
+  const unassigned = new Map(chain.flatMap((stream) => [...(positions.get(stream) ?? [])]))
+  const waiting = [...state.future].filter(([segment]) => chain.includes(streamOfSegment(segment)))
   const future = new Map(waiting.map(([segment, ids]) => [segment, [...ids]]))
   const ranges = new Map([...unassigned.keys(), ...future.keys()].map((one) => [one, state.rangeOf(one)]))
   return { unassigned, future, ranges }

@@ -1,5 +1,5 @@
 /** The source's side of a mirror: it takes cuts between commits, and holds retention back. */
-import { mapInParallel } from '../../../base/concurrency/queues.ts'
+import { mapInParallel, toArray } from '../../../base/concurrency/queues.ts'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { unlessMissing } from '../../../client/wire/segment-calls.ts'
 import { type CallContext, ControllerError } from '../../../protocol/controller/service.ts'
@@ -14,6 +14,7 @@ import { murmur3OfText } from '../../../protocol/murmur3.ts'
 import { scopedName, segmentName, type StreamName } from '../../../protocol/names.ts'
 import { randomUuid, uuidHex } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
+import { chainOf } from '../../names/chain.ts'
 import { cutOf } from '../../stream/cut.ts'
 import {
   currentEpoch,
@@ -23,7 +24,9 @@ import {
   segmentsBetweenEpochs,
 } from '../../stream/history.ts'
 import { headOf, type StreamRecord } from '../../stream/lifecycle.ts'
+import type { ScopeTable } from '../../stream/streams.ts'
 import { MIRROR_SUBSCRIBER } from '../../stream/subscribers.ts'
+import { describeSwitches } from '../aliases.ts'
 import type { MirrorParts } from '../parts.ts'
 import { SourceTopics } from '../topics.ts'
 
@@ -72,7 +75,7 @@ export class Rounds {
         (await streams.hold(
           open,
           stream,
-          async (record) => record && this.#take({ scope, stream }, record, sinceEpoch),
+          async (record) => record && this.#take(open, stream, record, sinceEpoch),
         ))
       if (round === undefined) return {}
       const isLate = host.clock.monotonicMs() >= endMs || signal.aborted
@@ -83,7 +86,13 @@ export class Rounds {
     }
   }
 
-  async #take(name: StreamName, record: StreamRecord, sinceEpoch: number): Promise<Round | 'committing'> {
+  async #take(
+    open: ScopeTable,
+    stream: string,
+    record: StreamRecord,
+    sinceEpoch: number,
+  ): Promise<Round | 'committing'> {
+    const name = { scope: open.scope, stream }
     const { segments, transactions } = this.#with
     const current = currentEpoch(record)
     const first = Math.min(Math.max(sinceEpoch, firstKnownEpoch(record)), current)
@@ -121,6 +130,8 @@ export class Rounds {
     if (commits === undefined || record.mirror?.staged?.filled !== undefined) return 'committing'
     const { scalingPolicy, tags, validate } = record.settings
     const round: Round = {
+      // After the lengths: a round with events from after a switch must know of that switch.
+      ...(await describeSwitches(this.#with, { open, stream }, record)),
       createdAtMs: record.createdAtMs,
       firstNumber: firstNumber(record),
       term: record.term,
@@ -159,6 +170,9 @@ export class Rounds {
         streams.requireForCut(scope),
       )
     })
+    if (cut === 'none')
+      for (const next of (await toArray(chainOf(streams, open, stream))).slice(1))
+        await streams.subscribers(open, { stream: next }, (subscribers) => subscribers.removeInherited(name))
     return {}
   }
 }

@@ -113,7 +113,11 @@ export function mirrorRoutes(app: FastifyInstance): void {
     async ({ session, query: { scope } }) => ({ items: await session.store.mirrors({ scope }) }),
   )
 
-  addMirrorRoutes(app, { path: '/api/mirrors/:scope/:stream', id: 'Mirror', what: 'a stream or a set' })
+  addMirrorRoutes(app, {
+    path: '/api/mirrors/:scope/:stream',
+    id: 'Mirror',
+    what: 'a stream, an alias or a set',
+  })
   addMirrorRoutes(app, { path: '/api/mirrors/:scope', id: 'ScopeMirror', what: 'a scope' })
 }
 

@@ -5,12 +5,14 @@
  * follows. One write to the old stream's record then seals it and names that epoch as its successor. The alias's own
  * record does not change, so a crash leaves either no switch, or one that the next call on the old stream finishes.
  */
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import type { Clock } from '../../base/host.ts'
 import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
-import type { AliasChange, AliasInfo } from '../../protocol/admin/aliases.ts'
+import type { AliasChange, AliasInfo, Continuation } from '../../protocol/admin/aliases.ts'
+import type { RoundAlias } from '../../protocol/admin/mirror-rounds.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
-import { userNameProblem } from '../../protocol/names.ts'
+import { scopedName, userNameProblem } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
@@ -18,17 +20,18 @@ import { requireNoCommonSet } from '../sets/members.ts'
 import { currentEpoch, currentSegments, nextSegmentNumber } from '../stream/history.ts'
 import {
   changeStream,
-  type Continuation,
-  type IncarnationGuard,
   matchesIncarnation,
   type StreamChange,
+  type StreamEvent,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
-import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { rejectionOf } from '../stream/refusal.ts'
+import type { NamedRoles } from '../stream/rules.ts'
+import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import { continuingTopic } from '../topics.ts'
 import type { Transactions } from '../transaction/transactions.ts'
-import type { AliasRecord, Names } from './names.ts'
-import { chainOf } from './through-alias.ts'
+import { type AliasRecord, FORMER_MAX, type Names } from '../names/names.ts'
+import { chainOf, streamsBefore } from '../names/chain.ts'
 
 type AliasCalls = Pick<ControllerService, 'pointAlias' | 'switchAlias' | 'deleteAlias' | 'listAliases'>
 
@@ -42,8 +45,6 @@ interface Parts {
   readonly groupWithin: (open: ScopeTable, stream: string) => Promise<string | undefined>
 }
 
-/** How many earlier targets an alias remembers for their writers. */
-export const FORMER_MAX = 8
 /** The same for a scope, as `ScopeNames.targets`. Those that aliases still have are kept beyond it. */
 const TARGETS_MAX = 1000
 
@@ -64,7 +65,7 @@ export class Aliases {
       if (open === undefined) return { wasDeleted: false }
       return names.withLock(open, async () => {
         const wasDeleted = (await names.find(open, alias))?.kind === 'alias'
-        if (wasDeleted) await names.remove(open, alias)
+        if (wasDeleted) await this.#requireOwn(open, alias).then(() => names.remove(open, alias))
         return { wasDeleted }
       })
     },
@@ -89,42 +90,109 @@ export class Aliases {
     })
   }
 
-  /** Seals or deletes a stream by calling `end`, unless an alias needs the stream. */
-  endStream<T>(
+  async rolesOf(open: ScopeTable, stream: string, { continuedIn }: StreamRecord): Promise<NamedRoles> {
+    const using = await this.#with.names.aliasesOf(open, stream)
+    const pointing = continuedIn === undefined ? using[0] : undefined
+    const passing = using.find(({ first }) => first !== stream)
+    return {
+      aliasTarget: pointing && scopedName(open.scope, pointing.name),
+      successor: passing && scopedName(open.scope, passing.first),
+    }
+  }
+
+  /** Calls `end`, which applies the event, while no alias can change. No alias names a stream that it deletes. */
+  endStream(
     open: ScopeTable,
-    { stream, kind, ...which }: { stream: string; kind: 'seal' | 'delete' } & IncarnationGuard,
-    end: () => Promise<T>,
-  ): Promise<T> {
+    stream: string,
+    event: StreamEvent,
+    end: () => Promise<StreamOutcome>,
+  ): Promise<StreamOutcome> {
     const { names, streams } = this.#with
     return names.withSharedLock(open, async () => {
-      const record = (await names.all(open)).targets.includes(stream)
-        ? await streams.read(open, stream)
-        : undefined
-      if (record === undefined || !matchesIncarnation(record, which)) return end()
-      const using = (await this.list(open)).filter((alias) => alias.streams.includes(stream))
-      for (const { name, first, target } of using) {
-        const start = `Cannot ${kind} stream ${open.scope}/${stream}: the alias ${open.scope}/${name}`
-        if (target === stream)
-          throw rejection('conflict', `${start} points at it. Point, switch or delete the alias first`)
-        if (kind === 'delete' && first !== stream)
-          throw rejection('conflict', `${start} reads through it. Delete ${open.scope}/${first} first`)
-      }
-      const group = kind === 'delete' && using.length > 0 && (await this.#with.groupWithin(open, stream))
-      if (typeof group === 'string')
+      const using = event.kind === 'delete' ? await names.aliasesOf(open, stream) : []
+      const record = using.length > 0 ? await streams.read(open, stream) : undefined
+      if (record === undefined || !matchesIncarnation(record, event)) return end()
+      const refusal = await streams.refusalOf(open, stream, event)
+      if (refusal !== undefined) return refusal
+      // The groups of a mirror may be copies, which nobody runs.
+      const group = record.mirror === undefined ? await this.#with.groupWithin(open, stream) : undefined
+      if (group !== undefined)
         throw rejection(
           'conflict',
           `Cannot delete stream ${open.scope}/${stream}: the group ${open.scope}/${group} has not passed the switch, and would not find the next stream. Run, reset or delete the group first`,
         )
       // Only this stream's record names the next one, so the aliases must move on before it goes.
-      if (kind === 'delete' && using.length > 0)
-        await names.change(open, (all) => {
-          const byName = new Map(all.byName)
-          for (const { name, deleted, former, streams: chain } of using)
-            byName.set(name, { kind: 'alias', first: chain[1]!, deleted: deleted + 1, former })
-          return { ...all, byName }
-        })
+      const first = record.continuedIn?.stream
+      await names.change(open, (all) => {
+        const byName = new Map(all.byName)
+        for (const { name, deleted, former } of using)
+          if (first === undefined) byName.delete(name)
+          else byName.set(name, { kind: 'alias', first, deleted: deleted + 1, former })
+        return { ...all, byName }
+      })
       return end()
     })
+  }
+
+  /**
+   * Gives a mirror the aliases that its source has. It leaves alone a name that this site uses for something of its own.
+   */
+  async copy(open: ScopeTable, stream: string, wanted: readonly RoundAlias[]): Promise<void> {
+    const { names, streams } = this.#with
+    const differences = async (): Promise<Map<string, AliasRecord | undefined>> => {
+      const { mirror, continuedIn } = (await streams.peek(open, stream)) ?? {}
+      const changes = new Map<string, AliasRecord | undefined>()
+      if (mirror === undefined || continuedIn !== undefined) return changes
+      for (const { name } of await names.aliasesOf(open, stream)) changes.set(name, undefined)
+      const chain = [stream, ...(await streamsBefore(streams, open, stream))]
+      for (const { name, switches, former } of wanted) {
+        const kept = Math.min(switches, chain.length - 1)
+        const record = { kind: 'alias', first: chain[kept]!, deleted: switches - kept, former } as const
+        const found = await names.find(open, name)
+        changes.delete(name)
+        if (isDeepStrictEqual(found, record)) continue
+        const isFree = found === undefined && (await streams.peek(open, name)) === undefined
+        if (isFree || (await this.#mirrorBehind(open, name))?.site === mirror.site) changes.set(name, record)
+      }
+      return changes
+    }
+    if ((await differences()).size === 0) return
+    await names.withLock(open, async () => {
+      for (const [name, record] of await differences())
+        if (record === undefined) await names.remove(open, name)
+        else await names.put(open, name, record, await this.#targetsWith(open, stream))
+    })
+  }
+
+  /** Repeats the switch of a mirror's source. The mirror must have all its events, and the next stream their successors. */
+  copySwitch(open: ScopeTable, stream: string, continuedIn: Continuation): Promise<void> {
+    const { names, streams } = this.#with
+    return names.withLock(open, async () => {
+      const targets = await this.#targetsWith(open, stream, continuedIn.stream)
+      await names.change(open, (all) => ({ ...all, targets }))
+      const to = (record: StreamRecord): StreamChange => {
+        const { mirror } = record
+        if (mirror?.continuesIn === undefined || mirror.stop?.code === 'promoting') return { record }
+        const state = { kind: 'sealing' } as const
+        return { record: { ...record, state, continuedIn, mirror: { ...mirror, continuesIn: undefined } } }
+      }
+      await streams.apply(open, stream, { kind: 'change', as: 'progress', to })
+    })
+  }
+
+  async #mirrorBehind(open: ScopeTable, alias: string): Promise<StreamRecord['mirror']> {
+    const [found] = await this.list(open, alias)
+    return found && (await this.#with.streams.peek(open, found.target))?.mirror
+  }
+
+  /** The mirror's next round would bring the alias back. */
+  async #requireOwn(open: ScopeTable, alias: string): Promise<void> {
+    const mirror = await this.#mirrorBehind(open, alias)
+    if (mirror !== undefined && mirror.stop === undefined)
+      throw rejection(
+        'read-only',
+        `The alias ${open.scope}/${alias} is copied from site ${mirror.site}. Delete it there, or delete the mirror`,
+      )
   }
 
   async #change(
@@ -155,7 +223,7 @@ export class Aliases {
     // A retry after a restart finds its own result.
     if (before?.first === target && before.target === target) return
     requireExpected(change, before)
-    await this.#requireUsable(open, target)
+    await this.#requireUsable(open, target, 'point')
     const earlier = new Set([...(before?.streams.toReversed() ?? []), ...(before?.former ?? [])])
     const former = [...earlier].filter((stream) => stream !== target).slice(0, FORMER_MAX)
     const record = { kind: 'alias', first: target, deleted: 0, former } as const
@@ -181,7 +249,8 @@ export class Aliases {
     requireExpected(change, before)
     if (before.streams.includes(target))
       throw rejection('conflict', `${scope}/${target} is already a stream of the alias ${scope}/${alias}`)
-    await this.#requireUsable(open, target)
+    await streams.requireAllowed(open, from, 'switchFrom')
+    await this.#requireUsable(open, target, 'switchTo')
     await requireNoCommonSet(this.#with, open, { earlier: before.streams, target })
     const targets = await this.#targetsWith(open, target)
     await names.change(open, (all) => ({ ...all, targets }))
@@ -190,9 +259,10 @@ export class Aliases {
       const continuedIn = await this.#addFreshEpoch(open, target, { from, old })
       const outcome = await transactions.endStream(open, from, { kind: 'seal', continuedIn })
       if (outcome === 'done') return
+      if (outcome === 'missing')
+        throw rejection('conflict', `Stream ${scope}/${from} was deleted during the call`)
       // Try again only if the old stream has scaled meanwhile, and has used numbers of the fresh epoch.
-      if (outcome === 'missing' || outcome.refused.code !== 'wrong-segments')
-        throw rejection('conflict', `Stream ${scope}/${from} was sealed or deleted during the call`)
+      if (outcome.refused.code !== 'wrong-segments') throw rejectionOf(outcome)
     }
     throw rejection('conflict', `Stream ${scope}/${from} keeps scaling. Try the switch again`)
   }
@@ -216,7 +286,10 @@ export class Aliases {
       const asTopic = continuingTopic({ scope, stream: from, record: old }, { scope, stream, record }, epoch)
       if ('refused' in asTopic) return asTopic
       return changeStream(
-        { ...asTopic.record, continues: { stream: from, epoch } },
+        {
+          ...asTopic.record,
+          continues: { stream: from, epoch, terms: (old.term ?? 0) + (old.continues?.terms ?? 0) },
+        },
         {
           kind: 'scale',
           seal: segments.map(({ id }) => id),
@@ -228,13 +301,13 @@ export class Aliases {
         },
       )
     }
-    const outcome = await streams.apply(open, stream, { kind: 'change', to })
+    const outcome = await streams.apply(open, stream, { kind: 'change', as: 'switchTo', to })
     if (outcome === 'done') return continuation!
     const reason = outcome === 'missing' ? 'It was deleted' : outcome.refused.reason
     throw rejection('conflict', `Cannot switch to stream ${open.scope}/${stream}. ${reason}`)
   }
 
-  async #requireUsable(open: ScopeTable, target: string): Promise<void> {
+  async #requireUsable(open: ScopeTable, target: string, change: 'point' | 'switchTo'): Promise<void> {
     const name = `${open.scope}/${target}`
     const other = await this.#with.names.find(open, target)
     if (other !== undefined)
@@ -244,16 +317,16 @@ export class Aliases {
       )
     const record = await this.#with.streams.read(open, target)
     if (record === undefined) throw rejection('not-found', `Stream ${name} does not exist`)
-    if (record.state.kind === 'sealed')
-      throw rejection('stream-sealed', `Stream ${name} is sealed, and cannot be the target of an alias`)
-    if (record.mirror !== undefined)
-      throw rejection('read-only', `Stream ${name} is a mirror, and cannot be the target of an alias`)
+    await this.#with.streams.requireAllowed(open, target, change)
     if (record.settings.tags.includes(STATE_TAG))
       throw new ControllerError('invalid-argument', `${name} is a shared state, which cannot have an alias`)
   }
 
-  async #targetsWith(open: ScopeTable, target: string): Promise<readonly string[]> {
-    const targets = [...(await this.#with.names.all(open)).targets.filter((one) => one !== target), target]
+  async #targetsWith(open: ScopeTable, ...added: string[]): Promise<readonly string[]> {
+    const targets = [
+      ...(await this.#with.names.all(open)).targets.filter((one) => !added.includes(one)),
+      ...added,
+    ]
     if (targets.length <= TARGETS_MAX) return targets
     const inUse = new Set((await this.list(open)).flatMap(({ streams }) => streams))
     return targets.filter((one, nth) => nth >= targets.length - TARGETS_MAX || inUse.has(one))

@@ -179,7 +179,7 @@ test('aliases: bad input is refused by name, and changes nothing', async () => {
   const before = stored()
   for (const change of [service.pointAlias, service.switchAlias]) {
     await rejects(change({ ...alias, target: 'none' }), /not-found: Stream shop\/none does not exist/)
-    await rejects(change({ ...alias, target: 'closed' }), /stream-sealed: Stream shop\/closed/)
+    await rejects(change({ ...alias, target: 'closed' }), /stream-sealed: Cannot .* stream shop\/closed/)
     await rejects(change({ ...alias, target: 'orders' }), /must be a stream, not the alias shop\/orders/)
     await rejects(change({ ...alias, target: '_MARKv3' }), /Invalid stream name/)
     for (const ifTarget of ['v1', null])

@@ -1,10 +1,10 @@
 /** Lists what the aliases and sets of all scopes stand for. The metrics show it. */
-import { toArray } from '../../base/concurrency/queues.ts'
-import type { Scopes } from '../scopes.ts'
-import { membersOf } from '../sets/members.ts'
-import type { Streams } from '../stream/streams.ts'
-import type { NameRecord, Names } from './names.ts'
-import { chainOf } from './through-alias.ts'
+import { toArray } from '../base/concurrency/queues.ts'
+import type { Scopes } from './scopes.ts'
+import { membersOf } from './sets/members.ts'
+import type { Streams } from './stream/streams.ts'
+import type { NameRecord, Names } from './names/names.ts'
+import { chainOf } from './names/chain.ts'
 
 export interface NameOverview {
   readonly kind: NameRecord['kind']

@@ -1,6 +1,6 @@
 /** Validates requests and converts them to what the controller stores. Invalid ones throw `invalid-argument`. */
-import type { Random } from '../../base/host.ts'
-import { isMillraceError } from '../../client/errors.ts'
+import type { Random } from '../base/host.ts'
+import { isMillraceError } from '../client/errors.ts'
 import {
   type CutMap,
   GroupRetention,
@@ -11,14 +11,14 @@ import {
   ScaleType,
   type StreamConfig,
   type TieringPolicy,
-} from '../../protocol/controller/messages.ts'
-import { FIXED_KEY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
-import { ControllerError } from '../../protocol/controller/service.ts'
-import { NEVER, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
-import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
-import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
-import type { StreamSettings } from '../stream/lifecycle.ts'
-import type { TableSettings } from '../table/record.ts'
+} from '../protocol/controller/messages.ts'
+import { FIXED_KEY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEGMENTS_MAX } from '../protocol/limits.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
+import { NEVER, VALIDATIONS } from '../protocol/segment/segment-attributes.ts'
+import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../protocol/uuid.ts'
+import { TAG_LENGTH_MAX, TAGS_MAX } from './limits.ts'
+import type { StreamSettings } from './stream/lifecycle.ts'
+import type { TableSettings } from './table/record.ts'
 
 export function settingsOf(config: StreamConfig): StreamSettings {
   const { scaleType, targetRate, scaleFactor, minNumSegments } = config.scalingPolicy

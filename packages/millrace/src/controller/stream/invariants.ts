@@ -1,0 +1,29 @@
+/** What holds for every write of a stream's record, whichever feature makes it. */
+import { assert } from '../../base/assert.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
+import { currentEpoch, currentSegments, nextSegmentNumber } from './history.ts'
+import { isSealed, type StreamRecord } from './lifecycle.ts'
+import { bordersOf, cutAt } from './partitions.ts'
+
+/** Throws `AssertionError`, which fails only the call that wanted to write `after`. */
+export function checkRecord(before: StreamRecord, after: StreamRecord): void {
+  // A stream that rejoins its source begins again as a new incarnation.
+  if (before.state.kind === 'deleting' || after.state.kind === 'deleting') return
+  assert(after.createdAtMs === before.createdAtMs, 'A stream keeps its time of creation')
+  assert((after.term ?? 0) >= (before.term ?? 0), "A stream's term never falls")
+  assert(currentEpoch(after) >= currentEpoch(before), "A stream's epoch never falls")
+  assert(nextSegmentNumber(after) >= nextSegmentNumber(before), 'A segment number is never used again')
+  assert(!isSealed(before) || isSealed(after), 'A sealed stream stays sealed')
+  assert(
+    before.continuedIn === undefined || isDeepStrictEqual(after.continuedIn, before.continuedIn),
+    'A switched stream keeps its successor',
+  )
+  const layout = after.topic?.layout
+  // A mirror learns of new partitions before it has copied their epoch.
+  if (layout === undefined || after.mirror !== undefined) return
+  const borders = bordersOf(layout)
+  assert(
+    currentSegments(after).every((segment) => cutAt(borders, segment).length === 1),
+    'No open segment spans two partitions',
+  )
+}

@@ -1,0 +1,247 @@
+/** Applies every change to every reachable pair of roles. The guide's table says what to expect. */
+import { deepStrictEqual, match, ok } from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { test } from 'node:test'
+import { toArray } from '../../base/concurrency/queues.ts'
+import { DeleteStreamStatus } from '../../protocol/controller/messages.ts'
+import { KafkaClient } from '../../testing/kafka/client.ts'
+import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { ChangeKind } from './lifecycle.ts'
+import { type Role, RULES } from './rules.ts'
+
+const NAME = 'default/s'
+const GUIDE = readFileSync(new URL('../../../../../docs/guide/combinations.md', import.meta.url), 'utf8')
+
+const ROW_IN_GUIDE: Record<Role, string> = {
+  open: 'open',
+  sealed: 'sealed',
+  topic: 'a topic',
+  compacted: 'compacted',
+  compactedOnly: 'only compacted',
+  aliasTarget: "an alias's target",
+  continued: 'switched from',
+  successor: 'switched to',
+  setMember: 'in a set with a policy',
+  mirror: 'a mirror',
+  incompleteMirror: 'an incomplete mirror',
+  mirrorSource: "a mirror's source",
+}
+
+function refusedBy(role: Role): string[] {
+  const cell = GUIDE.split(`\n| ${ROW_IN_GUIDE[role]} |`)[1]!.split('|')[0]!
+  const camel = cell
+    .trim()
+    .replace('point at', 'point')
+    .replaceAll(/\b (\w)/g, (_, first: string) => first.toUpperCase())
+  return camel.match(/\w+/g) ?? []
+}
+
+/** A stream takes at most one entry from each of these lists. */
+const TRAITS: readonly (readonly (readonly Role[])[])[] = [
+  [['topic'], ['topic', 'compacted'], ['topic', 'compacted', 'compactedOnly']],
+  [
+    ['sealed'],
+    ['aliasTarget'],
+    ['continued', 'sealed'],
+    ['successor', 'aliasTarget'],
+    ['successor', 'continued', 'sealed'],
+  ],
+  [['setMember']],
+  [['mirrorSource'], ['mirror'], ['mirror', 'incompleteMirror']],
+]
+
+function isReachable(roles: readonly Role[]): boolean {
+  // A mirror gets its topic, its seal and its aliases with the first complete copy.
+  if (roles.includes('incompleteMirror'))
+    return !roles.some((role) => TRAITS.slice(0, 2).flat(2).includes(role))
+  return !roles.includes('compacted') || !(roles.includes('continued') || roles.includes('successor'))
+}
+
+/** The stream `default/s` at the site `here`, in some roles. */
+class Scene {
+  readonly sites: SimSites
+  readonly here: SimSite
+  readonly has: (role: Role) => boolean
+
+  constructor(sites: SimSites, roles: readonly Role[]) {
+    this.sites = sites
+    this.here = sites.at('here')
+    this.has = (role) => roles.includes(role)
+  }
+
+  stream(name = NAME, site = this.here) {
+    return site.store.stream<string>(name, { key: null })
+  }
+
+  kafka(site = this.here): Promise<KafkaClient> {
+    return KafkaClient.connect(this.sites.world.node('kafka').host, { host: site.name, port: 9092 })
+  }
+
+  async configure(name: string, value: string, site = this.here): Promise<void> {
+    const resources = [{ resourceType: 2, resourceName: 's', configs: [{ name, value, configOperation: 0 }] }]
+    check((await (await this.kafka(site)).request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
+  }
+
+  async mirror(from: string, to: string, { waits = true } = {}): Promise<void> {
+    const { store } = this.sites.at(to)
+    await store.site(from).add({ uri: this.sites.at(from).uri })
+    await store.mirror(NAME).create({ from })
+    if (waits)
+      await this.sites.until(async () => (await store.mirrors()).every(({ state }) => state === 'following'))
+    else this.sites.cut(from, to)
+  }
+
+  async prepare(): Promise<void> {
+    const { has } = this
+    const origin = this.sites.at(has('mirror') ? 'source' : 'here')
+    const alias = origin.store.alias('default/alias')
+    await this.stream(NAME, origin).write('kept')
+    const policy = has('compactedOnly') ? 'compact' : has('compacted') ? 'compact,delete' : 'delete'
+    if (has('topic')) await this.configure('cleanup.policy', policy, origin)
+    const chain = [
+      ...(has('successor') ? ['default/before'] : []),
+      NAME,
+      ...(has('continued') ? ['default/after'] : []),
+    ]
+    for (const name of has('aliasTarget') || has('continued') ? chain : []) {
+      await this.stream(name, origin).create()
+      await (name === chain[0] ? alias.point(name) : alias.switch(name))
+    }
+    if (has('sealed')) await this.stream(NAME, origin).seal()
+    if (has('mirror')) await this.mirror('source', 'here', { waits: !has('incompleteMirror') })
+    if (has('mirrorSource')) await this.mirror('here', 'copy')
+    if (has('setMember'))
+      await this.here.store.set('default/all').create({ prefix: 's', policy: { retention: { ageMs: 1e9 } } })
+    for (const name of ['default/fresh', 'default/other']) await this.stream(name).create()
+    await this.here.store.alias('default/second').point('default/other')
+  }
+
+  /** What a refusal must leave as it is. */
+  async snapshot(): Promise<unknown> {
+    const infos = await Promise.all(
+      [NAME, 'default/fresh', 'default/other'].map((name) => this.stream(name).info()),
+    )
+    return [
+      infos.map((info) => ({
+        ...info,
+        mirror: info.mirror?.term,
+        retention: undefined,
+      })),
+      await toArray(this.here.store.aliases({ scope: 'default' })),
+    ]
+  }
+}
+
+function check({ errorCode, errorMessage }: { errorCode: number; errorMessage: string | null }): void {
+  if (errorCode !== 0) throw new Error(errorMessage ?? `Error ${errorCode}`)
+}
+
+interface Attempt {
+  readonly apply: (scene: Scene) => Promise<unknown>
+  /** Whether the API can ask for the change at all. Default: always. */
+  readonly applies?: (has: Scene['has']) => boolean
+  /** Further changes can be tried on the same stream. */
+  readonly keepsRoles?: true
+}
+
+const ATTEMPTS: Record<ChangeKind, Attempt> = {
+  configure: { keepsRoles: true, apply: (scene) => scene.stream().update({ tags: { team: 'a' } }) },
+  setRetention: { keepsRoles: true, apply: (scene) => scene.stream().update({ retention: { ageMs: 2e9 } }) },
+  configureTopic: { keepsRoles: true, apply: (scene) => scene.configure('max.message.bytes', '2000') },
+  truncate: { keepsRoles: true, apply: (scene) => scene.stream().truncate('tail') },
+  scale: { keepsRoles: true, apply: (scene) => scene.stream().scale(2) },
+  addPartitions: {
+    keepsRoles: true,
+    async apply(scene) {
+      const topics = [{ name: 's', count: 3, assignments: null }]
+      check(
+        (await (await scene.kafka()).request('CreatePartitions', 3, { topics, timeoutMs: 10_000 }))
+          .results[0]!,
+      )
+    },
+  },
+  compact: {
+    applies: (has) => !has('compacted'),
+    apply: (scene) => scene.configure('cleanup.policy', 'compact,delete'),
+  },
+  seal: { apply: ({ here }) => here.controller.sealStream({ scope: 'default', stream: 's' }) },
+  delete: {
+    async apply({ here }) {
+      const { status } = await here.controller.deleteStream({ scope: 'default', stream: 's' })
+      if (status === DeleteStreamStatus.STREAM_NOT_SEALED) throw new Error('It is not sealed')
+      deepStrictEqual(status, DeleteStreamStatus.SUCCESS)
+    },
+  },
+  point: { apply: ({ here }) => here.store.alias('default/second').point(NAME) },
+  switchTo: { apply: ({ here }) => here.store.alias('default/second').switch(NAME) },
+  switchFrom: {
+    applies: (has) => has('aliasTarget'),
+    apply: ({ here }) => here.store.alias('default/alias').switch('default/fresh'),
+  },
+  promote: { applies: (has) => has('mirror'), apply: ({ here }) => here.store.mirror(NAME).promote() },
+  deleteMirror: { applies: (has) => has('mirror'), apply: ({ here }) => here.store.mirror(NAME).delete() },
+  stepDown: {
+    applies: (has) => has('mirrorSource') || (has('mirror') && !has('incompleteMirror')),
+    async apply(scene) {
+      await scene.mirror('here', 'copy')
+      await scene.sites.at('copy').store.mirror(NAME).promote()
+    },
+  },
+}
+
+async function attempt(
+  roles: readonly Role[],
+  refused: readonly ChangeKind[],
+  allowed: readonly ChangeKind[],
+): Promise<void> {
+  const names = [
+    'here',
+    ...(roles.includes('mirror') ? ['source'] : []),
+    ...(roles.includes('mirrorSource') || refused.includes('stepDown') ? ['copy'] : []),
+  ]
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, names, {
+      settings: (host) => ({ containers: 1, listen: { kafka: { address: { host, port: 9092 } } } }),
+    })
+    const scene = new Scene(sites, roles)
+    const errorOf = (change: ChangeKind) => ATTEMPTS[change].apply(scene).then(() => 'allowed', String)
+    await scene.prepare()
+    const before = await scene.snapshot()
+    for (const change of refused)
+      match(`${change}: ${await errorOf(change)}`, /: .*(sealed|compacted|alias|the set|mirror|not complete)/)
+    deepStrictEqual(await scene.snapshot(), before)
+    for (const change of allowed) deepStrictEqual([change, await errorOf(change)], [change, 'allowed'])
+    for (const { store } of sites.all)
+      for await (const { streams } of store.aliases({ scope: 'default' }))
+        for (const name of streams) ok(await store.stream(name, { key: null }).info())
+    await sites.close()
+  })
+}
+
+test('stream rules: the guide shows the table', () => {
+  for (const [role, row] of Object.entries(RULES)) {
+    const refused = Object.entries(row).flatMap(([change, cell]) => (cell === undefined ? [] : change))
+    deepStrictEqual(new Set(refusedBy(role as Role)), new Set(refused), role)
+  }
+})
+
+const pairs = TRAITS.flatMap((own, nth) =>
+  own.flatMap((one) => [[], ...TRAITS.slice(nth + 1).flat()].map((other) => [...one, ...other])),
+)
+for (const pair of [[], ...pairs].filter(isReachable)) {
+  const roles: readonly Role[] = pair.includes('sealed') ? pair : ['open', ...pair]
+  test(`stream rules: every change works or is refused for ${roles.join(' + ')}`, async () => {
+    const changes = (Object.keys(ATTEMPTS) as ChangeKind[]).filter(
+      (change) => ATTEMPTS[change].applies?.((role) => roles.includes(role)) ?? true,
+    )
+    const refused = changes.filter((change) => roles.flatMap(refusedBy).includes(change))
+    const allowed = changes.filter((change) => !refused.includes(change))
+    await attempt(
+      roles,
+      refused,
+      allowed.filter((change) => ATTEMPTS[change].keepsRoles),
+    )
+    for (const change of allowed) if (!ATTEMPTS[change].keepsRoles) await attempt(roles, [], [change])
+  })
+}

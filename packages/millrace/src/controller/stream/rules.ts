@@ -1,0 +1,250 @@
+/**
+ * The rules between features: which changes a stream refuses in each of its roles. `Streams` asks here before every change.
+ * A new feature adds its roles and its changes, and the types then require a decision for each combination.
+ * docs/guide/combinations.md shows the table, and rules.test.ts tries every cell through the public API.
+ */
+import { isDeepStrictEqual } from '../../base/equal.ts'
+import { isCompacted, isDeleting, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
+import {
+  type ChangeKind,
+  changeStream,
+  type StreamChange,
+  isSameRetention,
+  isSealed,
+  type StreamEvent,
+  type StreamRecord,
+} from './lifecycle.ts'
+import { refuse, type RefusalCode, type Refused } from './refusal.ts'
+
+/** The roles that the aliases and sets of its scope give to a stream. Each value is a `scope/name` for messages. */
+export interface NamedRoles {
+  /** The alias that points at the stream. */
+  readonly aliasTarget?: string | undefined
+  /** The oldest stream of an alias that a switch has led into this one. */
+  readonly successor?: string | undefined
+  /** The set whose policy requires another retention than the record has. */
+  readonly setMember?: string | undefined
+}
+
+interface Roles extends NamedRoles {
+  readonly open: boolean
+  readonly sealed: boolean
+  readonly topic: boolean
+  readonly compacted: boolean
+  /** Its `cleanup.policy` lacks `delete`. */
+  readonly compactedOnly: boolean
+  /** A switch has sealed it. */
+  readonly continued: boolean
+  /** The site of its source. */
+  readonly mirror: string | undefined
+  readonly incompleteMirror: boolean
+  /** A source's record does not know its mirrors, so it can refuse nothing for them. A mirror that cannot follow stops. */
+  readonly mirrorSource?: never
+}
+
+export type Role = keyof Roles
+
+function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
+  const { topic, mirror, continuedIn } = record
+  return {
+    ...named,
+    open: !isSealed(record),
+    sealed: isSealed(record),
+    topic: topic !== undefined,
+    compacted: isCompacted(topic?.configs ?? {}),
+    compactedOnly: !isDeleting(topic?.configs ?? {}),
+    continued: continuedIn !== undefined,
+    mirror: mirror?.site,
+    incompleteMirror: mirror?.isComplete === false,
+  }
+}
+
+/** `why` gets the value of the role. */
+type Refusal = readonly [code: RefusalCode, why: (name: string) => string]
+
+const OK = undefined
+const SEALED: Refusal = ['sealed', () => 'it is sealed']
+const NOT_SEALED: Refusal = ['not-sealed', () => 'it is not sealed']
+const MIRROR: Refusal = [
+  'is-mirror',
+  (site) =>
+    `it is a mirror of site ${site}. Use the stream there, or \`millrace mirror promote\` or \`millrace mirror delete\``,
+]
+const INCOMPLETE: Refusal = ['conflict', () => 'its first copy is not complete. Promote it once it is']
+const TARGET: Refusal = [
+  'conflict',
+  (alias) => `the alias ${alias} points at it. Point, switch or delete the alias first`,
+]
+const NOT_OLDEST: Refusal = ['conflict', (first) => `an alias reads through it. Delete ${first} first`]
+const TAKEN: Refusal = ['conflict', (first) => `it already continues ${first}. Use a new stream`]
+const COMPACTED: Refusal = [
+  'conflict',
+  () =>
+    'it is a compacted topic. Each stream is compacted alone, so deleted keys would return. Point the alias instead',
+]
+const SWITCHED: Refusal = [
+  'conflict',
+  () =>
+    'a switch has linked it to another stream. Each stream is compacted alone, so deleted keys would return. Delete the older stream first',
+]
+const LAST_VALUES: Refusal = [
+  'is-topic',
+  () =>
+    'it is a compacted Kafka topic, and would lose the last values of its keys. To allow that, first set cleanup.policy=compact,delete',
+]
+const GOVERNED: Refusal = ['conflict', (set) => `the set ${set} sets the retention. Update the set instead`]
+
+type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
+
+/** A stream can have several roles. The first refusal wins. */
+/* biome-ignore format: three lines a role */
+export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSource: Row<undefined> }> = {
+  mirror: {
+    configure: OK, setRetention: OK, configureTopic: MIRROR, compact: MIRROR,
+    scale: MIRROR, addPartitions: MIRROR, truncate: OK, seal: MIRROR, delete: MIRROR,
+    point: MIRROR, switchFrom: MIRROR, switchTo: MIRROR, promote: OK, stepDown: MIRROR, deleteMirror: OK,
+  },
+  incompleteMirror: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: INCOMPLETE, stepDown: OK, deleteMirror: OK,
+  },
+  aliasTarget: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: TARGET, delete: TARGET,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  sealed: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: SEALED, addPartitions: SEALED, truncate: OK, seal: OK, delete: OK,
+    point: SEALED, switchFrom: SEALED, switchTo: SEALED, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  open: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_SEALED,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  compacted: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: COMPACTED, switchTo: COMPACTED, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  compactedOnly: {
+    configure: OK, setRetention: LAST_VALUES, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: LAST_VALUES, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  continued: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  successor: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_OLDEST,
+    point: OK, switchFrom: OK, switchTo: TAKEN, promote: OK, stepDown: OK, deleteMirror: NOT_OLDEST,
+  },
+  setMember: {
+    configure: OK, setRetention: GOVERNED, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  topic: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  mirrorSource: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+}
+
+/** Each completes "Cannot … stream shop/orders". */
+export const CHANGES: Row<string> = {
+  configure: 'update',
+  setRetention: 'change the retention of',
+  configureTopic: 'change the topic configs of',
+  compact: 'turn on compaction for',
+  scale: 'scale',
+  addPartitions: 'add partitions to',
+  truncate: 'truncate',
+  seal: 'seal',
+  delete: 'delete',
+  point: 'point an alias at',
+  switchFrom: 'switch an alias away from',
+  switchTo: 'switch an alias to',
+  promote: 'promote',
+  stepDown: 'hand over',
+  deleteMirror: 'delete the mirror of',
+}
+
+/** A stream, as `scope/stream`, and how to find the roles that its record does not show. */
+export interface Subject {
+  readonly name: string
+  namedRoles(record: StreamRecord): Promise<NamedRoles>
+}
+
+/** Applies an event to a record without pending work, unless a rule refuses it. */
+export async function decideChange(
+  subject: Subject,
+  record: StreamRecord,
+  event: StreamEvent,
+): Promise<StreamChange> {
+  const stated = changesOf(event)
+  const change = (await refusalOf(subject, record, stated)) ?? changeStream(record, event)
+  if ('refused' in change || !stated.includes('configure')) return change
+  return (await refusalOf(subject, change.record, changesBetween(record, change.record))) ?? change
+}
+
+/** Undefined if the stream allows all of these changes. */
+export async function refusalOf(
+  subject: Subject,
+  record: StreamRecord,
+  changes: readonly ChangeKind[],
+): Promise<Refused | undefined> {
+  if (changes.length === 0) return undefined
+  const { name } = subject
+  const roles = rolesOf(record, await subject.namedRoles(record))
+  for (const role of Object.keys(RULES) as Role[])
+    for (const change of roles[role] ? changes : []) {
+      const cell = RULES[role][change]
+      if (cell !== OK)
+        return refuse(cell[0], `Cannot ${CHANGES[change]} stream ${name}: ${cell[1](String(roles[role]))}`)
+    }
+  return undefined
+}
+
+/** The change that an event states. It is none for bookkeeping, and for what is never refused, such as deleting a scope. */
+export function changesOf(event: StreamEvent): readonly ChangeKind[] {
+  switch (event.kind) {
+    case 'change':
+      return event.as === 'progress' ? [] : [event.as]
+    case 'seal':
+      return [event.continuedIn === undefined ? 'seal' : 'switchFrom']
+    case 'delete':
+      return event.force ? (event.as ? [event.as] : []) : ['delete']
+    case 'roll':
+      return []
+    default:
+      return [event.kind]
+  }
+}
+
+/** What a `configure` amounts to. These are judged by the roles of the new record. */
+function changesBetween(before: StreamRecord, after: StreamRecord): readonly ChangeKind[] {
+  const [old, configs] = [before.topic?.configs ?? {}, after.topic?.configs ?? {}]
+  const { retentionPolicy, scalingPolicy } = after.settings
+  // As in Kafka, a topic that is only compacted accepts `retention.ms`, which has no effect there.
+  const isDormant = !isDeleting(configs) && (after.topic !== before.topic || retentionPolicy === undefined)
+  const changes: Partial<Row<boolean>> = {
+    scale: !isDeepStrictEqual(scalingPolicy, before.settings.scalingPolicy),
+    setRetention: !isDormant && !isSameRetention(retentionPolicy, before.settings.retentionPolicy),
+    compact: isCompacted(configs) && !isCompacted(old),
+    configureTopic: Object.keys({ ...old, ...configs }).some(
+      (key) => old[key] !== configs[key] && !OWN_CONFIGS.has(key),
+    ),
+  }
+  return (Object.keys(changes) as ChangeKind[]).filter((change) => changes[change])
+}
