@@ -23,7 +23,7 @@ import {
   unreadOfFirstKnown,
 } from '../read/segment-order.ts'
 import type { Cut, Cuts, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
-import { unlessNotFound } from '../metadata/resolve.ts'
+import { resolve, unlessNotFound } from '../metadata/resolve.ts'
 import { inMidSwitch, streamsOf } from './state/streams.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, type GroupIdentity } from './state/access.ts'
@@ -361,6 +361,19 @@ export async function publishRest(identity: GroupIdentity, { state }: GroupSynch
   if (positions.size === 0) return
   // Best effort: the reader has left anyway, and the next one publishes again.
   await publishReported(identity, reportedIn(state, positions)).catch(() => undefined)
+}
+
+/** A group has no position in a sealed stream that it has finished. Call when a reader leaves. */
+export async function publishEnds(group: GroupIdentity, { state }: GroupSynchronizer): Promise<void> {
+  const { config } = state
+  if (config.retention !== GroupRetention.AUTOMATIC || state.readable().length > 0) return
+  for (const name of config.startingStreamCuts.keys()) {
+    const metadata = group.metadata.of(name)
+    if (config.endingStreamCuts.get(name) !== undefined || (await resolve(metadata, {})).kind !== 'stream')
+      continue
+    if ((await metadata.current({})).length === 0)
+      await publishCut({ ...group, metadata }, config, await tailOf(metadata, group.context.segments, {}))
+  }
 }
 
 /**

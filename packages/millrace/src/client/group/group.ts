@@ -27,6 +27,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { checkStreams, configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
 import {
   type Checkpoint,
+  publishEnds,
   publishLastCheckpoint,
   publishRest,
   releaseEvents,
@@ -367,7 +368,11 @@ export class GroupHandle<T> implements Group<T> {
       bytesMax: options.bytesMax,
       whole,
       afterRound: this.#maintenanceOf(group),
-      onLeft: () => publishRest(this.#identity, group),
+      onLeft: async () => {
+        await publishRest(this.#identity, group)
+        // Best effort, as `publishRest` is.
+        await publishEnds(this.#identity, group).catch(() => undefined)
+      },
     })
   }
 

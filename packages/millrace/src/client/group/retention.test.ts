@@ -257,3 +257,24 @@ test('group retention: a checkpoint during two merges can be released although o
   await one.release(await one.checkpoint())
   ok((await leftOfAll()) < before)
 })
+
+for (const end of ['sealed', 'switched'])
+  test(`group retention: a ${end} stream keeps its events until the group has finished it`, async () => {
+    await using store = await testStore()
+    const stream = store.stream<number>('shop/ticks', { key: String })
+    await stream.create({ scaling: { segments: 2 }, retention: { ageMs: LIMIT } })
+    await stream.group('slow', { keeps: 'unread' }).create()
+    await stream.writeAll([1, 2, 3])
+    if (end === 'sealed') await stream.seal()
+    else {
+      await store.stream('shop/next', { key: null }).create()
+      await store.alias('shop/all').point('shop/ticks')
+      await store.alias('shop/all').switch('shop/next')
+      await store.stream('shop/all', { key: null }).write(4)
+    }
+    await store.clock.advance(2 * LIMIT)
+    strictEqual((await readAll(stream)).length, 3)
+    for await (const _ of stream.group('slow').reader(end === 'sealed' ? {} : { until: 'tail' }));
+    await store.clock.advance(2 * MINUTE)
+    deepStrictEqual(await readAll(stream), [])
+  })

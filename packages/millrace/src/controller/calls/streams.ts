@@ -22,9 +22,16 @@ import {
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
-import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import {
+  anyNameProblem,
+  isReservedStreamName,
+  isInternalName,
+  splitSegmentId,
+  SYSTEM_SCOPE,
+} from '../../protocol/names.ts'
 import { NEVER } from '../../protocol/segment/segment-attributes.ts'
 import type { Aliases } from '../aliases/aliases.ts'
+import { streamsBefore } from '../names/chain.ts'
 import { NoTableError } from '../records/records.ts'
 import { cutFromJson, orInvalid, settingsOf } from '../requests.ts'
 import { configOfRecord, patchedSettings, replacedRetention, replacedSettings } from './stream-settings.ts'
@@ -40,6 +47,7 @@ import {
   type StreamRecord,
 } from '../stream/lifecycle.ts'
 import { refuse, type Refused, rejectionOf } from '../stream/refusal.ts'
+import { cutOf, tailFrontier } from '../stream/cut.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import type { StreamSubscribers } from '../stream/subscribers.ts'
@@ -145,6 +153,23 @@ export function streamCalls(
     return streams.subscribers(open, { stream, groupScope }, async (all, exists) =>
       exists ? use(all) : 'missing',
     )
+  }
+
+  /** Clients report no cut for a stream that they have left. A cut that is wholly after a switch has passed all earlier streams. */
+  async function releaseEarlier(
+    name: StreamInfo,
+    ...[report, requireCapacity]: Parameters<StreamSubscribers['recordCut']>
+  ): Promise<void> {
+    const { scope } = name
+    const [open, switchEpoch] = [await scopes.open(scope), (await read(name))?.continues?.epoch]
+    if (open === undefined || switchEpoch === undefined) return
+    if ([...report.cut.keys()].some((id) => splitSegmentId(id).epoch < switchEpoch)) return
+    for (const stream of await streamsBefore(streams, open, name.stream)) {
+      const record = await streams.peek(open, stream)
+      const cut = record && cutOf(tailFrontier(record))
+      if (cut)
+        await withSubscribers({ scope, stream }, (all) => all.recordCut({ ...report, cut }, requireCapacity))
+    }
   }
 
   return {
@@ -293,6 +318,7 @@ export function streamCalls(
         (all) => all.recordCut(report, requireCapacity),
         groupScope,
       )
+      if (outcome === 'done') await releaseEarlier(streamInfo, report, requireCapacity)
       // A group that is crossing a switch reports each stream with only some keys. Its previous cut stays in force.
       const record =
         typeof outcome === 'object' && outcome.refused.code === 'invalid-cut' && (await read(streamInfo))
