@@ -177,6 +177,13 @@ class SharedDirectory {
         }
         if (event.kind === 'report-failed') this.#report?.(event)
         if (event.kind === 'archive') this.#reportArchive(event.event)
+        if (event.kind === 'task-failed' && event.attempts === 1)
+          this.#report?.({
+            kind: 'task-failed',
+            task: event.name,
+            subject: event.subject,
+            error: event.error,
+          })
         if (event.kind !== 'store-failed') return
         const message = `The store in ${data} has failed and must be reopened: ${event.error.message}`
         this.gate.shut(new MillraceError('unavailable', message, { cause: event.error }))
@@ -190,7 +197,7 @@ class SharedDirectory {
   }
 
   #reportArchive(event: ArchiveEvent): void {
-    if (event.kind === 'failing' || event.kind === 'failed')
+    if (event.kind === 'failing')
       this.#report?.({ kind: 'archive-failed', error: event.error, retrying: true })
     if (event.kind !== 'read-only') return
     const message = `${event.reason}, so nothing is archived. If this copy is the one to keep, run \`millrace serve --data ${this.#options.data} --take-over\` once`

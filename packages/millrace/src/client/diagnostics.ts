@@ -104,6 +104,16 @@ export type Diagnostic =
       readonly retrying: boolean
     }
   | {
+      /** Background work of an embedded store has failed, and will be retried. Published once until it works again. */
+      readonly kind: 'task-failed'
+      /** The kind of work, such as `retention` or `fencing`. */
+      readonly task: string
+      /** `scope` or `scope/stream`. Undefined for work on the whole store. */
+      readonly subject: string | undefined
+      /** The cause. */
+      readonly error: unknown
+    }
+  | {
       /** An embedded store found corruption in its files. */
       readonly kind: 'store-damaged'
       /** If true, nothing was lost. Otherwise the affected streams reject with `data-loss`. */

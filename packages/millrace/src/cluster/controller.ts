@@ -7,7 +7,8 @@
  */
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Host } from '../base/host.ts'
-import { Backoff, orAborted, pause, within } from '../base/concurrency/waiting.ts'
+import { Backoff, orAborted, within } from '../base/concurrency/waiting.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerEnv, ControllerStats } from '../controller/controller.ts'
 import type { NameOverview } from '../controller/name-overview.ts'
@@ -68,6 +69,7 @@ export interface ControllerHost {
 
 export interface ClusterControllerParts extends ControllerHost {
   readonly host: Host
+  readonly tasks: Tasks
   readonly store: SegmentStore
   readonly log: SharedLog
   readonly rosters: Rosters
@@ -301,9 +303,11 @@ export class ClusterController {
     const ready = Promise.resolve().then(() => within(host.clock, PATIENCE_MS, () => reports.ask()))
     this.#active = { ...served, term, ready, stop }
     onEvent({ kind: 'controller', isHere: true })
-    void this.#every(REPORT_MS, signal, async () => void reports.ask())
-    void this.#every(BALANCE_MS, signal, () => this.#tidy(reports))
-    void this.#every(BALANCE_MS, signal, async () => {
+    // Stopping does not wait for these, because the bucket may be away.
+    const tasks = this.#parts.tasks.child({ signal })
+    tasks.every({ name: 'cluster', part: 'reports' }, REPORT_MS, () => void reports.ask())
+    tasks.every({ name: 'cluster', part: 'balance' }, BALANCE_MS, () => this.#tidy(reports))
+    tasks.every({ name: 'cluster', part: 'journals' }, BALANCE_MS, async () => {
       const unused = await this.#parts.collect()
       await rosters.change((next) => withoutEnded(next, unused))
     })
@@ -325,16 +329,6 @@ export class ClusterController {
     if (move !== undefined) await rosters.change((next) => moved(next, move.container, move.to))
     await rosters.change(upgraded)
     peers.announce()
-  }
-
-  async #every(periodMs: number, signal: AbortSignal, work: () => Promise<void>): Promise<void> {
-    for (;;) {
-      await pause(this.#parts.host.clock, periodMs, signal, { weak: true })
-      if (signal.aborted) return
-      await work().catch((error: unknown) => {
-        if (!signal.aborted) this.#parts.onEvent({ kind: 'failed', error })
-      })
-    }
   }
 
   /** Repeats the call until each container was covered by a reply. */

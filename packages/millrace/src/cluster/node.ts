@@ -12,6 +12,7 @@ import {
 } from '../base/host.ts'
 import { VERSION } from '../base/version.ts'
 import { orAborted, pause, sleep, within } from '../base/concurrency/waiting.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { serveLocalCalls } from '../controller/calls/local-server.ts'
 import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
 import type { ClusterStatus } from '../protocol/admin/cluster-status.ts'
@@ -97,6 +98,7 @@ export class ClusterNode {
   readonly #opened: OpenedNode
   readonly #host: Host
   readonly #port: PeerPort
+  readonly #tasks: Tasks
   readonly #vitals: Vitals
   readonly #calls = {} as PeerCalls
   readonly #stateBytesMax: number
@@ -144,7 +146,9 @@ export class ClusterNode {
       run: () => this.#tenure?.run.name,
       onConnection: (connection, purpose) => this.#take(connection, purpose),
     })
+    this.#tasks = options.tasks.child({ signal: closing })
     this.peers = new Peers({
+      tasks: this.#tasks,
       host,
       rosters,
       backend,
@@ -283,6 +287,7 @@ export class ClusterNode {
     const { onEvent } = this.#options
     const controller = new ClusterController({
       ...services,
+      tasks: this.#tasks,
       host: this.#host,
       store,
       log,
@@ -532,11 +537,8 @@ export class ClusterNode {
       this.#vitals.sample(log.stats.frameBytes)
       if (!isReading) {
         isReading = true
-        const onError = (error: unknown): void =>
-          void (closing.signal.aborted || this.#options.onEvent({ kind: 'failed', error }))
-        void rosters
-          .read()
-          .catch(onError)
+        void this.#tasks
+          .run({ name: 'cluster', part: 'roster' }, () => rosters.read())
           .finally(() => (isReading = false))
       }
       await pause(this.#host.clock, POLL_MS, closing.signal, { weak: true })

@@ -3,6 +3,7 @@ import { crc32 } from 'node:zlib'
 import { Histogram } from '../base/collections/histogram.ts'
 import type { Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { Archive } from '../segment-store/archive/archive.ts'
 import { Objects, type OperationCounts } from '../segment-store/archive/objects.ts'
 import { type Claim, markArchive, untilPresent } from '../segment-store/archive/ownership.ts'
@@ -47,6 +48,7 @@ const RECOVERED_MS = 10_000
 
 export interface NodeOptions extends SegmentStoreOptions {
   readonly cluster: ClusterOptions
+  readonly tasks: Tasks
   /** Called after `onHeld`. */
   readonly hasAuthentication: () => boolean
   readonly onEvent: (event: ClusterEvent) => void
@@ -180,6 +182,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       file: (chunks) => claimOf(host, chunks, rosters),
       chunkBytes: options.archive?.chunkBytes,
       cacheBytesMax: shared.cache.bytesMax,
+      tasks: options.tasks,
       onEvent: (event) => options.onArchive?.(event),
     })
     const storeIdentity = {

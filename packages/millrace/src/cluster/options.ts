@@ -54,8 +54,6 @@ export type ClusterEvent =
       readonly operation: string
       readonly error?: Error
     }
-  /** Background work has failed, and will be retried. */
-  | { readonly kind: 'failed'; readonly error: unknown }
 
 /** A node cannot join. The message names the cause and the remedy. */
 export class ClusterError extends Error {

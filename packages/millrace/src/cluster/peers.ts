@@ -6,6 +6,7 @@ import { LocalCalls } from '../client/wire/local-controller.ts'
 import { type Host, NetworkError, type Timer } from '../base/host.ts'
 import { CoalescedRuns } from '../base/concurrency/queues.ts'
 import { anyOf, sleep } from '../base/concurrency/waiting.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { type CallContext, ControllerError } from '../protocol/controller/service.ts'
 import type { ClusterBackend, MemberId } from '../segment-store/shared-log/backend.ts'
 import type { ClusterEvent } from './options.ts'
@@ -28,6 +29,7 @@ export interface PeersParts {
   readonly port: PeerPort
   readonly calls: PeerCalls
   readonly closing: AbortSignal
+  readonly tasks: Tasks
   /** This node, while it is a member. */
   self(): Member | undefined
   /** See `SharedLog.progress`. */
@@ -162,12 +164,10 @@ export class Peers {
 
   /** Evicts a member that has not answered, unless the storage says that it lives. Never rejects. */
   judge(peer: Peer): Promise<void> {
-    peer.judging ??= this.#judge(peer)
-      .catch((error: unknown) => {
-        if (!this.#parts.closing.aborted && !peer.left.signal.aborted)
-          this.#parts.onEvent({ kind: 'failed', error })
-      })
-      .finally(() => (peer.judging = undefined))
+    const isObsolete = (): boolean => peer.left.signal.aborted || peer.problem === undefined
+    peer.judging ??= this.#parts.tasks
+      .run({ name: 'cluster', part: `evict ${peer.member.id}`, isObsolete }, () => this.#judge(peer))
+      .then(() => (peer.judging = undefined))
     return peer.judging
   }
 

@@ -214,6 +214,7 @@ export function createController(options: ControllerOptions): Controller {
     interrupting.abort(new ControllerError('unavailable', 'The controller is closed'))
   const parts = {
     ...options,
+    tasks,
     onFailure,
     closing: interrupting.signal,
     service: (): ControllerService => unresolved,
@@ -411,7 +412,7 @@ export function createController(options: ControllerOptions): Controller {
 }
 
 function autoScalerOf(
-  { host, segments, autoScaling }: ControllerOptions,
+  { host, segments, tasks, autoScaling }: ControllerOptions,
   scopes: Scopes,
   streams: Streams,
 ): AutoScaler | undefined {
@@ -423,6 +424,7 @@ function autoScalerOf(
     {
       clock,
       loads,
+      tasks: tasks.child(),
       streams: scalableStreams({ scopes, streams, clock }, { withinMs: settings.holdOffMs }),
       remembered: rememberedStreams({ segments, random }),
       ...(onEvent === undefined ? {} : { onEvent }),
@@ -471,7 +473,7 @@ function assemble(
   registry: LazyRegistry
   mirrors: LazyMirrors
 } {
-  const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
+  const { host, containers, tasks, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
   const stale = new StaleTables({ segments: options.segments, random, containers })
@@ -483,7 +485,7 @@ function assemble(
   const findScope = (scope: string): Promise<ScopeTable | undefined> => scopes.find(scope)
   const onFailure = ({ rpc, error }: { rpc: RpcName; error: unknown }): void =>
     options.onFailure({ rpc, error: toControllerError(error) })
-  const tombstones = new Tombstones({ ...stored, clock }, { cacheBytesMax: cacheBytesMax / 16 })
+  const tombstones = new Tombstones({ ...stored, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
   const streams: Streams = new Streams({
     segments,
@@ -526,7 +528,7 @@ function assemble(
   const { hasTable } = options
   const watermarks = new Watermarks({
     segments,
-    clock,
+    tasks: tasks.child(),
     streams,
     memory,
     volume,
@@ -536,7 +538,19 @@ function assemble(
   })
   const noteTimes = watermarks.noteCommits.bind(watermarks)
   const transactions = new Transactions(
-    { segments, clock, time, random, queue, streams, memory, findScope, hasTable, noteTimes, onFailure },
+    {
+      segments,
+      clock,
+      time,
+      random,
+      queue,
+      streams,
+      memory,
+      findScope,
+      hasTable,
+      noteTimes,
+      tasks: tasks.child(),
+    },
     limits,
   )
   const groupRecords = new Records(stored, { codec: GROUP_CODEC, cacheBytesMax: cacheBytesMax / 16 })
@@ -585,6 +599,7 @@ function assemble(
     groupWithin: (open, stream) => sets.groupWithin(open, stream),
   })
   const sets: Sets = new Sets({
+    tasks: tasks.child({ signal: closing }),
     host,
     closing,
     queue,
@@ -595,7 +610,6 @@ function assemble(
     transactions,
     service: options.service,
     watchSize: (name) => retainer?.watchSet(name),
-    onFailure: (error) => onFailure({ rpc: 'updateSet', error }),
   })
   const resolver: ResolverParts = {
     scopes,
@@ -605,6 +619,7 @@ function assemble(
   }
   const tenants: Tenants = new Tenants({
     ...(options.tenants ?? UNMEASURED),
+    tasks: tasks.child(),
     clock,
     now: () => time.now(),
     scopes,
@@ -627,7 +642,7 @@ function assemble(
     closing,
     service: options.service,
     hasTable,
-    tasks: options.tasks.child({ signal: closing }),
+    tasks: tasks.child({ signal: closing }),
     onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
   })
   return { ...shared, tenants, watermarks, retainer, resolver, sets, mirrors }
@@ -642,7 +657,7 @@ function wallTime(clock: Clock): StoreTime {
 }
 
 function retainerOf(
-  { host, segments, containers, retention, time }: ControllerOptions & { time: StoreTime },
+  { host, segments, containers, tasks, retention, time }: ControllerOptions & { time: StoreTime },
   controlled: Parameters<typeof retainableStreams>[0],
   sets: Sets,
 ): Retainer | undefined {
@@ -654,6 +669,7 @@ function retainerOf(
   return new Retainer({
     clock,
     growth,
+    tasks: tasks.child(),
     streams,
     retained,
     scopeSizes,

@@ -52,3 +52,6 @@ assert(SEGMENTS_MAX * 80 < TABLE_VALUE_BYTES_MAX, 'The record of a stream with t
  * segment's writes they persist, in two replicas. Counting the log, the next checkpoint needs seven times their size.
  */
 export const TEXT_BYTES_PER_SEGMENT = 256
+
+/** For the deletion of expired metadata, which is never urgent. */
+export const CLEANUP_RETRIES = { delayMsMin: 10_000, delayMsMax: 300_000, growth: 2 } as const

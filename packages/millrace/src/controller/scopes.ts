@@ -6,6 +6,7 @@ import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
 import { Directory, scanOf } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/concurrency/queues.ts'
+import { FirstError } from '../base/concurrency/tasks.ts'
 import { LISTED_NAMES_MAX } from './limits.ts'
 import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
@@ -18,6 +19,7 @@ import type { TenantRecord } from './tenant/settings.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import type { Transactions } from './transaction/transactions.ts'
 import { Workflow } from './records/workflow.ts'
+import { unlessCorrupt } from './records/fallback-tables.ts'
 
 export type ScopeState =
   | { readonly kind: 'creating' }
@@ -125,29 +127,29 @@ export class Scopes {
    * space, and a half-created or half-deleted group blocks retention.
    */
   async resume(): Promise<void> {
+    const errors = new FirstError()
+    // A failure in one scope does not block the others.
+    const attempt = async (work: Promise<unknown>): Promise<void> => {
+      await unlessCorrupt(work).catch(errors.keep)
+      this.#closing.throwIfAborted()
+    }
+    // They share one scan, which every startup repeats for every scope.
+    const finishGroupsAndTables = async (open: ScopeTable): Promise<void> => {
+      for await (const entries of pagesOf(this.#segments, open.table))
+        for (const members of [this.#groups, this.tables])
+          await attempt(members.finishAll(open, entries, this.#closing))
+    }
     // The first access to a replicated table resynchronizes its replicas.
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page)
         if (record.state.kind === 'active')
-          await this.#attempt(this.#segments.readTable(tableOf(key, record.id), []))
-        else await this.#attempt(this.#workflow.read(keyOf(key)))
+          await attempt(this.#segments.readTable(tableOf(key, record.id), []))
+        else await attempt(this.#workflow.read(keyOf(key)))
     for await (const open of this.everyScope()) {
-      await this.#attempt(this.#streams.finishAll(open, this.#closing))
-      await this.#attempt(this.#finishGroupsAndTables(open))
+      await attempt(this.#streams.finishAll(open, this.#closing))
+      await attempt(finishGroupsAndTables(open))
     }
-  }
-
-  /** They share one scan, which every startup repeats for every scope. */
-  async #finishGroupsAndTables(open: ScopeTable): Promise<void> {
-    for await (const entries of pagesOf(this.#segments, open.table))
-      for (const members of [this.#groups, this.tables])
-        await this.#attempt(members.finishAll(open, entries, this.#closing))
-  }
-
-  /** A failure in one scope is left for that scope's next call and does not block the others. */
-  async #attempt(work: Promise<unknown>): Promise<void> {
-    await work.catch(() => undefined)
-    this.#closing.throwIfAborted()
+    errors.throwIfAny()
   }
 
   /** Undefined if the scope does not exist or is being deleted recursively. */

@@ -11,7 +11,7 @@ import type { PartitionName, Partitions } from './partition/partitions.ts'
 import { readBatches } from './partition/reader.ts'
 import type { Inheritance } from './partition/state.ts'
 import { type LeaderCall, View, type ViewName } from './partition/view.ts'
-import { type BrokerEnv, unknownTopic, withTimeout } from './env.ts'
+import { type BrokerEnv, unknownTopic, withTimeout, unlessMoving } from './env.ts'
 import type { Topics } from './topics.ts'
 
 const READY = { ms: 10_000, code: Code.NOT_LEADER_OR_FOLLOWER }
@@ -102,7 +102,11 @@ export class Aliases {
       if (follower.continuedIn === undefined || this.#announced.has(partition) || log.isOver || log.isCopy)
         continue
       this.#announced.add(partition)
-      this.#announce(partition, follower.continuedIn).catch(() => this.#announced.delete(partition))
+      const next = follower.continuedIn
+      const announce = (): Promise<unknown> => this.#announce(partition, next).catch(unlessMoving)
+      void log.env.tasks
+        .run(log.task('switch'), announce)
+        .then((isDone) => isDone || this.#announced.delete(partition))
     }
   }
 

@@ -3,7 +3,7 @@
  * coordinates. Nothing here checks rights.
  */
 import { mapInParallel } from '../base/concurrency/queues.ts'
-import { pause } from '../base/concurrency/waiting.ts'
+import { FirstError } from '../base/concurrency/tasks.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import { isBrokerSegment } from '../protocol/kafka/topics.ts'
 import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
@@ -19,7 +19,7 @@ import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
 import { Shards } from './shards.ts'
-import { isServed, type BrokerEnv, withTimeout } from './env.ts'
+import { isServed, type BrokerEnv, unlessMoving, withTimeout } from './env.ts'
 import type { Topics } from './topics.ts'
 import { PortTraffic } from './traffic.ts'
 import {
@@ -91,18 +91,13 @@ export class Broker {
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
   readonly traffic: PortTraffic = new PortTraffic()
-  readonly #closing = new AbortController()
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
 
   constructor(env: BrokerEnv) {
-    const { host, store } = env
+    const { host, store, tasks } = env
     this.env = env
-    this.partitions = new Partitions(
-      env,
-      this.#closing.signal,
-      (opened) => void this.mirrors.endInherited(opened),
-    )
+    this.partitions = new Partitions(env, tasks.signal, (opened) => void this.mirrors.endInherited(opened))
     this.topics = this.partitions.topics
     const parts = { host, time: store.time, topics: this.topics }
     this.groups = new Shards(env, 'groups', (shard) => new GroupCoordinator(shard, parts))
@@ -116,15 +111,18 @@ export class Broker {
           host,
           time: store.time,
           timeoutMsMax: env.transactionMsMax,
+          tasks,
           send,
         }),
     )
     this.#tick()
-    void this.#every(TICK_MS, async () => this.#tick())
-    void this.#every(CLEAN_MS, () => this.partitions.clean())
-    void this.#every(CLEAN_GROUPS_MS, async () => {
-      // It fails only while the controller is unavailable, and the next run makes up for that.
-      for (const coordinator of this.groups.all()) await coordinator.clean().catch(() => undefined)
+    tasks.every({ name: 'kafka-coordinator', part: 'tick' }, TICK_MS, () => this.#tick())
+    tasks.every({ name: 'kafka-cleaner' }, CLEAN_MS, () => this.partitions.clean())
+    tasks.every({ name: 'kafka-coordinator', part: 'offsets' }, CLEAN_GROUPS_MS, async () => {
+      const errors = new FirstError()
+      for (const coordinator of this.groups.all())
+        await coordinator.clean().catch(unlessMoving).catch(errors.keep)
+      errors.throwIfAny()
     })
   }
 
@@ -222,7 +220,8 @@ export class Broker {
   }
 
   close(): void {
-    this.#closing.abort(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The server is stopping'))
+    // Not awaited: on a full disk, the cleaner ends only when the store closes.
+    void this.env.tasks.close(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The server is stopping'))
     this.groups.close()
     this.transactions.close()
   }
@@ -343,14 +342,5 @@ export class Broker {
     for (const coordinator of this.groups.all()) coordinator.expireMembers()
     this.transactions.dropEnded()
     for (const coordinator of this.transactions.all()) coordinator.expire()
-  }
-
-  async #every(ms: number, work: () => Promise<void>): Promise<void> {
-    const { signal } = this.#closing
-    for (;;) {
-      await pause(this.env.host.clock, ms, signal, { weak: true })
-      if (signal.aborted) return
-      await work().catch((error: unknown) => this.env.onFailure({ rpc: 'kafka', error }))
-    }
   }
 }

@@ -2,9 +2,10 @@
 import type { Tenants } from '../admission/tenants.ts'
 import type { Address, Clock, Host } from '../base/host.ts'
 import { untilAborted, withDeadline } from '../base/concurrency/waiting.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { Code, KafkaError } from '../protocol/kafka/errors.ts'
+import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
 import type { Validator } from '../protocol/admin/schemas.ts'
 import type { Container } from '../segment-store/container/container.ts'
@@ -24,6 +25,8 @@ export interface BrokerEnv {
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */
   readonly transactionMsMax: number
+  /** The broker closes it. */
+  readonly tasks: Tasks
   /** Reports work that failed through no fault of a client. */
   readonly onFailure: (failure: { rpc: string; error: unknown }) => void
 }
@@ -72,6 +75,18 @@ export function withTimeout<T>(
 /** Whether the controller has said that the topic or its scope is gone. */
 export function isGone(error: unknown): boolean {
   return error instanceof ControllerError && error.code === 'not-found'
+}
+
+/** Whether the error only means that a partition, a coordinator or the controller is moving. The cluster's status shows if that lasts. */
+export function isMoving(error: unknown): boolean {
+  if (error instanceof ControllerError) return error.code === 'unavailable'
+  return [Code.NOT_LEADER_OR_FOLLOWER, Code.NOT_COORDINATOR].some((code) => isKafkaError(error, code))
+}
+
+/** For the `catch` of background work that is repeated. Returns false, which means "not done" to `Tasks`. */
+export function unlessMoving(error: unknown): false {
+  if (!isMoving(error)) throw error
+  return false
 }
 
 export function unknownTopic(name: string): KafkaError {

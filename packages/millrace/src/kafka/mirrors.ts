@@ -1,6 +1,6 @@
 /** The broker's part in mirrors: cuts and offsets for the controller, and the transactions that a promotion leaves open. */
 import { mapInParallel } from '../base/concurrency/queues.ts'
-import { Backoff, sleep } from '../base/concurrency/waiting.ts'
+import { sleep } from '../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kafka/mirrors.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'
@@ -11,7 +11,7 @@ import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
 import type { ViewName } from './partition/view.ts'
 import type { Shards } from './shards.ts'
-import { type BrokerEnv, withTimeout } from './env.ts'
+import { type BrokerEnv, withTimeout, unlessMoving } from './env.ts'
 
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
 /** How long a cut waits for offsets. The first use of a long stream can take much longer. */
@@ -112,9 +112,8 @@ export class Mirrors implements MirroredTopics {
   async endInherited(partition: Partition): Promise<void> {
     const { log } = partition
     const { state } = log
-    const backoff = new Backoff(log.env.host, RETRY)
-    for (let open; !log.isCopy && !log.isOver && (open = state.inherited()).length > 0; )
-      try {
+    const end = async (): Promise<void> => {
+      for (let open; !log.isCopy && !log.isOver && (open = state.inherited()).length > 0; ) {
         const producers = open.map(([producerId]) => producerId)
         const others = await this.#atLeaders(log.topic, (leader, name) =>
           this.#broker.call(leader, 'lastCommits', { ...name, producers }),
@@ -124,10 +123,9 @@ export class Mirrors implements MirroredTopics {
           const producerEpoch = state.producers.get(producerId)!.epoch
           await partition.end({ producerId, producerEpoch, number, commits })
         }
-      } catch (error) {
-        log.report('ending transactions in', error)
-        await backoff.wait(log.signal).catch(() => undefined)
       }
+    }
+    await log.env.tasks.retry(log.task('inherited'), RETRY, () => end().catch(unlessMoving))
   }
 
   readonly calls: Omit<MirrorCalls, 'endOffset'> = {

@@ -5,16 +5,19 @@
  * Each transaction has a number, which participants learn when they join. So a late marker cannot end a later transaction.
  */
 import type { Host } from '../base/host.ts'
-import { Backoff, orAborted } from '../base/concurrency/waiting.ts'
+import { orAborted } from '../base/concurrency/waiting.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { StoreTime } from '../segment-store/store-time.ts'
 import type { Marker } from './partition/partition.ts'
 import type { Shard } from './shards.ts'
+import { unlessMoving } from './env.ts'
 
 /** Kafka's `transactional.id.expiration.ms`. */
 const IDLE_MS_MAX = 7 * 24 * 3_600_000
 const EXPIRY_EVERY_MS = 10 * 60_000
+const MARKER_RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 1.25 }
 /** The marker of the last transaction needs one more. */
 const EPOCH_MAX = 2 ** 15 - 2
 const PARTICIPANTS_MAX = 10_000
@@ -61,6 +64,7 @@ export interface TransactionParts {
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
   readonly timeoutMsMax: number
+  readonly tasks: Tasks
   /** Resolves when the participant has durably ended the transaction, or no longer exists. */
   send(scope: string, participant: Participant, marker: Marker, signal: AbortSignal): Promise<unknown>
 }
@@ -306,16 +310,18 @@ export class TransactionCoordinator {
   async #complete(id: string, record: TransactionRecord, marker: Marker): Promise<void> {
     const shard = this.#shard
     await shard.durable()
-    const send = async (participant: Participant): Promise<void> => {
-      for (const backoff = new Backoff(this.#parts.host); ; await backoff.wait(shard.signal))
-        try {
-          return void (await this.#parts.send(shard.scope, participant, marker, shard.signal))
-        } catch {
-          // The participant is moving, or its node is down.
-        }
-    }
+    const { tasks } = this.#parts
+    const isObsolete = (): boolean => shard.signal.aborted
+    const send = (participant: Participant): Promise<void> =>
+      tasks.retry(
+        { name: 'kafka-coordinator', subject: shard.scope, part: `${id} ${keyOf(participant)}`, isObsolete },
+        MARKER_RETRIES,
+        () => this.#parts.send(shard.scope, participant, marker, shard.signal).catch(unlessMoving),
+      )
     await Promise.all(record.participants.map(send))
+    // Either signal ends the retries before all participants have the marker.
     shard.signal.throwIfAborted()
+    tasks.signal.throwIfAborted()
     const state = marker.commits ? 'CompleteCommit' : 'CompleteAbort'
     this.#completing.delete(id)
     const named = new Map(record.participants.map((one) => ['group' in one ? keyOf(one) : one.topic, one]))

@@ -4,6 +4,7 @@ import type { ArchiveEvent, ArchiveOptions, OpenedArchive } from './archive/arch
 import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
 import { ObjectStoreError } from '../base/object-store.ts'
+import type { Tasks } from '../base/concurrency/tasks.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container, type CorruptRead } from './container/container.ts'
@@ -47,6 +48,8 @@ export interface SegmentStoreOptions {
   /** Long-term storage. A directory that has an archive keeps using it without this option. */
   readonly archive?: ArchiveOptions | undefined
   readonly onArchive?: (event: ArchiveEvent) => void
+  /** Gets the failures of background work. */
+  readonly tasks?: Tasks
   /** For tests: the sizes of log files. */
   readonly log?: Pick<
     FileLogOptions,
@@ -134,6 +137,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
         log,
         containers,
         cacheBytesMax: cache.bytesMax,
+        tasks: options.tasks,
         onEvent,
       })
     store = new SegmentStore({ ...shared, archive, host, directory, identity, lock, log, containers })

@@ -39,6 +39,7 @@ export interface TasksOptions {
   readonly onEvent?: (event: TaskEvent) => void
 }
 
+/** It resolves with `false` if it is not done although nothing has failed. */
 type Work = () => unknown
 
 export class Tasks {
@@ -83,12 +84,12 @@ export class Tasks {
     return work
   }
 
-  /** Makes one attempt now, and resolves with whether it has succeeded. Never rejects. */
+  /** Makes one attempt now, and resolves with whether the work is done. Never rejects. */
   run(task: Task, work: Work): Promise<boolean> {
     return this.track(this.#attempt(task, work))
   }
 
-  /** Attempts the work until it succeeds, is obsolete, or the runner stops. Never rejects. */
+  /** Attempts the work until it is done, is obsolete, or the runner stops. Never rejects. */
   async retry(task: Task, { delayMsMin, delayMsMax, growth }: Pauses, work: Work): Promise<void> {
     for (let delayMs = delayMsMin; !this.#isOver(task); delayMs = Math.min(delayMs * growth, delayMsMax)) {
       if (await this.run(task, work)) return
@@ -154,13 +155,13 @@ export class Tasks {
   async #attempt(task: Task, work: Work): Promise<boolean> {
     if (this.signal.aborted) return false
     try {
-      await work()
+      const isDone = (await work()) !== false
+      this.clear(task)
+      return isDone
     } catch (error) {
       this.fail(task, error)
       return false
     }
-    this.clear(task)
-    return true
   }
 
   #isOver(task: Task): boolean {
@@ -185,4 +186,15 @@ export class Tasks {
 
 function keyOf({ name, subject = '', part = '' }: Task): string {
   return `${name} ${subject} ${part}`
+}
+
+/** Lets work go on past steps that fail, and fail at its end. */
+export class FirstError {
+  #first: { readonly error: unknown } | undefined
+
+  readonly keep = (error: unknown): void => void (this.#first ??= { error })
+
+  throwIfAny(): void {
+    if (this.#first !== undefined) throw this.#first.error
+  }
 }

@@ -8,6 +8,7 @@ import type { Segment } from '../../segment-store/state/segment.ts'
 import { SegmentLoads } from '../../segment-store/load/segment-loads.ts'
 import { fixed } from '../../testing/harness/controller.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
+import { type TaskEvent, Tasks } from '../../base/concurrency/tasks.ts'
 import { byEvents } from '../../testing/models/load.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { IS_FULL } from '../../testing/size.ts'
@@ -43,7 +44,7 @@ interface SceneStream {
 class Scene {
   readonly world: World
   readonly clock: Clock
-  readonly events: AutoScaleEvent[] = []
+  readonly events: (AutoScaleEvent | TaskEvent)[] = []
   /** Calls that the auto-scaler made, in order. */
   readonly calls: { readonly call: string; readonly atMs: number }[] = []
   readonly remembered = new Set<string>()
@@ -78,6 +79,7 @@ class Scene {
       {
         clock: this.clock,
         loads: this.loads,
+        tasks: new Tasks(this.clock, { onEvent: (event) => this.events.push(event) }),
         streams: this.#scalableStreams(),
         remembered: this.#rememberedStreams(),
         onEvent: (event) => this.events.push(event),
@@ -110,7 +112,7 @@ class Scene {
     }
   }
 
-  reported(kind: AutoScaleEvent['kind']): readonly AutoScaleEvent[] {
+  reported(kind: (AutoScaleEvent | TaskEvent)['kind']): readonly (AutoScaleEvent | TaskEvent)[] {
     return this.events.filter((event) => event.kind === kind)
   }
 
@@ -255,7 +257,7 @@ play(
     const after = scene.wakeUps
     await scene.pass(DAY)
     strictEqual(scene.wakeUps, after)
-    strictEqual(scene.reported('failed').length, 0)
+    strictEqual(scene.reported('task-failed').length, 0)
   },
 )
 
@@ -320,7 +322,7 @@ play('streams that were split before a restart are merged without new traffic', 
     [1, 4, 1, 1, 1, 1, 1, 1],
   )
   strictEqual(scene.remembered.size, 0)
-  strictEqual(scene.reported('failed').length, 0)
+  strictEqual(scene.reported('task-failed').length, 0)
   const before = scene.wakeUps
   await scene.pass(DAY)
   strictEqual(scene.wakeUps, before)
@@ -368,12 +370,13 @@ play('a stream whose calls fail is retried with backoff, without delaying others
   await scene.pass(2 * MINUTE)
   strictEqual(good.segments.length, 2)
   strictEqual(bad.segments.length, 1)
-  const failures = scene.reported('failed')
+  const failures = scene.reported('task-failed')
   ok(failures.length >= 4 && failures.length <= 7, `${failures.length} failures in two minutes`)
-  ok(failures.every((event) => event.kind === 'failed' && event.name?.stream === 'bad'))
+  ok(failures.every((event) => event.kind === 'task-failed' && event.subject === 'shop/bad'))
   scene.onCall = () => undefined
   await scene.pass(2 * MINUTE)
   strictEqual(bad.segments.length, 2)
+  strictEqual(scene.reported('task-recovered').length, 1)
 })
 
 play('a refused scale is reported, and retried with backoff', async (scene) => {
@@ -437,7 +440,7 @@ play('an unreachable store is retried until it answers', async (scene) => {
   }
   scene.start()
   await scene.pass(MINUTE)
-  const failures = scene.reported('failed')
+  const failures = scene.reported('task-failed')
   ok(failures.length >= 4 && failures.length <= 7, `${failures.length} failures in a minute`)
   isReachable = true
   await scene.pass(3 * MINUTE)
@@ -538,8 +541,11 @@ test('auto-scaler: invalid settings are refused before any call is made', () => 
   const streams = { describe: never, scale: never }
   const remembered = { add: never, remove: never, list: never }
   const loads = { loads: never, onceAppended: never }
-  throws(() => new AutoScaler({ clock, loads, streams, remembered }, { coldMs: 5 }), {
-    name: 'ControllerError',
-    code: 'invalid-argument',
-  })
+  throws(
+    () => new AutoScaler({ clock, loads, streams, remembered, tasks: new Tasks(clock) }, { coldMs: 5 }),
+    {
+      name: 'ControllerError',
+      code: 'invalid-argument',
+    },
+  )
 })

@@ -9,6 +9,7 @@
  */
 import type { Clock, Timer } from '../../base/host.ts'
 import { FairShare } from '../../base/concurrency/fair-share.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { SegmentLoad } from '../../protocol/segment/segment-load.ts'
 import {
   parseSegmentName,
@@ -47,11 +48,10 @@ export type AutoScaleEvent =
   | (StreamName & { readonly kind: 'refused'; readonly detail: string; readonly reason: string })
   /** A hot segment is not split, for the reason in `detail`. */
   | (StreamName & { readonly kind: 'left-alone'; readonly detail: string })
-  /** A call failed and will be retried. Without a name, it was the list of remembered streams. */
-  | { readonly kind: 'failed'; readonly name: StreamName | undefined; readonly error: unknown }
 
 export interface AutoScalerParts {
   readonly clock: Clock
+  readonly tasks: Tasks
   readonly loads: LoadSource
   readonly streams: ScalableStreams
   readonly remembered: RememberedStreams
@@ -141,7 +141,7 @@ export class AutoScaler {
     this.#waiting.clear()
     this.#timer?.timer.cancel()
     this.#parts.loads.onceAppended(() => undefined)
-    await Promise.all(this.#running)
+    await Promise.all([this.#parts.tasks.close(), ...this.#running])
   }
 
   // Polling.
@@ -329,15 +329,13 @@ export class AutoScaler {
 
   #run(watched: WatchedStream | undefined, work: () => Promise<void>): void {
     if (watched !== undefined) watched.isBusy = true
+    const subject = watched && scopedName(watched.name.scope, watched.name.stream)
+    const isObsolete = (): boolean => subject !== undefined && this.#watched.get(subject) !== watched
     this.#waiting.add(async () => {
-      try {
-        await work()
-      } catch (error) {
-        if (watched !== undefined) this.#retryLater(watched)
-        if (!this.#isClosed) this.#report({ kind: 'failed', name: watched?.name, error })
-      } finally {
-        if (watched !== undefined) watched.isBusy = false
-      }
+      const isDone = await this.#parts.tasks.run({ name: 'auto-scaling', subject, isObsolete }, work)
+      if (watched === undefined) return
+      if (!isDone) this.#retryLater(watched)
+      watched.isBusy = false
     })
     this.#runWaiting()
   }

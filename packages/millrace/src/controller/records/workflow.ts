@@ -8,8 +8,10 @@
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
+import { FirstError } from '../../base/concurrency/tasks.ts'
 import { CONFLICTS_MAX } from '../limits.ts'
 import { idOf, type RecordKey, type Records, type StoredRecord } from './records.ts'
+import { unlessCorrupt } from './fallback-tables.ts'
 
 export interface WorkflowRules<T, K extends RecordKey> {
   /** Whether the record is in a transitional state with pending work. */
@@ -63,18 +65,20 @@ export class Workflow<T, K extends RecordKey> {
   }
 
   /**
-   * Finishes the pending work of the listed records, as `read` does. A failure is left for the next call on that record
-   * and does not block the others.
+   * Finishes the pending work of the listed records, as `read` does. A failure does not block the others, and rejects
+   * at the end. Corruption is left for the next call on that record.
    */
   async finishAll(
     pages: AsyncIterable<Page<T>> | Iterable<Page<T>>,
     { keyOf, signal }: { readonly keyOf: (key: string) => K; readonly signal: AbortSignal },
   ): Promise<void> {
+    const errors = new FirstError()
     for await (const page of pages)
       for (const { key, record } of page) {
         signal.throwIfAborted()
-        if (this.#rules.hasWork(record)) await this.read(keyOf(key)).catch(() => undefined)
+        if (this.#rules.hasWork(record)) await unlessCorrupt(this.read(keyOf(key))).catch(errors.keep)
       }
+    errors.throwIfAny()
   }
 
   /** Returns the stored record without waiting for its pending work. */

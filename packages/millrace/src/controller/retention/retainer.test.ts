@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clock } from '../../base/host.ts'
+import { type TaskEvent, Tasks } from '../../base/concurrency/tasks.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
@@ -19,7 +20,7 @@ const AT_REST: EnforcementResult = { next: { inMs: Infinity }, isHeld: false, tr
 class Scene {
   readonly world: World
   readonly clock: Clock
-  readonly events: RetentionEvent[] = []
+  readonly events: (RetentionEvent | TaskEvent)[] = []
   /** The result of a check, by stream name. Streams without an entry have no policy. */
   readonly finds = new Map<string, () => Promise<EnforcementResult>>()
   readonly checks: { readonly stream: string; readonly atMs: number }[] = []
@@ -53,10 +54,11 @@ class Scene {
     const { clock } = this
     this.growth = new GrownSegments()
     this.#segments.clear()
-    const onEvent = (event: RetentionEvent): void => void this.events.push(event)
+    const onEvent = (event: RetentionEvent | TaskEvent): void => void this.events.push(event)
     this.retainer = new Retainer({
       clock,
       growth: this.growth,
+      tasks: new Tasks(clock, { onEvent }),
       onEvent,
       scopeSizes: this.scopeSizes,
       streams: {
@@ -241,7 +243,9 @@ play('a failing stream is retried with backoff and delays no other', async (scen
   })
   await scene.add('good', async () => ({ ...AT_REST, next: { inMs: 10 * SECOND } }))
   await scene.world.sleep(300 * SECOND)
-  const failures = scene.events.filter((event) => event.kind === 'failed' && event.name?.stream === 'bad')
+  const failures = scene.events.filter(
+    (event) => event.kind === 'task-failed' && event.subject === 'shop/bad',
+  )
   ok(failures.length >= 5 && failures.length <= 8, `${failures.length} failures`)
   strictEqual(scene.checksAt('good').length, 30)
 })

@@ -6,10 +6,10 @@
  * cost therefore depends only on the streams that are at their limits, and an idle process has almost no timers.
  *
  * A stream has at most one check in flight. A failed check is retried with backoff and does not affect other streams.
- * Outcomes and failures are reported as events, never thrown.
+ * Truncations are reported as events, and failures as failing tasks.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { pause } from '../../base/concurrency/waiting.ts'
+import type { Task, Tasks } from '../../base/concurrency/tasks.ts'
 import { isSegmentError } from '../../client/wire/segment-calls.ts'
 import {
   isInternalName,
@@ -47,13 +47,11 @@ export interface SetSize {
   readonly selects: Selection
 }
 
-export type RetentionEvent =
-  | (Retained & { readonly kind: 'truncated' })
-  /** Will be retried. Without a name, the failure concerns the index of retained streams. */
-  | { readonly kind: 'failed'; readonly name: Retained | undefined; readonly error: unknown }
+export type RetentionEvent = Retained & { readonly kind: 'truncated' }
 
 export interface RetainerParts {
   readonly clock: Clock
+  readonly tasks: Tasks
   readonly growth: GrowthSource
   readonly streams: RetainableStreams
   readonly retained: RetainedStreams
@@ -89,6 +87,7 @@ const START_PAUSE_MS = 5
 const SLOT_TIMEOUT_MS = 10_000
 
 const FULL_MS_MAX = 30_000
+const INDEX_RETRIES = { delayMsMin: 2000, delayMsMax: 300_000, growth: 2 }
 
 interface Watched extends Scheduled {
   readonly name: Retained
@@ -117,8 +116,6 @@ export class Retainer {
   readonly #deadlines: Deadlines<Watched>
   /** Due, but waiting for a concurrency slot. */
   readonly #due = new Set<Watched>()
-  readonly #running = new Set<Promise<void>>()
-  readonly #closing = new AbortController()
   #checksInFlight = 0
   #timer: Timer | undefined
   /** When growth was last taken. */
@@ -133,17 +130,16 @@ export class Retainer {
   }
 
   start(): void {
-    if (!this.#closing.signal.aborted) this.#run(this.#load())
+    if (!this.#parts.tasks.signal.aborted) void this.#load()
   }
 
   /** Waits for work in flight. To end it early, close the segment calls first. */
   async close(): Promise<void> {
-    this.#closing.abort()
     this.#timer?.cancel()
     this.#parts.growth.onceGrown(() => undefined)
     this.#deadlines.clear()
     this.#due.clear()
-    await Promise.all(this.#running)
+    await this.#parts.tasks.close()
   }
 
   /**
@@ -177,19 +173,8 @@ export class Retainer {
     // The first call starts growth tracking.
     growth.take()
     for (const scope of this.#parts.scopeSizes.keys()) this.#checkSoon(this.#watch({ scope }))
-    await this.#retryWithBackoff(() => this.#watchRemembered())
+    await this.#parts.tasks.retry({ name: 'retention' }, INDEX_RETRIES, () => this.#watchRemembered())
     this.#awaitGrowth()
-  }
-
-  /** Retries with exponential backoff until the work succeeds or the controller is closed. */
-  async #retryWithBackoff(work: () => Promise<void>): Promise<void> {
-    for (let failures = 0; !this.#closing.signal.aborted; failures++)
-      try {
-        return await work()
-      } catch (error) {
-        this.#report({ kind: 'failed', name: undefined, error })
-        await pause(this.#parts.clock, retryDelayMs(failures), this.#closing.signal, { weak: true })
-      }
   }
 
   async #watchRemembered(): Promise<void> {
@@ -199,7 +184,7 @@ export class Retainer {
       // Rotate the start, so that a short-lived process does not check the same few streams every time.
       const first = Math.floor(clock.now()) % page.length
       for (const { scope, stream } of [...page.slice(first), ...page.slice(0, first)]) {
-        if (this.#closing.signal.aborted) return
+        if (this.#parts.tasks.signal.aborted) return
         const watched = this.#watch({ scope, stream })
         this.#checkIn(watched, (delayMs += START_PAUSE_MS))
       }
@@ -232,7 +217,7 @@ export class Retainer {
 
   #awaitGrowth(): void {
     const { clock, growth } = this.#parts
-    if (this.#closing.signal.aborted) return
+    if (this.#parts.tasks.signal.aborted) return
     growth.onceGrown(() => {
       this.#timer = clock.setTimer(GROWTH_MS, () => this.#takeGrowth(), { weak: true })
     })
@@ -284,7 +269,7 @@ export class Retainer {
 
   /** Never delays a check that is due earlier. */
   #checkIn(watched: Watched, delayMs: number): void {
-    if (this.#closing.signal.aborted || delayMs === Infinity || watched.isBusy) return
+    if (this.#parts.tasks.signal.aborted || delayMs === Infinity || watched.isBusy) return
     const dueMs = this.#parts.clock.monotonicMs() + delayMs
     if (watched.heapIndex < 0 || dueMs < watched.dueMs) this.#deadlines.set(watched, dueMs)
   }
@@ -303,12 +288,11 @@ export class Retainer {
         this.#checkDue()
       }
       const timeout = this.#parts.clock.setTimer(SLOT_TIMEOUT_MS, releaseSlot, { weak: true })
-      this.#run(this.#check(watched).finally(releaseSlot))
+      void this.#parts.tasks.track(this.#check(watched).finally(releaseSlot))
     }
   }
 
   async #check(watched: Watched): Promise<void> {
-    const { name } = watched
     watched.isBusy = true
     watched.isOutdated = false
     watched.hasReports = false
@@ -323,7 +307,7 @@ export class Retainer {
       delayMs = retryDelayMs(watched.failures++)
       // Retry sooner on a full disk: once there is any space, the truncation frees more.
       if (isSegmentError(error, 'disk-full')) delayMs = Math.min(delayMs, FULL_MS_MAX)
-      this.#report({ kind: 'failed', name, error })
+      this.#parts.tasks.fail(this.#taskOf(watched), error)
     }
     watched.isBusy = false
     watched.checkMs = this.#parts.clock.monotonicMs() - startMs
@@ -350,7 +334,8 @@ export class Retainer {
     }
     if (result === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
     if (result.truncated) this.#report({ kind: 'truncated', ...name })
-    if (result.failure !== undefined) this.#report({ kind: 'failed', name, error: result.failure })
+    if (result.failure === undefined) this.#parts.tasks.clear(this.#taskOf(watched))
+    else this.#parts.tasks.fail(this.#taskOf(watched), result.failure)
     watched.isHeld = result.isHeld
     const { bytes, inMs, latestMs = Infinity } = result.next
     if (bytes === undefined) return inMs
@@ -369,13 +354,15 @@ export class Retainer {
     })
   }
 
-  #run(work: Promise<void>): void {
-    const running = work.finally(() => this.#running.delete(running))
-    this.#running.add(running)
+  #taskOf(watched: Watched): Task {
+    const { name } = watched
+    const member = name.stream === undefined ? name.set : name.stream
+    const subject = member === undefined ? name.scope : scopedName(name.scope, member)
+    return { name: 'retention', subject, isObsolete: () => this.#watched.get(keyOf(name)) !== watched }
   }
 
   #report(event: RetentionEvent): void {
-    if (!this.#closing.signal.aborted) this.#parts.onEvent?.(event)
+    if (!this.#parts.tasks.signal.aborted) this.#parts.onEvent?.(event)
   }
 }
 

@@ -6,7 +6,7 @@
  */
 import type { Host } from '../../base/host.ts'
 import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
-import { pause } from '../../base/concurrency/waiting.ts'
+import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
 import { includes, streamResource } from '../../protocol/access/resources.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
@@ -40,20 +40,19 @@ interface Parts extends SetGroupParts {
   readonly host: Host
   readonly transactions: Transactions
   readonly closing: AbortSignal
+  /** Stops when `closing` aborts. The rest is left to the next controller. */
+  readonly tasks: Tasks
   /** Has retention check the set's total size. */
   watchSize(name: SetName): void
-  onFailure(error: unknown): void
 }
 
 /** A client writes the state of a group right after it has created or reset it. */
-const RETRY_MS_FIRST = 100
-const RETRY_MS_MAX = 30_000
+const RETRIES = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
 
 export class Sets {
   readonly #with: Parts
   /** For the scopes with work in progress, by table. */
   readonly #applying = new Map<string, { runs: CoalescedRuns<boolean>; users: number; isRetrying: boolean }>()
-  readonly #running = new Set<Promise<unknown>>()
 
   constructor(parts: Parts) {
     this.#with = parts
@@ -134,7 +133,7 @@ export class Sets {
       (sets) => [...sets.values()].some(isMember),
       () => true,
     )
-    this.#run(check.then((mayBe) => (mayBe ? this.#follow(open) : undefined)))
+    void this.#with.tasks.track(check.then((mayBe) => (mayBe ? this.#follow(open) : undefined)))
   }
 
   /** See `joinedAtStart`. */
@@ -158,7 +157,7 @@ export class Sets {
     try {
       isDone = await joinMembers(this.#with, open, group)
     } finally {
-      if (!isDone) this.#run(this.#follow(open))
+      if (!isDone) void this.#follow(open)
     }
   }
 
@@ -184,7 +183,7 @@ export class Sets {
 
   /** Call after `closing` has aborted. */
   async close(): Promise<void> {
-    await Promise.allSettled(this.#running)
+    await this.#with.tasks.close()
   }
 
   async #open(scope: string): Promise<ScopeTable> {
@@ -239,34 +238,32 @@ export class Sets {
 
   /** Resolves after one attempt, and repeats an incomplete one in the background. Never rejects. */
   async #follow(open: ScopeTable): Promise<void> {
-    const { host, closing } = this.#with
+    const { tasks } = this.#with
+    const task = { name: 'sets', subject: open.scope, part: open.table } as const
     const work = this.#applying.get(open.table) ?? {
-      runs: new CoalescedRuns(() => this.#attempt(() => this.#apply(open))),
+      runs: new CoalescedRuns(() => this.#apply(open)),
       users: 0,
       isRetrying: false,
     }
     this.#applying.set(open.table, work)
     const release = (): void => void (--work.users === 0 && this.#applying.delete(open.table))
     work.users++
-    if ((await work.runs.run()) || work.isRetrying) return release()
-    const retry = async (): Promise<void> => {
-      let delayMs = RETRY_MS_FIRST
-      do {
-        await pause(host.clock, delayMs, closing, { weak: true })
-        delayMs = Math.min(2 * delayMs, RETRY_MS_MAX)
-      } while (!(await work.runs.run()))
+    const attempt = (): Promise<boolean> => work.runs.run()
+    if ((await tasks.run(task, attempt)) || work.isRetrying) return release()
+    work.isRetrying = true
+    void tasks.pause(RETRIES.delayMsMin).then(async () => {
+      await tasks.retry(task, RETRIES, attempt)
       work.isRetrying = false
       release()
-    }
-    work.isRetrying = true
-    this.#run(retry())
+    })
   }
 
   /** Resolves with false if something is left to do. One group or member that fails does not hold up the others. */
   async #apply(open: ScopeTable): Promise<boolean> {
     const { scopes, names, streams } = this.#with
+    if ((await scopes.open(open.scope))?.table !== open.table) return true
     const sets = await setsOf(names, open)
-    if (sets.size === 0 || (await scopes.open(open.scope))?.table !== open.table) return true
+    if (sets.size === 0) return true
     const steps: (() => Promise<unknown>)[] = []
     for (const [set, settings] of sets) {
       if (settings.bytesMax !== undefined) this.#with.watchSize({ scope: open.scope, set })
@@ -279,9 +276,11 @@ export class Sets {
     }
     for await (const group of scopes.groups.list(open)) steps.push(() => joinMembers(this.#with, open, group))
     let isDone = true
+    const errors = new FirstError()
     await inParallel(steps, CALL_CONCURRENCY, async (step) => {
-      if (!(await this.#attempt(step))) isDone = false
+      if (this.#with.closing.aborted || (await step().catch(errors.keep)) === false) isDone = false
     })
+    errors.throwIfAny()
     return isDone
   }
 
@@ -292,22 +291,6 @@ export class Sets {
       if ((await setsOf(names, open)).has(set))
         await streams.createInternal(open, markStreamOf(set), { rolloverSizeBytes: 0n })
     })
-  }
-
-  /** False if the step failed or resolved with false. Once the controller closes, the rest is left to the next one. */
-  async #attempt(step: () => Promise<unknown>): Promise<boolean> {
-    const { closing } = this.#with
-    try {
-      return closing.aborted || (await step()) !== false
-    } catch (error) {
-      if (!closing.aborted) this.#with.onFailure(error)
-      return false
-    }
-  }
-
-  #run(work: Promise<unknown>): void {
-    const running = work.finally(() => this.#running.delete(running))
-    this.#running.add(running)
   }
 }
 

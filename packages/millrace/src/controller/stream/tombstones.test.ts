@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
+import { Tasks } from '../../base/concurrency/tasks.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { slowTest } from '../../testing/size.ts'
@@ -13,7 +14,10 @@ const orders = { scope: 'shop', stream: 'orders' }
 const others = { scope: 'shop', stream: 'others' }
 
 function open(fake: FakeSegments, { clock, random }: Host): Tombstones {
-  return new Tombstones({ segments: fake.connect(), clock, random }, { cacheBytesMax: 10_000 })
+  return new Tombstones(
+    { segments: fake.connect(), clock, random, tasks: new Tasks(clock) },
+    { cacheBytesMax: 10_000 },
+  )
 }
 
 function entries(fake: FakeSegments): string[] {

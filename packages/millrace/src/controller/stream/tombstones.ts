@@ -12,10 +12,11 @@
  */
 import { greatestOf } from '../../base/collections/extremes.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { isInternalName, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
-import { CALL_CONCURRENCY } from '../limits.ts'
+import { CALL_CONCURRENCY, CLEANUP_RETRIES } from '../limits.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { type RecordKey, Records, type StoredRecord } from '../records/records.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
@@ -70,6 +71,7 @@ const OTHERS_MAX = 10_000
 
 export class Tombstones {
   readonly #clock: Clock
+  readonly #tasks: Tasks
   readonly #records: Records<Tombstone>
   /** When to scan for expired tombstones next. */
   #sweepAtMs = Number.NEGATIVE_INFINITY
@@ -80,10 +82,11 @@ export class Tombstones {
   #reconciled: Promise<void> | undefined
 
   constructor(
-    dependencies: { segments: SegmentCalls; random: Random; clock: Clock },
+    dependencies: { segments: SegmentCalls; random: Random; clock: Clock; tasks: Tasks },
     options: { cacheBytesMax: number },
   ) {
     this.#clock = dependencies.clock
+    this.#tasks = dependencies.tasks
     this.#records = new Records(dependencies, {
       codec: CODEC,
       cachesAbsence: ({ key }) => FLOORS.has(key),
@@ -128,8 +131,11 @@ export class Tombstones {
     this.#sweepAtMs = nowMs + DAY_MS
     this.#internal = 0
     if (areMany) this.#others = 0
-    // After a failure, the next sweep retries.
-    this.#sweep(areMany ? Infinity : this.#clock.now() - KEPT_MS).catch(() => undefined)
+    const task = { name: 'cleanup', part: 'tombstones' } as const
+    const beforeMs = areMany ? Infinity : this.#clock.now() - KEPT_MS
+    // A sweep that has failed is still being retried.
+    if (this.#tasks.failureOf(task) === undefined)
+      void this.#tasks.retry(task, CLEANUP_RETRIES, () => unlessCorrupt(this.#sweep(beforeMs)))
   }
 
   /** The first number for a stream without a tombstone. */

@@ -4,8 +4,9 @@
  * A tenant is a scope whose record has settings. It gets them with its first quota, weight or guarantee. Other scopes are
  * neither counted nor measured, so a store without tenants does no work here.
  */
-import type { Clock, Timer } from '../../base/host.ts'
+import type { Clock } from '../../base/host.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type {
@@ -37,17 +38,14 @@ export interface TenantEnv {
   publish(rules: TenantRules): Promise<void>
 }
 
-export type QuotaEvent =
+export interface QuotaEvent {
   /** `exceeded`: the grace period starts. `enforced`: it has ended. `met`: the scope is within the limit again. */
-  | {
-      readonly kind: 'exceeded' | 'enforced' | 'met'
-      readonly scope: string
-      readonly limit: SoftLimit
-      readonly used: number
-      readonly quota: number | undefined
-    }
-  /** A check failed, and will be repeated. */
-  | { readonly kind: 'failed'; readonly error: unknown }
+  readonly kind: 'exceeded' | 'enforced' | 'met'
+  readonly scope: string
+  readonly limit: SoftLimit
+  readonly used: number
+  readonly quota: number | undefined
+}
 
 export interface TenantOptions extends TenantEnv {
   /** `--capacity`. Without it, guarantees are refused. */
@@ -67,6 +65,7 @@ interface TenantScopes {
 
 interface Parts extends TenantOptions {
   readonly clock: Clock
+  readonly tasks: Tasks
   /** Store time. */
   readonly now: () => number
   readonly scopes: TenantScopes
@@ -91,8 +90,7 @@ export class Tenants {
   readonly #tenants = new Map<string, Tenant>()
   readonly #checks = new CoalescedRuns(() => this.#check())
   #loaded: Promise<void> | undefined
-  #timer: Timer | undefined
-  #isClosed = false
+  #isChecking = false
 
   constructor(parts: Parts) {
     this.#parts = parts
@@ -126,7 +124,7 @@ export class Tenants {
     } else if (known !== undefined) known.record = record
     else {
       this.#tenants.set(open.scope, this.#newTenant(open, record))
-      this.#checkIn(CHECK_MS.min)
+      if (!this.#isChecking) void this.#keepChecking()
     }
   }
 
@@ -237,8 +235,7 @@ export class Tenants {
   }
 
   async close(): Promise<void> {
-    this.#isClosed = true
-    this.#timer?.cancel()
+    await this.#parts.tasks.close()
     await this.#checks.settle()
   }
 
@@ -256,26 +253,31 @@ export class Tenants {
     return { scope, quota: record.quota, weight: record.weight, bytes, ...ledger.total, exceeded }
   }
 
-  #checkIn(ms: number): void {
-    const { clock } = this.#parts
-    if (this.#isClosed || this.#timer !== undefined) return
-    const check = async (): Promise<void> => {
+  /** Ends with the last tenant. */
+  async #keepChecking(): Promise<void> {
+    const { clock, tasks } = this.#parts
+    const task = { name: 'quotas', isObsolete: () => this.#tenants.size === 0 } as const
+    this.#isChecking = true
+    for (let tookMs = 0; !task.isObsolete() && !tasks.signal.aborted; ) {
+      await tasks.pause(Math.min(Math.max(PAUSE_FACTOR * tookMs, CHECK_MS.min), CHECK_MS.max))
       const startMs = clock.monotonicMs()
-      await this.#checks.run().catch((error: unknown) => this.#report({ kind: 'failed', error }))
-      const pauseMs = PAUSE_FACTOR * (clock.monotonicMs() - startMs)
-      this.#timer = undefined
-      if (this.#tenants.size > 0) this.#checkIn(Math.min(Math.max(pauseMs, CHECK_MS.min), CHECK_MS.max))
+      await tasks.run(task, () => this.#checks.run())
+      tookMs = clock.monotonicMs() - startMs
     }
-    this.#timer = clock.setTimer(ms, () => void check(), { weak: true })
+    this.#isChecking = false
   }
 
   /** Measures all tenants, starts and ends their grace periods, and publishes the rules. */
   async #check(): Promise<void> {
-    if (this.#isClosed) return
+    if (this.#parts.tasks.signal.aborted) return
     const tenants = [...this.#tenants.values()]
     await this.#measure(tenants)
-    for (const tenant of tenants)
-      await this.#observe(tenant).catch((error: unknown) => this.#report({ kind: 'failed', error }))
+    for (const tenant of tenants) {
+      const isObsolete = (): boolean => this.#tenants.get(tenant.scope) !== tenant
+      await this.#parts.tasks.run({ name: 'quotas', subject: tenant.scope, isObsolete }, () =>
+        this.#observe(tenant),
+      )
+    }
     await this.#publish()
   }
 
@@ -315,7 +317,7 @@ export class Tenants {
   }
 
   #report(event: QuotaEvent): void {
-    if (!this.#isClosed) this.#parts.onEvent?.(event)
+    if (!this.#parts.tasks.signal.aborted) this.#parts.onEvent?.(event)
   }
 }
 

@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
+import { Tasks } from '../../base/concurrency/tasks.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -22,7 +23,7 @@ const DAY_MS = 24 * 3_600_000
 /** With a time that follows the wall clock, however wrong that is. */
 function open(segments: ReturnType<FakeSegments['connect']>, wall = clock): FinishedTransactions {
   const time = { now: () => wall.now(), ageOf: (ms: number) => wall.now() - ms }
-  return new FinishedTransactions({ segments, time }, { keptMs: DAY_MS })
+  return new FinishedTransactions({ segments, time, tasks: new Tasks(clock) }, { keptMs: DAY_MS })
 }
 
 function ended(incarnation: StreamIncarnation, from: number, to: number): FinishedTransaction[] {

@@ -9,6 +9,7 @@
 import { assert } from '../../base/assert.ts'
 import { LruCache } from '../../base/collections/lru.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import {
   isSegmentError,
   type SegmentCalls,
@@ -18,10 +19,15 @@ import {
   unlessMissing,
 } from '../../client/wire/segment-calls.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
-import { FINISHED_LISTED_MAX, FINISHED_WRITTEN_MAX, NUMBER_BLOCKS_CACHED_MAX } from '../limits.ts'
+import {
+  CLEANUP_RETRIES,
+  FINISHED_LISTED_MAX,
+  FINISHED_WRITTEN_MAX,
+  NUMBER_BLOCKS_CACHED_MAX,
+} from '../limits.ts'
 import { decodeRecord, encodeRecord, plainCodec, type RecordCodec } from '../records/codec.ts'
 import { pagesOf, untilKnown } from '../records/records.ts'
-import { inHealthyTable, withFallbacks } from '../records/fallback-tables.ts'
+import { inHealthyTable, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import type { FinishedState } from './lifecycle.ts'
 import {
   incarnationKey,
@@ -112,6 +118,7 @@ export interface Time {
 export class FinishedTransactions {
   readonly #segments: SegmentCalls
   readonly #time: Time
+  readonly #tasks: Tasks
   readonly #keptMs: number
   readonly #slicesPerPeriod: number
   #slices: Promise<Slices> | undefined
@@ -122,9 +129,13 @@ export class FinishedTransactions {
   readonly #writes = new Mutex()
   #current: CurrentSlice | undefined
 
-  constructor(dependencies: { segments: SegmentCalls; time: Time }, options: { keptMs: number }) {
+  constructor(
+    dependencies: { segments: SegmentCalls; time: Time; tasks: Tasks },
+    options: { keptMs: number },
+  ) {
     this.#segments = dependencies.segments
     this.#time = dependencies.time
+    this.#tasks = dependencies.tasks
     this.#keptMs = options.keptMs
     this.#slicesPerPeriod = Math.ceil(options.keptMs / SLICE_MS)
   }
@@ -199,6 +210,13 @@ export class FinishedTransactions {
       } catch (error) {
         if (!isSegmentError(error, 'data-loss')) throw error
       }
+  }
+
+  /** Sweeps until it succeeds, unless an earlier sweep is still being retried. */
+  sweepInBackground(): void {
+    const task = { name: 'cleanup', part: 'outcomes' } as const
+    if (this.#tasks.failureOf(task) === undefined)
+      void this.#tasks.retry(task, CLEANUP_RETRIES, () => unlessCorrupt(this.sweep()))
   }
 
   #beginBatch(): Batch {
@@ -318,8 +336,7 @@ export class FinishedTransactions {
     const created = await this.#segments.createTable(sliceTable(slice))
     slices.set(slice, list)
     this.#current = new CurrentSlice(slice, { isNew: created === 'created' })
-    // After a failure, the next slice sweeps again.
-    await this.sweep().catch(() => undefined)
+    await this.sweep().catch(() => this.sweepInBackground())
   }
 
   /** Reads the keys from all slices, newest first. */

@@ -4,8 +4,8 @@
  *
  * Each write expires the keys of its stream. An index lists the tables, so that a timer also reaches idle streams.
  */
-import type { Clock, Timer } from '../../base/host.ts'
 import { KeyedQueue } from '../../base/concurrency/queues.ts'
+import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
 import {
   type SegmentCalls,
   type TableEntry,
@@ -13,7 +13,7 @@ import {
   unlessMissing,
 } from '../../client/wire/segment-calls.ts'
 import type { Idempotency } from '../../protocol/controller/messages.ts'
-import { TRANSACTION_BATCH_MAX } from '../limits.ts'
+import { CLEANUP_RETRIES, TRANSACTION_BATCH_MAX } from '../limits.ts'
 import { decodeRecord, encodeRecord, plainCodec, type RecordCodec } from '../records/codec.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { pagesOf, untilKnown } from '../records/records.ts'
@@ -40,7 +40,7 @@ const PAGE_KEYS = TRANSACTION_BATCH_MAX + 1
 
 interface Dependencies {
   readonly segments: SegmentCalls
-  readonly clock: Clock
+  readonly tasks: Tasks
   readonly time: Time
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
@@ -51,9 +51,8 @@ export class IdempotencyKeys {
   readonly #limits: TransactionLimits
   /** Serializes the changes of each table. Not the controller's queue, whose callers can cancel their turn. */
   readonly #changes = new KeyedQueue()
-  #timer: Timer | undefined
-  #sweeping: Promise<void> = Promise.resolve()
-  #isClosed = false
+  #isSweeping = false
+  #isSweepDue = false
 
   constructor(dependencies: Dependencies, limits: TransactionLimits) {
     this.#with = dependencies
@@ -62,13 +61,7 @@ export class IdempotencyKeys {
 
   /** Expires the keys that an earlier controller left, in the background. */
   resume(): void {
-    if (this.#with.hasTable?.(INDEX) === true) this.#sweepNow()
-  }
-
-  async close(): Promise<void> {
-    this.#isClosed = true
-    this.#timer?.cancel()
-    await this.#sweeping
+    if (this.#with.hasTable?.(INDEX) === true) void this.#sweepIn(0)
   }
 
   /** Undefined if the key is unknown or has expired. */
@@ -85,7 +78,7 @@ export class IdempotencyKeys {
       await this.#put(table, keys)
       await this.#expire(table)
     }
-    this.#sweepLater()
+    void this.#sweepIn(SWEEP_MS)
     await this.#changes.run(table, () => unlessCorrupt(untilKnown(add)))
   }
 
@@ -128,7 +121,7 @@ export class IdempotencyKeys {
     const [count] = (await unlessMissing(segments.readTable(table, [COUNT]))) ?? []
     if (count === undefined) return false
     const firstKept = decode(COUNT_CODEC, count) - this.#limits.keysMax
-    while (!this.#isClosed) {
+    while (!this.#with.tasks.signal.aborted) {
       const { entries } = await segments.listTable(table, { count: PAGE_KEYS })
       const keys = entries.filter(({ key }) => !key.equals(COUNT))
       if (keys.length === 0) return false
@@ -149,27 +142,36 @@ export class IdempotencyKeys {
       : undefined
   }
 
-  #sweepLater(): void {
-    if (this.#isClosed) return
-    this.#timer ??= this.#with.clock.setTimer(SWEEP_MS, () => this.#sweepNow(), { weak: true })
-  }
-
-  #sweepNow(): void {
-    this.#timer?.cancel()
-    this.#timer = undefined
-    this.#sweeping = this.#sweeping.then(() => this.#sweep()).catch(() => this.#sweepLater())
+  /** Sweeps for as long as there are keys. */
+  async #sweepIn(firstMs: number): Promise<void> {
+    const { tasks } = this.#with
+    this.#isSweepDue = true
+    if (this.#isSweeping) return
+    this.#isSweeping = true
+    for (let delayMs = firstMs; this.#isSweepDue && !tasks.signal.aborted; delayMs = SWEEP_MS) {
+      if (delayMs > 0) await tasks.pause(delayMs)
+      this.#isSweepDue = false
+      await tasks.retry({ name: 'cleanup', part: 'idempotency keys' }, CLEANUP_RETRIES, () =>
+        unlessCorrupt(this.#sweep()),
+      )
+    }
+    this.#isSweeping = false
   }
 
   async #sweep(): Promise<void> {
+    const errors = new FirstError()
     for await (const page of pagesOf(this.#with.segments, INDEX))
       for (const { key } of page) {
-        if (this.#isClosed) return
+        if (this.#with.tasks.signal.aborted) return
         const table = key.toString()
-        const sweep = async (): Promise<void> =>
-          (await this.#expire(table)) ? this.#sweepLater() : this.#delete(table)
+        const sweep = async (): Promise<void> => {
+          if (await this.#expire(table)) this.#isSweepDue = true
+          else await this.#delete(table)
+        }
         // One table that fails must not keep the keys of the others.
-        await this.#changes.run(table, sweep).catch(() => this.#sweepLater())
+        await unlessCorrupt(this.#changes.run(table, sweep)).catch(errors.keep)
       }
+    errors.throwIfAny()
   }
 }
 

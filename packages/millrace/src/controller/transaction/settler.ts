@@ -6,6 +6,7 @@
  */
 import type { Clock, Timer } from '../../base/host.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
+import type { Task, Tasks } from '../../base/concurrency/tasks.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { epochOfTransaction } from '../../protocol/names.ts'
 import { uuidHex } from '../../protocol/uuid.ts'
@@ -42,7 +43,7 @@ interface Dependencies {
   ) => Promise<void>
   /** Called under the stream's lock, before transactions are merged. */
   readonly onCommit: (stream: StreamTransactions) => void
-  readonly onFailure: (failure: { rpc: 'commitTransaction' | 'abortTransaction'; error: unknown }) => void
+  readonly tasks: Tasks
 }
 
 /** A cleanup costs three fsyncs regardless of its size, so it lingers to batch. A waiting caller cuts this short. */
@@ -198,12 +199,12 @@ export class TransactionSettler {
     }
     retry.timer = this.#with.clock.setTimer(delayMs, again, { weak: true })
     this.#retries[kind].set(stream, retry)
-    this.#with.onFailure({ rpc: kind === 'abort' ? 'abortTransaction' : 'commitTransaction', error })
+    this.#with.tasks.fail(taskOf(stream, kind), error)
   }
 
   #forgetRetry(stream: StreamTransactions, kind: Kind): void {
     this.#retries[kind].get(stream)?.timer?.cancel()
-    this.#retries[kind].delete(stream)
+    if (this.#retries[kind].delete(stream)) this.#with.tasks.clear(taskOf(stream, kind))
   }
 
   async #commitNext(stream: StreamTransactions, most?: number): Promise<void> {
@@ -299,4 +300,8 @@ function hasWork(stream: StreamTransactions, kind: Kind): boolean {
     case 'cleanup':
       return stream.hasMerged
   }
+}
+
+function taskOf({ scope, name }: StreamTransactions, kind: Kind): Task {
+  return { name: 'transactions', subject: `${scope}/${name}`, part: kind }
 }

@@ -208,7 +208,7 @@ test('transactions: a merged transaction is committed even if its outcome cannot
     await rejects(fixture.service.listCompletedTransactions({ streamInfo: orders }), {
       code: 'resource-exhausted',
     })
-    strictEqual(fixture.failures[0]?.rpc, 'commitTransaction')
+    strictEqual(fixture.failures[0]?.rpc, 'transactions')
     // Another controller finds them merged and stores their outcome.
     isFull = false
     const later = openController(fake, fake.connect(), { host })
@@ -337,7 +337,7 @@ test('transactions: a failed commit is reported and retried until it succeeds', 
     await world.sleep(1000)
     strictEqual(await stateOf(fixture, transaction), 'COMMITTING')
     match(String(fixture.failures[0]?.error), /no room/)
-    strictEqual(fixture.failures[0]?.rpc, 'commitTransaction')
+    strictEqual(fixture.failures[0]?.rpc, 'transactions')
     isFull = false
     await world.sleep(2000)
     strictEqual(await stateOf(fixture, transaction), 'COMMITTED')

@@ -14,7 +14,7 @@ import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { Idempotency, UsedKey } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
-import { ControllerError, type RpcName } from '../../protocol/controller/service.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import {
   epochOfTransaction,
   isMarkStream,
@@ -29,6 +29,7 @@ import { Deadlines } from './deadlines.ts'
 import { type FinishedTransaction, FinishedTransactions, type Time } from './finished.ts'
 import { IdempotencyKeys } from './idempotency-keys.ts'
 import { type KeyedQueue, inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
 import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
@@ -90,7 +91,7 @@ interface Dependencies {
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
   /** Reports failures of background work. */
-  readonly onFailure: (failure: { rpc: RpcName; error: unknown }) => void
+  readonly tasks: Tasks
 }
 
 /** Concurrent segment creations per transaction. Thousands at a time would stall other clients. */
@@ -123,13 +124,13 @@ export class Transactions {
   #isClosed = false
 
   constructor(dependencies: Dependencies, limits: TransactionLimits) {
-    const { segments, clock, time, random } = dependencies
+    const { segments, clock, time, random, tasks } = dependencies
     this.#with = dependencies
     this.#limits = limits
     // No cache: this class keeps the transactions themselves.
     this.#records = new Records({ segments, random }, { codec: TRANSACTION_CODEC, cacheBytesMax: 0 })
     this.#numbers = new TransactionNumbers({ segments, random })
-    this.#finished = new FinishedTransactions({ segments, time }, { keptMs: limits.keptMs })
+    this.#finished = new FinishedTransactions({ segments, time, tasks }, { keptMs: limits.keptMs })
     this.#keys = new IdempotencyKeys(dependencies, limits)
     this.#deadlines = new Deadlines(clock, (due) => void this.#expire(due))
     this.#settler = new TransactionSettler({
@@ -193,9 +194,9 @@ export class Transactions {
   resume(): void {
     const streams = [...this.#byStream.values()]
     for (const stream of streams) this.#settler.wake(stream)
-    // Failures are harmless, because the next sweep and the next call on the stream repeat the work.
-    this.#finished.sweep().catch(() => undefined)
+    this.#finished.sweepInBackground()
     this.#keys.resume()
+    // `Scopes.resume` gets to these streams too, and reports a failure.
     inParallel(streams, CALL_CONCURRENCY, (stream) => this.#settleStream(stream)).catch(() => undefined)
   }
 
@@ -444,7 +445,7 @@ export class Transactions {
     this.#isClosed = true
     this.#deadlines.clear()
     await this.#settler.close()
-    await this.#keys.close()
+    await this.#with.tasks.close()
   }
 
   #requireCanBegin(name: { scope: string; stream: string }, record: StreamRecord): void {
@@ -583,7 +584,10 @@ export class Transactions {
         await this.abort(nameOf(transaction))
       } catch (error) {
         if (this.#isClosed) return
-        this.#with.onFailure({ rpc: 'abortTransaction', error })
+        const { scope, stream } = nameOf(transaction)
+        const isObsolete = (): boolean => stateOf(transaction) !== 'open'
+        const subject = scopedName(scope, stream)
+        this.#with.tasks.fail({ name: 'transactions', subject, part: 'expiry', isObsolete }, error)
         if (stateOf(transaction) === 'open')
           this.#deadlines.set(transaction, this.#with.clock.monotonicMs() + EXPIRY_RETRY_MS)
       }

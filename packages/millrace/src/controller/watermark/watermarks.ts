@@ -2,15 +2,14 @@
  * Collects the times that writers note, and turns them into watermarks. A stream has a round every few seconds, but only
  * while it has such writers. The rounds also forget the writers that have gone, and those of deleted streams.
  */
-import type { Clock } from '../../base/host.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
-import { pause } from '../../base/concurrency/waiting.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import { knownState, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { readOnlyReason } from '../stream/mirror.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { markStreamOf, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import { markStreamOf, scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { currentSegments, firstNumber } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
@@ -37,7 +36,7 @@ export type Note = Pick<WriterRecord, 'writer' | 'time' | 'position'>
 
 interface Dependencies {
   readonly segments: SegmentCalls
-  readonly clock: Clock
+  readonly tasks: Tasks
   readonly streams: Streams
   readonly memory: ScopeMemory
   readonly volume: Pick<Volume, 'isDiskFull'>
@@ -64,8 +63,6 @@ interface TimedStream extends Incarnation {
 export class Watermarks {
   readonly #with: Dependencies
   readonly #streams = new Map<string, TimedStream>()
-  readonly #running = new Set<Promise<void>>()
-  readonly #closing = new AbortController()
   #table: Promise<WriterRecords> | undefined
 
   constructor(dependencies: Dependencies) {
@@ -138,8 +135,7 @@ export class Watermarks {
 
   /** Resolves when the rounds in flight have ended. */
   async close(): Promise<void> {
-    this.#closing.abort()
-    await Promise.all(this.#running)
+    await this.#with.tasks.close()
   }
 
   #load(): Promise<WriterRecords> {
@@ -185,27 +181,20 @@ export class Watermarks {
     stream.writers.set(record.writer, writer)
     if (known !== undefined) return
     this.#streams.set(keyOfIncarnation(stream), stream)
-    const rounds = this.#runRounds(table, stream, firstRoundMs).finally(() => this.#running.delete(rounds))
-    this.#running.add(rounds)
+    void this.#runRounds(table, stream, firstRoundMs)
   }
 
   async #runRounds(table: WriterRecords, stream: TimedStream, firstRoundMs: number): Promise<void> {
-    const { clock, volume, onFailure } = this.#with
-    const { signal } = this.#closing
-    let isFailing = false
+    const { tasks, volume } = this.#with
+    const subject = scopedName(stream.scope, stream.stream)
+    const task = { name: 'watermarks', subject, part: String(stream.firstNumber) } as const
+    const round = async (): Promise<void> => this.#forget(table, stream, await this.#round(stream))
     for (let delayMs = firstRoundMs; stream.writers.size > 0; delayMs = ROUND_MS) {
-      await pause(clock, delayMs, signal, { weak: true })
-      if (signal.aborted) return
-      if (volume.isDiskFull) continue
-      try {
-        await this.#forget(table, stream, await this.#round(stream))
-        isFailing = false
-      } catch (error) {
-        stream.log = undefined
-        if (!isFailing && !signal.aborted) onFailure({ rpc: 'noteTimestampFromWriter', error })
-        isFailing = true
-      }
+      await tasks.pause(delayMs)
+      if (tasks.signal.aborted) return
+      if (!volume.isDiskFull && !(await tasks.run(task, round))) stream.log = undefined
     }
+    tasks.clear(task)
     this.#streams.delete(keyOfIncarnation(stream))
   }
 

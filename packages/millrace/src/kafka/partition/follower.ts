@@ -10,7 +10,7 @@ import { overlap } from '../../protocol/key-range.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
-import { Changes, isGone, unknownTopic } from '../env.ts'
+import { Changes, isGone, unknownTopic, isMoving } from '../env.ts'
 import { Kind } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 
@@ -148,21 +148,26 @@ export class Follower {
   async #follow(id: bigint): Promise<void> {
     const log = this.#log
     const backoff = new Backoff(log.env.host, RETRY)
+    const { tasks } = log.env
+    const task = log.task(`following ${id}`)
     for (let failures = 0; !log.isOver && this.problem === undefined; )
       try {
         if (!this.#segments.some((segment) => segment.id === id)) break
-        await this.#step(id)
+        // Waiting for the next event would keep an old failure reported.
+        await this.#step(id, { waits: failures < 5 })
+        tasks.clear(task)
         failures = 0
         backoff.reset()
       } catch (error) {
         // A container that moves causes a few.
-        if (++failures === 5) log.report('following', error)
+        if (++failures >= 5 && !isMoving(error)) tasks.fail(task, error)
         await backoff.wait(log.signal).catch(() => undefined)
       }
+    tasks.clear(task)
     this.#followed.delete(id)
   }
 
-  async #step(id: bigint): Promise<void> {
+  async #step(id: bigint, { waits }: { waits: boolean }): Promise<void> {
     const log = this.#log
     const { source, env } = log
     const cursor = log.state.cursorOf(id)
@@ -180,8 +185,8 @@ export class Follower {
     const run = from < end ? await this.#runAt(id, from, end) : undefined
     while (run !== undefined && !env.store.takesSmallChanges) await sleep(env.host.clock, 1000, log.signal)
     if (log.state.cursors.get(id)?.at !== from) return
-    if (run === undefined)
-      return state.sealed ? this.#finish(id) : source.untilByteAt(id, () => Math.max(cursor.at, end))
+    if (run === undefined && state.sealed) return this.#finish(id)
+    if (run === undefined) return waits ? source.untilByteAt(id, () => Math.max(cursor.at, end)) : undefined
     if (run.count > 0)
       log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length, timestamp: run.atMs })
     this.#progress.notify()

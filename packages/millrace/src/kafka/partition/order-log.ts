@@ -1,7 +1,7 @@
 /** A partition's order log, which assigns its offsets, with the state that follows from it. */
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
-import { ControllerError } from '../../protocol/controller/service.ts'
-import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { Task } from '../../base/concurrency/tasks.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { BASE_ID_ATTRIBUTE, SNAPSHOT_ATTRIBUTE as SNAPSHOT } from '../../protocol/kafka/mirrors.ts'
 import {
   mirrorProblem,
@@ -13,7 +13,7 @@ import type { Container } from '../../segment-store/container/container.ts'
 import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
-import { Changes, type BrokerEnv, unknownTopic, untilDurable } from '../env.ts'
+import { Changes, type BrokerEnv, unknownTopic, isMoving, untilDurable } from '../env.ts'
 import { type Entry, EntryLog, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import { Source } from './source.ts'
@@ -221,10 +221,20 @@ export class OrderLog {
     this.#chargedBytes = bytes
   }
 
-  /** Reports a failure of background work, unless it only means that the partition or the controller has ended or moved. */
+  /** Background work on this partition. Its failure ends when the log is closed. */
+  task(part: string, name: Task['name'] = 'kafka-partition'): Task {
+    const { scope, stream } = this.topic
+    return {
+      name,
+      subject: `${scope}/${stream}`,
+      part: `${this.index} ${part}`,
+      isObsolete: () => this.isOver,
+    }
+  }
+
+  /** Logs a failure that is not retried, unless the partition or the controller has ended or moved. */
   report(work: string, error: unknown): void {
-    const isAway = error instanceof ControllerError && error.code === 'unavailable'
-    if (!this.isOver && !isAway && !isKafkaError(error, Code.NOT_LEADER_OR_FOLLOWER))
+    if (!this.isOver && !isMoving(error))
       this.env.onFailure({ rpc: `${work} ${this.topic.scope}/${this.name}`, error })
   }
 

@@ -19,7 +19,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
-import { Changes } from '../env.ts'
+import { Changes, unlessMoving } from '../env.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from './cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
@@ -30,6 +30,7 @@ import { checkRecords } from './validation.ts'
 import type { Producer } from './state.ts'
 
 const COPY_BYTES = 4 * 1024 * 1024
+const COPY_RETRIES = { delayMsMin: 100, delayMsMax: 10_000, growth: 2 }
 /** Waits for the log's next file, or for a scale to finish. */
 const POLL_MS = 5
 /** Limits `holdMarkers`, because the controller may fail before it takes its cut. */
@@ -96,6 +97,7 @@ export class Partition {
   /** By token, until when markers wait for a mirror's cut. */
   readonly #holds = new Map<number, number>()
   #refusesTransactionsUntilMs = -Infinity
+  #isRetryingCopy = false
 
   constructor(log: OrderLog, decompressed: Decompressed) {
     this.log = log
@@ -204,6 +206,18 @@ export class Partition {
   /** Appends the values of all held batches that are stable to the stream. */
   copy(): Promise<void> {
     return this.#copying.run()
+  }
+
+  /** Like `copy`, and retries until it has succeeded. */
+  copyInBackground(): void {
+    this.copy().catch(async () => {
+      if (this.#isRetryingCopy) return
+      this.#isRetryingCopy = true
+      await this.log.env.tasks.retry(this.log.task('copying'), COPY_RETRIES, () =>
+        this.copy().catch(unlessMoving),
+      )
+      this.#isRetryingCopy = false
+    })
   }
 
   /** Appends the values of a held batch of the predecessor to the stream. `end` is the alias's offset after it. */
@@ -318,7 +332,7 @@ export class Partition {
     const fits = ENTRY_HEADER_BYTES + (skeleton ?? batch).length + events.length <= APPEND_BYTES_MAX
     if (header.isTransactional || state.copiedTo < state.end || !fits) {
       const offset = log.append({ ...entry, kind: Kind.held })
-      if (state.open.size === 0) this.copy().catch((error: unknown) => log.report('copying', error))
+      if (state.open.size === 0) this.copyInBackground()
       return { offset, appendTime }
     }
     const isSplit = skeleton !== undefined && events.length > 0

@@ -4,11 +4,12 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
 import type { Container } from '../../segment-store/container/container.ts'
-import { isGone, isServed, type BrokerEnv, unknownTopic } from '../env.ts'
+import { isGone, isServed, type BrokerEnv, unknownTopic, unlessMoving } from '../env.ts'
 import { FRESH_MS, Topics } from '../topics.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { OrderLog } from './order-log.ts'
 import { Decompressed, Partition } from './partition.ts'
+import { TruncatedError } from './entries.ts'
 
 const POLL_MS = 20
 
@@ -101,17 +102,23 @@ export class Partitions {
 
   /** Applies retention and compaction to one partition after the other. Never rejects. */
   async clean(): Promise<void> {
-    for (const segment of this.#unopened)
-      await this.#openLog(segment).then(
-        () => this.#unopened.delete(segment),
-        (error: unknown) =>
-          isKafkaError(error, Code.NOT_LEADER_OR_FOLLOWER) && this.#unopened.delete(segment),
-      )
+    const { tasks } = this.#env
+    for (const segment of this.#unopened) {
+      const name = parsePartitionSegment(segment)
+      const task = {
+        name: 'kafka-cleaner',
+        subject: name && `${name.scope}/${name.stream}`,
+        part: segment,
+      } as const
+      const open = (): Promise<unknown> =>
+        this.#openLog(segment).catch((error: unknown) => isNotHere(error) || unlessMoving(error))
+      if (await tasks.run(task, open)) this.#unopened.delete(segment)
+    }
     for (const [key, { partitions }] of this.#open) {
       for (const [partition, { log, cleaner }] of partitions)
         if (log.isOver) partitions.delete(partition)
         else if (this.find({ scope: log.topic.scope, topic: log.topic.name, partition }) !== undefined)
-          await cleaner.run().catch((error: unknown) => log.report('cleaning', error))
+          await tasks.run(log.task('cleaning', 'kafka-cleaner'), () => cleaner.run().catch(unlessMoving))
       if (partitions.size === 0) this.#open.delete(key)
     }
   }
@@ -141,8 +148,12 @@ export class Partitions {
         throw isGone(error) ? unknownTopic(`${topicName}-${index}`) : error
       })
     await this.#untilServed(topic, index)
-    const partition = new Partition(await OrderLog.load(env, topic, index), this.#decompressed)
-    const { log } = partition
+    const container = this.containerOf(topic, index)
+    const log = await OrderLog.load(env, topic, index).catch((error: unknown) => {
+      // The log may move, or be deleted or truncated, while it is read.
+      throw error instanceof TruncatedError || container.failure?.code === 'moved' ? notLeader() : error
+    })
+    const partition = new Partition(log, this.#decompressed)
     try {
       await partition.follower.refresh.run()
       if (this.#closing.aborted) throw notLeader()
@@ -158,7 +169,7 @@ export class Partitions {
     this.#open.set(`${scope}/${topicName}`, open)
     open.partitions.set(index, partition)
     partition.traffic = open.traffic
-    partition.copy().catch((error: unknown) => log.report('copying', error))
+    partition.copyInBackground()
     this.#onOpened(partition)
     return partition
   }
@@ -172,6 +183,11 @@ export class Partitions {
       await sleep(host.clock, POLL_MS, this.#closing)
     }
   }
+}
+
+function isNotHere(error: unknown): boolean {
+  const codes = [Code.NOT_LEADER_OR_FOLLOWER, Code.UNKNOWN_TOPIC_OR_PARTITION]
+  return isGone(error) || codes.some((code) => isKafkaError(error, code))
 }
 
 function notLeader(): KafkaError {

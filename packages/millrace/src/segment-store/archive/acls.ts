@@ -5,6 +5,7 @@
 import type { Clock } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import { streamOfPrefix } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
@@ -18,9 +19,7 @@ export interface AclsParts {
   readonly objects: Objects
   readonly ownership: Claim
   readonly closing: AbortSignal
-  spawn(work: () => Promise<void>): void
-  /** The store cannot represent an ACL, for example because it has too many users. */
-  onInvalid(error: ObjectStoreError): void
+  readonly tasks: Tasks
 }
 
 interface Directory {
@@ -83,8 +82,8 @@ export class Acls {
     for (const directory of directories) this.#toCheck.add(directory)
     if (this.#isRunning) return
     this.#isRunning = true
-    const { objects, ownership, spawn } = this.#parts
-    spawn(async () => {
+    const { objects, ownership, tasks } = this.#parts
+    void tasks.run({ name: 'archive', part: 'acls' }, async () => {
       try {
         // The users of an old copy of the directory are out of date.
         while (this.#toCheck.size > 0 && ownership.isOwner) await objects.retry('acl', () => this.#applyAll())
@@ -117,16 +116,19 @@ export class Acls {
   }
 
   async #apply(directory: Directory): Promise<void> {
-    const { objects, closing, onInvalid } = this.#parts
+    const { objects, closing, tasks } = this.#parts
+    const task = { name: 'archive', part: `acl ${directory.prefix}` } as const
     const readers = this.#wanted(directory)
     this.#toCheck.delete(directory)
     directory.applied = undefined
     try {
       await objects.store.setAcl!(directory.prefix, readers, { signal: closing })
+      tasks.clear(task)
     } catch (error) {
       directory.hasFailed = true
       if (!(error instanceof ObjectStoreError) || error.code !== 'invalid') throw error
-      onInvalid(error)
+      // The store cannot represent the ACL, for example because it has too many users.
+      tasks.fail(task, error)
     }
     directory.applied = JSON.stringify(readers)
     if (directory.isEmpty !== true || readers.length > 0) return

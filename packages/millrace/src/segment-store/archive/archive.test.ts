@@ -177,7 +177,7 @@ test('archive: a chunk that is gone or cut short is uploaded again while its byt
     const next = await start(world)
     await world.sleep(10_000)
     const errors = next.events.flatMap((one) =>
-      one.kind === 'archive' && one.event.kind === 'failed' ? [one.event.error] : [],
+      one.kind === 'task-failed' && one.name === 'archive' ? [one.error] : [],
     )
     match(String(errors), /Chunks are missing from .*: 1, such as streams/)
     await next.close()

@@ -2,7 +2,7 @@
 import { assert } from '../../base/assert.ts'
 import type { Host } from '../../base/host.ts'
 import type { ObjectStore } from '../../base/object-store.ts'
-import { pause } from '../../base/concurrency/waiting.ts'
+import { type Task, Tasks } from '../../base/concurrency/tasks.ts'
 import type { ArchivedChunk } from '../../protocol/segment/archived-chunk.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Container, ContainerArchive } from '../container/container.ts'
@@ -24,6 +24,9 @@ import { fillChunk } from './upload.ts'
 const CHUNK_BYTES = 16 * 1024 * 1024
 /** After an unexpected failure, such as one of the disk, the start is tried again this much later. */
 const RETRY_MS = 60_000
+const RETRIES = { delayMsMin: RETRY_MS, delayMsMax: RETRY_MS, growth: 1 }
+const SWEEP: Task = { name: 'archive', part: 'sweep' }
+const REPAIR: Task = { name: 'archive', part: 'repair' }
 const LISTED_MAX = 100
 
 export interface ArchiveOptions {
@@ -42,8 +45,6 @@ export type ArchiveEvent =
   /** The directory archives, evicts and removes nothing any more. It still reads. */
   | { readonly kind: 'read-only'; readonly reason: string }
   | { readonly kind: 'taken-over' }
-  /** Background work failed, for example on corrupt local bytes. It will be retried. */
-  | { readonly kind: 'failed'; readonly error: unknown }
 
 export interface ArchiveStats {
   /** Bytes that are not archived yet, and the age of the oldest of them. */
@@ -106,6 +107,7 @@ export interface ArchiveParts extends ArchiveOptions {
   readonly log: DurableLog
   readonly containers: readonly Container[]
   readonly cacheBytesMax: number
+  readonly tasks: Tasks | undefined
   readonly onEvent: (event: ArchiveEvent) => void
 }
 
@@ -116,8 +118,7 @@ export class Archive implements ContainerArchive {
   /** Whether it has been checked against the state, and claimed if possible. */
   isStarted = false
   readonly #parts: ArchiveParts
-  readonly #closing = new AbortController()
-  readonly #running = new Set<Promise<void>>()
+  readonly #tasks: Tasks
   readonly #ownership: Claim
   readonly #pieces: Pieces
   readonly #archiver: Archiver
@@ -127,7 +128,8 @@ export class Archive implements ContainerArchive {
   constructor(parts: ArchiveParts) {
     const { host, directory, store, containers, onEvent } = parts
     const { clock } = host
-    const closing = this.#closing.signal
+    const tasks = (this.#tasks = parts.tasks?.child() ?? new Tasks(clock))
+    const closing = tasks.signal
     const objects = new Objects({ host, store, closing, onEvent })
     const onLost = (reason: string): void => {
       if (!this.#mayTakeOver) onEvent({ kind: 'read-only', reason })
@@ -135,19 +137,12 @@ export class Archive implements ContainerArchive {
     const { file } = parts
     const ownership =
       typeof file === 'function' ? file(objects) : new Ownership({ host, directory, objects }, file, onLost)
-    const shared = {
-      clock,
-      objects,
-      ownership,
-      closing,
-      spawn: (work: () => Promise<void>) => this.#spawn(work),
-    }
+    const shared = { clock, objects, ownership, closing, tasks }
     this.#parts = parts
     this.#mayTakeOver = parts.takeOver === true
     this.objects = objects
     this.#ownership = ownership
-    this.acls =
-      store.setAcl && new Acls({ ...shared, onInvalid: (error) => onEvent({ kind: 'failed', error }) })
+    this.acls = store.setAcl && new Acls(shared)
     this.#pieces = new Pieces({
       ...shared,
       bytesMax: parts.cacheBytesMax,
@@ -167,14 +162,7 @@ export class Archive implements ContainerArchive {
     })
     this.#removal = new Removal({ ...shared, containers, uploading: this.#archiver.uploading })
     for (const container of containers) this.add(container)
-    const had = lengthsNow(containers)
-    this.#spawn(async () => {
-      await this.#untilDone(() =>
-        ownership instanceof Ownership ? this.#start(ownership, had) : this.#join(),
-      )
-      this.isStarted = true
-      this.#spawn(() => this.#sweepDaily(had))
-    })
+    void this.#run(lengthsNow(containers))
   }
 
   add(container: Container): void {
@@ -184,7 +172,7 @@ export class Archive implements ContainerArchive {
 
   /** Aborted when the store closes. */
   get closing(): AbortSignal {
-    return this.#closing.signal
+    return this.#tasks.signal
   }
 
   /** Whether this directory may change the archive. See `Ownership`. */
@@ -271,9 +259,26 @@ export class Archive implements ContainerArchive {
 
   /** Abandons the uploads in flight. Their bytes are still in the log. */
   async close(): Promise<void> {
-    this.#closing.abort(new LogError('closed', `The store in ${this.#parts.directory} was closed`))
-    while (this.#running.size > 0) await Promise.all(this.#running)
+    await this.#tasks.close(new LogError('closed', `The store in ${this.#parts.directory} was closed`))
     this.#parts.store.close()
+  }
+
+  async #run(had: Had): Promise<void> {
+    const [tasks, ownership] = [this.#tasks, this.#ownership]
+    await tasks.retry({ name: 'archive', part: 'start' }, RETRIES, async () => {
+      await (ownership instanceof Ownership ? this.#start(ownership, had) : this.#join())
+      this.isStarted = true
+    })
+    const daily = { ...SWEEP, isObsolete: () => !this.isOwner }
+    tasks.every(daily, SWEEP_MS, () =>
+      tasks.retry(daily, RETRIES, async () => {
+        const survey = await this.#removal.survey(had)
+        // A copy that was running when this one claimed the archive may have uploaded events that this one lacks.
+        if (survey.unknown !== undefined) return this.#giveUpFor(survey.unknown)
+        await this.#repair(survey)
+        await this.#sweep(survey)
+      }),
+    )
   }
 
   /** Looks for proof of an old copy before it claims the archive, so that such a copy does not fence the true one. */
@@ -291,13 +296,13 @@ export class Archive implements ContainerArchive {
     await this.#repair(current)
     this.#archiver.start()
     this.#removal.resume()
-    this.#spawn(() => this.#sweep(current))
+    void this.#tasks.retry(SWEEP, RETRIES, () => this.#sweep(current))
   }
 
   /** The first sweep waits until the node has its containers. */
   async #join(): Promise<void> {
     this.#archiver.start()
-    await pause(this.#parts.host.clock, RETRY_MS, this.closing, { weak: true })
+    await this.#tasks.pause(RETRY_MS)
     const survey = await this.#removal.survey(() => true)
     await this.#repair(survey)
     await this.#sweep(survey)
@@ -319,14 +324,17 @@ export class Archive implements ContainerArchive {
         Math.max(chunk.from, segment.startOffset) < segment.localFrom
       )
     })
-    if (lost.length > 0) {
+    const task: Task = { name: 'archive', part: 'lost chunks', isObsolete: () => !lost.some(isNeeded) }
+    if (lost.length === 0) this.#tasks.clear(task)
+    else {
       const first = this.formatOf(lost[0]!.container, lost[0]!.segment).nameOf(lost[0]!.chunk)
       const problem = `Chunks are missing from ${this.objects.store.url} or cut short: ${lost.length}, such as ${first}`
-      this.#parts.onEvent({
-        kind: 'failed',
-        error: new LogError('damaged', `${problem}. Run \`millrace verify\`, and put them back`),
-      })
+      this.#tasks.fail(
+        task,
+        new LogError('damaged', `${problem}. Run \`millrace verify\`, and put them back`),
+      )
     }
+    this.#tasks.clear(REPAIR)
     for (const one of missing) if (await this.#ownership.confirm()) await this.#uploadAgain(one)
   }
 
@@ -352,51 +360,23 @@ export class Archive implements ContainerArchive {
     } catch (error) {
       if (this.closing.aborted || !(error instanceof LogError)) throw error
       if (!segment.deleted && segment.startOffset <= from)
-        return this.#parts.onEvent({ kind: 'failed', error })
+        return this.#tasks.fail(
+          { ...REPAIR, isObsolete: () => !isNeeded({ container, segment, chunk: named }) },
+          error,
+        )
     }
     if (segment.startOffset > startOffset)
       await this.#uploadAgain({ container, segment, chunk: named, hasSubstitute: false })
-  }
-
-  /** A copy that was running when this one claimed the archive may have uploaded events that this one lacks. */
-  async #sweepDaily(had: Had): Promise<void> {
-    while (this.isOwner) {
-      await pause(this.#parts.host.clock, SWEEP_MS, this.closing, { weak: true })
-      await this.#untilDone(async () => {
-        const survey = await this.#removal.survey(had)
-        if (survey.unknown !== undefined) return this.#giveUpFor(survey.unknown)
-        await this.#repair(survey)
-        await this.#sweep(survey)
-      })
-    }
   }
 
   #giveUpFor(chunk: string): Promise<void> {
     assert(this.#ownership instanceof Ownership, 'Only one machine can be an old copy')
     return this.#ownership.giveUp(`This data directory is an old copy: it lacks the events of ${chunk}`)
   }
+}
 
-  async #untilDone(work: () => Promise<void>): Promise<void> {
-    for (;;) {
-      try {
-        return await work()
-      } catch (error) {
-        this.closing.throwIfAborted()
-        this.#parts.onEvent({ kind: 'failed', error })
-        await pause(this.#parts.host.clock, RETRY_MS, this.closing, { weak: true })
-      }
-    }
-  }
-
-  #spawn(work: () => Promise<void>): void {
-    if (this.closing.aborted) return
-    const running = work()
-      .catch((error: unknown) => {
-        if (!this.closing.aborted) this.#parts.onEvent({ kind: 'failed', error })
-      })
-      .finally(() => this.#running.delete(running))
-    this.#running.add(running)
-  }
+function isNeeded({ container, segment, chunk }: Omit<MissingChunk, 'hasSubstitute'>): boolean {
+  return container.failure === undefined && isNamed(segment, chunk)
 }
 
 function lengthsNow(containers: readonly Container[]): Had {

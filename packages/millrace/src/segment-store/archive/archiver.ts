@@ -6,6 +6,7 @@ import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { nextLoopIteration, pause } from '../../base/concurrency/waiting.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { userStreamOf } from '../../protocol/names.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment/segment-attributes.ts'
@@ -56,8 +57,7 @@ export interface ArchiverParts {
   /** Default: half of the space that the log has and could get. */
   readonly localBytesMax: number | undefined
   formatOf(container: Container, segment: Segment): ChunkFormat
-  /** Runs work in the background, and reports its failure. */
-  spawn(work: () => Promise<void>): void
+  readonly tasks: Tasks
   /** Called when a chunk was uploaded. `isUsed` is false if its bytes were deleted meanwhile. */
   onUploaded(name: string, isUsed: boolean): void
 }
@@ -124,7 +124,10 @@ export class Archiver {
     if (!this.#isStarted || this.#isVisiting || this.#local.size === 0 || !this.#parts.ownership.isOwner)
       return
     this.#isVisiting = true
-    this.#parts.spawn(() => this.#visitAll().finally(() => (this.#isVisiting = false)))
+    const isObsolete = (): boolean => this.#isVisiting
+    void this.#parts.tasks.run({ name: 'archive', part: 'eviction', isObsolete }, () =>
+      this.#visitAll().finally(() => (this.#isVisiting = false)),
+    )
   }
 
   async #visitAll(): Promise<void> {
@@ -170,7 +173,7 @@ export class Archiver {
   }
 
   #startUploads(): void {
-    const { ownership, closing, spawn, chunkBytes } = this.#parts
+    const { ownership, closing, tasks, chunkBytes } = this.#parts
     if (!this.#isStarted || this.#busyChunks > MEMORY.toStart) return
     for (const segment of this.#due) {
       if (this.#busyChunks >= MEMORY.max || !ownership.isOwner || closing.aborted) return
@@ -181,7 +184,9 @@ export class Archiver {
       const chunks = Math.ceil(bytes / chunkBytes / MEMORY.perUploadMin) * MEMORY.perUploadMin
       this.#busy.add(segment)
       this.#busyChunks += chunks
-      spawn(async () => {
+      const isObsolete = (): boolean => container.failure?.code === 'moved' || !this.#local.has(segment)
+      const subject = userStreamOf(segment.name)
+      void tasks.run({ name: 'archive', subject, part: segment.name, isObsolete }, async () => {
         try {
           await this.#upload(container, segment)
           await this.#evict([segment])

@@ -8,6 +8,7 @@
 import type { Clock } from '../../base/host.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
+import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Container } from '../container/container.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
@@ -36,7 +37,7 @@ export interface RemovalParts {
   readonly ownership: Claim
   readonly closing: AbortSignal
   readonly uploading: ReadonlySet<string>
-  spawn(work: () => Promise<void>): void
+  readonly tasks: Tasks
 }
 
 /** Whether a container had, or had deleted, a segment's bytes up to `to` when the store was opened. */
@@ -85,7 +86,10 @@ export class Removal {
   resume(): void {
     if (this.#isRunning || this.#dueMs.size === 0 || !this.#parts.ownership.isOwner) return
     this.#isRunning = true
-    this.#parts.spawn(() => this.#removeWhenDue().finally(() => (this.#isRunning = false)))
+    const isObsolete = (): boolean => this.#isRunning
+    void this.#parts.tasks.run({ name: 'archive', part: 'removal', isObsolete }, () =>
+      this.#removeWhenDue().finally(() => (this.#isRunning = false)),
+    )
   }
 
   /**

@@ -136,6 +136,7 @@ function lazyBroker(
         tenants,
         validator,
         transactionMsMax,
+        tasks: context.tasks.child(),
         onFailure,
       }
       return openBroker(env, node)

@@ -47,13 +47,13 @@ export interface ServedStore extends OpenStore {
 }
 
 export async function openStore(context: Context): Promise<OpenStore> {
-  const { options, host, shutdown, onEvent } = context
+  const { options, host, shutdown, tasks, onEvent } = context
   let ports: Ports = {}
   const storeOptions = storeOptionsOf({ ...options, host, onEvent }, async () => {
     ports = await openPorts(context)
   })
   if (options.cluster === undefined) {
-    const store = await openSegmentStore(storeOptions)
+    const store = await openSegmentStore({ ...storeOptions, tasks })
     shutdown.add('parts', () => store.close())
     for (const { id, failure } of store.containers)
       if (failure !== undefined) onEvent({ kind: 'container-shut', container: id, error: failure })
@@ -62,6 +62,7 @@ export async function openStore(context: Context): Promise<OpenStore> {
   const { ClusterNode } = await import('../../cluster/node.ts')
   const node = await ClusterNode.open({
     ...storeOptions,
+    tasks,
     cluster: options.cluster,
     hasAuthentication: () => ports.access?.requiresLogin() ?? false,
     onEvent: (event) => onEvent({ kind: 'cluster', event }),

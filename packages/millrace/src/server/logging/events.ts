@@ -41,13 +41,10 @@ export type ServerEvent =
 
 /** The events that count as errors, by their label in the metrics. docs/guide/metrics.md explains each. */
 const ERRORS: Readonly<Record<string, (event: ServerEvent) => boolean>> = {
-  archive: (event) => event.kind === 'archive' && event.event.kind === 'failed',
-  'auto-scaling': (event) => event.kind === 'auto-scaling' && event.event.kind === 'failed',
-  cluster: (event) => event.kind === 'cluster' && event.event.kind === 'failed',
   connection: ({ kind }) => kind === 'connection-broken',
   corruption: ({ kind }) => kind === 'corrupt-read' || kind === 'container-shut' || kind === 'repaired',
   internal: ({ kind }) => kind === 'call-failed' || kind === 'store-failed',
-  retention: (event) => event.kind === 'retention' && event.event.kind === 'failed',
+  task: ({ kind }) => kind === 'task-failed',
   unauthorized: (event) => event.kind === 'audit' && event.event.outcome === 'refused',
 }
 
@@ -75,20 +72,17 @@ export class EventCounts {
     const { autoScales, retention, corruption, errors } = this.totals
     if (event.kind === 'corrupt-read') corruption.reads++
     if (event.kind === 'repaired') corruption.repairs++
-    if (event.kind === 'auto-scaling') {
-      if (event.event.kind === 'failed') autoScales.failures++
-      if (event.event.kind === 'scaled') autoScales[event.event.direction === 'split' ? 'splits' : 'merges']++
-    }
+    if (event.kind === 'task-failed' && event.name === 'auto-scaling') autoScales.failures++
+    if (event.kind === 'task-failed' && event.name === 'retention') retention.failures++
+    if (event.kind === 'auto-scaling' && event.event.kind === 'scaled')
+      autoScales[event.event.direction === 'split' ? 'splits' : 'merges']++
     if (event.kind === 'auto-scaling' && event.event.kind === 'left-alone') {
       const { scope, stream, detail } = event.event
       this.#note({ kind: 'hot-segment', subject: `${scope}/${stream}`, detail, atMs: nowMs })
     }
     if (event.kind === 'cluster' && event.event.kind === 'evicted')
       this.#note({ kind: 'node-failed', subject: event.event.node, detail: event.event.reason, atMs: nowMs })
-    if (event.kind === 'retention') {
-      if (event.event.kind === 'truncated') retention.truncations++
-      if (event.event.kind === 'failed') retention.failures++
-    }
+    if (event.kind === 'retention') retention.truncations++
     for (const [kind, matches] of Object.entries(ERRORS)) if (matches(event)) errors[kind]!++
   }
 

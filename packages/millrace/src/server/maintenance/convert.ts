@@ -6,6 +6,7 @@
  */
 import type { Host } from '../../base/host.ts'
 import { anyOf, sleep } from '../../base/concurrency/waiting.ts'
+import { Tasks } from '../../base/concurrency/tasks.ts'
 import {
   type ClusterIdentity,
   createIdentity,
@@ -177,10 +178,13 @@ async function archiveAll(parts: Parts): Promise<void> {
     holder: HOLDER,
     archive: { url },
     onFailure: (error) => failed.abort(error),
+    tasks: new Tasks(host.clock, {
+      onEvent: (event) => event.kind === 'task-failed' && failed.abort(event.error),
+    }),
     onArchive(event) {
       if (event.kind === 'read-only') failed.abort(oldCopyError(parts))
       else if (event.kind === 'failing' && event.error.code === 'unavailable') parts.onRetry?.(event.error)
-      else if (event.kind === 'failing' || event.kind === 'failed') failed.abort(event.error)
+      else if (event.kind === 'failing') failed.abort(event.error)
     },
   })
   try {

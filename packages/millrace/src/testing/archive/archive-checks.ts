@@ -100,9 +100,11 @@ export function checkEmpty({ objects }: SimBucket): void {
 /** What the event says, if no fault of the bucket excuses it. */
 export function alarmOf(event: ServerEvent): string | undefined {
   if (event.kind === 'corrupt-read') return `Reported as corruption: ${event.error.message}`
+  if (event.kind === 'task-failed' && event.name === 'archive')
+    return `Background work failed: ${String(event.error)}`
   if (event.kind !== 'archive') return undefined
   if (event.event.kind === 'read-only') return `The directory became read-only: ${event.event.reason}`
-  return event.event.kind === 'failed' ? `Background work failed: ${String(event.event.error)}` : undefined
+  return undefined
 }
 
 /** Waits until `left` returns nothing. */

@@ -81,8 +81,7 @@ class Tiering implements Extension {
       log: { fileBytesFirst: FILE_BYTES, fileBytesMax: FILE_BYTES },
       onEvent: (event) => {
         const alarm = alarmOf(event)
-        const isDiskFault =
-          event.kind === 'archive' && event.event.kind === 'failed' && this.#isDiskError(event.event.error)
+        const isDiskFault = event.kind === 'task-failed' && this.#isDiskError(event.error)
         if (alarm !== undefined && !isDiskFault) this.#fail(new Error(alarm))
       },
     }

@@ -42,11 +42,5 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
             `requests to the ${dependency} fail, and are retried: ${error.message}`,
           )
     }
-    case 'failed':
-      return log.write(
-        'error',
-        { err: event.error },
-        'background work of the cluster failed, and will be retried',
-      )
   }
 }

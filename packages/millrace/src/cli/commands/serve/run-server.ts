@@ -229,8 +229,9 @@ function logEvent(
       return log.write('fatal', { err: event.error }, 'the store failed')
     case 'auto-scaling':
       return logScale(log, event.event)
+    // Streams at their limits are truncated every few seconds.
     case 'retention':
-      return logRetention(log, event.event)
+      return
     case 'quota':
       return logQuota(log, event.event)
     case 'archive':
@@ -291,42 +292,16 @@ function logScale(log: ServerLog, event: ScaleEvent): void {
       )
     case 'left-alone':
       return log.write('info', { stream: nameOf(event) }, event.detail)
-    case 'failed': {
-      const stream = event.name === undefined ? {} : { stream: nameOf(event.name) }
-      return log.write(
-        'warn',
-        { ...stream, err: event.error },
-        'automatic scaling failed and will be retried',
-      )
-    }
   }
 }
 
 function logQuota(log: ServerLog, event: Extract<ServerEvent, { kind: 'quota' }>['event']): void {
-  if (event.kind === 'failed')
-    return log.write('warn', { err: event.error }, 'checking quotas failed and will be retried')
   const { kind, ...fields } = event
   const { scope, limit } = fields
   if (kind === 'met')
     return log.write('info', fields, `the scope ${scope} is within its quota of ${limit} again`)
   const effect = kind === 'enforced' ? ', and its grace period has ended: growth is refused' : ''
   log.write('warn', fields, `the scope ${scope} exceeds its quota of ${limit}${effect}`)
-}
-
-type RetentionEvent = Extract<ServerEvent, { kind: 'retention' }>['event']
-
-function logRetention(log: ServerLog, event: RetentionEvent): void {
-  switch (event.kind) {
-    // Streams at their limits are truncated every few seconds.
-    case 'truncated':
-      return
-    case 'failed': {
-      const { scope, stream } = event.name ?? {}
-      const name =
-        scope === undefined ? {} : stream === undefined ? { scope } : { stream: nameOf({ scope, stream }) }
-      return log.write('warn', { ...name, err: event.error }, 'retention failed and will be retried')
-    }
-  }
 }
 
 function logArchive(log: ServerLog, event: Extract<ServerEvent, { kind: 'archive' }>['event']): void {
@@ -347,8 +322,6 @@ function logArchive(log: ServerLog, event: Extract<ServerEvent, { kind: 'archive
         {},
         `${event.reason}, so nothing is archived. If this copy is the one to keep, restart it with --take-over`,
       )
-    case 'failed':
-      return log.write('error', { err: event.error }, 'archiving failed and will be retried')
   }
 }
 
