@@ -72,6 +72,13 @@ groups:
 
   - name: millrace-archive
     rules:
+      # MillraceMirrorStalled covers mirroring, and names the stream.
+      - alert: MillraceTaskFailing
+        expr: max without (instance) (millrace_failing_tasks{task!="mirroring"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The background task {{ $labels.task }} of {{ $labels.job }} keeps failing. Run "millrace top --once" for its subject and the cause.
       - alert: MillraceArchiveFailing
         expr: millrace_archive_failing == 1
         for: 5m

@@ -41,6 +41,7 @@ const HEALTHY: Series = {
   'up{job="millrace"}': '1x60',
   millrace_start_time_seconds: '1x40 2x20',
   millrace_store_failed: '0x60',
+  'millrace_failing_tasks{task="retention"}': '0x59 1',
   millrace_disk_full: '0x60',
   millrace_volume_bytes: '100000x60',
   millrace_volume_free_bytes: '50000-1x60',
@@ -96,6 +97,7 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceDependencyFailing: { ...NODE, millrace_dependency_request_errors_total: '0+20x60' },
   MillraceSlowJournal: { ...NODE, ...latency('millrace_fsync_duration_seconds', 'stalling') },
   MillraceUsersDiffer: { ...NODE, millrace_cluster_peers_with_other_users: '0x50 1x10' },
+  MillraceTaskFailing: { 'millrace_failing_tasks{task="fencing"}': '0x55 1x4' },
   MillraceMirrorStopped: { millrace_mirror_stopped: '0x59 1', millrace_mirror_lag_seconds: '0+60x60' },
   // The controller moves to another node meanwhile.
   MillraceMirrorStalled: {

@@ -97,7 +97,7 @@ const BUSIEST = STREAM_COLUMNS.filter(({ label }) =>
 
 const LAGGING = GROUP_COLUMNS.filter(({ label }) => !['Stream', 'Readers'].includes(label))
 
-function ProblemNotice({
+export function ProblemNotice({
   problem: { severity, summary, remedy, node, group, mirror },
 }: {
   problem: Problem

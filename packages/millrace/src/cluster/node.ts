@@ -62,7 +62,7 @@ export interface NodeServices extends ControllerHost {
   readonly kafkaAddress: () => Address | undefined
   takeFrontend(connection: Connection): void
   serveBroker(request: object): Promise<object>
-  serveActivity(part: 'vitals' | 'lists'): Promise<object>
+  serveActivity(part: 'vitals' | 'lists' | 'tasks'): Promise<object>
   /** Called after containers have left this node. */
   onUnloaded(): void
   state(): ServerState
@@ -252,7 +252,7 @@ export class ClusterNode {
   }
 
   /** Asks all members. */
-  status(): Promise<ClusterStatus> {
+  status(options?: { withTasks: boolean }): Promise<ClusterStatus> {
     const { identity, objects } = this.#opened
     return statusOf({
       clock: this.#host.clock,
@@ -262,12 +262,13 @@ export class ClusterNode {
       roster: this.roster,
       members: this.members(),
       isMember: this.self !== undefined,
+      ...options,
       ask: (id, signal) => this.peers.call(id, 'health', {}, { signal }),
     })
   }
 
   /** What `serveActivity` returns on the other members. Those that do not answer within the time are left out. */
-  async activityOfPeers(part: 'vitals' | 'lists', msMax: number): Promise<object[]> {
+  async activityOfPeers(part: 'vitals' | 'lists' | 'tasks', msMax: number): Promise<object[]> {
     const shares: object[] = []
     const reachable = this.peers.all.filter(({ problem }) => problem === undefined)
     await within(this.#host.clock, msMax, (signal) =>
@@ -583,7 +584,8 @@ export class ClusterNode {
 
     broker: async ({ request }) => ({ response: await this.#started!.services.serveBroker(request) }),
 
-    health: async () => this.#vitals.health(this.store, this.peers.all, this.dependencies()),
+    health: async () =>
+      this.#vitals.health(this.store, this.peers.all, this.dependencies(), this.#options.tasks.failing()),
 
     chunks: async ({ segment, after }) => {
       const container = this.store.containerOf(segment)

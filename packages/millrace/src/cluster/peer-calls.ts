@@ -22,7 +22,7 @@ export interface PeerCalls {
   /** For `millrace cluster status`. */
   health(request: object): Promise<NodeHealth>
   /** The node's share of `GET /api/activity`. */
-  activity(request: { part: 'vitals' | 'lists' }): Promise<{ share: object }>
+  activity(request: { part: 'vitals' | 'lists' | 'tasks' }): Promise<{ share: object }>
   /** Without `caller`, the call has all rights. */
   controller(
     request: { rpc: RpcName; request: object; metadata: CallContext['metadata']; caller?: Caller },

@@ -1,12 +1,15 @@
 /** Describes the cluster for its operator. Any node can, also while there is no controller. */
 import { type Clock, isLoopback, showAddress } from '../base/host.ts'
 import { within } from '../base/concurrency/waiting.ts'
+import type { TaskFailure } from '../base/concurrency/tasks.ts'
+import { showTask } from '../base/concurrency/task-names.ts'
 import type {
   ClusterStatus,
   DependencyHealth,
   NodeHealth,
   NodeStatus,
 } from '../protocol/admin/cluster-status.ts'
+import { distinctTasks, failingTaskOf } from '../protocol/admin/failing-tasks.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { Dependency } from './open.ts'
@@ -21,6 +24,7 @@ const LOAD_MS = 10_000
 const CLOCK_MS_MAX = 5000
 /** An idle node writes its journal every 2 s. */
 const JOURNAL_MS_MAX = 5000
+const TASKS_SHOWN = 10
 
 /** Keeps what a node needs to describe itself. */
 export class Vitals {
@@ -46,7 +50,13 @@ export class Vitals {
     this.#samples = [...this.#samples.filter((one) => atMs - one.atMs <= LOAD_MS), { atMs, bytes }]
   }
 
-  health(store: SegmentStore, peers: readonly Peer[], dependencies: readonly Dependency[]): NodeHealth {
+  health(
+    store: SegmentStore,
+    peers: readonly Peer[],
+    dependencies: readonly Dependency[],
+    failing: readonly TaskFailure[],
+  ): NodeHealth {
+    const tasks = distinctTasks(failing.map(failingTaskOf))
     const archive = store.archive!
     const [first, last] = [this.#samples[0], this.#samples.at(-1)]
     const failures = [...this.#failures.values()]
@@ -60,6 +70,10 @@ export class Vitals {
       unreachable: peers.flatMap(({ member, problem }) =>
         problem === undefined ? [] : [{ node: member.name, reason: problem.message }],
       ),
+      failingTasks: [
+        ...tasks.slice(0, TASKS_SHOWN).map((task) => `cannot ${showTask(task)}: ${task.reason}`),
+        ...(tasks.length > TASKS_SHOWN ? [`has ${tasks.length} failing tasks in all`] : []),
+      ],
       dependencies: [
         ...Array.from(
           Map.groupBy(dependencies, ({ dependency }) => dependency),
@@ -91,6 +105,8 @@ export interface StatusParts extends Pick<ClusterStatus, 'seenBy' | 'backend' | 
   readonly roster: Roster
   readonly members: readonly (Member & { readonly last: NodeState | undefined; readonly aheadMs: number })[]
   readonly isMember: boolean
+  /** Whether failing tasks count as problems. False for a caller that lists them itself. */
+  readonly withTasks?: boolean
   ask(member: MemberId, signal: AbortSignal): Promise<NodeHealth>
 }
 
@@ -175,7 +191,7 @@ function* problemsOfBrokers({ members, owners }: Roster): Generator<string> {
 
 function* problemsOf(
   node: NodeStatus,
-  { seenBy }: StatusParts,
+  { seenBy, withTasks = true }: StatusParts,
   last: NodeState | undefined,
 ): Generator<string> {
   const { name, quarantined, clockAheadMs, health } = node
@@ -190,6 +206,7 @@ function* problemsOf(
   if (last?.failure !== undefined) yield `${name} ${last.failure}`
   if (health.isFull)
     yield `${name} refuses appends, because its scratch space is full of events that are not archived`
+  if (withTasks) for (const task of health.failingTasks) yield `${name} ${task}`
   for (const { node: other, reason } of health.unreachable) yield `${name} cannot reach ${other}: ${reason}`
   for (const { name: dependency, failure } of health.dependencies)
     if (failure !== undefined) yield `Requests of ${name} to the ${dependency} fail: ${failure}`

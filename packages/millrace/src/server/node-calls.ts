@@ -9,6 +9,7 @@ import {
   GROUP_SORTS,
   ROWS_MAX,
   STREAM_SORTS,
+  type FailingTask,
 } from '../protocol/admin/activity.ts'
 import type { NodeService } from '../protocol/controller/admin.ts'
 import {
@@ -23,6 +24,7 @@ import type { AccessControl } from './security/access-control.ts'
 interface Parts {
   readonly node: ClusterNode | undefined
   activityFor(query: ActivityQuery, caller: Caller, guard?: AccessControl): Promise<Activity>
+  failingTasksFor(caller: Caller, guard?: AccessControl): Promise<readonly FailingTask[]>
   topicsOf(caller: Caller, guard?: AccessControl): Promise<TopicService>
 }
 
@@ -54,6 +56,12 @@ export function withNodeCalls(
       return { status: await parts.node.status() }
     },
     getActivity: async (query, call) => parts.activityFor(checked({ ...query }), callerOf(call), guard),
+    async listFailingTasks({ scope, stream }, call) {
+      const all = await parts.failingTasksFor(callerOf(call), guard)
+      return {
+        tasks: all.filter(({ subject = scope }) => subject === scope || subject === `${scope}/${stream}`),
+      }
+    },
     getTopicOfStream: async (name, call) => ({ topic: await kafka(call, (one) => one.topicOfStream(name)) }),
     listKafkaGroups: async (scope, call) => ({ ids: await kafka(call, (one) => one.listGroups(scope)) }),
     describeKafkaGroup: async (name, call) => ({ info: await kafka(call, (one) => one.describeGroup(name)) }),

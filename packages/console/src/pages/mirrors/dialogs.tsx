@@ -41,7 +41,13 @@ export function Promote({ mirror, onClose }: Props) {
       action={force ? 'Force promotion' : 'Promote'}
       danger={force}
       confirm={name}
-      run={() => call('POST', `mirrors/${name}/promote`, { json: { force } }).then(() => `Promoted ${name}`)}
+      run={() =>
+        call<{ streams: { isFenced?: boolean }[] }>('POST', `mirrors/${name}/promote`, {
+          json: { force },
+        }).then(({ streams }) =>
+          streams[0]?.isFenced === false ? `Promoted ${name}, but ${site} is not fenced` : `Promoted ${name}`,
+        )
+      }
       onClose={onClose}
       preview={force ? forced : planned}
     >

@@ -17,6 +17,7 @@ import {
   Tabs,
 } from '../../ui/index.ts'
 import { MirrorCard, MirrorNotice, MirrorState } from '../mirrors/status.tsx'
+import { ProblemNotice } from '../overview.tsx'
 import { StreamActions } from './actions.tsx'
 import { describePolicy, scalingFields } from './policy.tsx'
 import { Segments } from './segments.tsx'
@@ -84,7 +85,8 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
 
 function Summary({ stream }: { stream: StreamInfo }) {
   const { name, policy, tiers, oldest } = stream
-  const live = useActivity({ stream: name, limit: 1 }).data?.streams.items[0]
+  const activity = useActivity({ stream: name, limit: 1 }).data
+  const live = activity?.streams.items[0]
   const { events, bytes } = live ?? stream
   const text = describePolicy(policy)
   const tags = Object.entries(policy.tags ?? {}).map(([tag, value]) => (
@@ -100,6 +102,11 @@ function Summary({ stream }: { stream: StreamInfo }) {
   )
   return (
     <>
+      {activity?.problems
+        .filter(({ task }) => task?.subject === name)
+        .map((problem) => (
+          <ProblemNotice key={problem.summary} problem={problem} />
+        ))}
       <Stats>
         <Stat
           label="Events written"

@@ -8,6 +8,7 @@ import { namePages } from '../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import type { FailingTask } from '../../protocol/admin/activity.ts'
 import { showEpochs } from './epochs.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { showTopic } from './kafka.ts'
@@ -29,6 +30,7 @@ import { showAbout, showAgo, showBytes, showCount, showNumber, showRate, showTab
 import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
+import { showTask } from '../../base/concurrency/task-names.ts'
 
 const STREAM = '<stream>'
 
@@ -205,8 +207,11 @@ async function describe(terminal: Terminal, text: string, options: DescribeOptio
   const info = await withStore(options, (store) => handle(store, stream).info())
   const count = options.epochs === true ? EPOCHS_SHOWN : options.epochs
   const { epoch: current } = info.topology
-  const { epochs, topic } = await withController(options, async (controller) => ({
+  const { epochs, topic, failingTasks } = await withController(options, async (controller) => ({
     epochs: count === undefined ? undefined : await lastEpochs(controller, name, { current, count }),
+    failingTasks: await controller
+      .listFailingTasks({ scope: name.scope, stream: parseName(info.name).name })
+      .then(({ tasks }) => (tasks.length === 0 ? undefined : tasks), unlessUnimplemented),
     topic: await controller
       .getTopicOfStream({ scope: name.scope, stream: name.name })
       .then(({ topic }) => topic, unlessUnimplemented)
@@ -214,10 +219,10 @@ async function describe(terminal: Terminal, text: string, options: DescribeOptio
         terminal.note(`Cannot show the partitions of ${stream}: ${error.message}`)
       }),
   }))
-  const parts = [showInfo(info), topic && showTopic(topic), epochs && showEpochs(epochs)]
+  const parts = [showInfo(info, failingTasks), topic && showTopic(topic), epochs && showEpochs(epochs)]
   await terminal.result(
     options,
-    { ...info, topic, epochs },
+    { ...info, topic, epochs, failingTasks },
     parts.filter((part) => part !== undefined).join('\n'),
   )
 }
@@ -241,7 +246,7 @@ async function scale(terminal: Terminal, name: string, to: string, options: Opti
   await terminal.result(options, { stream, ...topology }, text)
 }
 
-function showInfo(info: StreamInfo): string {
+function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): string {
   const { name, sealed, mirror, bytes, tiers, events, oldest, policy, topology } = info
   const facts = [
     ['state', sealed ? 'sealed' : `open, epoch ${topology.epoch}`],
@@ -253,7 +258,8 @@ function showInfo(info: StreamInfo): string {
     ...(info.damaged.length === 0 ? [] : [['corrupt', info.damaged.join(', ')]]),
     ['scaling', showScaling(policy.scaling)],
     ['retention', showRetention(policy.retention)],
-    ...nextDeletion(info, Date.now()),
+    ...(failing.some((task) => task.name === 'retention') ? [] : nextDeletion(info, Date.now())),
+    ...failing.map((task) => ['failing', showFailure(task)]),
     ...((policy.tiering ?? tiers) === undefined
       ? []
       : [
@@ -272,6 +278,11 @@ function showInfo(info: StreamInfo): string {
   ]
   const segments = segmentRows(info)
   return [name, showTable(facts, { indent: '  ' }), ...(segments === '' ? [] : [segments])].join('\n')
+}
+
+function showFailure(task: FailingTask): string {
+  const { sinceMs, reason = "the server's log has the cause" } = task
+  return `cannot ${showTask(task)}, first ${showAgo(Date.now() - sinceMs)}: ${reason}`
 }
 
 function showTiers({ local, archived, waiting }: Tiers): string {

@@ -2,6 +2,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Address, ServerTls } from '../../base/host.ts'
+import type { TaskName } from '../../base/concurrency/task-names.ts'
 import type { Activity, ActivityQuery } from '../../protocol/admin/activity.ts'
 import type { ClusterStatus } from '../../protocol/admin/cluster-status.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
@@ -32,6 +33,8 @@ export interface Monitoring {
   failure(): Error | undefined
   /** Why clients should use another node of the cluster for now. Undefined on a single server. */
   unreadiness(): string | undefined
+  /** The background work of this process that is failing. */
+  failingTasks(): readonly { readonly name: TaskName }[]
   /** The metrics in the Prometheus text format. */
   page(): Promise<Buffer>
   /** Shows only what the caller may see. */

@@ -1,4 +1,5 @@
 /** The bodies of `/api/activity`, `/api/session` and `/api/permissions`. The console and `millrace top` show them. */
+import type { TaskName } from '../../base/concurrency/task-names.ts'
 
 export const ROWS_MAX = 1000
 export const STREAM_SORTS = ['written', 'read', 'bytes', 'events', 'segments', 'name'] as const
@@ -60,6 +61,21 @@ export interface Problem {
   readonly group?: Pick<GroupActivity, 'type' | 'name'> | undefined
   /** The mirror that has the problem, as `scope/stream`. */
   readonly mirror?: string | undefined
+  /** The background work that fails. `subject` is `scope` or `scope/stream`, and absent for the whole store. */
+  readonly task?: { readonly name: string; readonly subject?: string | undefined } | undefined
+}
+
+/** Background work whose last attempt has failed. */
+export interface FailingTask {
+  readonly name: TaskName
+  /** `scope` or `scope/stream`. Absent for work on the whole store. */
+  readonly subject?: string | undefined
+  /** In milliseconds since 1970. */
+  readonly sinceMs: number
+  /** The last error. It can name files, hosts and other streams, so it needs permission to read everything. */
+  readonly reason?: string | undefined
+  /** The node of a cluster that runs the work. It needs the same permission. */
+  readonly node?: string | undefined
 }
 
 /** Per second, over the last 2 seconds. */

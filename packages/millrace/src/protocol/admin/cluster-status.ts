@@ -52,6 +52,8 @@ export interface NodeHealth {
   /** The nodes whose heartbeats fail. */
   readonly unreachable: readonly { readonly node: string; readonly reason: string }[]
   readonly dependencies: readonly DependencyHealth[]
+  /** Its failing background work, such as `cannot apply retention for shop/orders: …`. A long list ends with a count. */
+  readonly failingTasks: readonly string[]
 }
 
 /** The counts are since the start of the node. */

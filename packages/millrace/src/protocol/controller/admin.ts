@@ -2,7 +2,7 @@
  * The controller's calls that Pravega does not have. Over gRPC they form a second service, whose messages are plain
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
-import type { Activity, ActivityQuery } from '../admin/activity.ts'
+import type { Activity, ActivityQuery, FailingTask } from '../admin/activity.ts'
 import type { AliasChange, AliasInfo, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
 import type { GroupInfo, GroupName, GroupPosition, TopicInfo } from '../kafka/service.ts'
@@ -25,6 +25,8 @@ export interface NodeService {
   /** A single server has no `status`. */
   describeCluster(request: object, call?: CallContext): Promise<{ readonly status?: ClusterStatus }>
   getActivity(request: ActivityQuery, call?: CallContext): Promise<Activity>
+  /** The failing background work on a stream, its scope and the whole store, as far as the caller may see it. */
+  listFailingTasks(request: StreamName, call?: CallContext): Promise<{ readonly tasks: readonly FailingTask[] }>
   getTopicOfStream(request: StreamName, call?: CallContext): Promise<{ readonly topic?: TopicInfo | undefined }>
   listKafkaGroups(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly ids: readonly string[] }>
   describeKafkaGroup(request: GroupName, call?: CallContext): Promise<{ readonly info?: GroupInfo | undefined }>

@@ -457,6 +457,7 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   // Anybody may learn that a server is not a cluster.
   describeCluster: { ...ON_NODE, names: [], rights: 'anybody' },
   getActivity: { ...ON_NODE, names: [] },
+  listFailingTasks: { ...ON_NODE, names: ['scope', 'stream'] },
   getTopicOfStream: { ...ON_NODE, names: ['scope', 'stream'] },
   listKafkaGroups: { ...ON_NODE, names: ['scope'] },
   describeKafkaGroup: { ...ON_NODE, names: ['scope', 'group'] },

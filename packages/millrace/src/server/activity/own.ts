@@ -13,7 +13,9 @@ import type {
   Sample,
   StreamActivity,
   Throughput,
+  FailingTask,
 } from '../../protocol/admin/activity.ts'
+import { distinctTasks, failingTaskOf } from '../../protocol/admin/failing-tasks.ts'
 import { streamOfTopic } from '../../protocol/kafka/topics.ts'
 import type { RecentTraffic } from '../../segment-store/load/traffic.ts'
 import { GroupLags } from '../monitoring/group-lags.ts'
@@ -97,6 +99,11 @@ export class OwnActivity {
       node,
     }))
     return { history: this.#history, problems }
+  }
+
+  async tasks(): Promise<FailingTask[]> {
+    const node = this.#server.node?.self?.name
+    return distinctTasks(this.#server.failingTasks().map((one) => ({ ...failingTaskOf(one), node })))
   }
 
   /** Concurrent callers share one scan. */

@@ -1,10 +1,11 @@
 /** The conditions of deploy/prometheus-alerts.yaml that a server can see by itself. */
-import type { GroupActivity, Problem } from '../../protocol/admin/activity.ts'
+import type { GroupActivity, Problem, FailingTask } from '../../protocol/admin/activity.ts'
 import { healthOf } from '../../protocol/admin/mirror-health.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { expiryOf } from '../monitoring/sources.ts'
 import { showVolume, type Volume } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
+import { showTask } from '../../base/concurrency/task-names.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -122,6 +123,23 @@ export function problemOfMirror(mirror: MirrorStatus): Problem | undefined {
     lagging: warning('mirror-lagging', `The mirror ${name} is ${showSpan(lagMs)} behind ${site}.`, 'Check the bandwidth between the sites.'),
   }
   return { ...problems[health], mirror: name }
+}
+
+export function problemOfTask(task: FailingTask, nowMs: number): Problem {
+  const { name, subject, sinceMs, reason, node } = task
+  const since = `The first failure was ${showSpan(Math.max(0, nowMs - sinceMs))} ago`
+  const summary = `${node ? `The node ${node}` : 'The server'} cannot ${showTask(task)}${reason ? `: ${reason}` : ''}.`
+  const advice =
+    reason === undefined ? 'Ask an administrator to read its log' : 'Remove the cause; the work is retried'
+  const problem =
+    name === 'fencing'
+      ? critical(
+          'task-failing',
+          summary,
+          'Both sites may accept writes. Stop the writers at the old source, and check the link and that the credentials of its site have `update`.',
+        )
+      : warning('task-failing', summary, `${advice}. ${since}.`)
+  return { ...problem, node, task: { name, subject } }
 }
 
 export function bySeverity(one: Problem, other: Problem): number {

@@ -2,12 +2,13 @@
  * Answers `GET /api/activity` and `millrace top`. It adds up the shares of all nodes once per interval, for all viewers,
  * and only on request.
  */
-import { EVERYTHING, includes } from '../../protocol/access/resources.ts'
-import type { Activity, ActivityQuery, Sample } from '../../protocol/admin/activity.ts'
+import { EVERYTHING, includes, scopeResource, streamResource } from '../../protocol/access/resources.ts'
+import type { Activity, ActivityQuery, Sample, FailingTask } from '../../protocol/admin/activity.ts'
+import { distinctTasks } from '../../protocol/admin/failing-tasks.ts'
 import type { Server } from '../running.ts'
 import { Listing, type Viewer } from './listing.ts'
 import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'
-import { bySeverity, problemOfCluster } from './problems.ts'
+import { bySeverity, problemOfCluster, problemOfTask } from './problems.ts'
 
 /** The share of a core that the lists may take. The requests themselves and garbage collection take about as much again. */
 const CPU_SHARE = 0.004
@@ -15,7 +16,8 @@ const INTERVAL_MS_MAX = 60_000
 /** The lowest of this many costs counts, because a cold start or a busy machine inflates some. */
 const COSTS_KEPT = 3
 /** A node needs up to a second for the lag of its groups. */
-const PEER_MS_MAX = { vitals: 1000, lists: 3000 }
+const PEER_MS_MAX = { vitals: 1000, tasks: 1000, lists: 3000 }
+const TASK_PROBLEMS_MAX = 10
 
 /** Computes a value at most once per interval, and never twice at the same time. */
 class Periodic<T> {
@@ -45,6 +47,10 @@ export class ActivityService {
   readonly #lists = new Periodic<{ timeMs: number; listing: Listing }>((before) =>
     this.#gatherLists(before?.listing),
   )
+  /** Apart from the lists, whose interval grows with the store. */
+  readonly #tasks = new Periodic(async () =>
+    distinctTasks((await this.#shares<FailingTask[]>('tasks')).flat()),
+  )
   #costsMs: number[] = []
 
   /** With `keepsHistory`, the totals are sampled from now on. Otherwise only while there are requests. */
@@ -56,23 +62,43 @@ export class ActivityService {
   /** Without `viewer`, everything is visible. */
   async query(query: ActivityQuery, viewer: Viewer | undefined): Promise<Activity> {
     const { host, node } = this.#server
-    // The same right as for the metrics.
-    const isOperator = viewer === undefined || includes(viewer.identity.permissionOn(EVERYTHING), 'read')
     const nowMs = host.clock.now()
-    const [{ timeMs, listing }, vitals] = await Promise.all([
+    const [{ timeMs, listing }, vitals, tasks] = await Promise.all([
       this.#lists.get(nowMs),
-      isOperator ? this.#vitals.get(nowMs) : undefined,
+      isOperator(viewer) ? this.#vitals.get(nowMs) : undefined,
+      this.failingTasks(viewer),
     ])
     const { problems, ...lists } = await listing.select(query, viewer)
+    const ofTasks = tasks
+      .filter(
+        ({ name, subject }) => name !== 'mirroring' || !problems.some(({ mirror }) => mirror === subject),
+      )
+      .filter(
+        ({ subject }, nth) => nth < TASK_PROBLEMS_MAX || (subject !== undefined && subject === query.stream),
+      )
+      .map((task) => problemOfTask(task, nowMs))
     const latest = vitals?.history.at(-1)
     return {
       timeMs,
       intervalMs: this.#lists.intervalMs,
-      problems: [...(vitals?.problems ?? []), ...problems].toSorted(bySeverity),
+      problems: [...(vitals?.problems ?? []), ...problems, ...ofTasks].toSorted(bySeverity),
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
     }
+  }
+
+  /** Of all nodes, at most 2 s old. A user who may not read everything gets only those of visible subjects, without causes. */
+  async failingTasks(viewer: Viewer | undefined): Promise<FailingTask[]> {
+    const all = await this.#tasks.get(this.#server.host.clock.now())
+    if (isOperator(viewer)) return all
+    return all.flatMap(({ name, subject, sinceMs }) => {
+      const [scope, stream] = subject?.split('/') ?? []
+      const resource = scope && (stream === undefined ? scopeResource(scope) : streamResource(scope, stream))
+      return resource && viewer!.identity.permissionOn(resource) !== undefined
+        ? { name, subject, sinceMs }
+        : []
+    })
   }
 
   close(): Promise<void> {
@@ -80,7 +106,7 @@ export class ActivityService {
   }
 
   /** A node that does not answer is left out. The status of the cluster reports it. */
-  async #shares<T>(part: 'vitals' | 'lists'): Promise<T[]> {
+  async #shares<T>(part: keyof typeof PEER_MS_MAX): Promise<T[]> {
     const [own, others = []] = await Promise.all([
       this.own[part](),
       this.#server.node?.activityOfPeers(part, PEER_MS_MAX[part]),
@@ -89,7 +115,10 @@ export class ActivityService {
   }
 
   async #gatherVitals(): Promise<Vitals> {
-    const [shares, status] = await Promise.all([this.#shares<Vitals>('vitals'), this.#server.node?.status()])
+    const [shares, status] = await Promise.all([
+      this.#shares<Vitals>('vitals'),
+      this.#server.node?.status({ withTasks: false }),
+    ])
     const all = [
       ...(status?.problems.map(problemOfCluster) ?? []),
       ...shares.flatMap((share) => share.problems),
@@ -120,6 +149,11 @@ export class ActivityService {
     }
     return { timeMs: clock.now(), listing }
   }
+}
+
+/** The same right as for the metrics. */
+function isOperator(viewer: Viewer | undefined): boolean {
+  return viewer === undefined || includes(viewer.identity.permissionOn(EVERYTHING), 'read')
 }
 
 function added(one: Sample, other: Sample): Sample {

@@ -93,9 +93,9 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
 export async function serveCalls(
   { host, shutdown, storeFailed }: Context,
   { store, node, segmentServer, access, listeners, localListeners }: ServedStore,
-  { own, forLocal, forNetwork, activityFor, topicsOf }: ControlPlane,
+  { own, forLocal, forNetwork, activityFor, failingTasksFor, topicsOf }: ControlPlane,
 ): Promise<void> {
-  const nodeCalls = { node, activityFor, topicsOf }
+  const nodeCalls = { node, activityFor, failingTasksFor, topicsOf }
   const forCommands = withNodeCalls(forLocal, nodeCalls)
   const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
   shutdown.add('parts', () => local.close())

@@ -47,7 +47,7 @@ export async function openKafka(
 }
 
 export async function openHttp(
-  { options: { listen }, modules, shutdown, late }: Context,
+  { options: { listen }, modules, shutdown, late, tasks }: Context,
   { store, node, access }: ServedStore,
   { loadActivity, activityFor, topicsOf }: ControlPlane,
   { backend, metrics }: { backend: Backend; metrics: Metrics },
@@ -58,6 +58,7 @@ export async function openHttp(
     activity: (query: ActivityQuery, caller: Caller) => activityFor(query, caller, access),
     failure: () => store.failure,
     unreadiness: () => node?.unreadiness,
+    failingTasks: () => tasks.failing(),
     page: () => metrics.page(),
     cluster: node?.status.bind(node),
     requests: metrics.requests,

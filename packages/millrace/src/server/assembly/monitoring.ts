@@ -1,7 +1,8 @@
 /** Starts the metrics of a server, their reporters, and the activity that the console shows. */
 import type { Caller } from '../../frontends/backend.ts'
-import type { Activity, ActivityQuery } from '../../protocol/admin/activity.ts'
+import type { Activity, ActivityQuery, FailingTask } from '../../protocol/admin/activity.ts'
 import type { ActivityService } from '../activity/service.ts'
+import type { Viewer } from '../activity/listing.ts'
 import type { Metrics } from '../monitoring/metrics.ts'
 import type { Server } from '../running.ts'
 import type { AccessControl } from '../security/access-control.ts'
@@ -12,6 +13,7 @@ export interface Activities {
   readonly loadActivity: () => Promise<ActivityService>
   /** Without `guard`, the caller has all rights. */
   readonly activityFor: (query: ActivityQuery, caller: Caller, guard?: AccessControl) => Promise<Activity>
+  readonly failingTasksFor: (caller: Caller, guard?: AccessControl) => Promise<readonly FailingTask[]>
 }
 
 export function activitiesOf({ options: { listen }, modules, running, shutdown }: Context): Activities {
@@ -28,11 +30,19 @@ export function activitiesOf({ options: { listen }, modules, running, shutdown }
   return {
     loadActivity,
     async activityFor(query, caller, guard) {
-      guard?.authorize(caller, 'activity')
-      const viewer = guard && caller.identity && { identity: caller.identity, usersDigest: guard.usersDigest }
+      const viewer = viewerOf(caller, guard)
       return (await loadActivity()).query(query, viewer)
     },
+    async failingTasksFor(caller, guard) {
+      const viewer = viewerOf(caller, guard)
+      return (await loadActivity()).failingTasks(viewer)
+    },
   }
+}
+
+function viewerOf(caller: Caller, guard: AccessControl | undefined): Viewer | undefined {
+  guard?.authorize(caller, 'activity')
+  return guard && caller.identity && { identity: caller.identity, usersDigest: guard.usersDigest }
 }
 
 /** Undefined if there is neither an HTTP port nor a reporter. */

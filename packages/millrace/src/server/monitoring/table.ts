@@ -4,6 +4,7 @@
  */
 import { totalBytesOf } from '../../admission/budget.ts'
 import { VERSION } from '../../base/version.ts'
+import { TASKS } from '../../base/concurrency/task-names.ts'
 import { SOFT_LIMITS } from '../../controller/tenant/settings.ts'
 import { healthOf } from '../../protocol/admin/mirror-health.ts'
 import type { Labeled, Metric } from './series.ts'
@@ -69,6 +70,10 @@ const NODE = per([], ({ server: { node } }) => (node === undefined ? [] : [[[], 
 const DEPENDENCY = per(['dependency', 'operation'], ({ server }) =>
   (server.node?.dependencies() ?? []).map((counts) => [[counts.dependency, counts.operation], counts]),
 )
+const TASK = per(['task'], ({ server }) => {
+  const failing = server.failingTasks()
+  return Object.keys(TASKS).map((task) => [[task], failing.filter(({ name }) => name === task).length])
+})
 const ERROR = per(['kind'], ({ server }) =>
   Object.entries({ ...server.errors, full: server.store.rejectedAppends }).map(([kind, count]) => [
     [kind],
@@ -277,6 +282,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   Errors: [
     gauge('store_failed', SERVER, '1 if the store has failed, for example in an fsync, and the server must restart', (s) => Number(s.server.store.failure !== undefined)),
     counter('invalid_events_total', SERVER, "Events that failed their stream's `validate`, without those that were refused along with them", (s) => s.server.store.invalidEvents),
+    gauge('failing_tasks', TASK, 'Background tasks whose last attempt has failed', (count) => count),
     counter('errors_total', ERROR, 'Errors by kind', (count) => count),
     gauge('shut_containers', SERVER, 'Quarantined containers, which reject writes, usually because of corruption', (s) => s.server.store.containers.filter(({ failure }) => failure !== undefined && failure.code !== 'moved').length),
     counter('corrupt_reads_total', SERVER, 'Reads that failed because stored events are corrupt', (s) => s.server.corruption.reads),

@@ -44,7 +44,7 @@ export interface ServedHttp {
   readonly store: Store
   readonly url: string
   readonly port: number
-  readonly events: readonly ServerEvent[]
+  readonly events: ServerEvent[]
   readonly call: (path: string, call?: Call) => Promise<Response>
   /** Replaces the text of the users file, and resolves when the change is in effect. */
   readonly setUsersFile: (text: string) => Promise<void>

@@ -61,6 +61,8 @@ interface RoundOptions {
 
 const RETRIES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
 const PERIOD_MS = 5000
+/** Periodic work that takes longer counts as failing, although it goes on. */
+const OVERDUE_MS = 30_000
 /** During a long round, the source's tail is asked for this often. */
 const PROBE_MS = 2000
 /** A source that works answers at least once a second. */
@@ -221,10 +223,17 @@ export class Copier {
 
   /** Moves the hold on the source's retention, and runs the periodic hooks. */
   async #tend(signal: AbortSignal): Promise<void> {
-    const { tasks } = this.#with
+    const { host, tasks } = this.#with
     const task = this.#task('periodic', () => signal.aborted)
+    const fail = (error: unknown): void => {
+      if (!signal.aborted) this.#periodicFailure = messageOf(error)
+      tasks.fail(task, error)
+    }
+    const onOverdue = (): void =>
+      fail(new Error(`The groups of site ${this.site} were not copied within ${OVERDUE_MS / 1000} s`))
     let held: CutMap | 'head' | undefined
-    for (; !signal.aborted; await pause(this.#with.host.clock, PERIOD_MS, signal, { weak: true }))
+    for (; !signal.aborted; await pause(host.clock, PERIOD_MS, signal, { weak: true })) {
+      const overdue = host.clock.setTimer(OVERDUE_MS, onOverdue, { weak: true })
       try {
         const cut = this.#cut
         const context = await this.context(signal)
@@ -235,9 +244,10 @@ export class Copier {
         this.#periodicFailure = undefined
         tasks.clear(task)
       } catch (error) {
-        if (!signal.aborted) this.#periodicFailure = messageOf(error)
-        tasks.fail(task, error)
+        fail(error)
       }
+      overdue.cancel()
+    }
   }
 
   #task(part: string, isObsolete: () => boolean): Task {

@@ -5,15 +5,17 @@ import type { RouteContext } from '../context.ts'
 import { BOOLEAN, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import { noContent, operation, PATH_NAME } from './common.ts'
+import type { TaskName } from '../../../base/concurrency/task-names.ts'
 
-/** The services of a standalone Pravega. Here they are one process, so they share its status. */
-const CONTRIBUTORS: readonly string[] = [
-  'GRPCServer',
-  'eventProcessor',
-  'retentionService',
-  'segmentContainerMonitor',
-  'watermarkingService',
-]
+/** The services of a standalone Pravega, and the tasks that do their work here. */
+const TASKS_OF: Readonly<Record<string, readonly TaskName[]>> = {
+  GRPCServer: [],
+  eventProcessor: ['auto-scaling', 'startup', 'transactions'],
+  retentionService: ['retention'],
+  segmentContainerMonitor: ['cluster'],
+  watermarkingService: ['watermarks'],
+}
+const CONTRIBUTORS = Object.keys(TASKS_OF)
 
 const STATUS = { type: 'string', enum: ['UP', 'DOWN'] }
 const FIELDS = { name: TEXT, status: STATUS, readiness: BOOLEAN, liveness: BOOLEAN, details: object({}) }
@@ -55,7 +57,8 @@ export function healthRoutes(app: FastifyInstance, { backend, monitoring }: Rout
       if (id !== '' && !CONTRIBUTORS.includes(id))
         throw new HttpError(404, `There is no service ${id}. Use one of ${CONTRIBUTORS.join(', ')}`)
       const isUp = monitoring.failure() === undefined
-      const health = healthOf(id, { isUp, isReady: isUp && monitoring.unreadiness() === undefined })
+      const failing = new Set(monitoring.failingTasks().map((task) => task.name))
+      const health = healthOf(id, { failing, isUp, isReady: isUp && monitoring.unreadiness() === undefined })
       return JSON.stringify(field === undefined ? health : health[field])
     }
     for (const [url, described] of [
@@ -74,13 +77,17 @@ export function healthRoutes(app: FastifyInstance, { backend, monitoring }: Rout
   }
 }
 
-/** The name of the whole server is empty. */
-function healthOf(name: string, state: { isUp: boolean; isReady: boolean }): Record<string, unknown> {
-  const { isUp, isReady } = state
+/** The name of the whole server is empty. Failing work changes only `status`, because a restart would not help. */
+function healthOf(
+  name: string,
+  state: { isUp: boolean; isReady: boolean; failing: ReadonlySet<TaskName> },
+): Record<string, unknown> {
+  const { isUp, isReady, failing } = state
+  const isFailing = (TASKS_OF[name] ?? Object.values(TASKS_OF).flat()).some((task) => failing.has(task))
   const children = name === '' ? CONTRIBUTORS.map((child) => [child, healthOf(child, state)] as const) : []
   return {
     name,
-    status: isUp ? 'UP' : 'DOWN',
+    status: isUp && !isFailing ? 'UP' : 'DOWN',
     readiness: isReady,
     liveness: isUp,
     details: {},

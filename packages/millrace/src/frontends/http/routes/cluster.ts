@@ -9,6 +9,7 @@ const HEALTH = object({
   unarchivedBytes: INTEGER,
   isFull: { ...BOOLEAN, description: 'The node refuses appends, because its scratch space is full' },
   unreachable: arrayOf(object({ node: TEXT, reason: TEXT })),
+  failingTasks: { ...arrayOf(TEXT), description: 'Its background work that fails, with the causes' },
   dependencies: arrayOf(
     object({ name: TEXT, requests: INTEGER, errors: INTEGER, meanMs: { type: 'number' }, failure: TEXT }, [
       'failure',
