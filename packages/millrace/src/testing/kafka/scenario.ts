@@ -51,6 +51,9 @@ export type Seen = Record<
   number
 >
 
+/** The server learns of free space only when it measures its volume again. */
+const SPACE_NOTICED_MS = 2000
+
 interface Deployment {
   readonly brokers: readonly string[]
   /** Stretches all pauses. */
@@ -59,6 +62,8 @@ interface Deployment {
   connect(host: Host): Store
   /** Resolves when the fault has ended. */
   inject(): Promise<void>
+  /** Whether a fault has limited the disk's space since this time. */
+  wasFullSince(ms: number): boolean
   /** Settles like the scenario, unless a server reports a failure first. */
   checking<T>(scenario: Promise<T>): Promise<T>
   stopAndCheckLeaks(): Promise<void>
@@ -75,6 +80,7 @@ export function playKafka(
 
 function oneServer(world: World): Deployment {
   const fillsDisk = world.random.chance(0.3)
+  let fullUntilMs = -Infinity
   const failed = deferred<never>()
   const server = new CrashingServer(
     world,
@@ -94,16 +100,14 @@ function oneServer(world: World): Deployment {
     slowness: 1,
     start: () => server.start(),
     connect,
-    inject: () =>
-      fillsDisk && world.random.chance(0.5)
-        ? SERVER_FAULTS.fullVolume({
-            world,
-            server,
-            segment: '',
-            forMs: world.random.integer(5000),
-            onSilent: () => undefined,
-          })
-        : server.crash(),
+    async inject() {
+      if (!fillsDisk || !world.random.chance(0.5)) return server.crash()
+      const forMs = world.random.integer(5000)
+      fullUntilMs = Infinity
+      await SERVER_FAULTS.fullVolume({ world, server, segment: '', forMs, onSilent: () => undefined })
+      fullUntilMs = world.nowMs
+    },
+    wasFullSince: (ms) => ms <= fullUntilMs + SPACE_NOTICED_MS,
     checking: (scenario) => Promise.race([scenario, failed.promise]),
     stopAndCheckLeaks: () => server.stopAndCheckLeaks(),
   }
@@ -127,6 +131,7 @@ function cluster(world: World): Deployment {
     start: () => failing.start(),
     connect: (host) => createStore({ host, controller: checked.controller(host) }),
     inject: () => failing.inject(random.pick(kinds)),
+    wasFullSince: () => false,
     checking: (scenario) => checked.checking(scenario),
     stopAndCheckLeaks: () => failing.stopAndCheckLeaks(),
   }
@@ -488,14 +493,16 @@ class Scenario {
 
   #addPartition(): Promise<void> {
     const count = this.#partitions.orders + 1
+    const startMs = this.#world.nowMs
     const request = { topics: [{ name: 'orders', count, assignments: null }], timeoutMs: 10_000 }
     return this.#using('admin', async (router) => {
       const result = await router.call(
         'any',
         async (client) => (await client.request('CreatePartitions', 3, request)).results[0]!,
       )
-      // The disk is full.
-      if (result.errorCode === Code.POLICY_VIOLATION) return
+      const blamesDisk =
+        result.errorCode === Code.POLICY_VIOLATION && /\b(disk|volume)\b/.test(result.errorMessage ?? '')
+      if (blamesDisk && this.#deployment.wasFullSince(startMs)) return
       // The answer to a retry.
       if (result.errorCode !== Code.INVALID_PARTITIONS) succeeded(result)
       this.#partitions.orders = count
