@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SimRandom } from '../testing/sim/sim-random.ts'
 import { changed, joined, rosterOf, sharesOf, withHandOvers } from '../testing/cluster/rosters.ts'
@@ -100,4 +100,14 @@ test('roster: after any changes, all containers head for active members, and a n
       ok(member === was.member || member === NOBODY ? term >= was.term : term > was.term)
     }
   }
+})
+
+test('roster: a change that lowers a term, or keeps it for a new owner, is a bug', () => {
+  const roster = rosterOf(2, 1)
+  const { member, term } = roster.owners[0]!
+  for (const owner of [
+    { member, term: term - 1 },
+    { member: member + 1, term },
+  ])
+    throws(() => changed(roster, (next) => ({ ...next, owners: [owner] })), /A term changes/)
 })

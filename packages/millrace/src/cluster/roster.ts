@@ -2,6 +2,7 @@
  * The roster says which nodes are members, and which of them owns each container. It is all the coordination that a cluster
  * has. These functions compute its changes: each gets the next version, and returns undefined if there is nothing to change.
  */
+import { assert } from '../base/assert.ts'
 import { type Address, showAddress } from '../base/host.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { Ended } from '../segment-store/shared-log/replay.ts'
@@ -61,6 +62,27 @@ export interface Roster {
 
 export function memberOf({ members }: Roster, id: MemberId | undefined): Member | undefined {
   return members.find((member) => member.id === id)
+}
+
+/** Applies one of the changes below. Fencing relies on the terms, so a roster with a wrong one must never be proposed. */
+export function nextRoster(roster: Roster, update: (next: Roster) => Roster | undefined): Roster | undefined {
+  const version = roster.version + 1
+  const changed = update({ ...roster, version })
+  if (changed === undefined) return undefined
+  const next = settled(changed)
+  assert(
+    next.format >= roster.format && next.lastMember >= roster.lastMember,
+    'Formats and member ids never fall',
+  )
+  for (const [container, before] of roster.owners.entries()) {
+    const { member, term } = next.owners[container]!
+    const mayKeepTerm = member === before.member || member === NOBODY
+    assert(
+      term === version || (term === before.term && mayKeepTerm),
+      'A term changes to the version of its roster, and does so for every new owner',
+    )
+  }
+  return next
 }
 
 /** `kafka` is the node's Kafka port, as clients reach it. Clients keep state by broker id, so a node that returns gets its old one. */
@@ -142,7 +164,7 @@ export function withoutEnded(roster: Roster, members: readonly MemberId[]): Rost
 }
 
 /** Completes every change, so that all containers head for active members. */
-export function settled(roster: Roster): Roster {
+function settled(roster: Roster): Roster {
   const counts = countsOf(roster)
   const owners = roster.owners.map((owner): Owner => {
     const { member, term } = owner

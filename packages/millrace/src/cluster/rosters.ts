@@ -3,7 +3,7 @@ import { Mutex } from '../base/concurrency/mutex.ts'
 import { CoalescedRuns } from '../base/concurrency/queues.ts'
 import { untilAborted } from '../base/concurrency/waiting.ts'
 import type { Membership } from '../segment-store/shared-log/backend.ts'
-import { type Roster, settled } from './roster.ts'
+import { nextRoster, type Roster } from './roster.ts'
 
 export class Rosters {
   readonly #membership: Membership<Roster>
@@ -65,9 +65,8 @@ export class Rosters {
   change(update: (next: Roster) => Roster | undefined): Promise<void> {
     return this.#proposals.run(async () => {
       for (;;) {
-        const changed = update({ ...this.#current, version: this.#current.version + 1 })
-        if (changed === undefined) return
-        const next = settled(changed)
+        const next = nextRoster(this.#current, update)
+        if (next === undefined) return
         if (await this.#membership.propose(next)) return this.learn(next)
         await this.read()
       }

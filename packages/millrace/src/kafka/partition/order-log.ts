@@ -260,7 +260,7 @@ export class OrderLog {
       state.start = Math.max(state.start, first.offset)
   }
 
-  #copyOf({ slot, id = 0 }: Base): EntryLog | undefined {
+  #copyOf({ slot, id }: Base): EntryLog | undefined {
     const segment = this.container.find(this.nameOf(`base${slot}`))
     return segment && Number(segment.attributes.get(BASE_ID_ATTRIBUTE) ?? 0) === id
       ? this.openBase(slot)

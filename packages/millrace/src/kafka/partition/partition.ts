@@ -244,7 +244,7 @@ export class Partition {
       snapshot: log.snapshotAt === undefined || log.snapshotAt < log.position ? log.snapshotAt : undefined,
       base: base && {
         slot: state.base!.slot,
-        id: state.base!.id ?? 0,
+        id: state.base!.id,
         from: base.segment.startOffset,
         to: base.segment.length,
       },

@@ -2,6 +2,7 @@
  * A partition's state, without I/O. It follows from the entries of the order log, so it is atomic with the records. One `apply`
  * serves new entries and replayed ones.
  */
+import { assert } from '../../base/assert.ts'
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { type BatchHeader, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
@@ -45,8 +46,8 @@ export interface Cursor {
 /** The compacted records before the offset `to`. */
 export interface Base {
   readonly slot: 0 | 1
-  /** See `BASE_ID_ATTRIBUTE`. Earlier releases wrote none. */
-  readonly id?: number
+  /** See `BASE_ID_ATTRIBUTE`. */
+  readonly id: number
   readonly to: number
   /** The order log's `size` at `to`. */
   readonly size: number
@@ -112,6 +113,9 @@ export class PartitionState {
 
   apply(entry: Entry): void {
     const { kind, offset, count, segment, from, length } = entry
+    // Before its first record, the state of a truncated copy has only an estimate of its offset.
+    assert(offset === this.end || this.size === 0, 'An entry begins at the log end offset')
+    assert(kind !== Kind.copied || entry.mark <= this.stable, 'Only stable records are copied to the stream')
     this.end = offset + count
     this.size = entry.size
     this.timestampMax = entry.timestampMax
@@ -251,6 +255,7 @@ export class PartitionState {
 
   #applyBatch({ body, offset, count, atMs, mark }: Entry): void {
     const header = headerOf(body)
+    assert(header.baseOffset === offset && header.count === count, 'A batch has the offsets of its entry')
     const { producerId, producerEpoch: epoch } = header
     if (producerId < 0) return
     const producer = this.producers.get(producerId) ?? { epoch, atMs, batches: [] }

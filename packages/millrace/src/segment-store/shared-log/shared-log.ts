@@ -2,6 +2,7 @@
  * The log of a cluster node. Frames go to the node's journal, checkpoints to the object store, and reads are served from
  * local copies. So the node has no state of its own, and any other can adopt its containers.
  */
+import { assert } from '../../base/assert.ts'
 import { Histogram } from '../../base/collections/histogram.ts'
 import type { Host } from '../../base/host.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
@@ -81,6 +82,8 @@ export class SharedLog implements DurableLog {
   readonly #counts = { syncs: 0, syncDurations: new Histogram(), frames: 0, frameBytes: 0 }
   #writer: RecordWriter | undefined
   #openFile: FileNumber | undefined
+  /** Of the last durable record. A node that rejoins has a higher member id, and so higher file numbers. */
+  #durable: Position = { file: -1, record: 0 }
   /** Of the files of this node's journal. Adopted files do not count, or a fail-over could fill the survivors. */
   #ownBytes = 0
   #costSinceCheckpoints = 0
@@ -251,6 +254,14 @@ export class SharedLog implements DurableLog {
 
   #onDurable({ position, record, frames, isLast, tookMs }: WrittenRecord): void {
     const { file } = position
+    const last = this.#durable
+    const isNext =
+      file === this.#openFile
+        ? position.record === last.record + 1
+        : file > last.file && position.record === 0
+    assert(isNext, 'Records become durable in the order of the journal, without a gap')
+    assert(memberOfFile(file) === this.#writer?.member, 'Only the current journal acknowledges records')
+    this.#durable = position
     const stored = decodeRecord(record, Infinity, position)
     const cost = costOf(this.#parts.journals.pace, record, frames.length)
     if (file !== this.#openFile) {

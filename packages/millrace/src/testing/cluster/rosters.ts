@@ -1,6 +1,6 @@
 /** Builds rosters by the changes that nodes make. */
 import { noRoster, type ClusterIdentity } from '../../cluster/identity.ts'
-import { activated, admitted, handedOver, type Roster, settled } from '../../cluster/roster.ts'
+import { activated, admitted, handedOver, nextRoster, type Roster } from '../../cluster/roster.ts'
 
 const ADDRESS = { host: 'node', port: 1 }
 
@@ -13,8 +13,7 @@ export function rosterOf(members: number, containers: number): Roster {
 
 /** As `Rosters.change` does it. */
 export function changed(roster: Roster, update: (next: Roster) => Roster | undefined): Roster {
-  const next = update({ ...roster, version: roster.version + 1 })
-  return next === undefined ? roster : settled(next)
+  return nextRoster(roster, update) ?? roster
 }
 
 export function joined(roster: Roster, formatMax = 3): Roster {
