@@ -271,7 +271,8 @@ test('json compatibility: ajv finds no value that contradicts a verdict of compa
         if (written.length > 0 && reader!.ours.canonical !== writer!.ours.canonical) proofs++
       }
     }),
-    { numRuns, seed: 58 },
+    // The full run draws a new seed each time, and a failure prints it.
+    { numRuns, ...sized({ seed: 58 }, {}) },
   )
   t.diagnostic(`${proofs} verdicts of compatible on changed schemas`)
   ok(proofs > numRuns / 5, 'too few pairs were compatible for the test to mean much')
