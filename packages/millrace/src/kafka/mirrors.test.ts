@@ -214,6 +214,18 @@ test(
 )
 
 test(
+  'mirrored topic: a step-down aborts open transactions, so the old source confirms no commit that is lost',
+  withSites(async (scene) => {
+    const open = await scene.begin('open')
+    await scene.expectEqual()
+    await scene.promote('us')
+    const { errorCode } = await scene.eu.request('EndTxn', 3, { ...open, committed: true })
+    strictEqual(errorCode, Code.PRODUCER_FENCED)
+    deepStrictEqual(await scene.us.values('t', COMMITTED), [])
+  }),
+)
+
+test(
   'mirrored topic: a forced promotion ends transactions as a whole, and never reuses a lost offset',
   withSites(async (scene) => {
     const { sites, eu, us } = scene

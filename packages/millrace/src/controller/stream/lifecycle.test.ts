@@ -395,3 +395,21 @@ function checkEpochs(record: StreamRecord): void {
     for (let i = 1; i < segments.length; i++) strictEqual(segments[i]?.low, segments[i - 1]?.high)
   }
 }
+
+test('lifecycle: a switch is refused if the old stream has scaled since its successors were numbered', async () => {
+  const record = inState('active')
+  const event = {
+    kind: 'seal',
+    continuedIn: { stream: 'next', epoch: 1, number: nextSegmentNumber(record) },
+  } as const
+  strictEqual(await outcome(record, event), 'sealing')
+  const change = changeStream(record, {
+    kind: 'scale',
+    seal: [0n, 1n],
+    into: splitEvenly(2),
+    nowMs: 2000,
+    cause: 'manual',
+  })
+  ok('record' in change)
+  strictEqual(await outcome(afterWork(change.record)!, event), 'wrong-segments')
+})

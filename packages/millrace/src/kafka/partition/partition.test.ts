@@ -1,7 +1,7 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { codecs } from '../../client/codecs.ts'
-import { Code } from '../../protocol/kafka/errors.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { range, readAll } from '../../testing/harness/values.ts'
 import { batchOf } from '../../testing/kafka/batches.ts'
 import { succeeded } from '../../testing/kafka/client.ts'
@@ -208,5 +208,48 @@ test(
     strictEqual(await send(broker, [0, stored], [value]), stored)
     succeeded(await client.produce('t', ['last']))
     strictEqual((await readAll(streamOf(broker))).length, stored + 2)
+  }),
+)
+
+const FIRST = { scope: 'default', topic: 't', partition: 0 }
+const IN_TRANSACTION = { producerId: 7, producerEpoch: 0, baseSequence: 0, isTransactional: true }
+const MARKER = { producerId: 7, producerEpoch: 0, number: 1, commits: false }
+
+test(
+  'kafka partition: a batch that its marker has overtaken opens no transaction',
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const partition = await (await broker.server.broker()).partitions.open(FIRST)
+    let isAborted = false
+    const join = async (): Promise<number> => {
+      if (isAborted) throw new KafkaError(Code.INVALID_PRODUCER_EPOCH, 'The transaction has timed out')
+      // The coordinator aborts while its answer is in flight.
+      isAborted = true
+      await partition.end(MARKER)
+      return MARKER.number
+    }
+    const { signal, state } = partition.log
+    await rejects(partition.append(batchOf(['late'], IN_TRANSACTION), { signal, join }), /timed out/)
+    deepStrictEqual([state.end, state.open.size], [0, 0])
+  }),
+)
+
+test(
+  "kafka partition: a marker waits for a mirror's cut",
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const partition = await (await broker.server.broker()).partitions.open(FIRST)
+    const { log } = partition
+    await partition.append(batchOf(['a'], IN_TRANSACTION), {
+      signal: log.signal,
+      join: async () => MARKER.number,
+    })
+    const before = log.position
+    partition.holdMarkers(5)
+    const ending = partition.end({ ...MARKER, commits: true })
+    await broker.world.sleep(100)
+    strictEqual((await partition.cut(5)).log.to, before)
+    await ending
+    deepStrictEqual(await readAll(streamOf(broker)), ['a'])
   }),
 )

@@ -55,6 +55,44 @@ test('failover: a planned promotion loses nothing, a forced one fences the old s
   })
 })
 
+/** `us` has just begun to mirror a stream of `eu`. */
+async function withNewMirror(
+  play: (sites: SimSites, eu: SimSite, us: SimSite) => Promise<void>,
+): Promise<void> {
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, ['eu', 'us'])
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    await eu.store.stream(NAME, { key: null }).write('x'.repeat(1_000_000))
+    await us.store.site('eu').add({ uri: eu.uri })
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await play(sites, eu, us)
+    await sites.close()
+  })
+}
+
+test('failover: an incomplete first copy is not promoted, even by force', () =>
+  withNewMirror(async (sites, _, us) => {
+    sites.cut('eu', 'us')
+    for (const force of [true, false])
+      await rejects(us.store.mirror(NAME).promote({ force }), /first copy is not complete/)
+  }))
+
+test('failover: a forced promotion uses no segment id that the old source has used meanwhile', () =>
+  withNewMirror(async (sites, eu, us) => {
+    const idsAt = async ({ store }: SimSite) =>
+      (await store.stream(NAME, { key: null }).segments()).map(({ id }) => id)
+    await sites.until(async () => (await us.store.mirrors())[0]?.state === 'following')
+    sites.cut('eu', 'us')
+    const shared = await idsAt(eu)
+    await eu.store.stream(NAME, { key: null }).scale({ seal: shared, into: [{ low: 0, high: 1 }] })
+    await us.store.mirror(NAME).promote({ force: true })
+    const taken = (await idsAt(eu)).filter((id) => !shared.includes(id))
+    deepStrictEqual(
+      (await idsAt(us)).filter((id) => taken.includes(id)),
+      [],
+    )
+  }))
+
 test('simulation: through promotions and crashes, each event is in the stream or is rescued, once', async () => {
   for (let seed = 3; seed < sized(4, 20); seed++)
     await simulate(seed, mirrors, { command: 'npm run sim -- mirrors' })
