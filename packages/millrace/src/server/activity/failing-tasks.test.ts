@@ -206,6 +206,17 @@ test('fencing: a source that refuses and stays writable is not fenced', (t) =>
     strictEqual(us.server.failingTasks()[0]?.name, 'fencing')
   }))
 
+test('failing tasks: a planned promotion logs no failure', (t) =>
+  withMirror(async (sites, eu, us) => {
+    t.mock.method(GroupCopies.prototype, 'copy', () => sites.world.sleep(2000))
+    await us.store.mirror(NAME).promote()
+    await sites.until(() => eu.server.mirrors()[0]?.state === 'following')
+    deepStrictEqual(
+      [...eu.events, ...us.events].filter(({ kind }) => kind === 'task-failed'),
+      [],
+    )
+  }))
+
 test('mirror status: is not following while the end of a promotion fails', (t) =>
   withMirror(async (sites, _eu, us) => {
     const { mock } = t.mock.method(

@@ -63,6 +63,8 @@ const RETRIES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
 const PERIOD_MS = 5000
 /** Periodic work that takes longer counts as failing, although it goes on. */
 const OVERDUE_MS = 30_000
+/** A source that has stepped down cannot copy until its successor has taken over. For this long, that is not logged. */
+const HAND_OVER_MS = 10_000
 /** During a long round, the source's tail is asked for this often. */
 const PROBE_MS = 2000
 /** A source that works answers at least once a second. */
@@ -213,7 +215,9 @@ export class Copier {
         if (digest === undefined && this.#copiedBytes === copied) delayMs = IDLE_MS
       } catch (error) {
         if (error instanceof NotMirrored || this.#record.mirror.stop !== undefined) return onEnd(this)
-        tasks.fail(task, error)
+        const isHandingOver =
+          this.#record.mirror.successor !== undefined && this.#nowMs - this.#startedMs < HAND_OVER_MS
+        if (!isHandingOver) tasks.fail(task, error)
         if (this.#copiedBytes > copied) backoff.reset()
         delayMs = backoff.nextDelayMs()
       }
