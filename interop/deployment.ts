@@ -44,7 +44,8 @@ export function showLastOutput(deployment: Deployment): void {
     if (child.lastOutput !== '') console.log(`last output of ${child.name}:\n${child.lastOutput}`)
 }
 
-async function deployServer({
+/** A single server, also with `--cluster`. */
+export async function deployServer({
   directory,
   archive,
   args: more = [],

@@ -12,6 +12,7 @@ import { deployClustersOn } from '../deployment.ts'
 import { choose, runSuite } from '../suite.ts'
 import { aliasCases } from './aliases.ts'
 import { clientCases } from './client-cases.ts'
+import { combinedCases } from './combined.ts'
 import { faultCases } from './faults.ts'
 import { mirrorCases } from './mirrors.ts'
 import { mixedCases } from './mixed.ts'
@@ -34,6 +35,7 @@ const cases = [
   ...faultCases,
   ...aliasCases,
   ...mirrorCases,
+  ...combinedCases,
   ...quotaCases,
   ...validationCases,
 ].filter(({ needsCluster }) => values.cluster || needsCluster !== true)

@@ -37,9 +37,10 @@ export function onServer(
   topics: Readonly<Record<string, number>>,
   action: (scene: Scene) => Promise<void>,
   args: readonly string[] = [],
+  start: typeof deploy = deploy,
 ): Promise<void> {
   return withDirectory(async (directory) => {
-    await using server = await deploy({ directory, kafka: true, args })
+    await using server = await start({ directory, kafka: true, args })
     try {
       await server.cluster?.untilServedBy()
       await using store = await connect(server.uri)
