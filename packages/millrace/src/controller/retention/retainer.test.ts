@@ -169,6 +169,18 @@ play('a stream is checked when it may have crossed its limit, also after a resta
   strictEqual(scene.checks.length, 3)
 })
 
+play('the time in which the process is suspended counts towards the age of new events', async (scene) => {
+  scene.start()
+  await scene.add('empty', async () => ({ ...AT_REST, next: { bytes: 0, inMs: HOUR } }))
+  await scene.world.sleep(10 * SECOND)
+  scene.append('empty', 600)
+  scene.world.node('server').pause()
+  await scene.world.sleep(DAY)
+  scene.world.node('server').resume()
+  await scene.world.sleep(SECOND)
+  strictEqual(scene.checksAt('empty').length, 2)
+})
+
 play('a check receives the growth rate of its stream', async (scene) => {
   scene.start()
   await scene.world.sleep(1)

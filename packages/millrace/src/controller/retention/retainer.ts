@@ -118,6 +118,8 @@ export class Retainer {
   readonly #due = new Set<Watched>()
   #checksInFlight = 0
   #timer: Timer | undefined
+  /** When the growth that is taken next began. */
+  #grownMs = 0
   /** When growth was last taken. */
   #takenMs = Number.NEGATIVE_INFINITY
 
@@ -219,6 +221,7 @@ export class Retainer {
     const { clock, growth } = this.#parts
     if (this.#parts.tasks.signal.aborted) return
     growth.onceGrown(() => {
+      this.#grownMs = clock.monotonicMs()
       this.#timer = clock.setTimer(GROWTH_MS, () => this.#takeGrowth(), { weak: true })
     })
   }
@@ -256,8 +259,9 @@ export class Retainer {
     const { growth } = watched
     if (growth === undefined || watched.grownBytes <= growth.bytes) return
     watched.growth = undefined
-    // The first bytes may have arrived up to `GROWTH_MS` ago.
-    this.#checkIn(watched, Math.max(0, growth.inMs - GROWTH_MS))
+    // The first bytes may have arrived `GROWTH_MS` ago, or much earlier if the process was suspended.
+    const agoMs = Math.max(GROWTH_MS, this.#parts.clock.monotonicMs() - this.#grownMs)
+    this.#checkIn(watched, Math.max(0, growth.inMs - agoMs))
   }
 
   // Checks.
