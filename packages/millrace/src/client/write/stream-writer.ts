@@ -29,6 +29,9 @@ import { SegmentWriter, type SegmentWriterParts } from './segment-writer.ts'
 import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
 import { linkAfter, unlessNotFound } from '../metadata/resolve.ts'
 
+/** Longer than a scale takes. */
+const RETRY_ENDED_MS = 5000
+
 export interface StreamWriterOptions {
   /** See `EventSinkOptions`. */
   readonly bytesMax: number
@@ -237,14 +240,18 @@ export class StreamWriter {
   /**
    * Waits until the segment has been replaced, and returns the open segments for its keys. Intermediate successors are
    * skipped: a writer that followed each one would never catch up with a stream that keeps scaling.
+   *
+   * A segment that stays open is tried again. A mirror that was deleted and created again has the same segment names.
    */
   async #segmentsAfter(ended: Segment): Promise<readonly Segment[]> {
     const backoff = new Backoff(this.#parts.host)
+    const { clock } = this.#parts.host
+    const retryMs = clock.monotonicMs() + RETRY_ENDED_MS
     for (;;) {
       const all = await this.#segments.run()
       const { first, end } = indexRangeOf(ended, all)
       const segments = all.slice(first, end)
-      if (segments.every(({ name }) => name !== ended.name)) return segments
+      if (segments.every(({ name }) => name !== ended.name) || clock.monotonicMs() >= retryMs) return segments
       await backoff.wait(this.#closing)
     }
   }

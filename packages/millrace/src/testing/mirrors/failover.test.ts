@@ -93,6 +93,34 @@ test('failover: a forced promotion uses no segment id that the old source has us
     )
   }))
 
+test('failover: an idle writer continues in a stream that was deleted, mirrored again and promoted', async () => {
+  await simulate(
+    1,
+    async (world) => {
+      const sites = await SimSites.start(world, ['eu', 'us'])
+      const [eu, us] = [sites.at('eu'), sites.at('us')]
+      const move = async (from: SimSite, { store }: SimSite): Promise<void> => {
+        await store.site(from.name).add({ uri: from.uri })
+        await store.mirror(NAME).create({ from: from.name })
+        await sites.until(async () => (await store.mirrors())[0]?.state === 'following')
+        await store.mirror(NAME).promote()
+      }
+      const orders = eu.store.stream<number>(NAME, { key: String })
+      await orders.write(1)
+      await move(eu, us)
+      await eu.store.mirror(NAME).delete()
+      await move(us, eu)
+      await orders.write(2)
+      deepStrictEqual(
+        (await collect(orders.read({ until: 'tail' }))).map(({ value }) => value),
+        [1, 2],
+      )
+      await sites.close()
+    },
+    { limitMs: 60_000 },
+  )
+})
+
 test('simulation: through promotions and crashes, each event is in the stream or is rescued, once', async () => {
   for (let seed = 3; seed < sized(4, 20); seed++)
     await simulate(seed, mirrors, { command: 'npm run sim -- mirrors' })
