@@ -50,8 +50,8 @@ export class Mirroring {
         new AliasCopies(parts, () => copiers),
         groupCopies,
       ],
-      sourceOf: ({ info, context }, name) =>
-        (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, parts.storeId),
+      sourceOf: ({ info, context, holder }, name) =>
+        (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, holder),
     }))
     const create = ({ scope, table, site, groups }: Rule, stream: string): Promise<'created' | 'exists'> =>
       copiers.create({ scope, table }, stream, { site, groups })

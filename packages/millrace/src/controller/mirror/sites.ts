@@ -20,11 +20,16 @@ import { type MirrorParts, SITES_TABLE } from './parts.ts'
 /** A client of another site. It is shared, so only `Sites` closes it. */
 export interface SiteConnection {
   readonly info: SiteInfo
+  /**
+   * Names this store's holds on the site's retention. It is the store's id from when the site was first added. A restore
+   * changes the id, and would otherwise leave holds behind that nothing moves.
+   */
+  readonly holder: string
   readonly store: Store
   readonly context: StoreContext
 }
 
-type SiteRecord = SiteInfo & SiteSettings
+type SiteRecord = SiteInfo & SiteSettings & Pick<SiteConnection, 'holder'>
 
 const KEY = { table: SITES_TABLE, key: 'sites' }
 const ANSWER_MS_MAX = 10_000
@@ -68,7 +73,13 @@ export class Sites {
         'conflict',
         `${address.shown} is this store, or a copy of it. A site must be another store`,
       )
-    const site: SiteRecord = { ...settings, kind: storeId === undefined ? 'pravega' : 'millrace', storeId }
+    const holder = (await this.#all()).find((one) => one.name === name)?.holder ?? this.#with.storeId
+    const site: SiteRecord = {
+      ...settings,
+      holder,
+      kind: storeId === undefined ? 'pravega' : 'millrace',
+      storeId,
+    }
     await this.#records.update(KEY, (all = []) => {
       const others = all.filter((one) => one.name !== name)
       const twin = storeId && others.find((one) => one.storeId === storeId)
@@ -106,6 +117,7 @@ export class Sites {
     if (connection === undefined) {
       connection = this.#dial(site).then((store) => ({
         info: infoOf(site),
+        holder: site.holder,
         store,
         context: contextOf(store),
       }))

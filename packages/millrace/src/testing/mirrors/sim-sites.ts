@@ -3,6 +3,8 @@ import { fail } from 'node:assert/strict'
 import { createStore, type Store } from '../../client/store.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
+import { copyStore } from '../../segment-store/backup/copy-store.ts'
+import { restoreStore } from '../../segment-store/backup/restore-store.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import { SimCluster } from '../cluster/sim-cluster.ts'
 import type { World } from '../sim/world.ts'
@@ -74,9 +76,9 @@ export class SimSite {
   /** The machines of its servers. */
   readonly machines: readonly string[]
   /** The calls of `store`. */
-  readonly controller: ControllerClient
-  /** A client on a machine of its own. It stays usable through crashes. */
-  readonly store: Store
+  controller!: ControllerClient
+  /** A client on a machine of its own. It stays usable through crashes. A restore replaces it. */
+  store!: Store
   /** What its servers have logged. */
   readonly events: ServerEvent[] = []
   readonly #world: World
@@ -85,6 +87,7 @@ export class SimSite {
   readonly #servers: Map<string, Server>
   /** Serializes restarts. */
   #restarted: Promise<void> = Promise.resolve()
+  #data = 'data'
 
   constructor(world: World, name: string, settings: Settings, isCluster: boolean) {
     this.name = name
@@ -94,10 +97,7 @@ export class SimSite {
     this.#settings = { containers: 2, onEvent: (event) => void this.events.push(event), ...settings }
     this.#cluster = isCluster ? new SimCluster(world, this.#settings) : undefined
     this.#servers = this.#cluster?.servers ?? new Map()
-    const { host } = world.node(`${name}-client`)
-    this.controller =
-      this.#cluster?.controller(host) ?? connectLocalController(host, { host: name, port: PORTS.controller })
-    this.store = createStore({ host, controller: this.controller })
+    this.#connect()
   }
 
   /** The running server that has the controller. */
@@ -129,6 +129,23 @@ export class SimSite {
     return this.#restarted
   }
 
+  /** Backs a single server up into a directory of its machine. */
+  async backUp(to: string): Promise<void> {
+    const { host } = this.#world.node(this.name)
+    await copyStore({ host, from: this.#data, to, held: await this.server.store.holdFiles() })
+  }
+
+  /** Replaces the server by one on the restored backup, which takes the archive over. */
+  async restore(from: string): Promise<void> {
+    const { archive } = this.#settings
+    await this.store.close()
+    this.kill()
+    this.#data = `${from}-restored`
+    await restoreStore({ host: this.#world.node(this.name).restart(), from, to: this.#data })
+    this.#servers.set(this.name, await this.#serve({ archive: archive && { ...archive, takeOver: true } }))
+    this.#connect()
+  }
+
   async close(): Promise<void> {
     await this.#restarted
     await this.store.close()
@@ -140,13 +157,22 @@ export class SimSite {
     return this.#cluster?.controllerNode ?? this.name
   }
 
-  #serve(): Promise<Server> {
+  #connect(): void {
+    const { name } = this
+    const { host } = this.#world.node(`${name}-client`)
+    this.controller =
+      this.#cluster?.controller(host) ?? connectLocalController(host, { host: name, port: PORTS.controller })
+    this.store = createStore({ host, controller: this.controller })
+  }
+
+  #serve(own: Settings = {}): Promise<Server> {
     const node = this.#world.node(this.name)
     return startServer({
       host: node.running ? node.host : node.restart(),
-      data: 'data',
+      data: this.#data,
       log: { fileBytesFirst: 64 * 1024, fileBytesMax: 1024 * 1024 },
       ...this.#settings,
+      ...own,
       listen: {
         controller: { host: this.name, port: PORTS.controller },
         segmentStore: { host: this.name, port: PORTS.store },

@@ -146,6 +146,19 @@ test('mirror: takes no name that is in use, and holds retention back until it is
     await rejects(copy.info(), { code: 'stream-not-found' })
   }))
 
+test('mirror: a restored backup continues its hold on retention, and leaves none behind', () =>
+  withPair(1, async ({ sites, eu, us, source, create, caughtUp }) => {
+    await source.update({ retention: { ageMs: 10_000 } })
+    await create()
+    await caughtUp()
+    await us.backUp('backup')
+    await us.restore('backup')
+    await us.store.site('eu').add({ uri: eu.uri })
+    await source.write('a')
+    await sites.until(async () => (await eventsOf(source)).length === 0)
+    strictEqual((await subscribersOf(eu)).length, 1)
+  }))
+
 test('mirror: begins where a forgotten history does, and stops if the source forgets its epoch', () =>
   withPair(
     1,
