@@ -1,11 +1,13 @@
-import { deepStrictEqual, rejects } from 'node:assert/strict'
+import { deepStrictEqual, fail, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
+import type { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import { newGroupConfig, startingAt, toMessage } from '../../../client/group/state/configuration.ts'
+import { contextOf } from '../../../client/store.ts'
 import type { Stream } from '../../../client/stream.ts'
 import { randomUuid } from '../../../protocol/uuid.ts'
 import { type SimSite, SimSites } from '../../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
-import { listGroups } from './groups.ts'
+import { GroupCopier, listGroups } from './groups.ts'
 
 const NAME = 'shop/orders'
 /** Two periods, because a position may have to wait for its events. */
@@ -99,5 +101,51 @@ test(
     await world.sleep(COPIED_MS)
     deepStrictEqual(await listGroups(us.controller, 'shop', {}), ['team'])
     deepStrictEqual(new Set(await take(us, 2)), new Set([4, 12]))
+  }),
+)
+
+test(
+  'mirrored groups: a group that has read lost events continues after a rejoin and a fail-back',
+  withSites(async (eu, us, sites) => {
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await take(eu, 3)
+    await sites.world.sleep(COPIED_MS)
+    sites.cut('eu', 'us')
+    await write(eu, [4, 5, 6])
+    await take(eu, 5)
+    await us.store.mirror(NAME).promote({ force: true })
+    await write(us, [7])
+    sites.heal()
+    await eu.store.mirror(NAME).rejoin()
+    await sites.until(async () => (await eu.store.mirrors())[0]?.state === 'following')
+    await eu.store.mirror(NAME).promote()
+    deepStrictEqual(await take(eu, 3), [2, 3, 7])
+  }),
+)
+
+test(
+  'mirrored groups: a position that stays ahead of the data is tried once per copy',
+  withSites(async (eu, us, sites) => {
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await sites.until(async () => (await us.store.mirrors())[0]?.state === 'following')
+    sites.cut('eu', 'us')
+    await write(eu, [4, 5])
+    await take(eu, 6)
+    let tries = 0
+    const queue = {
+      run: (_: string, work: () => Promise<void>) => (++tries > 2 ? fail('Tried again') : work()),
+    }
+    const copier = new GroupCopier(
+      {
+        ...contextOf(us.store),
+        queue: queue as unknown as KeyedQueue,
+        termOf: async () => 0,
+        resolve: async () => ({ kind: 'stream', chains: [[NAME]] }),
+      },
+      { scope: 'shop', stream: 'orders' },
+    )
+    for (let copy = 0; copy < 2; copy++) await copier.copy({ source: contextOf(eu.store), groups: true })
+    deepStrictEqual([tries, copier.isWaiting], [2, true])
+    sites.heal()
   }),
 )

@@ -89,7 +89,8 @@ export class GroupCopier {
   async copy(copy: GroupCopy): Promise<void> {
     const { source, groups, isFinal = false } = copy
     const { scope } = this.#metadata.info
-    for (const [name, group] of this.#waiting) {
+    // A position that is still ahead is added again, so iterating the map itself would never end.
+    for (const [name, group] of Array.from(this.#waiting)) {
       this.#waiting.delete(name)
       if (!isFinal) await this.#store(name, group, copy)
     }
@@ -126,8 +127,12 @@ export class GroupCopier {
     const streams = new Set(chains.flat())
     if (!streams.has(own)) return true
     let local = await fetchGroup(this.#local, name, copy)
-    if (local !== undefined && !mayReplace(local, source, term)) return true
     const isSameGroup = local?.config.groupId === config.groupId
+    // Before a rejoin, the group may have read events that a forced promotion has lost. It cannot continue from there.
+    const used = isSameGroup && term > 0 && local?.isUsed === true ? local.state : undefined
+    const isBeyondFork = used !== undefined && (await this.#arrived([own], used, copy)) === 'ahead'
+    const isKept = (group: Group): boolean => !isBeyondFork && !mayReplace(group, source, term)
+    if (local !== undefined && isKept(local)) return true
 
     const parts: Part[] = []
     for (const chain of chains) {
@@ -152,7 +157,7 @@ export class GroupCopier {
     }
     local = await fetchGroup(this.#local, name, copy)
     if (local === undefined) throw new Error(`The group ${name} could not be created at the mirror`)
-    if (local.config.groupId !== config.groupId || !mayReplace(local, source, term)) return true
+    if (local.config.groupId !== config.groupId || isKept(local)) return true
 
     const unassigned = new Map(parts.flatMap((part) => [...part.unassigned]))
     const init: CompactGroup = {
