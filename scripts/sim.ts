@@ -8,6 +8,7 @@ import { absence } from '../packages/millrace/src/testing/streams/absence.ts'
 import { LIMIT_MS } from '../packages/millrace/src/testing/archive/archive-checks.ts'
 import { bursts } from '../packages/millrace/src/testing/volumes/bursts.ts'
 import { playClustered } from '../packages/millrace/src/testing/cluster/clustered.ts'
+import { COMBINED, playCombined } from '../packages/millrace/src/testing/combined/scenario.ts'
 import { containers } from '../packages/millrace/src/testing/product/containers.ts'
 import { copies } from '../packages/millrace/src/testing/archive/copies.ts'
 import { crashes } from '../packages/millrace/src/testing/failures/crashes.ts'
@@ -25,7 +26,12 @@ import { slowTruncation } from '../packages/millrace/src/testing/volumes/slow-tr
 import { smallVolume } from '../packages/millrace/src/testing/volumes/small-volume.ts'
 import { switches } from '../packages/millrace/src/testing/streams/switches.ts'
 import { playTiering } from '../packages/millrace/src/testing/archive/tiering.ts'
-import { type Simulation, simulate, SimulationError } from '../packages/millrace/src/testing/sim/simulate.ts'
+import {
+  type Simulation,
+  simulate,
+  SimulationError,
+  type SimulationOptions,
+} from '../packages/millrace/src/testing/sim/simulate.ts'
 import type { World } from '../packages/millrace/src/testing/sim/world.ts'
 
 type Scenario = (world: World) => Promise<number>
@@ -34,6 +40,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   absence,
   bursts,
   cluster: async (world) => (await playClustered(world)).events,
+  combined: async (world) => (await playCombined(world)).records,
   containers,
   copies,
   crashes,
@@ -54,6 +61,13 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   tiering: async (world) => (await playTiering(world)).events,
   truncation: slowTruncation,
   volume: smallVolume,
+}
+
+/** The scenarios that need more than an hour of simulated time. */
+const LONG: Readonly<Record<string, SimulationOptions>> = {
+  combined: COMBINED,
+  copies: { limitMs: LIMIT_MS },
+  tiering: { limitMs: LIMIT_MS },
 }
 
 const { values, positionals } = parseArgs({
@@ -120,7 +134,7 @@ async function play(name: string, seed: string): Promise<Simulation<number> | un
     onStray = reject
   })
   try {
-    const options = name === 'copies' || name === 'tiering' ? { command, limitMs: LIMIT_MS } : { command }
+    const options = { ...LONG[name], command }
     return await Promise.race([simulate(seed, SCENARIOS[name]!, options), stray])
   } catch (error) {
     const known = error instanceof SimulationError

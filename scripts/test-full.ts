@@ -36,6 +36,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: [],
     steps: [['scripts/test.ts', ...testFiles().filter((file) => isSlow(file) || isSized(file))]],
   },
+  explore: {
+    about: 'the simulation of all features together, on new seeds for 20 minutes',
+    peers: [],
+    steps: [['scripts/sim.ts', 'combined', '--minutes', '20', '--first', String(Date.now())]],
+  },
   heap: {
     about: 'memory and file leaks over 100 repetitions of a workload',
     peers: [],

@@ -39,6 +39,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   cli: ['base', 'protocol', 'access', 'client', 'gateway', 'server', ''],
   testing: [
     'base',
+    'schemas',
     'admission',
     'frontends',
     'protocol',

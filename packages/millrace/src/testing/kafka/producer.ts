@@ -11,19 +11,24 @@ export interface ProducerOptions {
   readonly timeoutMs: number
   /** The flow of KIP-890: participants join by themselves, and each transaction has its own epoch. */
   readonly isVersion2: boolean
+  /** Such a record has no value, and its id is in a header. */
+  readonly isTombstone?: (value: Value) => boolean
 }
 
 /** The methods retry, and reject with `KafkaError` for a code that a client does not retry. */
 export class Producer {
   readonly #world: World
   readonly #router: Router
-  readonly #history: KafkaHistory
+  readonly #history: Pick<KafkaHistory, 'place'>
   readonly #options: ProducerOptions
   readonly #coordinator: { key: string; keyType: 1 }
   readonly #sequences = new Map<string, number>()
   #id = { producerId: -1, producerEpoch: -1 }
 
-  constructor(parts: { world: World; router: Router; history: KafkaHistory }, options: ProducerOptions) {
+  constructor(
+    parts: { world: World; router: Router; history: Pick<KafkaHistory, 'place'> },
+    options: ProducerOptions,
+  ) {
     this.#world = parts.world
     this.#router = parts.router
     this.#history = parts.history
@@ -48,7 +53,11 @@ export class Producer {
     const pending = batches.map((values) => {
       const baseSequence = this.#sequences.get(name) ?? 0
       this.#sequences.set(name, baseSequence + values.length)
-      const records = values.map((value) => ({ key: value.key, value: JSON.stringify(value) }))
+      const records = values.map((value) =>
+        this.#options.isTombstone?.(value)
+          ? { key: value.key, value: null, headers: { id: String(value.id) } }
+          : { key: value.key, value: JSON.stringify(value) },
+      )
       const options = { ...this.#id, baseSequence, isTransactional: transactionalId !== null }
       return { values, batch: batchOf(records, { ...options, gzip: random.chance(0.2) }) }
     })

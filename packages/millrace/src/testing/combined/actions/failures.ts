@@ -1,0 +1,108 @@
+/** Time, crashes, outages and restores. */
+import { ok } from 'node:assert/strict'
+import { awaitMirror, checkCopy } from '../checks.ts'
+import { without } from '../model.ts'
+import { type Actions, CLEANING_MS, DAY_MS, HOUR_MS, type Run } from '../run.ts'
+import { truncate } from './deletions.ts'
+import { catchUp, introduceSites, replaceMirror } from './mirrors.ts'
+import { write } from './writes.ts'
+
+export const FAILURES: Actions = {
+  wait: { needs: [], weight: 2, play: (run) => run.passTime(CLEANING_MS) },
+
+  'pass hours': {
+    needs: [],
+    weight: 4,
+    // Kafka's groups lose their offsets after 7 days.
+    when: ({ world }) => world.nowMs < 4 * DAY_MS,
+    play: (run, _, random) => run.passTime(random.pick([0.5, 2, 13, 25]) * HOUR_MS),
+  },
+
+  crash: {
+    needs: ['crashes'],
+    weight: 2,
+    play(run, _, random) {
+      const site = random.pick(run.sites)
+      run.note(`  at ${site.name}`)
+      return site.crash(random.integer(3000))
+    },
+  },
+
+  'cut the link': {
+    needs: ['outages'],
+    weight: 3,
+    when: (run) => run.isMirrored,
+    async play(run, feed, random) {
+      const { primary, secondary, world } = run
+      world.network.partition(primary.machines, secondary.machines)
+      await write(run, feed, random)
+      if (run.has('truncation') && feed.deletes && random.chance(0.6)) {
+        run.note('  and truncate')
+        await truncate(run, feed, random.fork('truncate'))
+      }
+      await run.suspend(random.integer(CLEANING_MS))
+      await world.sleep(1000)
+      if (random.chance(0.5)) await run.passTime(2 * HOUR_MS)
+      await checkCopy(run, secondary, feed)
+      world.network.heal()
+      await catchUp(run, feed)
+    },
+  },
+
+  'back up': {
+    needs: ['restores'],
+    weight: 5,
+    when: (run, feed) => !canRestore(run) && run.sitesOf(feed).some(({ isCluster }) => !isCluster),
+    async play(run, any, random) {
+      const site = random.pick(run.sitesOf(any).filter(({ isCluster }) => !isCluster))
+      const directory = `backup-${run.nextId()}`
+      run.note(`  ${site.name}`)
+      await site.backUp(directory)
+      for (const feed of run.feeds) feed.expire(run.world.nowMs)
+      const copies = new Map(run.feeds.map((feed) => [feed, structuredClone(feed.at(site.name))]))
+      const groups = new Map(run.groups.map((group) => [group, structuredClone(group.progress)]))
+      run.backup = { site, directory, atMs: run.world.nowMs, copies, groups }
+    },
+  },
+
+  restore: {
+    needs: ['restores'],
+    weight: 5,
+    when: canRestore,
+    async play(run) {
+      const { site, directory, copies, groups } = run.backup!
+      run.note(`  ${site.name}`)
+      run.backup = undefined
+      await site.restore(directory)
+      for (const group of run.groups)
+        if ((group.home ?? run.primary) === site)
+          group.progress = groups.get(group) ?? { delivered: new Set(), optional: new Set() }
+      for (const [feed, copy] of copies) {
+        feed.expire(run.world.nowMs)
+        feed.copies.set(site.name, copy)
+      }
+      if (run.isMirrored) await introduceSites(run)
+      for (const feed of run.feeds)
+        if (site !== run.primary) {
+          run.mayHaveGap.add(feed)
+          await catchUp(run, feed)
+        } else if (run.isMirrored) {
+          // A mirror that is ahead of its source must stop, and keep its records.
+          const stop = await awaitMirror(run, feed)
+          await checkCopy(run, run.secondary, feed)
+          const ahead = without(feed.at(run.secondary.name).seen.stream, feed.at(site.name).owed)
+          ok(
+            stop !== undefined || ahead.size === 0,
+            `diverged: the mirror of ${feed.name} follows a restored source`,
+          )
+          feed.rollBack()
+          if (stop !== undefined) await replaceMirror(run, feed)
+        } else feed.rollBack()
+    },
+  },
+}
+
+/** An archive keeps deleted events for only an hour. */
+function canRestore(run: Run): boolean {
+  return run.backup !== undefined && (!run.has('archive') || run.world.nowMs - run.backup.atMs < HOUR_MS)
+}

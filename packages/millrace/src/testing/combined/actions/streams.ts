@@ -1,0 +1,179 @@
+/** Creates the feeds, and changes their shape. */
+import type { StreamPolicy } from '../../../client/metadata/policy.ts'
+import type { SimRandom } from '../../sim/sim-random.ts'
+import { attempt, checkCopy, checkRefused } from '../checks.ts'
+import { Feed } from '../model.ts'
+import { type Actions, DAY_MS, HOUR_MS, type Run, SET, SET_TAGS } from '../run.ts'
+import { scoped, type Site } from '../site.ts'
+import { catchUp } from './mirrors.ts'
+import { write, writeStray } from './writes.ts'
+
+const SCHEMA = JSON.stringify({ type: 'object', properties: { id: { type: 'integer' } } })
+
+export const STREAMS: Actions = {
+  scale: {
+    needs: ['scaling'],
+    weight: 3,
+    when: (_, feed) => !feed.isSealed && feed.compaction === undefined,
+    async play(run, feed, random) {
+      const stream = run.primary.stream(feed.target)
+      const { segments } = (await stream.info()).topology
+      const first = random.integer(segments.length)
+      const seal = segments.slice(first, first + random.between(1, 2))
+      const [low, high] = [seal[0]!.range.low, seal.at(-1)!.range.high]
+      const middle = (low + high) / 2
+      const into =
+        seal.length > 1
+          ? [{ low, high }]
+          : [
+              { low, high: middle },
+              { low: middle, high },
+            ]
+      const scale = (): Promise<unknown> => stream.scale({ seal: seal.map(({ id }) => id), into })
+      // A merge across partitions is refused.
+      if (seal.length > 1) await attempt(run, run.primary, feed, scale)
+      else await run.withCrash(random, 30, () => Promise.all([write(run, feed, random), run.retry(scale)]))
+    },
+  },
+
+  'add a partition': {
+    needs: ['scaling', 'kafka'],
+    weight: 1,
+    when: (_, feed) => feed.isTopic && !feed.isSealed && !feed.isAlias,
+    async play(run, feed, random) {
+      await Promise.all([write(run, feed, random), run.primary.kafka.addPartition(feed.name)])
+    },
+  },
+
+  seal: {
+    needs: ['sealing'],
+    weight: 1,
+    when: (_, feed) => !feed.isSealed && !feed.isAlias && feed.records.size > 30,
+    async play(run, feed, random) {
+      // Values that wait behind one of Kafka's transactions would not reach the sealed stream.
+      await checkCopy(run, run.primary, feed)
+      await run.withCrash(random, 20, () => run.retry(() => run.primary.stream(feed.name).seal()))
+      feed.isSealed = true
+      run.backup = undefined
+    },
+  },
+
+  'switch an alias': {
+    needs: ['aliases'],
+    weight: 3,
+    when: (_, feed) => feed.isAlias && feed.compaction === undefined && feed.streams.length < 4,
+    async play(run, feed, random) {
+      const { primary, world } = run
+      const next = `${feed.name}-${feed.streams.length + 1}`
+      await createStream(run, feed, next)
+      const change = async (): Promise<void> => {
+        await world.sleep(random.exponential(40))
+        await run.retry(() => primary.store.alias(scoped(feed.name)).switch(scoped(next)))
+      }
+      const sinceMs = world.nowMs
+      await run.withCrash(random, 60, () => Promise.all([write(run, feed, random, { rounds: 5 }), change()]))
+      for (const { streams, settledMs } of feed.records.values()) if (settledMs >= sinceMs) streams.push(next)
+      // The mirror of the new stream gets the retention of the old one's.
+      const inherited = run.isMirrored ? feed.at(run.secondary.name).retention : undefined
+      inherited?.set(next, { ...inherited.get(feed.target) })
+      feed.streams.push(next)
+      run.backup = undefined
+      if (run.isMirrored) await catchUp(run, feed)
+    },
+  },
+
+  'make a forbidden change': {
+    needs: [],
+    weight: 2,
+    when: (run, feed) => run.sitesOf(feed).some((site) => forbidden(run, site, feed).length > 0),
+    async play(run, feed, random) {
+      if (run.isMirrored) await catchUp(run, feed)
+      const { site, name, change } = random.pick(
+        run.sitesOf(feed).flatMap((one) => forbidden(run, one, feed)),
+      )
+      run.note(`  ${name} at ${site.name}`)
+      await checkRefused(run, site, feed, () => change(random))
+    },
+  },
+}
+
+type Change = (random: SimRandom) => Promise<unknown>
+
+/** From docs/guide/combinations.md. */
+function forbidden(run: Run, site: Site, feed: Feed): { site: Site; name: string; change: Change }[] {
+  const stream = site.stream(feed.target)
+  const isMirror = site !== run.primary
+  const isClosed = isMirror || feed.isSealed
+  const switchAlias = async (): Promise<unknown> => {
+    const next = `spare-${run.nextId()}`
+    await createStream(run, feed, next)
+    return site.store.alias(scoped(feed.name)).switch(scoped(next))
+  }
+  const changes: [name: string, isForbidden: boolean, change: Change][] = [
+    ['write', isClosed, (random) => writeStray(site, feed, random)],
+    ['begin a transaction', isClosed, () => stream.transaction()],
+    ['scale', isClosed, () => stream.scale(30)],
+    ['add a partition', isClosed && feed.isTopic, () => site.kafka.addPartition(feed.target)],
+    ['seal', (isMirror || feed.isAlias) && !feed.isSealed, () => stream.seal()],
+    ['delete', isMirror || feed.isAlias, () => stream.delete()],
+    ['truncate', !feed.deletes, () => stream.truncate('tail')],
+    ['set retention', !feed.deletes, () => stream.update({ retention: { bytes: 1 } })],
+    ['switch', !isMirror && feed.isAlias && feed.compaction !== undefined, switchAlias],
+    [
+      'compact',
+      feed.isTopic && feed.compaction === undefined && (isMirror || feed.streams.length > 1),
+      () => site.kafka.configure(feed.target, { 'cleanup.policy': 'compact' }),
+    ],
+  ]
+  return changes.flatMap(([name, isForbidden, change]) => (isForbidden ? [{ site, name, change }] : []))
+}
+
+/** Every run has `orders`. `prices` is compacted, and `clicks` is a further member of the set. */
+export async function createFeeds(run: Run, random: SimRandom): Promise<void> {
+  const { primary, feeds } = run
+  feeds.push(new Feed('orders', primary.name, run.has('aliases') ? { stream: 'orders-1' } : {}))
+  if (run.has('sets')) feeds.push(new Feed('clicks', primary.name))
+  if (run.has('compaction')) {
+    const compaction = {
+      deletes: run.has('compact,delete'),
+      tombstoneMs: random.pick([5000, 5000, HOUR_MS, DAY_MS]),
+    }
+    const isAlias = run.has('aliases') && random.chance(0.5)
+    feeds.push(new Feed('prices', primary.name, { compaction, ...(isAlias && { stream: 'prices-1' }) }))
+  }
+  for (const feed of feeds) {
+    // Other streams become topics later, when they have a history.
+    feed.isTopic =
+      run.has('kafka') &&
+      (feed.compaction !== undefined || feed.isAlias || !run.has('client') || random.chance(0.5))
+    await createStream(run, feed, feed.target)
+    if (feed.isAlias) await primary.store.alias(scoped(feed.name)).point(scoped(feed.target))
+    await checkCopy(run, primary, feed)
+  }
+  if (run.has('sets')) await primary.store.set(scoped(SET)).create({ tags: SET_TAGS })
+}
+
+/** All streams of a feed are alike. */
+async function createStream(run: Run, feed: Feed, name: string): Promise<void> {
+  const { primary } = run
+  const { compaction } = feed
+  const random = run.world.random.fork(`streams of ${feed.name}`)
+  const partitions = random.between(1, 2)
+  const policy: StreamPolicy = {
+    tags: feed.isAlias ? {} : SET_TAGS,
+    ...(run.has('archive') && { tiering: { archiveAfterMs: random.pick([1000, HOUR_MS]), keepLocalMs: 0 } }),
+    ...(run.has('validation') && { validate: 'full' }),
+  }
+  if (compaction === undefined)
+    await primary.stream(name).create({ ...policy, scaling: { segments: partitions } })
+  else {
+    await primary.kafka.createTopic(name, partitions, {
+      'cleanup.policy': compaction.deletes ? 'compact,delete' : 'compact',
+      'delete.retention.ms': compaction.tombstoneMs,
+      'segment.ms': random.pick([1000, 30_000, HOUR_MS]),
+    })
+    await primary.stream(name).update(policy)
+  }
+  if (run.has('validation'))
+    await primary.store.schemas(scoped(name)).add({ schemaType: 'JSON', schema: SCHEMA })
+}

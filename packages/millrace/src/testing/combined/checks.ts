@@ -1,0 +1,167 @@
+/** Reads the sites as a user does, and compares them with the model. */
+import { deepStrictEqual, fail, ok } from 'node:assert/strict'
+import { isMillraceError } from '../../client/errors.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { collect } from '../harness/values.ts'
+import { type Feed, type Found, idsOf, type View, without } from './model.ts'
+import type { Run } from './run.ts'
+import { SCOPE, type Site } from './site.ts'
+
+const REFUSALS: ReadonlySet<unknown> = new Set([
+  'conflict',
+  'invalid-argument',
+  'invalid-value',
+  'quota-exceeded',
+  'read-only',
+  'stream-sealed',
+  Code.INVALID_CONFIG,
+  Code.INVALID_RECORD,
+  Code.POLICY_VIOLATION,
+])
+
+export function isRefusal(error: unknown): boolean {
+  return (isMillraceError(error) || error instanceof KafkaError) && REFUSALS.has(error.code)
+}
+
+/** Checks one view, and returns it. A new record may take a while to appear, for example behind an open transaction. */
+export async function checkView(run: Run, site: Site, feed: Feed, view: View): Promise<Found[]> {
+  let found: Found[] = []
+  await run.eventually(async () => {
+    found = await site.read(feed.name, view)
+    const missing = feed.check(site.name, view, found, run.world.nowMs)
+    return missing.length === 0
+      ? undefined
+      : `lost: the ${view} ${feed.name} at ${site.name} lacks ${feed.list(missing)}`
+  })
+  const { seen, released, hidden } = feed.at(site.name)
+  for (const id of without(seen[view], idsOf(found)))
+    if (released.has(id)) run.count('a record is deleted')
+    else if (view === 'topic' && !hidden.has(id) && feed.records.get(id)!.outcome.status === 'committed')
+      run.count(feed.records.get(id)!.isTombstone ? 'a tombstone is compacted' : 'a record is compacted')
+  return found
+}
+
+/** Checks the records and the settings of a feed at one site. */
+export async function checkCopy(run: Run, site: Site, feed: Feed): Promise<void> {
+  for (const view of feed.views) await checkView(run, site, feed, view)
+  for (const stream of feed.streams) {
+    const { policy, tiers } = await site.stream(stream).info()
+    if (run.has('archive') && (tiers?.archived ?? 0) > 0) run.count('a record is archived')
+    const { ageMs, bytes } = feed.at(site.name).retention.get(stream) ?? {}
+    const [actual, wanted] = [{ ...policy.retention }, { ageMs, bytes }].map((one) => JSON.stringify(one))
+    ok(
+      actual === wanted,
+      `reconfigured: ${stream} at ${site.name} has the retention ${actual} instead of ${wanted}`,
+    )
+  }
+}
+
+/** Waits until the mirror follows and has caught up, or has stopped. Resolves with whether it follows. */
+export async function checkMirror(run: Run, feed: Feed): Promise<boolean> {
+  const { secondary, world } = run
+  await checkCopy(run, run.primary, feed)
+  const stop = await awaitMirror(run, feed)
+  if (stop === undefined) {
+    feed.caughtUp(secondary.name)
+    run.count('a mirror catches up')
+  } else {
+    run.note(`  the mirror has stopped: ${stop}`)
+    const { released } = feed.at(feed.source)
+    const hasMissed =
+      feed.compaction === undefined && without(released, feed.at(secondary.name).owed).size > 0
+    ok(hasMissed || run.mayHaveGap.has(feed), `stopped: ${stop}`)
+    run.count('a mirror stops')
+  }
+  run.mayHaveGap.delete(feed)
+  await checkCopy(run, secondary, feed)
+  const [own, theirs] = [secondary.name, feed.source].map(
+    (site) => feed.kept(site, 'stream', world.nowMs).length,
+  )
+  if (own! > theirs!) run.count('a mirror keeps more than its source')
+  return stop === undefined
+}
+
+/** Waits until the mirror claims to have what the source has now. Resolves with the reason if it stops instead. */
+export async function awaitMirror(run: Run, feed: Feed): Promise<string | undefined> {
+  const { secondary, world } = run
+  let stop: string | undefined
+  // An idle mirror reports no lag until its source has been silent for two seconds.
+  await world.sleep(2500)
+  const sinceMs = world.nowMs
+  await run.eventually(async () => {
+    const all = (await Promise.all(feed.streams.map((stream) => secondary.mirror(stream).status()))).flat()
+    stop = all.find(({ state }) => state === 'stopped')?.reason
+    const follows = all.every(({ state, lagMs }) => state === 'following' && lagMs! <= world.nowMs - sinceMs)
+    const hasTarget = all.some(({ name }) => name.endsWith(`/${feed.target}`))
+    return stop !== undefined || (follows && hasTarget)
+      ? undefined
+      : `behind: the mirror of ${feed.name} stays at ${JSON.stringify(all)}`
+  })
+  return stop
+}
+
+/** Retention by age also has to delete. */
+export function checkExpiry(run: Run, site: Site, feed: Feed): Promise<void> {
+  return run.eventually(async () => {
+    const overdue = feed.overdue(site.name, await site.read(feed.name, 'stream'), run.world.nowMs)
+    return overdue.length === 0
+      ? undefined
+      : `overdue: ${feed.name} at ${site.name} still has ${feed.list(overdue)}`
+  })
+}
+
+/** Resolves with whether the change was made. If it is refused, the site must be as before. */
+export async function attempt(
+  run: Run,
+  site: Site,
+  feed: Feed,
+  change: () => Promise<unknown>,
+): Promise<boolean> {
+  const before = await settingsOf(site, feed)
+  try {
+    await run.retry(change)
+    return true
+  } catch (error) {
+    if (!isRefusal(error)) throw error
+    run.note(`  refused: ${(error as Error).message}`)
+  }
+  deepStrictEqual(await settingsOf(site, feed), before)
+  return false
+}
+
+export async function checkRefused(
+  run: Run,
+  site: Site,
+  feed: Feed,
+  change: () => Promise<unknown>,
+): Promise<void> {
+  if (await attempt(run, site, feed, change))
+    fail(`accepted: ${site.name} has not refused the change of ${feed.name}`)
+  await checkCopy(run, site, feed)
+}
+
+async function settingsOf(site: Site, feed: Feed): Promise<unknown> {
+  const { sealed, continuedIn, policy, topology, mirror } = await site.stream(feed.target).info()
+  const aliases = await collect(site.store.aliases({ scope: SCOPE }))
+  return {
+    sealed,
+    continuedIn,
+    policy,
+    epoch: topology.epoch,
+    source: mirror?.site,
+    term: mirror?.term,
+    aliases,
+  }
+}
+
+/** No server may have reported a failure of its own. */
+export function checkEvents({ sites }: Run): void {
+  for (const { name, events } of sites)
+    for (const event of events.splice(0)) {
+      if (!['call-failed', 'container-shut', 'corrupt-read', 'store-failed'].includes(event.kind)) continue
+      const cause = 'error' in event ? event.error : event
+      // `checkMirror` decides whether a mirror may stop.
+      if (!String(cause).includes('A mirror has stopped'))
+        throw new Error(`reported: ${event.kind} at ${name}: ${String(cause)}`, { cause })
+    }
+}

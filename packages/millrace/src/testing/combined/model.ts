@@ -1,0 +1,362 @@
+/**
+ * What was written, what each site must have, and what it may have deleted. The rules come from the guide. This file imports
+ * nothing from the product, so that it cannot share a mistake with it.
+ */
+import { fail } from 'node:assert/strict'
+
+/** What our readers get, or what Kafka's consumers get with `read_committed`. */
+export type View = 'stream' | 'topic'
+
+/** The records of a transaction share one outcome. An `unknown` one is `committed` once a reader has got a record. */
+export interface Outcome {
+  status: 'open' | 'unknown' | 'committed' | 'aborted'
+}
+
+export interface Written {
+  /** Rises through all records. Each key has one writer at a time, so this is also the order of a key. */
+  readonly id: number
+  readonly key: string
+  readonly isTombstone: boolean
+  /** Its size as an event. */
+  readonly bytes: number
+  readonly outcome: Outcome
+  /** The stream that has it. Either of two, if it was written during a switch. */
+  readonly streams: string[]
+  /** It arrived between these times. */
+  readonly sentMs: number
+  settledMs: number
+}
+
+/** A record as a reader got it. */
+export interface Found {
+  readonly id: number
+  /** The key in a stream, or the partition in a topic. Records are ordered within a lane. */
+  readonly lane: string
+  /** The pointer, or the partition and offset. */
+  readonly position: string
+}
+
+export interface Retention {
+  readonly ageMs?: number | undefined
+  readonly bytes?: number | undefined
+  /** Kafka's `retention.bytes`, which also counts the framing. */
+  readonly batchBytes?: number
+}
+
+export interface Compaction {
+  /** `compact,delete` */
+  readonly deletes: boolean
+  /** `delete.retention.ms` */
+  readonly tombstoneMs: number
+}
+
+/** A feed at one site. It is plain data, so a backup is a clone. The sets hold ids. */
+export interface Copy {
+  /** By stream. */
+  readonly retention: Map<string, Retention>
+  /** The site has acknowledged these, or has claimed to have copied them. */
+  readonly owed: Set<number>
+  /** A reader has got these here. */
+  readonly seen: Record<View, Set<number>>
+  /** This site's policy or a user's request allows these to be gone. */
+  readonly released: Set<number>
+  /** These may be before Kafka's log start, which a mirror takes from its source. */
+  readonly hidden: Set<number>
+}
+
+/** At most this much of a batch and its marker belongs to one record, besides the value. */
+const FRAMING_BYTES = 200
+
+/** One name that is written and read: a stream, or an alias with its streams. */
+export class Feed {
+  readonly name: string
+  /** Oldest first. */
+  readonly streams: string[]
+  readonly compaction: Compaction | undefined
+  readonly records: Map<number, Written> = new Map()
+  /** By site. */
+  readonly copies: Map<string, Copy> = new Map()
+  /** The site that takes the writes. */
+  source: string
+  isSealed = false
+  /** Whether Kafka's clients have begun to use it. */
+  isTopic = false
+  readonly #positions = { stream: new Map<number, string>(), topic: new Map<number, string>() }
+  readonly #occupants = new Map<string, number>()
+
+  constructor(name: string, source: string, options: { stream?: string; compaction?: Compaction } = {}) {
+    this.name = name
+    this.source = source
+    this.streams = [options.stream ?? name]
+    this.compaction = options.compaction
+    this.addCopy(source)
+  }
+
+  /** The stream that takes the writes. */
+  get target(): string {
+    return this.streams.at(-1)!
+  }
+
+  get isAlias(): boolean {
+    return this.target !== this.name
+  }
+
+  get views(): readonly View[] {
+    return this.isTopic ? ['topic', 'stream'] : ['stream']
+  }
+
+  /** False for a topic that is only compacted. */
+  get deletes(): boolean {
+    return this.compaction?.deletes !== false
+  }
+
+  at(site: string): Copy {
+    return this.copies.get(site) ?? fail(`${this.name} is not at ${site}`)
+  }
+
+  addCopy(site: string): void {
+    const seen = { stream: new Set<number>(), topic: new Set<number>() }
+    this.copies.set(site, {
+      retention: new Map(),
+      owed: new Set(),
+      seen,
+      released: new Set(),
+      hidden: new Set(),
+    })
+  }
+
+  /** Call before the request. */
+  add(record: Written): void {
+    this.records.set(record.id, record)
+    this.at(this.source).owed.add(record.id)
+  }
+
+  /** The records that a stream may have. */
+  in(stream: string): Written[] {
+    return [...this.records.values()].filter(({ streams }) => streams.includes(stream))
+  }
+
+  /** Call before a user's request to delete these. */
+  release(site: string, records: Iterable<{ readonly id: number }>): void {
+    for (const { id } of records) this.at(site).released.add(id)
+  }
+
+  /** Releases what the policies allow by now. Call it before a policy or the source changes. */
+  expire(nowMs: number): void {
+    for (const [site, { retention }] of this.copies)
+      for (const [stream, limits] of retention) this.release(site, beyond(limits, this.in(stream), nowMs))
+    const source = this.at(this.source)
+    for (const [site, copy] of this.copies) {
+      // An alias has one log start, so a deletion in one of its streams hides the earlier streams.
+      const last = this.streams.findLastIndex((stream) =>
+        this.in(stream).some(({ id }) => copy.released.has(id)),
+      )
+      for (const { id, streams } of this.records.values())
+        if (this.streams.indexOf(streams[0]!) < last) copy.hidden.add(id)
+      // The mirror of a compacted topic takes over its source's base, and so its deletions.
+      if (this.compaction !== undefined && site !== this.source)
+        for (const id of source.released) copy.released.add(id)
+    }
+    for (const { hidden } of this.copies.values())
+      for (const id of [...source.released, ...source.hidden]) hidden.add(id)
+  }
+
+  /** The mirror claims to have everything that its source has. */
+  caughtUp(site: string): void {
+    for (const id of this.at(this.source).owed) this.at(site).owed.add(id)
+  }
+
+  promote(site: string, nowMs: number): void {
+    this.expire(nowMs)
+    this.caughtUp(site)
+    this.source = site
+  }
+
+  /** A forced promotion may lose the records that the site is not known to have. Returns those that were committed. */
+  fork(site: string, nowMs: number): Written[] {
+    const { owed, seen } = this.at(site)
+    const all = [...this.records.values()]
+    const safe = new Set(all.filter(({ id }) => owed.has(id)).map(({ outcome }) => outcome))
+    const atRisk = all.filter(({ outcome }) => outcome.status === 'committed' && !safe.has(outcome))
+    for (const { outcome } of atRisk) outcome.status = 'unknown'
+    // An event may have arrived without its offset, or a batch without its events. They then get a position that was never used.
+    for (const view of this.views)
+      for (const { id } of all) if (!seen[view].has(id)) this.#positions[view].delete(id)
+    this.promote(site, nowMs)
+    return atRisk
+  }
+
+  /** A restore of the source drops the later records, and frees their positions. */
+  rollBack(): void {
+    const { owed, seen } = this.at(this.source)
+    for (const { id, outcome } of this.records.values()) {
+      if (!owed.has(id)) outcome.status = 'aborted'
+      for (const view of this.views) if (!seen[view].has(id)) this.#positions[view].delete(id)
+    }
+    this.#occupants.clear()
+    for (const view of this.views)
+      for (const [id, position] of this.#positions[view]) this.#occupants.set(position, id)
+  }
+
+  /** A record has one position, at every site and for good. */
+  place(view: View, { id, position }: Omit<Found, 'lane'>): void {
+    const [before, occupant] = [
+      this.#positions[view].get(id) ?? position,
+      this.#occupants.get(position) ?? id,
+    ]
+    if (before !== position) fail(`moved: ${this.show(id)} was at ${before}, and is at ${position}`)
+    if (occupant !== id) fail(`moved: ${position} had ${this.show(occupant)}, and has ${this.show(id)}`)
+    this.#positions[view].set(id, position)
+    this.#occupants.set(position, id)
+  }
+
+  /** Checks a read from the head to the tail. Returns the records that the site owes and has yet to show. */
+  check(site: string, view: View, found: readonly Found[], nowMs: number): Written[] {
+    const { owed, seen } = this.at(site)
+    const where = `the ${view} ${this.name} at ${site}`
+    const present = new Set<number>()
+    const lastOfKey = new Map<string, number>()
+    for (const one of found) {
+      const { id, key, outcome } = this.records.get(one.id) ?? fail(`phantom: ${where} has record ${one.id}`)
+      if (outcome.status === 'unknown') outcome.status = 'committed'
+      if (outcome.status !== 'committed') fail(`uncommitted: ${where} has ${this.show(id)}`)
+      if (present.has(id)) fail(`duplicate: ${where} has ${this.show(id)} twice`)
+      if (id < (lastOfKey.get(`${one.lane} ${key}`) ?? 0))
+        fail(`disorder: ${where} has ${this.show(id)} too late`)
+      lastOfKey.set(`${one.lane} ${key}`, id)
+      this.place(view, one)
+      for (const set of [present, owed, seen[view]]) set.add(id)
+    }
+    const missing = this.kept(site, view, nowMs).filter(({ id }) => owed.has(id) && !present.has(id))
+    const lost = missing.filter(({ id }) => seen[view].has(id))
+    if (lost.length > 0) fail(`lost: ${where} no longer has ${this.list(lost)}`)
+    if (view === 'topic') {
+      const latest = new Map(found.map(({ id }) => [this.records.get(id)!.key, id]))
+      for (const { id, key, isTombstone, outcome } of this.records.values())
+        if (isTombstone && outcome.status === 'committed' && owed.has(id) && (latest.get(key) ?? id) < id) {
+          if (seen.topic.has(id)) fail(`resurrected: ${where} has an older value instead of ${this.show(id)}`)
+          missing.push(this.records.get(id)!)
+        }
+    }
+    return missing
+  }
+
+  /** The committed records that nothing allows the site to drop from this view. */
+  kept(site: string, view: View, nowMs: number): Written[] {
+    this.expire(nowMs)
+    const { released, hidden } = this.at(site)
+    const { compaction } = this
+    const replaced = new Set<string>()
+    const isKept = (record: Written): boolean => {
+      const { id, key, isTombstone, sentMs } = record
+      const { status } = record.outcome
+      if (view === 'stream') return status === 'committed' && !this.mayLackEvent(site, record, nowMs)
+      const isAged = compaction !== undefined && nowMs - sentMs >= compaction.tombstoneMs
+      const mayBeGone = released.has(id) || hidden.has(id) || replaced.has(key) || (isTombstone && isAged)
+      if (compaction !== undefined && (status === 'committed' || (status === 'unknown' && mayBeGone)))
+        replaced.add(key)
+      return status === 'committed' && !mayBeGone
+    }
+    return [...this.records.values()].toReversed().filter(isKept).toReversed()
+  }
+
+  /** The stream of a compacted topic has only the recent values. */
+  mayLackEvent(site: string, { id, isTombstone, sentMs }: Written, nowMs: number): boolean {
+    return (
+      this.at(site).released.has(id) ||
+      isTombstone ||
+      nowMs - sentMs >= (this.compaction?.tombstoneMs ?? Infinity)
+    )
+  }
+
+  /** The records that retention by age must have deleted by now. */
+  overdue(site: string, found: readonly Found[], nowMs: number): Written[] {
+    const limitOf = (stream: string): number => this.at(site).retention.get(stream)?.ageMs ?? Infinity
+    return found
+      .map(({ id }) => this.records.get(id)!)
+      .filter(
+        ({ streams, settledMs }) => nowMs - settledMs > 1.02 * Math.max(...streams.map(limitOf)) + 600_000,
+      )
+  }
+
+  show(id: number): string {
+    const { key, isTombstone, outcome, sentMs } = this.records.get(id)!
+    return `${isTombstone ? 'tombstone' : 'record'} ${id} (${key}, ${outcome.status}, sent at ${(sentMs / 1000).toFixed(1)} s)`
+  }
+
+  list(records: readonly { readonly id: number }[]): string {
+    const first = this.show(records[0]!.id)
+    return records.length === 1
+      ? first
+      : `${records.length} records, from ${first} to ${this.show(records.at(-1)!.id)}`
+  }
+}
+
+/** The records that are beyond a limit, if all of them count towards it. */
+export function beyond(limits: Retention, records: readonly Written[], nowMs: number): Written[] {
+  const { ageMs = Infinity, bytes = Infinity, batchBytes = Infinity } = limits
+  return records.filter(({ sentMs }) => {
+    if (nowMs - sentMs >= ageMs) return true
+    if (bytes === Infinity && batchBytes === Infinity) return false
+    // A store knows arrival times to a second, or 1% of their age.
+    const sinceMs = sentMs - 2 * Math.max(1000, (nowMs - sentMs) / 100)
+    const newer = records.filter(({ settledMs }) => settledMs >= sinceMs)
+    const total = newer.reduce((sum, one) => sum + one.bytes, 0)
+    return total > bytes || total + newer.length * FRAMING_BYTES > batchBytes
+  })
+}
+
+/** How far a group is. It is plain data, so a backup is a clone. */
+export interface Progress {
+  /** The group has got these, and must not get them again. */
+  readonly delivered: Set<number>
+  /** The group may get these or not: they were deleted before it came, or it got them before it was rewound. */
+  readonly optional: Set<number>
+}
+
+/** A forced promotion may repeat records. */
+export function allowRepeats({ delivered, optional }: Progress): void {
+  for (const id of delivered) optional.add(id)
+  delivered.clear()
+}
+
+/** One visit of a group to a feed. */
+export interface Visit {
+  readonly got: readonly number[]
+  /** What the site had afterwards. */
+  readonly present: readonly Found[]
+  /** What the site had before, if the group has read to the tail. */
+  readonly due: readonly Found[]
+  /** What the site may not have deleted. */
+  readonly kept: readonly Written[]
+}
+
+export function checkVisit(group: string, { delivered, optional }: Progress, feed: Feed, visit: Visit): void {
+  const lanes = new Map(visit.present.map(({ id, lane }, index) => [id, { lane, index }]))
+  const reached = new Map<string, number>()
+  for (const id of visit.got) {
+    if (delivered.has(id)) fail(`rewound: ${group} got ${feed.show(id)} again`)
+    delivered.add(id)
+    const { status } = feed.records.get(id)!.outcome
+    if (status === 'open' || status === 'aborted') fail(`uncommitted: ${group} got ${feed.show(id)}`)
+    const at = lanes.get(id)
+    if (at === undefined) continue
+    if (at.index < (reached.get(at.lane) ?? 0)) fail(`disorder: ${group} got ${feed.show(id)} too late`)
+    reached.set(at.lane, at.index)
+  }
+  const [due, kept] = [idsOf(visit.due), idsOf(visit.kept)]
+  const skipped = visit.present.filter(
+    ({ id, lane }, index) =>
+      (due.has(id) || index < (reached.get(lane) ?? 0)) && !delivered.has(id) && !optional.has(id),
+  )
+  if (skipped.length > 0) fail(`skipped: ${group} did not get ${feed.list(skipped)} of ${feed.name}`)
+  for (const id of feed.records.keys()) if (!lanes.has(id) && !kept.has(id)) optional.add(id)
+}
+
+export function idsOf(records: readonly { readonly id: number }[]): Set<number> {
+  return new Set(records.map(({ id }) => id))
+}
+
+export function without(ids: ReadonlySet<number>, others: ReadonlySet<number>): Set<number> {
+  return new Set([...ids].filter((id) => !others.has(id)))
+}

@@ -1,0 +1,52 @@
+/**
+ * Losses that the `combined` scenario must detect. Their fixes are in private code, so each bug is an edit of the source as it
+ * is loaded: `PLANTED_BUG=NAME node --import THIS_FILE scripts/sim.ts combined`.
+ */
+import { ok } from 'node:assert/strict'
+import { registerHooks } from 'node:module'
+
+interface Bug {
+  readonly symptom: RegExp
+  /** A seed that has detected it. The search begins there. */
+  readonly seed: number
+  readonly edits: readonly (readonly [file: string, from: string, to: string])[]
+}
+
+export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
+  'a mirror costs its source the compacted records': {
+    seed: 48,
+    symptom: /lost: the topic prices/,
+    edits: [['kafka/partition/cleaner.ts', 'end <= Math.max(state.start, compacted)', 'end <= state.start']],
+  },
+  "a promotion repeats the former source's deletions": {
+    seed: 2,
+    symptom: /lost: the stream/,
+    edits: [
+      ['kafka/partition/state.ts', '{ term, offset, start: this.start }', '{ term, offset, start: 0 }'],
+      ['kafka/partition/state.ts', 'this.removed = new Map()', ''],
+      ['kafka/partition/state.ts', 'this.aging = undefined', ''],
+    ],
+  },
+  'the mirror of a topic skips a gap': {
+    seed: 24,
+    symptom: /lost: the stream/,
+    edits: [
+      ['controller/mirror/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw'],
+    ],
+  },
+}
+
+const planted = process.env['PLANTED_BUG']
+if (planted !== undefined)
+  registerHooks({
+    load(url, context, next) {
+      const loaded = next(url, context)
+      for (const [file, from, to] of COMBINED_BUGS[planted]!.edits) {
+        if (!url.endsWith(`/src/${file}`)) continue
+        const source = Buffer.from(loaded.source as Uint8Array).toString()
+        ok(source.includes(from), `${file} no longer contains '${from}'. Update the planted bug`)
+        loaded.source = source.replace(from, to)
+      }
+      return loaded
+    },
+  })

@@ -1,0 +1,72 @@
+import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { simulate } from '../sim/simulate.ts'
+import { slowTest } from '../size.ts'
+import { ALL_FEATURES } from './features.ts'
+import { COMBINED_BUGS } from './planted-bugs.ts'
+import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
+
+/** Cheap seeds that together cover every feature, action and effect. */
+const SEEDS = [8, 23, 26, 32, 45, 67]
+
+/** An action proves nothing unless these follow from it. */
+const EFFECTS = [
+  'client write',
+  'client transaction',
+  'kafka write',
+  'kafka transaction',
+  'a write is refused with quota-exceeded',
+  'a record is deleted',
+  'a record is compacted',
+  'a tombstone is compacted',
+  'a record is archived',
+  'a group continues in a stream',
+  'a group continues in a topic',
+  'a group continues in a set',
+  'a mirror catches up',
+  'a mirror stops',
+  'a mirror keeps more than its source',
+  'a rejoin saves records',
+  'crash during an action',
+]
+
+/** Seeds that have found a fault. A new action changes what a seed does, so each fault also has a test of its own. */
+const CASES: Readonly<Record<string, number>> = {}
+
+test('simulation: all features work together', async () => {
+  const missing = new Set([...ALL_FEATURES, ...Object.keys(ACTIONS), ...EFFECTS])
+  for (const seed of SEEDS)
+    for (const what of (await simulate(seed, playCombined, COMBINED)).value.counts.keys())
+      missing.delete(what)
+  deepStrictEqual([...missing], [], `No seed has covered: ${[...missing].join(', ')}. Add one that does`)
+})
+
+test('simulation: the model of all features imports nothing from the product', () => {
+  doesNotMatch(readFileSync(join(import.meta.dirname, 'model.ts'), 'utf8'), /from '(?!node:)/)
+})
+
+for (const [name, seed] of Object.entries(CASES))
+  slowTest(`simulation: ${name}`, async () => void (await simulate(seed, playCombined, COMBINED)))
+
+slowTest('simulation: the combined scenario is deterministic', async () => {
+  const play = async (): Promise<string> => (await simulate(8, playCombined, COMBINED)).traceHash
+  strictEqual(await play(), await play())
+})
+
+for (const [name, { symptom, seed }] of Object.entries(COMBINED_BUGS))
+  slowTest(`simulation: detects the planted bug '${name}'`, () => {
+    const script = join(import.meta.dirname, '../../../../../scripts/sim.ts')
+    const args = [
+      '--import',
+      import.meta.resolve('./planted-bugs.ts'),
+      script,
+      'combined',
+      `--first=${seed}`,
+      '--minutes=8',
+    ]
+    const env = { ...process.env, PLANTED_BUG: name }
+    match(spawnSync(process.execPath, args, { env, encoding: 'utf8' }).stderr, symptom)
+  })

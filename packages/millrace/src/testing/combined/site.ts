@@ -1,0 +1,61 @@
+/** One site of the simulation, with a client for each protocol. */
+// A server loads these on first use, which takes real time and would make the first run differ from later ones.
+import '../../cluster/node.ts'
+import '../../controller/mirror/calls.ts'
+import '../../controller/registry/copy.ts'
+import '../../controller/registry/registry.ts'
+import '../../schemas/json/index.ts'
+import '../../schemas/validator.ts'
+import '../../segment-store/archive/archive.ts'
+import '../../server/frontends.ts'
+import '../../server/kafka.ts'
+import type { Mirror } from '../../client/metadata/mirror.ts'
+import type { Stream } from '../../client/stream.ts'
+import { collect } from '../harness/values.ts'
+import type { Value } from '../kafka/history.ts'
+import { KAFKA_PORT } from '../kafka/router.ts'
+import { SimSite } from '../mirrors/sim-sites.ts'
+import type { World } from '../sim/world.ts'
+import { Kafka } from './kafka.ts'
+import type { Found, View } from './model.ts'
+
+/** The scope that Kafka's clients see. */
+export const SCOPE = 'default'
+
+export function scoped(name: string): string {
+  return `${SCOPE}/${name}`
+}
+
+export interface SiteOptions {
+  readonly isCluster: boolean
+  readonly hasArchive: boolean
+  readonly containers: number
+}
+
+export class Site extends SimSite {
+  readonly isCluster: boolean
+  readonly kafka: Kafka
+
+  constructor(world: World, name: string, { isCluster, hasArchive, containers }: SiteOptions) {
+    const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } } }
+    const archive = { url: `s3://${name}`, chunkBytes: 16 * 1024 }
+    super(world, name, { containers, listen, ...(hasArchive && { archive }) }, isCluster)
+    this.isCluster = isCluster
+    this.kafka = new Kafka(world.node(`${name}-client`).host, this.machines)
+  }
+
+  stream(name: string): Stream<Value> {
+    return this.store.stream<Value>(scoped(name), { key: ({ key }) => key, create: false })
+  }
+
+  mirror(name: string): Mirror {
+    return this.store.mirror(scoped(name))
+  }
+
+  /** From the head to the tail. */
+  async read(name: string, view: View): Promise<Found[]> {
+    if (view === 'topic') return this.kafka.readAll(name)
+    const events = await collect(this.stream(name).read({ from: 'head', until: 'tail' }))
+    return events.map(({ value, pointer }) => ({ id: value.id, lane: value.key, position: pointer }))
+  }
+}
