@@ -7,6 +7,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { WRITER_ID } from '../../testing/stores/segments.ts'
+import { CheckedCluster } from '../../testing/cluster/checked-cluster.ts'
 import type { AdmissionControl } from '../../admission/control.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type SegmentServer, type SegmentServerOptions, startSegmentServer } from './segment-server.ts'
@@ -90,5 +91,25 @@ test('appends: a large event is refused if its parts would be in another contain
     const { message } = await client.call({ kind: 'create-transient-segment', ...request }, 'error-message')
     match(message, /cannot have large events/)
     await server.close()
+  })
+})
+
+test('appends: a node tells a writer that a segment is missing only after it has proved to be the owner', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new CheckedCluster(world, { containers: 1 })
+    const { segmentStoreAddress } = await cluster.start('a')
+    const client = await WireClient.connect(world.node('client').host.network, segmentStoreAddress!)
+    await world.sleep(5000)
+    const journal = cluster.hold('a', ({ kind }) => kind === 'create')
+    const request = {
+      requestId: requestIdOf(1),
+      writerId: WRITER_ID,
+      segment: 'shop/orders/0.#epoch.0',
+      delegationToken: '',
+    }
+    const answer = client.call({ kind: 'setup-append', ...request }, 'no-such-segment')
+    ok((await Promise.race([answer, world.sleep(500)])) === undefined, 'It has answered without its journal')
+    journal.release()
+    await answer
   })
 })

@@ -168,6 +168,8 @@ export class Appends {
         ? this.#connection.reply(fullReply(this.#connection.store, requestId, name))
         : void this.#createAndSetUp(message)
     if (segment === undefined) {
+      // A node may have been replaced without knowing it, and its successor may have created the segment. A write finds out.
+      if (this.#connection.store.isNode) container.touch()
       const serverStackTrace = container.remembersDeleted(name) ? NEVER_APPENDED : ''
       const reply = {
         kind: 'no-such-segment',
