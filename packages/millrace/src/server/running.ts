@@ -1,6 +1,6 @@
 /** What a running server shows to its owner and to its monitoring. */
 import type { AdmissionControl } from '../admission/control.ts'
-import type { TaskFailure } from '../base/concurrency/tasks.ts'
+import type { TaskFailure, Tasks } from '../base/concurrency/tasks.ts'
 import type { Host } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ControllerStats } from '../controller/controller.ts'
@@ -47,6 +47,8 @@ export interface Server extends ServerHandle, Measures {
   connectController(): ControllerClient
   /** The controller itself, for queries. Do not modify its replies: they are not copied. */
   readonly controller: ControllerService
+  /** For background work of the server's owner, such as the audit log. */
+  readonly tasks: Pick<Tasks, 'run'>
   readonly groupReplicas: GroupReplicas
 }
 

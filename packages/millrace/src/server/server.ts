@@ -65,6 +65,7 @@ function serverOf(
     node,
     admission,
     groupReplicas,
+    tasks,
     ...counts.totals,
     failingTasks: () => tasks.failing(),
     startedMs,

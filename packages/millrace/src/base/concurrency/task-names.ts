@@ -1,6 +1,7 @@
 /** The kinds of background work. A key is the label in logs and metrics, and its text completes "The server cannot …". */
 export const TASKS = {
   archive: 'archive events',
+  audit: 'write the audit log',
   'auto-scaling': 'scale automatically',
   cleanup: 'delete expired metadata',
   cluster: 'maintain the cluster',

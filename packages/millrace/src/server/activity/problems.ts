@@ -54,6 +54,9 @@ export function* problemsOfServer(server: Server, volume: Volume | undefined): G
     yield critical('archive-read-only', 'The server runs on a restored backup or an old copy, and archives nothing.', 'If this is the copy to keep, restart the server with --take-over.')
   if (archive !== undefined && archive.waitingMs > 2 * HOUR_MS)
     yield warning('archive-behind', `Events have waited ${showSpan(archive.waitingMs)} to be archived.`, 'Search the log for "archiv", and check the bandwidth to the storage.')
+  for (const { receiver, lostInOutage } of server.exportCounts())
+    if (lostInOutage > 0)
+      yield warning('reporter-failing', `Metrics do not reach ${receiver}.`, "Read the cause in the server's log, and check the receiver.")
   if (memory > 0.7)
     yield warning('state-memory-high', `Metadata and tables use ${Math.floor(100 * memory)}% of their memory.`, 'Delete unused streams and table entries, or raise --max-old-space-size.')
   for (const { scope, exceeded } of server.tenants())
@@ -130,7 +133,7 @@ export function problemOfTask(task: FailingTask, nowMs: number): Problem {
   const since = `The first failure was ${showSpan(Math.max(0, nowMs - sinceMs))} ago`
   const summary = `${node ? `The node ${node}` : 'The server'} cannot ${showTask(task)}${reason ? `: ${reason}` : ''}.`
   const advice =
-    reason === undefined ? 'Ask an administrator to read its log' : 'Remove the cause; the work is retried'
+    reason === undefined ? 'Ask an administrator to read its log' : 'Remove the cause, and the work resumes'
   const problem =
     name === 'fencing'
       ? critical(

@@ -30,6 +30,8 @@ export interface ExportCounts {
   readonly sent: number
   /** Exports that failed, or were skipped because the previous one was still pending. */
   readonly lost: number
+  /** Those lost since the last success. */
+  readonly lostInOutage: number
 }
 
 /** What `@millrace/otlp` exports. Without a URL, the standard `OTEL_` variables name the receiver. */

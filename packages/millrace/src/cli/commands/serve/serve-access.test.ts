@@ -1,5 +1,5 @@
 import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
-import { chmod, readFile, stat, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
@@ -149,6 +149,25 @@ test('serve: audits changes even without users', () =>
     } = JSON.parse(await readFile(audit, 'utf8')) as Record<string, unknown>
     deepStrictEqual(line, { call: 'createScope', resource: 'prn::/scope:shop', outcome: 'done' })
   }))
+
+slowTest('serve: an audit log and a reporter that fail are problems', () =>
+  inDirectory(async (directory) => {
+    const audit = join(directory, 'audit')
+    const args = ['--audit-log', audit, '--report', 'statsd=127.0.0.1:1', '--report-interval', '1s']
+    const { server, ready } = await serveProcess(join(directory, 'data'), args)
+    await using _ = server
+    await rm(audit, { force: true })
+    await mkdir(audit)
+    await millrace(['scope', 'create', 'shop', ...reach(ready.controller)])
+    let shown = ''
+    for (let left = 40; left > 0 && !/^(?=.*do not reach)(?=.*audit log)/s.test(shown); left--) {
+      await setTimeout(500)
+      shown = (await millrace(['top', '--once', ...reach(ready.controller)])).stdout
+    }
+    match(shown, /cannot write the audit log/)
+    match(shown, /Metrics do not reach statsd/)
+  }),
+)
 
 slowTest('serve: a store without users gets an admin when it is first served beyond loopback', () =>
   inDirectory(async (directory) => {

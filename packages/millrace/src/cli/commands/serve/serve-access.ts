@@ -141,7 +141,13 @@ async function openAudit({
             },
             close: async () => undefined,
           }
-  return new AuditLog({ clock: nodeHost().clock, target, onFailure })
+  const write = (lines: readonly AuditLine[]): Promise<void> => {
+    const writing = target.write(lines)
+    // Not awaited, because the server may still be starting, or fail to start.
+    server.then(({ tasks }) => tasks.run({ name: 'audit' }, () => writing)).catch(() => undefined)
+    return writing
+  }
+  return new AuditLog({ clock: nodeHost().clock, target: { ...target, write }, onFailure })
 }
 
 const LOGIN_FAILURES: Readonly<Record<Refusal['reason'], string>> = {
