@@ -64,7 +64,7 @@ test('cluster: a converted store with users is served by a node, which shows its
     match((await millrace(['read', 'shop/orders', ...as('ada')])).stdout, /tea/)
     match(
       (await millrace(['cluster', 'status', ...as('ada')])).stdout,
-      /^one +active, controller .* 16 .* 127\.0\.0\.1:\d+$.*is healthy/ms,
+      /^one +active, controller .* 16 .* 127\.0\.0\.1:\d+ +\d+$.*is healthy/ms,
     )
     await fails(['cluster', 'status', '--nodes', '2', ...as('ada')], 1, /has 1 problem/)
     await fails(['cluster', 'status', ...as('ben')], 1, /Permission denied/)
