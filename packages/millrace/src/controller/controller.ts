@@ -384,8 +384,10 @@ export function createController(options: ControllerOptions): Controller {
     catchUp,
     topics: (async (name, request) => {
       tasks.signal.throwIfAborted()
+      // The broker shares one answer among its requests, so the mirror's call that has led here must not cancel it.
+      const call = (): Promise<object> => topics[name](request as never)
       return tasks
-        .track(prepare().then((): Promise<object> => topics[name](request as never)))
+        .track(prepare().then(() => callers.run({ signal: undefined }, call)))
         .catch((error: unknown) => {
           throw toControllerError(error)
         })

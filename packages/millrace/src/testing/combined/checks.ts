@@ -162,6 +162,6 @@ export function checkEvents({ sites }: Run): void {
       const cause = 'error' in event ? event.error : event
       // `checkMirror` decides whether a mirror may stop.
       if (!String(cause).includes('A mirror has stopped'))
-        throw new Error(`reported: ${event.kind} at ${name}: ${String(cause)}`, { cause })
+        throw new Error(`reported: ${event.kind} at ${name}: ${String(cause)}`, { cause: event })
     }
 }
