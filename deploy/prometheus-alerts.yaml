@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: Writes on {{ $labels.instance }} wait {{ $value | humanizeDuration }} for fsync at the 99th percentile. Check the disk's IOPS limit, and what else uses the disk.
 
-  - name: millrace-archive
+  - name: millrace-tasks
     rules:
       # MillraceMirrorStalled covers mirroring, and names the stream.
       - alert: MillraceTaskFailing
@@ -79,6 +79,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The background task {{ $labels.task }} of {{ $labels.job }} keeps failing. Run "millrace top --once" for its subject and the cause.
+
+  - name: millrace-archive
+    rules:
       - alert: MillraceArchiveFailing
         expr: millrace_archive_failing == 1
         for: 5m

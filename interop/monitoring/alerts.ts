@@ -87,6 +87,7 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   // Recovery repairs files before the first scrape, so this counter is never seen to rise.
   MillraceCorruptionRepaired: { millrace_repairs_total: '1x60' },
   MillraceSlowFsync: latency('millrace_fsync_duration_seconds', 'slow'),
+  MillraceTaskFailing: { 'millrace_failing_tasks{task="fencing"}': '0x55 1x4' },
   MillraceArchiveFailing: { millrace_archive_failing: '0x50 1x10' },
   MillraceArchiveReadOnly: { millrace_archive_read_only: '0x59 1' },
   MillraceArchiveBehind: { millrace_archive_waiting_seconds: '4800+60x60' },
@@ -97,7 +98,6 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceDependencyFailing: { ...NODE, millrace_dependency_request_errors_total: '0+20x60' },
   MillraceSlowJournal: { ...NODE, ...latency('millrace_fsync_duration_seconds', 'stalling') },
   MillraceUsersDiffer: { ...NODE, millrace_cluster_peers_with_other_users: '0x50 1x10' },
-  MillraceTaskFailing: { 'millrace_failing_tasks{task="fencing"}': '0x55 1x4' },
   MillraceMirrorStopped: { millrace_mirror_stopped: '0x59 1', millrace_mirror_lag_seconds: '0+60x60' },
   // The controller moves to another node meanwhile.
   MillraceMirrorStalled: {
