@@ -4,6 +4,8 @@ import { EVENT_HEADER_BYTES } from '../limits.ts'
 
 /** The index of a segment has an entry for each MiB, but only where a batch begins. */
 const BATCH_BYTES = 1024 * 1024
+/** The log stores an append's count in 32 bits, and each forced promotion adds 2^30 to an order log's. */
+const BATCH_EVENTS_MAX = 2 ** 32 - 1
 
 /** The events from `offset` up to the next `Arrival` arrived between these wall-clock times. */
 export interface Arrival {
@@ -59,7 +61,11 @@ export function batchesOf(
     const until = (arrivals[next]?.offset ?? Infinity) - offset
     const end = isFirst ? start + 1 : Math.min(data.length, start + BATCH_BYTES, until)
     let events = 0
-    for (; at < end; at = endOfEvent(data, at)) events += weigh === undefined ? 1 : weigh(data, at)
+    for (; at < end; at = endOfEvent(data, at)) {
+      const count = weigh === undefined ? 1 : weigh(data, at)
+      if (events + count > BATCH_EVENTS_MAX) break
+      events += count
+    }
     batches.push({
       data: data.subarray(start, at),
       events,
