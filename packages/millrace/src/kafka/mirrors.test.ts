@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../base/concurrency/queues.ts'
 import { codecs } from '../client/codecs.ts'
@@ -358,4 +358,43 @@ test(
     await scene.commit('us', 'stays', 3)
     strictEqual(await committedLater(), 3)
   }),
+)
+
+test(
+  'mirrored topic: a group that restarts at the former source before it moves keeps its offsets through a fail-back',
+  withSites(async (scene) => {
+    succeeded(await scene.eu.produce('t', ['a', 'b', 'c']))
+    await scene.joinAndLeave('eu', 'late')
+    await scene.commit('eu', 'late', 1)
+    await scene.expectEqual()
+    await scene.promote('us')
+    await scene.expectEqual()
+    await scene.joinAndLeave('eu', 'late')
+    await scene.commit('us', 'late', 3)
+    await scene.promote('eu')
+    await scene.sites.world.sleep(6000)
+    deepStrictEqual([await scene.committed('eu', 'late'), await scene.committed('us', 'late')], [3, 3])
+  }),
+)
+
+test(
+  'mirrored topic: a rejoin does not delete compacted records that only the old source has',
+  withSites(
+    async (scene) => {
+      const { sites, eu } = scene
+      await scene.expectEqual()
+      sites.cut('eu', 'us')
+      succeeded(await eu.produce('t', [{ key: 'k', value: 'only here' }]))
+      await scene.promote('us', true)
+      await sites.world.sleep(35_000)
+      sites.heal()
+      await rejects(
+        sites.at('eu').store.mirror(STREAM).rejoin(),
+        /Save the ones that you need with a Kafka consumer/,
+      )
+      deepStrictEqual(await eu.values('t'), ['only here'])
+      await sites.at('eu').store.mirror(STREAM).rejoin({ force: true })
+    },
+    { 'cleanup.policy': 'compact', 'segment.ms': '1', 'delete.retention.ms': '1000' },
+  ),
 )

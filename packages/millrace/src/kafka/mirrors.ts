@@ -6,7 +6,7 @@ import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kaf
 import type { Topic } from '../protocol/kafka/topics.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
 import { groupResource } from './groups/names.ts'
-import type { Commit } from './groups/offsets.ts'
+import type { SourceCommit } from './groups/offsets.ts'
 import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
 import type { ViewName } from './partition/view.ts'
@@ -32,7 +32,12 @@ export interface MirrorCalls {
   committedOffsets(request: { scope: string; container: number; topicId: string }): Promise<{
     groups: GroupOffsets[]
   }>
-  copyOffsets(request: { scope: string; id: string; commits: Commit[]; sinceMs: number }): Promise<object>
+  copyOffsets(request: {
+    scope: string
+    id: string
+    commits: SourceCommit[]
+    sinceMs: number
+  }): Promise<object>
 }
 
 interface Broker {

@@ -136,18 +136,25 @@ export class Aliases {
 
   /**
    * Gives a mirror the aliases that its source has. It leaves alone a name that this site uses for something of its own.
+   * `kept` names aliases that the source has pointed elsewhere, and that another mirror is about to take over.
    */
-  async copy(open: ScopeTable, stream: string, wanted: readonly RoundAlias[]): Promise<void> {
+  async copy(
+    open: ScopeTable,
+    stream: string,
+    wanted: readonly RoundAlias[],
+    kept: readonly string[],
+  ): Promise<void> {
     const { names, streams } = this.#with
     const differences = async (): Promise<Map<string, AliasRecord | undefined>> => {
       const { mirror, continuedIn } = (await streams.peek(open, stream)) ?? {}
       const changes = new Map<string, AliasRecord | undefined>()
       if (mirror === undefined || continuedIn !== undefined) return changes
-      for (const { name } of await names.aliasesOf(open, stream)) changes.set(name, undefined)
+      for (const { name } of await names.aliasesOf(open, stream))
+        if (!kept.includes(name)) changes.set(name, undefined)
       const chain = [stream, ...(await streamsBefore(streams, open, stream))]
       for (const { name, switches, former } of wanted) {
-        const kept = Math.min(switches, chain.length - 1)
-        const record = { kind: 'alias', first: chain[kept]!, deleted: switches - kept, former } as const
+        const here = Math.min(switches, chain.length - 1)
+        const record = { kind: 'alias', first: chain[here]!, deleted: switches - here, former } as const
         const found = await names.find(open, name)
         changes.delete(name)
         if (isDeepStrictEqual(found, record)) continue

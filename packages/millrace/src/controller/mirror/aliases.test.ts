@@ -2,6 +2,7 @@ import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
 import { KafkaClient, succeeded } from '../../testing/kafka/client.ts'
 import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -127,7 +128,7 @@ test(
     await eu.switchTo(V2)
     await eu.stream().write('c')
     await us.store.mirror(V2).create({ from: 'eu' })
-    await sites.world.sleep(11_000)
+    await sites.world.sleep(6000)
     sites.cut('eu', 'us')
     await eu.stream().write('lost')
     await us.store.mirror(V2).promote({ force: true })
@@ -171,7 +172,7 @@ test(
     await eu.stream(V2).create({ retention: { ageMs: 1000 } })
     await eu.switchTo(V2)
     await eu.stream().write('b')
-    await sites.world.sleep(60_000)
+    await sites.world.sleep(20_000)
     await sites.at('us').start()
     await untilFollowing(sites, us)
     deepStrictEqual(await us.events(), ['a', 'b'])
@@ -194,7 +195,7 @@ test(
     await rejects(us.store.mirror(V1).promote(), /continues in/)
     await us.store.mirror(V1).delete()
     deepStrictEqual([await us.chain(), await us.events(V2)], [undefined, ['own']])
-    await sites.world.sleep(60_000)
+    await sites.world.sleep(20_000)
     deepStrictEqual(await eu.events(V2), [])
   }),
 )
@@ -209,12 +210,15 @@ test(
     await rejects(us.store.alias(ALIAS).delete(), { code: 'read-only' })
     await eu.stream(V2).write('b')
     await eu.store.alias(ALIAS).point(V2)
+    await sites.until(async () => (await us.chain())![0] === V2)
     await eu.switchTo(V3)
     await untilChain(V2, V3)
     await eu.stream(V2).delete()
     await us.store.mirror(ALIAS).promote()
     await us.stream().write('c')
     deepStrictEqual(await us.events(), ['b', 'c'])
+    await eu.store.mirror('default/*').create({ from: 'us' })
+    await rejects(eu.stream(V2).info(), { code: 'stream-not-found' })
     await us.store.alias(ALIAS).delete()
     await sites.until(async () => (await eu.chain()) === undefined, 10_000)
   }),
@@ -233,8 +237,45 @@ test(
     await eu.stream('default/log-b').write('2')
     await us.store.mirror('default/*').create({ from: 'eu' })
     await untilFollowing(sites, us)
+    await eu.stream('default/log-a').update({ tags: { team: 'a' } })
     await us.store.mirror('default/*').promote()
+    deepStrictEqual((await us.stream('default/log-a').info()).policy.tags, { team: 'a' })
     await us.stream().write('c')
     deepStrictEqual([await us.readAs('own', V1), await us.readAs('all', 'default/logs')], [['c'], ['2']])
+  }),
+)
+
+test(
+  'mirrored alias: a stream that has taken its name shows in the status, and prevents a promotion',
+  withSites(async (_eu, us, sites) => {
+    await us.stream().create()
+    await us.store.mirror(V1).create({ from: 'eu' })
+    await sites.until(
+      async () => (await us.store.mirrors())[0]!.reason?.includes('Cannot copy the alias'),
+      10_000,
+    )
+    await rejects(us.store.mirror(V1).promote(), /at only one of the two sites/)
+    await us.stream().delete()
+    await us.store.mirror(V1).promote()
+    deepStrictEqual(await us.chain(), [V1])
+  }),
+)
+
+test(
+  'mirrored alias: a fence needs `update` on each stream that it makes read-only',
+  withSites(async (eu, _us, sites) => {
+    await eu.switchTo(V2)
+    const { controller } = sites.at('eu').server
+    const name = { scope: 'default', stream: 'v1' }
+    const forced = { createdAtMs: (await controller.getMirrorRound(name)).round!.createdAtMs! }
+    const identity = {
+      name: 'ada',
+      permissionOn: (resource) => (resource.endsWith('v1') ? 'update' : undefined),
+    } as Identity
+    await rejects(
+      controller.stepDown({ ...name, successor: 'other', term: 1, groups: true, forced }, { identity }),
+      { code: 'permission-denied' },
+    )
+    await eu.stream().write('still writable')
   }),
 )

@@ -8,7 +8,8 @@
  */
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
-import type { Round } from '../../protocol/admin/mirror-rounds.ts'
+import type { Round, RoundAlias } from '../../protocol/admin/mirror-rounds.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
 import { scopedName } from '../../protocol/names.ts'
 import { leadsInto } from '../names/chain.ts'
 import { currentEpoch } from '../stream/history.ts'
@@ -16,8 +17,10 @@ import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { CopierHooks, CopyContext } from './copying/copier.ts'
 import type { Copiers } from './copying/copiers.ts'
+import type { Replica } from './copying/replica.ts'
 import type { MirrorParts } from './parts.ts'
-import { reasonOf } from './rules.ts'
+import { reasonOf, type Rules } from './rules.ts'
+import type { Sites } from './sites.ts'
 
 /** How long one stream of a switch waits for the other before that counts as a failure. */
 export const SWITCH_WAIT = { ms: 10_000, pollMs: 50 } as const
@@ -68,14 +71,47 @@ export async function unfinishedBefore(
   return before?.continuedIn === undefined && before?.mirror?.stop === undefined ? before?.mirror : undefined
 }
 
+/** Otherwise one name would lead to a writable stream at each site. */
+export async function requireSameAliases(
+  { names }: MirrorParts,
+  { open, name }: Replica,
+  { aliases, continuedIn }: Round,
+): Promise<void> {
+  const [ours, theirs] = [await names.aliasesOf(open, name.stream), aliases ?? []]
+  // An alias that begins at the next stream here is checked with that one.
+  const isElsewhere = async (alias: string): Promise<boolean> =>
+    continuedIn !== undefined && (await names.find(open, alias))?.kind === 'alias'
+  for (const [alias, both] of Map.groupBy([...ours, ...theirs], (one) => one.name))
+    if (both.length === 1 && !(await isElsewhere(alias)))
+      throw rejection(
+        'conflict',
+        `The alias ${scopedName(open.scope, alias)} leads to ${name.stream} at only one of the two sites. Wait until all mirrors are following, or delete what has that name here`,
+      )
+}
+
+interface Parts extends MirrorParts {
+  readonly sites: Sites
+  readonly copiers: () => Copiers
+  readonly rules: () => Rules
+}
+
 /** The mirror's side. */
 export class AliasCopies implements CopierHooks {
-  readonly #with: MirrorParts
-  readonly #copiers: () => Copiers
+  readonly #with: Parts
+  /** The aliases of each mirror's last round. */
+  readonly #wanted = new WeakMap<Replica, readonly RoundAlias[]>()
 
-  constructor(parts: MirrorParts, copiers: () => Copiers) {
+  constructor(parts: Parts) {
     this.#with = parts
-    this.#copiers = copiers
+  }
+
+  /** Programs that use such a name here would read the wrong stream. A client may have created it by accident. */
+  async periodic({ open, replica }: CopyContext): Promise<void> {
+    for (const { name } of this.#wanted.get(replica) ?? [])
+      if ((await this.#with.streams.peek(open, name)) !== undefined)
+        throw new Error(
+          `Cannot copy the alias ${scopedName(open.scope, name)}: a stream here has that name. Delete that stream`,
+        )
   }
 
   async beforeRound({ open, record, replica, signal }: CopyContext, round: Round): Promise<void> {
@@ -97,12 +133,29 @@ export class AliasCopies implements CopierHooks {
   async afterRound(context: CopyContext, round: Round): Promise<void> {
     const { open, name, record } = context
     const { aliases, continues } = round
+    this.#wanted.set(context.replica, aliases ?? [])
     // A successor that has not taken over yet may lack the newest aliases of this site.
     if (round.isPartial || record.continuedIn !== undefined || record.mirror.successor !== undefined) return
     if (continues !== undefined) await finishSwitch(this.#with, open, continues.stream)
     if (aliases !== undefined && (await unfinishedBefore(this.#with, open, round)) === undefined)
-      await this.#with.aliases.copy(open, name.stream, aliases)
+      await this.#with.aliases.copy(open, name.stream, aliases, await this.#moving(context, aliases))
     await this.#followSwitch(context, round)
+  }
+
+  /** The aliases that the source has pointed at a stream which is being copied. Their names must not become free meanwhile. */
+  async #moving({ open, name, record }: CopyContext, wanted: readonly RoundAlias[]): Promise<string[]> {
+    const { names, streams, sites, rules } = this.#with
+    const { scope } = open
+    const moving: string[] = []
+    for (const { name: alias } of await names.aliasesOf(open, name.stream)) {
+      if (wanted.some((one) => one.name === alias)) continue
+      const [now] = (
+        await sites.ask(record.mirror.site, (at, signal) => at.listAliases({ scope, alias }, { signal }))
+      ).aliases
+      const rule = (await rules().find({ scope })) ?? (await rules().find({ scope, stream: alias }))
+      if (now && (rule ?? (await streams.peek(open, now.target))?.mirror)) moving.push(alias)
+    }
+    return moving
   }
 
   async #followSwitch(
@@ -118,7 +171,7 @@ export class AliasCopies implements CopierHooks {
     try {
       if (next?.stop !== undefined) throw new Error('Its mirror has stopped')
       if (next === undefined)
-        await this.#copiers().create(open, continuedIn.stream, record.mirror, {
+        await this.#with.copiers().create(open, continuedIn.stream, record.mirror, {
           retentionPolicy,
           ...(tiering && { tiering }),
         })

@@ -47,8 +47,8 @@ export class Mirroring {
         failover,
         schemaHooks(parts, sites),
         topicCopies,
-        new AliasCopies(parts, () => copiers),
         groupCopies,
+        new AliasCopies({ ...parts, sites, copiers: () => copiers, rules: () => this.#rules }),
       ],
       sourceOf: ({ info, context, holder }, name) =>
         (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, holder),
@@ -59,7 +59,7 @@ export class Mirroring {
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
       ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
-      stepDown: (request) => failover.stepDown(request),
+      stepDown: (request, call) => failover.stepDown(request, call),
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),
       listSites: async () => ({ sites: await sites.list() }),

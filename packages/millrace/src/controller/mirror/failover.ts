@@ -8,7 +8,8 @@ import { toArray } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
-import { ControllerError } from '../../protocol/controller/service.ts'
+import { includes, streamResource } from '../../protocol/access/resources.ts'
+import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import type { Round, StepDownRequest, StepDownResponse } from '../../protocol/admin/mirror-rounds.ts'
 import {
   type Promotion,
@@ -30,7 +31,7 @@ import { bordersOf, cutAt } from '../stream/partitions.ts'
 import { rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { chainOf, streamsBefore } from '../names/chain.ts'
-import { finishSwitch, SWITCH_WAIT, unfinishedBefore } from './aliases.ts'
+import { finishSwitch, requireSameAliases, SWITCH_WAIT, unfinishedBefore } from './aliases.ts'
 import type { MirroredRecord } from './copying/replica.ts'
 import type { Copier, CopierHooks } from './copying/copier.ts'
 import { beginningOf, type Copiers } from './copying/copiers.ts'
@@ -139,7 +140,7 @@ export class Failover implements CopierHooks {
   }
 
   /** At the source: finishes commits, aborts open transactions, and becomes a mirror of the caller. */
-  async stepDown(request: StepDownRequest): Promise<StepDownResponse> {
+  async stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse> {
     const { scope, stream, successor, term, forced } = request
     const { scopes, streams, sites } = this.#with
     if (!Number.isSafeInteger(term))
@@ -177,7 +178,7 @@ export class Failover implements CopierHooks {
       }
       return { isReversed: known !== undefined }
     })
-    if (forced) await this.#fenceLater(open, stream, forced)
+    if (forced) await this.#fenceLater(open, stream, forced, call)
     return response
   }
 
@@ -186,6 +187,7 @@ export class Failover implements CopierHooks {
     open: ScopeTable,
     stream: string,
     { createdAtMs, continuedIn }: NonNullable<StepDownRequest['forced']>,
+    call: CallContext | undefined,
   ): Promise<void> {
     const { streams, copiers } = this.#with
     const fenced = await streams.read(open, stream)
@@ -196,6 +198,14 @@ export class Failover implements CopierHooks {
     for await (const next of chainOf(streams, open, stream))
       await copiers().paused(open, next, async (copier) => {
         if (copier !== undefined) return
+        if (
+          call?.identity &&
+          !includes(call.identity.permissionOn(streamResource(open.scope, next)!), 'update')
+        )
+          throw new ControllerError(
+            'permission-denied',
+            `Permission denied: user "${call.identity.name}" needs \`update\` on the streams that continue ${scopedName(open.scope, stream)}`,
+          )
         await new SourceTopics(this.#with).endTransactions({ scope: open.scope, stream: next })
         await this.#demote(open, next, { mirror })
       })
@@ -331,7 +341,12 @@ export class Failover implements CopierHooks {
         reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
       } as const
       await this.#demote(open, stream, { mirror: { ...mirror, stop } })
-      const { ranges, hasForked, hasOlder } = await differences()
+      const { ranges, hasForked, hasOlder, hasRecordsOnly } = await differences()
+      if (hasRecordsOnly && force !== true)
+        throw rejection(
+          'conflict',
+          `The topic ${name} may have records that site ${site} lacks and that are no events of its stream, so rejoining would delete them. Save the ones that you need with a Kafka consumer, then run \`millrace mirror rejoin --force\``,
+        )
       let { rescue } = mirror
       if (!hasForked && rescue === undefined) {
         await this.#change(open, stream, (now) =>
@@ -373,6 +388,7 @@ export class Failover implements CopierHooks {
     const { replica, site } = copier
     // Catching up first keeps the time without a writable site short.
     let round = await this.#catchUp(copier)
+    if (round.successor !== storeId) await requireSameAliases(this.#with, replica, round)
     // If this failed only after the source has stepped down, no site would be writable.
     await this.#with.copyGroups(copier, { isFinal: false }).catch((error: unknown) => {
       closing.throwIfAborted()

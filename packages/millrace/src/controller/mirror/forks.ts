@@ -9,6 +9,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../../protocol/admin/mirror-rounds.ts'
 import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
+import { hasEvents, isCompacted } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
 import { batchesOf, wholeEventBytes } from '../../protocol/segment/segment-copy.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
@@ -63,6 +64,8 @@ export interface Divergence {
   readonly hasForked: boolean
   /** The stream has events that the source has truncated. */
   readonly hasOlder: boolean
+  /** Kafka's records beyond the fork may be missing from `ranges`: they are compacted, or never were events. */
+  readonly hasRecordsOnly: boolean
 }
 
 /**
@@ -75,7 +78,8 @@ export async function divergence(
   { record, round, compare }: { record: StreamRecord; round: Round; compare?: Compare },
 ): Promise<Divergence> {
   const forks = [...forksOnlyIn(round, record), ...forksOnlyIn(record, round)]
-  if (forks.length === 0 && !compare) return { ranges: [], hasForked: false, hasOlder: false }
+  if (forks.length === 0 && !compare)
+    return { ranges: [], hasForked: false, hasOlder: false, hasRecordsOnly: false }
   const forkEpoch = Math.min(...forks.map(({ epoch }) => epoch))
   const last = currentEpoch(record)
   const cuts = forks.map(({ epoch, lengths }) => ({ epoch, lengths: new Map(lengths) }))
@@ -84,12 +88,15 @@ export async function divergence(
   const candidates = await streams.ask(open, stream, { record, question })
   const sorted = candidates.toSorted((one, other) => Number(one.id - other.id))
   let hasOlder = false
+  const retained = new Set(sorted.map(({ id }) => String(id)))
+  let isTruncated = last > forkEpoch && forks.some(({ lengths }) => lengths.some(([id]) => !retained.has(id)))
   const found = await mapInParallel(sorted, CALL_CONCURRENCY, async ({ id, epoch }): Promise<Range[]> => {
     const segment = segmentNameOfId(open.scope, stream, id)
     const state = await unlessMissing(segments.segmentState(segment))
     if (state === undefined) return []
     const { startOffset: start, writeOffset: end } = state
     const atForks = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? end)))
+    isTruncated ||= start > Math.min(...atForks)
     const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)) }
     const verdict = shared.from < shared.to ? await compare?.(shared) : undefined
     hasOlder ||= verdict === 'truncated'
@@ -103,7 +110,9 @@ export async function divergence(
     isDeepStrictEqual(round.continuedIn, record.continuedIn)
   const hasOtherEpochs =
     forks.length > 0 && (last > forkEpoch || (record.state.kind === 'sealed' && !endsAsSource))
-  return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs, hasOlder }
+  const configs = record.topic?.configs ?? {}
+  const hasRecordsOnly = forks.length > 0 && (!hasEvents(configs) || (isCompacted(configs) && isTruncated))
+  return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs, hasOlder, hasRecordsOnly }
 }
 
 type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated'>

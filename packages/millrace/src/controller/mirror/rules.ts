@@ -98,7 +98,7 @@ export class Rules {
     )
   }
 
-  /** The streams that the rule selects at its site. It leaves out the site's mirrors of streams that exist here. */
+  /** The streams that the rule selects at its site. It leaves out the site's mirrors that have stopped, or whose streams exist here. */
   async selected(rule: Rule): Promise<string[]> {
     const { sites, streams } = this.#with
     const { scope, stream, site, kind } = rule
@@ -120,6 +120,8 @@ export class Rules {
     const selected = new Set(all.filter((one) => !isInternalName(one) && !one.endsWith('.unreplicated')))
     for (const one of mirrors.map(({ name }) => bareName(name)))
       if (selected.has(one) && (await streams.peek(rule, one)) !== undefined) selected.delete(one)
+    // This site may have deleted the source of such a mirror, and must not get it back.
+    for (const { name, state } of mirrors) if (state === 'stopped') selected.delete(bareName(name))
     return [...selected]
   }
 

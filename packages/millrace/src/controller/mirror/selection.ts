@@ -100,6 +100,7 @@ export function selectionCalls(parts: Parts): Calls {
     for (let next: string | undefined = stream; next !== undefined; ) {
       const request: StreamName = { scope, stream: next }
       const { round } = await sites.ask(site, (at, signal) => at.getMirrorRound(request, { signal }))
+      if (round?.isStalled === true) break
       if (round !== undefined && next !== stream) chain.unshift(next)
       next = round?.aliases?.some(({ switches }) => switches > 0) ? round.continues?.stream : undefined
     }

@@ -26,6 +26,8 @@ export interface MirrorRecord {
   readonly isMigrating?: boolean | undefined
   /** The source was switched, and all its events have arrived. The mirror is sealed once the next stream has this epoch. */
   readonly continuesIn?: Continuation | undefined
+  /** The source's tags at the last full round. The mirror repeats their changes, and keeps its own. */
+  readonly tags?: readonly string[] | undefined
   readonly rescue?: Rescue | undefined
   /** The fields with which the stream begins again once it is deleted. */
   readonly restart?: object | undefined

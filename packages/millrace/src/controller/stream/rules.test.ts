@@ -7,6 +7,7 @@ import { DeleteStreamStatus } from '../../protocol/controller/messages.ts'
 import { KafkaClient } from '../../testing/kafka/client.ts'
 import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { sized } from '../../testing/size.ts'
 import type { ChangeKind } from './lifecycle.ts'
 import { type Role, RULES } from './rules.ts'
 
@@ -24,6 +25,7 @@ const ROW_IN_GUIDE: Record<Role, string> = {
   successor: 'switched to',
   setMember: 'in a set with a policy',
   mirror: 'a mirror',
+  replica: 'the mirror of a compacted topic',
   incompleteMirror: 'an incomplete mirror',
   mirrorSource: "a mirror's source",
 }
@@ -229,8 +231,10 @@ test('stream rules: the guide shows the table', () => {
 const pairs = TRAITS.flatMap((own, nth) =>
   own.flatMap((one) => [[], ...TRAITS.slice(nth + 1).flat()].map((other) => [...one, ...other])),
 )
+let fresh = 0
 for (const pair of [[], ...pairs].filter(isReachable)) {
-  const roles: readonly Role[] = pair.includes('sealed') ? pair : ['open', ...pair]
+  const roles: Role[] = pair.includes('sealed') ? [...pair] : ['open', ...pair]
+  if (pair.includes('mirror') && pair.includes('compacted')) roles.push('replica')
   test(`stream rules: every change works or is refused for ${roles.join(' + ')}`, async () => {
     const changes = (Object.keys(ATTEMPTS) as ChangeKind[]).filter(
       (change) => ATTEMPTS[change].applies?.((role) => roles.includes(role)) ?? true,
@@ -242,6 +246,8 @@ for (const pair of [[], ...pairs].filter(isReachable)) {
       refused,
       allowed.filter((change) => ATTEMPTS[change].keepsRoles),
     )
-    for (const change of allowed) if (!ATTEMPTS[change].keepsRoles) await attempt(roles, [], [change])
+    // Each of these needs new servers, so `npm test` tries every fourth.
+    for (const change of allowed)
+      if (!ATTEMPTS[change].keepsRoles && fresh++ % sized(4, 1) === 0) await attempt(roles, [], [change])
   })
 }

@@ -4,7 +4,7 @@
  * docs/guide/combinations.md shows the table, and rules.test.ts tries every cell through the public API.
  */
 import { isDeepStrictEqual } from '../../base/equal.ts'
-import { isCompacted, isDeleting, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
+import { hasEvents, isCompacted, isDeleting, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
 import {
   type ChangeKind,
   changeStream,
@@ -38,6 +38,8 @@ interface Roles extends NamedRoles {
   /** The site of its source. */
   readonly mirror: string | undefined
   readonly incompleteMirror: boolean
+  /** A mirror with a retention, whose stream lacks records of its topic. It always loses the records that its source deletes. */
+  readonly replica: boolean
   /** A source's record does not know its mirrors, so it can refuse nothing for them. A mirror that cannot follow stops. */
   readonly mirrorSource?: never
 }
@@ -45,17 +47,20 @@ interface Roles extends NamedRoles {
 export type Role = keyof Roles
 
 function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
-  const { topic, mirror, continuedIn } = record
+  const { topic, mirror, continuedIn, settings } = record
+  const configs = topic?.configs ?? {}
+  const hasRetention = settings.retentionPolicy !== undefined || Number(configs['retention.bytes']) >= 0
   return {
     ...named,
     open: !isSealed(record),
     sealed: isSealed(record),
     topic: topic !== undefined,
-    compacted: isCompacted(topic?.configs ?? {}),
-    compactedOnly: !isDeleting(topic?.configs ?? {}),
+    compacted: isCompacted(configs),
+    compactedOnly: !isDeleting(configs),
     continued: continuedIn !== undefined,
     mirror: mirror?.site,
     incompleteMirror: mirror?.isComplete === false,
+    replica: mirror !== undefined && hasRetention && (isCompacted(configs) || !hasEvents(configs)),
   }
 }
 
@@ -93,6 +98,11 @@ const LAST_VALUES: Refusal = [
     'it is a compacted Kafka topic, and would lose the last values of its keys. To allow that, first set cleanup.policy=compact,delete',
 ]
 const GOVERNED: Refusal = ['conflict', (set) => `the set ${set} sets the retention. Update the set instead`]
+const REPLICA: Refusal = [
+  'is-mirror',
+  () =>
+    'it is the mirror of a topic that is compacted or has no events. After a promotion, its retention would delete records at both sites. Set the retention at the source',
+]
 
 type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
 
@@ -146,6 +156,11 @@ export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSo
   },
   setMember: {
     configure: OK, setRetention: GOVERNED, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  replica: {
+    configure: OK, setRetention: REPLICA, configureTopic: OK, compact: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
@@ -240,7 +255,10 @@ function changesBetween(before: StreamRecord, after: StreamRecord): readonly Cha
   const isDormant = !isDeleting(configs) && (after.topic !== before.topic || retentionPolicy === undefined)
   const changes: Partial<Row<boolean>> = {
     scale: !isDeepStrictEqual(scalingPolicy, before.settings.scalingPolicy),
-    setRetention: !isDormant && !isSameRetention(retentionPolicy, before.settings.retentionPolicy),
+    setRetention:
+      !isDormant &&
+      (!isSameRetention(retentionPolicy, before.settings.retentionPolicy) ||
+        old['retention.bytes'] !== configs['retention.bytes']),
     compact: isCompacted(configs) && !isCompacted(old),
     configureTopic: Object.keys({ ...old, ...configs }).some(
       (key) => old[key] !== configs[key] && !OWN_CONFIGS.has(key),

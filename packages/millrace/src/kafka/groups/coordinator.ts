@@ -36,7 +36,7 @@ import {
   unknownMember,
 } from './membership.ts'
 import { checkGroupId } from './names.ts'
-import { type Commit, type OffsetRecord, Offsets, type Transaction } from './offsets.ts'
+import { type Commit, type OffsetRecord, Offsets, type SourceCommit, type Transaction } from './offsets.ts'
 
 /** Kafka's `offsets.retention.minutes`. */
 export const RETENTION_MS: number = 7 * 24 * 3_600_000
@@ -66,7 +66,7 @@ interface Group {
   membership: Membership
   readonly offsets: Offsets
   atMs: number
-  /** The wall-clock time at which a member last joined the empty group, or 0. */
+  /** The wall-clock time at which its first member joined at this site, or 0. */
   joinedMs: number
 }
 
@@ -178,7 +178,12 @@ export class GroupCoordinator {
         offsets: offsets
           .all()
           .filter((record) => record.topicId === topicId && record.transaction === undefined)
-          .map(({ partition, offset, metadata, isCopy }) => ({ partition, offset, metadata, isCopy })),
+          .map(({ partition, offset, metadata, isCopy, atMs }) => ({
+            partition,
+            offset,
+            metadata,
+            ageMs: isCopy ? undefined : this.#parts.time.ageOf(atMs),
+          })),
       })).filter(({ offsets }) => offsets.length > 0),
     )
   }
@@ -187,16 +192,16 @@ export class GroupCoordinator {
    * Stores the offsets that the group has at a mirror's source, unless the group belongs to this site: it has members, or has
    * begun here while the site was a mirror. See `MirroredTopics.copyOffsets`.
    */
-  copy(id: string, commits: readonly Commit[], sinceMs: number): Promise<void> {
+  copy(id: string, commits: readonly SourceCommit[], sinceMs: number): Promise<void> {
     const { time, host } = this.#parts
-    const isNewer = (theirs: Commit, ours: OffsetRecord | undefined): boolean => {
+    const isNewer = (theirs: SourceCommit, ours: OffsetRecord | undefined): boolean => {
       if (ours === undefined) return true
       const ageMs = time.ageOf(ours.atMs)
       if (theirs.offset === ours.offset && theirs.metadata === ours.metadata)
         return ours.isCopy === true && ageMs > RENEW_MS
       if (ours.isCopy === true) return true
-      // A group may go on at a former source. What the new source has copied earlier must not rewind it.
-      const hasMoved = theirs.isCopy !== true && host.clock.now() - ageMs <= sinceMs
+      // A group may go on at a former source. Only a later commit at the new source, such as a reset, may rewind it.
+      const hasMoved = (theirs.ageMs ?? Infinity) < ageMs && host.clock.now() - ageMs <= sinceMs
       return sinceMs > 0 && (hasMoved || theirs.offset > ours.offset)
     }
     return this.#durably(() => {
@@ -204,7 +209,7 @@ export class GroupCoordinator {
       if (group.joinedMs > sinceMs || group.membership.summary().memberCount > 0) return
       const changed = commits
         .filter((commit) => isNewer(commit, group.offsets.find(commit)))
-        .map((commit) => ({ ...commit, isCopy: true }))
+        .map(({ ageMs: _, ...commit }) => ({ ...commit, isCopy: true }))
       if (changed.length === 0) return
       this.#shard.requireCapacity({ grows: !changed.every((commit) => group.offsets.has(commit)) })
       this.#groups.set(id, group)
@@ -318,7 +323,7 @@ export class GroupCoordinator {
       )
     const membership =
       group.membership instanceof protocol ? group.membership : new protocol(this.#partsOf(id))
-    if (memberCount === 0) group.joinedMs = this.#parts.host.clock.now()
+    group.joinedMs ||= this.#parts.host.clock.now()
     const joined = join(membership)
     group.membership = membership
     this.#groups.set(id, group)

@@ -13,6 +13,9 @@ export interface Commit {
   readonly isCopy?: boolean | undefined
 }
 
+/** From a mirror's source. See `GroupOffsets`. */
+export type SourceCommit = Commit & { readonly ageMs?: number | undefined }
+
 export type Transaction = Pick<Marker, 'producerId' | 'number'>
 
 export interface OffsetRecord extends Commit {

@@ -44,12 +44,12 @@ export interface GroupOffsets {
   readonly group: string
   /** Of the topic or alias by which the group reads. It is the same at every site. */
   readonly topicId: string
-  /** `isCopy` if no client has committed the offset at this site. */
+  /** `ageMs` is the time since a client has committed the offset. It is absent if a mirror has stored it. */
   readonly offsets: readonly {
     partition: number
     offset: number
     metadata: string
-    isCopy?: boolean | undefined
+    ageMs?: number | undefined
   }[]
 }
 

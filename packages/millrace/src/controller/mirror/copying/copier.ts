@@ -342,16 +342,16 @@ export class Copier {
       })
     const completed = (record: MirroredRecord): StreamRecord => {
       const scalingPolicy = round.settings.scalingPolicy as ScalingPolicy
-      const isSamePolicy = isDeepStrictEqual(scalingPolicy, record.settings.scalingPolicy)
+      const settings = { ...record.settings, scalingPolicy, tags: followedTags(record, round.settings.tags) }
       const next = {
         ...record,
         ...((round.term ?? 0) > (record.term ?? 0) && { term: round.term! }),
-        ...(!isSamePolicy && { settings: { ...record.settings, scalingPolicy } }),
+        ...(!isDeepStrictEqual(settings, record.settings) && { settings }),
         ...(round.isSealed &&
           round.continuedIn === undefined &&
           !record.mirror.isMigrating &&
           record.state.kind === 'active' && { state: { kind: 'sealing' } as const }),
-        mirror: { ...record.mirror, isComplete: true },
+        mirror: { ...record.mirror, isComplete: true, tags: round.settings.tags },
       }
       return isDeepStrictEqual(next, record) ? record : next
     }
@@ -450,6 +450,13 @@ function requireHistoryKept(
   if (hasGap) throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
   if (!isEmpty && isCompacted(round.topic?.configs ?? {}))
     throw new SourceLost('compacted', 'has become a compacted topic, which would delete events of the mirror')
+}
+
+/** Tags decide the members of sets, so a set must select the same streams at both sites. */
+function followedTags({ mirror, settings }: MirroredRecord, now: readonly string[]): readonly string[] {
+  const before = mirror.tags ?? now
+  const kept = settings.tags.filter((tag) => now.includes(tag) || !before.includes(tag))
+  return [...new Set([...kept, ...now.filter((tag) => !before.includes(tag))])]
 }
 
 /** The mirror's own retention may be further for some keys. */

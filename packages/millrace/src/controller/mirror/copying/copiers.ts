@@ -110,7 +110,7 @@ export class Copiers {
           ...(validate && { validate }),
           ...own,
         }
-        const fields = { ...beginningOf(round), mirror: { site, groups, isComplete: false } }
+        const fields = { ...beginningOf(round), mirror: { site, groups, tags, isComplete: false } }
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
         return 'created'
       } finally {
