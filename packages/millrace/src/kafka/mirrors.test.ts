@@ -398,3 +398,24 @@ test(
     { 'cleanup.policy': 'compact', 'segment.ms': '1', 'delete.retention.ms': '1000' },
   ),
 )
+
+test(
+  'mirrored topic: a forced promotion drops the partitions whose epoch has not arrived',
+  withSites(async (scene) => {
+    const { sites, eu } = scene
+    await scene.expectEqual()
+    sites.at('us').kill()
+    succeeded(await eu.produce('t', ['x'.repeat(500_000)]))
+    await eu.request('CreatePartitions', 3, {
+      topics: [{ name: 't', count: 3, assignments: null }],
+      timeoutMs: 10_000,
+    })
+    await sites.at('us').start()
+    const { topics } = await sites.at('us').server.broker()
+    const count = async () => (await topics.current('default', 't'))!.partitions.length
+    while ((await count()) < 3) await sites.world.sleep(0.1)
+    sites.cut('eu', 'us')
+    await scene.promote('us', true)
+    strictEqual(await count(), 2)
+  }),
+)

@@ -4,6 +4,8 @@ import { parseStreamCut } from '../../protocol/stream-cut.ts'
 import { readAll } from '../../testing/harness/values.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { idRange } from '../../testing/harness/group.ts'
+import { SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 import type { Stream } from '../stream.ts'
 import type { Group } from './group.ts'
 import type { Kept } from './state/configuration.ts'
@@ -278,3 +280,33 @@ for (const end of ['sealed', 'switched'])
     await store.clock.advance(2 * MINUTE)
     deepStrictEqual(await readAll(stream), [])
   })
+
+test('group retention: a release before the place of a switch leaves the old stream held', async () => {
+  await simulate(1, async (world) => {
+    const site = (await SimSites.start(world, ['eu'])).at('eu')
+    const { store, controller } = site
+    const stream = store.stream<number>('shop/ticks', { key: String })
+    await stream.create({ retention: { ageMs: 1000 } })
+    await store.stream('shop/next', { key: null }).create()
+    await store.alias('shop/all').point('shop/ticks')
+    await stream.group('slow', { keeps: 'unreleased' }).create()
+    await stream.write(1)
+    await store.alias('shop/all').switch('shop/next')
+    await stream.group('slow').reset('head')
+    const { config } = await controller.getReaderGroupConfig({
+      scope: 'shop',
+      readerGroup: 'slow',
+      readerGroupId: '',
+      generation: 0n,
+    })
+    const streamCut = { streamInfo: { scope: 'shop', stream: 'next' }, cut: new Map([[0n, 0]]) }
+    const { status } = await controller.updateSubscriberStreamCut({
+      ...config!,
+      subscriber: 'shop/slow',
+      streamCut,
+    })
+    await world.sleep(MINUTE)
+    deepStrictEqual([status, await readAll(stream)], [0, [1]])
+    await site.close()
+  })
+})

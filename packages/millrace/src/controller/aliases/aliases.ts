@@ -109,18 +109,16 @@ export class Aliases {
   ): Promise<StreamOutcome> {
     const { names, streams } = this.#with
     return names.withSharedLock(open, async () => {
-      const using = event.kind === 'delete' ? await names.aliasesOf(open, stream) : []
-      const record = using.length > 0 ? await streams.read(open, stream) : undefined
+      const wasTarget = event.kind === 'delete' && (await names.all(open)).targets.includes(stream)
+      const record = wasTarget ? await streams.read(open, stream) : undefined
       if (record === undefined || !matchesIncarnation(record, event)) return end()
       const refusal = await streams.refusalOf(open, stream, event)
       if (refusal !== undefined) return refusal
-      // The groups of a mirror may be copies, which nobody runs.
-      const group = record.mirror === undefined ? await this.#with.groupWithin(open, stream) : undefined
-      if (group !== undefined)
-        throw rejection(
-          'conflict',
-          `Cannot delete stream ${open.scope}/${stream}: the group ${open.scope}/${group} has not passed the switch, and would not find the next stream. Run, reset or delete the group first`,
-        )
+      const using = await names.aliasesOf(open, stream)
+      // The mirrors of a whole chain are deleted without regard to their copied groups.
+      if (record.mirror === undefined) await this.requirePassed(open, stream)
+      await this.releaseLater(open, stream)
+      if (using.length === 0) return end()
       // Only this stream's record names the next one, so the aliases must move on before it goes.
       const first = record.continuedIn?.stream
       await names.change(open, (all) => {
@@ -132,6 +130,26 @@ export class Aliases {
       })
       return end()
     })
+  }
+
+  /** Rejects if the stream is an old one of an alias, and a group is still in it. */
+  async requirePassed(open: ScopeTable, stream: string): Promise<void> {
+    const { names, streams, groupWithin } = this.#with
+    const isOld =
+      (await streams.peek(open, stream))?.continuedIn && (await names.aliasesOf(open, stream)).length > 0
+    const group = isOld ? await groupWithin(open, stream) : undefined
+    if (group !== undefined)
+      throw rejection(
+        'conflict',
+        `Cannot delete stream ${open.scope}/${stream}: the group ${open.scope}/${group} has not passed the switch, and would not find the next stream. Run, reset or delete the group first`,
+      )
+  }
+
+  /** Ends the holds that switches have passed on, for mirrors that will never get beyond this stream: all, or only one. */
+  async releaseLater(open: ScopeTable, stream: string, only?: string): Promise<void> {
+    const { streams } = this.#with
+    for (const next of (await toArray(chainOf(streams, open, stream))).slice(1))
+      await streams.subscribers(open, { stream: next }, (subscribers) => subscribers.removeInherited(only))
   }
 
   /**
@@ -258,6 +276,10 @@ export class Aliases {
       throw rejection('conflict', `${scope}/${target} is already a stream of the alias ${scope}/${alias}`)
     await streams.requireAllowed(open, from, 'switchFrom')
     await this.#requireUsable(open, target, 'switchTo')
+    // A record names one predecessor, and that link outlasts its alias.
+    const [other] = await streamsBefore(streams, open, target)
+    if (other !== undefined)
+      throw rejection('conflict', `${scope}/${target} already continues ${scope}/${other}. Use a new stream`)
     await requireNoCommonSet(this.#with, open, { earlier: before.streams, target })
     const targets = await this.#targetsWith(open, target)
     await names.change(open, (all) => ({ ...all, targets }))

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
+import { batchOf } from '../../testing/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../../testing/kafka/client.ts'
 import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -129,6 +130,7 @@ test(
     await eu.stream().write('c')
     await us.store.mirror(V2).create({ from: 'eu' })
     await sites.world.sleep(6000)
+    await rejects(us.store.mirror(V1).delete(), /has not passed the switch/)
     sites.cut('eu', 'us')
     await eu.stream().write('lost')
     await us.store.mirror(V2).promote({ force: true })
@@ -193,6 +195,13 @@ test(
     strictEqual(status!.state, 'failing')
     match(status!.reason!, /continues in default\/v2.*exists here/)
     await rejects(us.store.mirror(V1).promote(), /continues in/)
+    // Even if the source steps down, the mirror must not become writable in place of the next stream.
+    const { storeId: successor } = await sites.at('us').controller.describeStore({})
+    await sites
+      .at('eu')
+      .controller.stepDown({ scope: 'default', stream: 'v1', successor, term: 1, groups: true })
+    await sites.world.sleep(6000)
+    await rejects(us.stream(V1).write('refused'), { code: 'read-only' })
     await us.store.mirror(V1).delete()
     deepStrictEqual([await us.chain(), await us.events(V2)], [undefined, ['own']])
     await sites.world.sleep(20_000)
@@ -277,5 +286,40 @@ test(
       { code: 'permission-denied' },
     )
     await eu.stream().write('still writable')
+  }),
+)
+
+test(
+  "mirrored alias: the new stream's events wait for the last entry of the old one",
+  withSites(async (eu, us, sites) => {
+    await eu.stream(V2).create()
+    await us.store.mirror('default/*').create({ from: 'eu' })
+    await untilFollowing(sites, us)
+    const init = { transactionalId: 'open', transactionTimeoutMs: 600_000 }
+    const { producerId, producerEpoch } = succeeded(await eu.kafka.request('InitProducerId', 4, init))
+    const batch = batchOf(['aborted'], { producerId, producerEpoch, baseSequence: 0, isTransactional: true })
+    succeeded(await eu.kafka.produce('orders', batch, { transactionalId: 'open' }))
+    await eu.switchTo(V2)
+    await eu.stream().write('b')
+    await sites.until(async () => (await us.events(V2)).includes('b'))
+    strictEqual(await us.kafka.offsetAt('v1', -1), 3, 'The marker of the abort has arrived')
+  }),
+)
+
+test(
+  'mirrored alias: deleting the old stream ends the hold of a mirror that has missed the switch',
+  withSites(async (eu, us, sites) => {
+    await us.store.mirror(V1).create({ from: 'eu' })
+    await untilFollowing(sites, us)
+    sites.at('us').kill()
+    await eu.switchTo(V2)
+    await eu.stream(V3).create()
+    await eu.store.alias(ALIAS).point(V3)
+    await rejects(eu.store.alias(ALIAS).switch(V2), /already continues default\/v1/)
+    const holds = async () =>
+      (await sites.at('eu').controller.listSubscribers({ scope: 'default', stream: 'v2' })).subscribers.length
+    strictEqual(await holds(), 1)
+    await eu.stream(V1).delete()
+    strictEqual(await holds(), 0)
   }),
 )

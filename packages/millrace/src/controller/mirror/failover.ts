@@ -207,7 +207,7 @@ export class Failover implements CopierHooks {
             `Permission denied: user "${call.identity.name}" needs \`update\` on the streams that continue ${scopedName(open.scope, stream)}`,
           )
         await new SourceTopics(this.#with).endTransactions({ scope: open.scope, stream: next })
-        await this.#demote(open, next, { mirror })
+        await this.#demote(open, next, { mirror }, 'progress')
       })
   }
 
@@ -340,7 +340,7 @@ export class Failover implements CopierHooks {
         code: 'forked',
         reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
       } as const
-      await this.#demote(open, stream, { mirror: { ...mirror, stop } })
+      await this.#demote(open, stream, { mirror: { ...mirror, stop } }, 'progress')
       const { ranges, hasForked, hasOlder, hasRecordsOnly } = await differences()
       if (hasRecordsOnly && force !== true)
         throw rejection(
@@ -526,7 +526,7 @@ export class Failover implements CopierHooks {
     open: ScopeTable,
     stream: string,
     fields: Pick<StreamRecord, 'term' | 'mirror'>,
-    as: 'stepDown' | 'progress' = 'progress',
+    as: 'stepDown' | 'progress',
   ): Promise<void> {
     const to = (record: StreamRecord): { record: StreamRecord } => ({
       record: withAttributesPending({ ...record, ...fields }),

@@ -164,13 +164,17 @@ export function selectionCalls(parts: Parts): Calls {
     async promoteMirror({ force, ...name }) {
       const rule = await rules.find(checked(name))
       // A planned promotion must not leave behind a stream that the rule has not seen yet.
-      if (rule !== undefined && rule.kind !== 'stream' && force !== true) {
-        const [failed] = await rules.createMissing(rule, await rules.selected(rule))
+      const selected =
+        rule && rule.kind !== 'stream' && force !== true ? await rules.selected(rule) : undefined
+      if (rule && selected) {
+        const [failed] = await rules.createMissing(rule, selected)
         if (failed !== undefined)
           throw rejection('conflict', `${rule.scope}/${failed[0]} has no mirror yet: ${failed[1]}`)
       }
       const { open, kind, all } = await resolve(name)
-      const mirrors = kind === 'stream' ? all : await mirrorsAmong(open, all)
+      // The source may have pointed the alias elsewhere a moment ago.
+      const named = kind === 'alias' && selected?.length ? selected : all
+      const mirrors = kind === 'stream' ? all : await mirrorsAmong(open, named)
       if (mirrors.length === 0 && rule === undefined) throw noMirror(name)
       const promoted = await forEach(open, mirrors, (one) =>
         parts.promote(open, one, { force: force === true }),
@@ -214,9 +218,10 @@ export function selectionCalls(parts: Parts): Calls {
       // A member of a set that waits for its source has a rule of its own.
       for (const { name: member, state } of (await calls.listMirrors(name)).mirrors)
         if (state === 'waiting' && (await rules.remove({ ...name, stream: bareName(member) }))) hadRule = true
-      const { open, all } = await resolve(name)
+      const { open, kind, all } = await resolve(name)
       const mirrors = await mirrorsAmong(open, [...new Set([...all, ...copying])])
       if (mirrors.length === 0 && !hadRule) throw noMirror(name)
+      if (kind === 'stream' && mirrors.length > 0) await aliases.requirePassed(open, all[0]!)
       await forEach(open, mirrors, async (stream) => {
         const earlier = (await streamsBefore(streams, open, stream)).filter((one) => mirrors.includes(one))
         for (const one of [...earlier.toReversed(), stream]) await parts.delete(open, one)

@@ -195,7 +195,7 @@ export type StreamUpdate =
     }
   | ({ readonly kind: 'scale'; readonly nowMs: number } & Scale)
   | ({ readonly kind: 'roll'; readonly nowMs: number } & Roll)
-  /** Composes other events, and changes of `topic` and `mirror`. `progress` is bookkeeping, which no rule refuses. */
+  /** Composes other events, and changes of `topic` and `mirror`. No rule refuses `progress`: a mirror's bookkeeping, a fence, Kafka's cleaner. */
   | {
       readonly kind: 'change'
       readonly as: ChangeKind | 'progress'

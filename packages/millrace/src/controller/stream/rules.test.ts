@@ -1,15 +1,17 @@
 /** Applies every change to every reachable pair of roles. The guide's table says what to expect. */
-import { deepStrictEqual, match, ok } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { toArray } from '../../base/concurrency/queues.ts'
+import { KeyedQueue, toArray } from '../../base/concurrency/queues.ts'
 import { DeleteStreamStatus } from '../../protocol/controller/messages.ts'
+import { testStore } from '../../testing/index.ts'
 import { KafkaClient } from '../../testing/kafka/client.ts'
 import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized } from '../../testing/size.ts'
-import type { ChangeKind } from './lifecycle.ts'
+import { type ChangeKind, newStream, type StreamRecord } from './lifecycle.ts'
 import { type Role, RULES } from './rules.ts'
+import { Streams } from './streams.ts'
 
 const NAME = 'default/s'
 const GUIDE = readFileSync(new URL('../../../../../docs/guide/combinations.md', import.meta.url), 'utf8')
@@ -226,6 +228,44 @@ test('stream rules: the guide shows the table', () => {
     const refused = Object.entries(row).flatMap(([change, cell]) => (cell === undefined ? [] : change))
     deepStrictEqual(new Set(refusedBy(role as Role)), new Set(refused), role)
   }
+})
+
+test('stream rules: a refused seal aborts no transaction', async () => {
+  await using store = await testStore()
+  const stream = store.stream<string>(NAME, { key: null })
+  await stream.create()
+  await store.alias('default/alias').point(NAME)
+  const transaction = await stream.transaction()
+  await transaction.write('kept')
+  await rejects(stream.seal(), { code: 'conflict' })
+  await transaction.commit()
+  deepStrictEqual((await toArray(stream.read({ until: 'tail' }))).length, 1)
+})
+
+test('stream rules: bookkeeping that breaks an invariant fails before the write', async () => {
+  const settings = { scalingPolicy: { minNumSegments: 1 }, tags: [] } as never
+  const record = {
+    ...newStream({ settings, firstNumber: 0, hasMark: false, nowMs: 0 }),
+    state: { kind: 'active' },
+    term: 1,
+  }
+  const records = {
+    get: async () => ({ record }),
+    ask: (_key: never, known: never, question: (one: never) => unknown) => question(known),
+  }
+  const tenants = () => ({ admit: () => undefined })
+  const streams = new Streams({
+    records,
+    tenants,
+    queue: new KeyedQueue(),
+    memory: { add: () => undefined },
+    volume: { measure: async () => undefined },
+  } as never)
+  const to = (before: StreamRecord) => ({ record: { ...before, term: 0 } })
+  await rejects(
+    streams.apply({ scope: 'default', table: 't' }, 's', { kind: 'change', as: 'progress', to }),
+    /term never falls/,
+  )
 })
 
 const pairs = TRAITS.flatMap((own, nth) =>

@@ -283,9 +283,10 @@ export class StreamSubscribers {
       )
   }
 
-  /** Removes a mirror that `copyTo` has added, unless it has begun to copy this stream. */
-  async removeInherited(name: string): Promise<void> {
-    if ((await this.#records.get(this.#keyOf(name)))?.record.generation === INHERITED) await this.remove(name)
+  /** Removes the mirrors that `copyTo` has added and that have not begun to copy this stream: all, or only one. */
+  async removeInherited(only?: string): Promise<void> {
+    for (const { name, generation } of (await this.#ifReliable(() => this.#withoutCuts())) ?? [])
+      if (generation === INHERITED && name === (only ?? name)) await this.remove(name)
   }
 
   async #orMarkStale(change: Promise<void>): Promise<void> {

@@ -209,7 +209,7 @@ export class GroupCoordinator {
       if (group.joinedMs > sinceMs || group.membership.summary().memberCount > 0) return
       const changed = commits
         .filter((commit) => isNewer(commit, group.offsets.find(commit)))
-        .map(({ ageMs: _, ...commit }) => ({ ...commit, isCopy: true }))
+        .map(({ ageMs: _ageMs, ...commit }) => ({ ...commit, isCopy: true }))
       if (changed.length === 0) return
       this.#shard.requireCapacity({ grows: !changed.every((commit) => group.offsets.has(commit)) })
       this.#groups.set(id, group)

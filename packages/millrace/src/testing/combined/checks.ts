@@ -2,6 +2,7 @@
 import { deepStrictEqual, fail, ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { isBug } from '../harness/events.ts'
 import { collect } from '../harness/values.ts'
 import { type Feed, type Found, idsOf, type View, without } from './model.ts'
 import type { Run } from './run.ts'
@@ -158,7 +159,11 @@ async function settingsOf(site: Site, feed: Feed): Promise<unknown> {
 export function checkEvents({ sites }: Run): void {
   for (const { name, events } of sites)
     for (const event of events.splice(0)) {
-      if (!['call-failed', 'container-shut', 'corrupt-read', 'store-failed'].includes(event.kind)) continue
+      if (
+        !isBug(event) &&
+        !['call-failed', 'container-shut', 'corrupt-read', 'store-failed'].includes(event.kind)
+      )
+        continue
       const cause = 'error' in event ? event.error : event
       // `checkMirror` decides whether a mirror may stop.
       if (!String(cause).includes('A mirror has stopped'))

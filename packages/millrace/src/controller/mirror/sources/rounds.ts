@@ -1,5 +1,5 @@
 /** The source's side of a mirror: it takes cuts between commits, and holds retention back. */
-import { mapInParallel, toArray } from '../../../base/concurrency/queues.ts'
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { unlessMissing } from '../../../client/wire/segment-calls.ts'
 import { type CallContext, ControllerError } from '../../../protocol/controller/service.ts'
@@ -14,7 +14,6 @@ import { murmur3OfText } from '../../../protocol/murmur3.ts'
 import { scopedName, segmentName, type StreamName } from '../../../protocol/names.ts'
 import { randomUuid, uuidHex } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
-import { chainOf } from '../../names/chain.ts'
 import { cutOf } from '../../stream/cut.ts'
 import {
   currentEpoch,
@@ -170,9 +169,7 @@ export class Rounds {
         streams.requireForCut(scope),
       )
     })
-    if (cut === 'none')
-      for (const next of (await toArray(chainOf(streams, open, stream))).slice(1))
-        await streams.subscribers(open, { stream: next }, (subscribers) => subscribers.removeInherited(name))
+    if (cut === 'none') await this.#with.aliases.releaseLater(open, stream, name)
     return {}
   }
 }
