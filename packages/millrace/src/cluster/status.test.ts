@@ -1,5 +1,7 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { CRC_LOADED } from '../protocol/kafka/batch.ts'
+import '../server/kafka.ts'
 import { SimCluster } from '../testing/cluster/sim-cluster.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 
@@ -44,5 +46,19 @@ test('cluster status: it shows the load, and names a silent node, a wrong clock 
 
     await cluster.start('c', { scopeSizes: new Map([['shop', 2 ** 30]]) })
     match(await problems(), /^The nodes differ in --scope-size: a, b against c\.|: b, a against c\./)
+  })
+})
+
+test('cluster status: it names brokers that serve different scopes', async () => {
+  // Loading takes real time, which the simulator does not wait for.
+  await CRC_LOADED
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 2 })
+    const start = (host: string) =>
+      cluster.start(host, { listen: { kafka: { address: { host, port: 9092 }, scope: host } } })
+    const { node } = await start('a')
+    await start('b')
+    await world.sleep(3000)
+    match((await node!.status()).problems.join(), /differ in --kafka-scope/)
   })
 })

@@ -170,7 +170,7 @@ function* problemsOfCluster(
     const knowing = stated.filter(({ last }) => setting in last!.settings!)
     const alike = [...Map.groupBy(knowing, ({ last }) => last!.settings![setting]).values()]
     if (alike.length > 1)
-      yield `The nodes differ in ${setting}: ${alike.map((some) => some.map(({ name }) => name).join(', ')).join(' against ')}. The controller's node decides, so start all alike`
+      yield `The nodes differ in ${setting}: ${alike.map((some) => some.map(({ name }) => name).join(', ')).join(' against ')}. Start all nodes alike`
   }
 }
 

@@ -297,30 +297,37 @@ test(
   }),
 )
 
-for (const [change, reason] of [
+for (const [change, reason, policy = 'delete'] of [
   ['truncates an event that has not arrived', /was truncated/],
+  ['is compacted, and truncates an event that has not arrived', /was truncated/, 'compact,delete'],
   ['begins to compact', /compact/],
 ] as const)
   test(
     `mirrored topic: stops and keeps its events if the source ${change}`,
-    withSites(async (scene) => {
-      const { sites, eu } = scene
-      succeeded(await eu.produce('t', ['kept']))
-      await scene.expectEqual()
-      sites.at('us').kill()
-      succeeded(await eu.produce('t', ['missed']))
-      if (change === 'begins to compact') {
-        const configs = [{ name: 'cleanup.policy', value: 'compact' }]
-        await eu.request('AlterConfigs', 2, { resources: [{ resourceType: 2, resourceName: 't', configs }] })
-      } else await scene.stream('eu').truncate('tail')
-      await sites.at('us').start()
-      await sites.world.sleep(10_000)
-      const [status] = await sites.at('us').store.mirrors()
-      deepStrictEqual([status!.state, await scene.events('us')], ['stopped', ['kept']])
-      match(status!.reason!, reason)
-      // The stop is logged as a failure.
-      sites.at('us').events.length = 0
-    }),
+    withSites(
+      async (scene) => {
+        const { sites, eu } = scene
+        succeeded(await eu.produce('t', [{ key: 'a', value: 'kept' }]))
+        await scene.expectEqual()
+        sites.at('us').kill()
+        await (await sites.at('eu').server.broker()).partitions.clean()
+        succeeded(await eu.produce('t', [{ key: 'b', value: 'missed' }]))
+        if (change === 'begins to compact') {
+          const configs = [{ name: 'cleanup.policy', value: 'compact' }]
+          await eu.request('AlterConfigs', 2, {
+            resources: [{ resourceType: 2, resourceName: 't', configs }],
+          })
+        } else await scene.stream('eu').truncate('tail')
+        await sites.at('us').start()
+        await sites.world.sleep(10_000)
+        const [status] = await sites.at('us').store.mirrors()
+        deepStrictEqual([status!.state, await scene.events('us')], ['stopped', ['kept']])
+        match(status!.reason!, reason)
+        // The stop is logged as a failure.
+        sites.at('us').events.length = 0
+      },
+      { 'cleanup.policy': policy, 'segment.ms': '1' },
+    ),
   )
 
 test('mirrored topic: once it is sealed, each site deletes its events by its own retention', async () => {

@@ -135,7 +135,9 @@ export class Mirrors implements MirroredTopics {
 
   readonly calls: Omit<MirrorCalls, 'endOffset'> = {
     openForMirror: (name) =>
-      this.#using(name, async ({ follower, log }) => {
+      this.#using(name, async ({ follower, log, cleaner }) => {
+        // The base in the cut tells the mirror whether compaction or a truncation has moved the head.
+        if (log.base !== undefined) await cleaner.trim()
         // The cut has fewer entries if this fails, and the next round has the others.
         await withTimeout(log.env.host.clock, NUMBERING, (signal) => follower.catchUp('all', signal)).catch(
           () => undefined,

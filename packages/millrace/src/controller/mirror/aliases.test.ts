@@ -151,17 +151,21 @@ test(
   'mirrored alias: a fence also reaches a stream that the old source has switched to meanwhile',
   withSites(async (eu, us, sites) => {
     await us.store.mirror(V1).create({ from: 'eu' })
-    await untilFollowing(sites, us)
+    await sites.world.sleep(6000)
     sites.cut('eu', 'us')
     await us.store.mirror(V1).promote({ force: true })
     await eu.switchTo(V2)
     await eu.stream().write('only here')
+    await eu.readAs('fast')
     sites.heal()
     await sites.world.sleep(15_000)
     await rejects(eu.stream().write('refused'), { code: 'read-only' })
     await eu.store.mirror(ALIAS).rejoin()
     await sites.world.sleep(2000)
     deepStrictEqual([await eu.chain(), await eu.events(V2)], [[V1], ['loaded before', 'only here']])
+    await us.stream().write('b')
+    await eu.store.mirror(ALIAS).promote()
+    deepStrictEqual(await eu.readAs('fast'), ['b'])
   }),
 )
 

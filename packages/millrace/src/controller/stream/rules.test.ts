@@ -36,6 +36,7 @@ function refusedBy(role: Role): string[] {
   const cell = GUIDE.split(`\n| ${ROW_IN_GUIDE[role]} |`)[1]!.split('|')[0]!
   const camel = cell
     .trim()
+    .replace('nothing', '')
     .replace('point at', 'point')
     .replaceAll(/\b (\w)/g, (_, first: string) => first.toUpperCase())
   return camel.match(/\w+/g) ?? []

@@ -171,6 +171,7 @@ function attachNode(
         [...(options.scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b)),
       ),
       ...(options.capacity !== undefined && { '--capacity': String(options.capacity) }),
+      ...(listen.kafka && { '--kafka-scope': listen.kafka.scope ?? 'default' }),
       'the settings of transactions': JSON.stringify(options.transactions ?? {}),
       'the settings of auto-scaling': JSON.stringify(options.autoScaling ?? {}),
     },

@@ -68,8 +68,7 @@ export async function checkMirror(run: Run, feed: Feed): Promise<boolean> {
   } else {
     run.note(`  the mirror has stopped: ${stop}`)
     const { released } = feed.at(feed.source)
-    const hasMissed =
-      feed.compaction === undefined && without(released, feed.at(secondary.name).owed).size > 0
+    const hasMissed = without(released, feed.at(secondary.name).owed).size > 0
     ok(hasMissed || run.mayHaveGap.has(feed), `stopped: ${stop}`)
     run.count('a mirror stops')
   }

@@ -31,7 +31,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     seed: 24,
     symptom: /lost: the stream/,
     edits: [
-      ['controller/mirror/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw'],
+      [
+        'controller/mirror/copying/copier.ts',
+        'hasGap && !(wasCompacted && hasBase)',
+        'hasGap && !round.topic',
+      ],
     ],
   },
 }

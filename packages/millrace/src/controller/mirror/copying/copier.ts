@@ -446,9 +446,12 @@ function requireHistoryKept(
   { hasGap, isEmpty }: { readonly hasGap: boolean; readonly isEmpty: boolean },
 ): void {
   const isFirstCopy = !mirror.isComplete && mirror.caughtUpAtMs === undefined
-  if (isFirstCopy || isCompacted(topic?.configs ?? {})) return
-  if (hasGap) throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
-  if (!isEmpty && isCompacted(round.topic?.configs ?? {}))
+  if (isFirstCopy) return
+  const wasCompacted = isCompacted(topic?.configs ?? {})
+  const hasBase = round.topic?.cuts.some(({ base }) => base !== undefined && base.from < base.to) !== false
+  if (hasGap && !(wasCompacted && hasBase))
+    throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
+  if (!isEmpty && !wasCompacted && isCompacted(round.topic?.configs ?? {}))
     throw new SourceLost('compacted', 'has become a compacted topic, which would delete events of the mirror')
 }
 

@@ -21,6 +21,8 @@ export interface GroupSnapshot {
   readonly copiedTerm: Long | undefined
   /** Whether a reader has joined since the last copy, or ever if there was none. */
   readonly isUsed: boolean
+  /** Whether the group was reset since the last copy. */
+  readonly isReset: boolean
 }
 
 /** Rejects if the log is invalid, or is compacted meanwhile. */
@@ -31,8 +33,22 @@ export async function readGroup(segments: SegmentCalls, segment: string, wait: W
   // Apart from a copy, only readers move the mark.
   let isUsed = (mark ?? 0) > (copiedAt ?? 0)
   const log = new StoredGroupLog(segments, segment, Math.max(Number(mark ?? 0), Number(copiedAt ?? 0)))
-  await log.fetch(wait, () => (isUsed ||= log.state !== undefined && log.state.readers.length > 0))
-  return { segment, state: log.state, end: log.end!, mark, copiedAt, copiedTerm, isUsed }
+  const generations = new Set<unknown>()
+  await log.fetch(wait, () => {
+    if (log.state === undefined) return
+    isUsed ||= log.state.readers.length > 0
+    generations.add(log.state.config.generation)
+  })
+  return {
+    segment,
+    state: log.state,
+    end: log.end!,
+    mark,
+    copiedAt,
+    copiedTerm,
+    isUsed,
+    isReset: generations.size > 1,
+  }
 }
 
 /** Replaces the state, and compacts the log as a reader would. False if the log has changed since `seen`. */

@@ -149,3 +149,16 @@ test(
     sites.heal()
   }),
 )
+
+test(
+  'mirrored groups: a reset at the new source survives a fail-back',
+  withSites(async (eu, us, sites) => {
+    await take(eu, 4)
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await sites.until(async () => (await us.store.mirrors())[0]?.state === 'following')
+    await us.store.mirror(NAME).promote()
+    await streamAt(us).group('team').reset('head')
+    await eu.store.mirror(NAME).promote()
+    deepStrictEqual(await take(eu, 1), [0])
+  }),
+)

@@ -130,7 +130,7 @@ export class GroupCopier {
     const isSameGroup = local?.config.groupId === config.groupId
     // Before a rejoin, the group may have read events that a forced promotion has lost. It cannot continue from there.
     const used = isSameGroup && term > 0 && local?.isUsed === true ? local.state : undefined
-    const isBeyondFork = used !== undefined && (await this.#arrived([own], used, copy)) === 'ahead'
+    const isBeyondFork = used !== undefined && (await this.#isBeyondFork(used, copy))
     const isKept = (group: Group): boolean => !isBeyondFork && !mayReplace(group, source, term)
     if (local !== undefined && isKept(local)) return true
 
@@ -176,6 +176,21 @@ export class GroupCopier {
     if (!(await writeGroup(segments, local, { init, term }))) return false
     await this.#release(name, local.config, unassigned)
     return true
+  }
+
+  /** Whether a local position is in events that the stream no longer has, or beyond a switch that it no longer has. */
+  async #isBeyondFork(state: GroupState, copy: GroupCopy): Promise<boolean> {
+    const own = this.#metadata.stream
+    const chain = new Set<string>()
+    let readsSet = false
+    for (const name of [...state.config.startingStreamCuts.keys(), ...state.positions().keys()]) {
+      const { kind, chains } = await this.#local.resolve(name)
+      readsSet ||= kind === 'set'
+      for (const stream of chains.find((one) => one.at(-1) === own)?.slice(0, -1) ?? []) chain.add(stream)
+    }
+    const part = await this.#arrived([...chain, own], state, copy)
+    // The group of a set also lacks a member that has yet to join it.
+    return part === 'ahead' || (part === 'partial' && !readsSet)
   }
 
   /** The part of a group that both sites have. `term` rises with the term of each of its streams. */
@@ -277,7 +292,10 @@ export class GroupCopier {
 function mayReplace(local: Group, source: Group, term: number): boolean {
   const isUnusedCopy = local.copiedAt !== undefined && !local.isUsed
   if (isUnusedCopy || local.config.groupId !== source.config.groupId) return isUnusedCopy
-  return local.state === undefined || (source.isUsed && (!local.isUsed || term > (local.copiedTerm ?? 0)))
+  return (
+    local.state === undefined ||
+    ((source.isUsed || source.isReset) && (!local.isUsed || term > (local.copiedTerm ?? 0)))
+  )
 }
 
 function bytesOf(init: CompactGroup): Buffer {

@@ -1,7 +1,7 @@
 /** The policies and requests that allow a site to delete records. */
 import type { StreamPolicy } from '../../../client/metadata/policy.ts'
 import type { SimRandom } from '../../sim/sim-random.ts'
-import { checkCopy } from '../checks.ts'
+import { attempt, checkCopy } from '../checks.ts'
 import { beyond, type Feed, type Retention } from '../model.ts'
 import { type Actions, DAY_MS, HOUR_MS, type Run, SET } from '../run.ts'
 import { scoped, type Site } from '../site.ts'
@@ -118,7 +118,7 @@ export async function truncate(run: Run, feed: Feed, random: SimRandom): Promise
   const stream = run.primary.stream(feed.target)
   const cut = await stream.cut('tail')
   feed.release(feed.source, feed.in(feed.target))
-  if (feed.compaction === undefined) run.mayHaveGap.add(feed)
+  run.mayHaveGap.add(feed)
   await run.withCrash(random, 20, () =>
     Promise.all([write(run, feed, random), run.retry(() => stream.truncate(cut))]),
   )
@@ -126,7 +126,9 @@ export async function truncate(run: Run, feed: Feed, random: SimRandom): Promise
 
 async function retain(run: Run, site: Site, feed: Feed, retention: StreamPolicy['retention']): Promise<void> {
   run.note(`  ${JSON.stringify(retention)} at ${site.name}`)
-  await site.stream(feed.target).update({ retention })
+  const update = (): Promise<unknown> => site.stream(feed.target).update({ retention })
+  if (feed.compaction === undefined || site === run.primary) await update()
+  else if (!(await attempt(run, site, feed, update))) return
   await changeLimits(run, site, feed, { ageMs: retention?.ageMs, bytes: retention?.bytes })
 }
 
