@@ -1,4 +1,5 @@
 /** Maps a segment's offsets to extents: its own, and those that merges have linked in. */
+import { assert } from '../../base/assert.ts'
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import type { ExtentRange } from '../container/extent.ts'
 
@@ -72,6 +73,7 @@ export function rangesOf(segment: Stored, from: number, to: number): ExtentRange
   for (let offset = from; offset < to; ) {
     const at = locate(segment, offset)
     const length = Math.min(at.length, to - offset)
+    assert(length > 0, 'A range ends within its segment')
     ranges.push({ extent: at.extent, from: at.offset, to: at.offset + length })
     offset += length
   }

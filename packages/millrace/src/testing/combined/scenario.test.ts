@@ -38,6 +38,7 @@ const CASES: Readonly<Record<string, number>> = {
   'a group that has read lost events continues after a fail-back': 41,
   "a mirror's cancelled call does not fail another call that waits for the same partition": 62,
   'a topic is mirrored after four forced promotions': 213,
+  'a mirror stops if a restore has changed only the order log of its source': 10_055,
 }
 
 test('simulation: all features work together', async () => {

@@ -9,7 +9,7 @@ import type { CutMap, ScalingPolicy } from '../../../protocol/controller/message
 import { parseRejection } from '../../../protocol/controller/rejection.ts'
 import type { Round, RoundSegment } from '../../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
-import { isCompacted } from '../../../protocol/kafka/topics.ts'
+import { isCompacted, partitionSegmentName } from '../../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
 import { cutOf, frontierOf, laterOf, withFinished } from '../../stream/cut.ts'
@@ -269,8 +269,12 @@ export class Copier {
     if (record.mirror.stop !== undefined) throw new Error(record.mirror.stop.reason)
     // The lengths come first. Another controller may copy beyond this round, which is no sign of a restore.
     const lengths = new Map<string, number>()
-    await inParallel(currentSegments(record), CALL_CONCURRENCY, async (segment) => {
-      lengths.set(replica.nameOf(segment), await replica.lengthOf(replica.nameOf(segment)))
+    const logs = (record.topic?.layout?.partitions ?? []).map(({ home }) =>
+      partitionSegmentName(replica.name, home, 'log'),
+    )
+    const growing = [...currentSegments(record).map((segment) => replica.nameOf(segment)), ...logs]
+    await inParallel(growing, CALL_CONCURRENCY, async (segment) => {
+      lengths.set(segment, await replica.lengthOf(segment))
     })
     const sinceEpoch = currentEpoch(record)
     const unless = waits && this.#failure === undefined ? this.#last?.digest : undefined
@@ -390,8 +394,12 @@ export class Copier {
       throw restored(`its epoch ${epoch.epoch} differs`)
     if (record.state.kind === 'sealed' && !round.isSealed) throw restored('it is no longer sealed')
     const isCompared = this.#compared !== undefined && this.#compared.run === round.run
-    await inParallel(this.#partsOf({ segments: open }), CALL_CONCURRENCY, async ({ segment, from, to }) => {
-      const length = lengths.get(segment)!
+    const parts = [...this.#partsOf({ segments: open }), ...sharedLogs(context, round)]
+    await inParallel(parts, CALL_CONCURRENCY, async ({ segment, from, to, isHidden }) => {
+      const length = lengths.get(segment) ?? 0
+      // The broker of a mirror applies new entries a moment after they arrive.
+      if (to < length && isHidden && round.isMirror)
+        throw new Error(`Site ${this.site} has yet to apply the end of ${segment}`)
       if (to < length) throw restored(`${segment} has ${to} bytes, and the mirror has ${length}`)
       if (isCompared) return
       // A source that was restored may have grown beyond its earlier length again.
@@ -400,7 +408,7 @@ export class Copier {
       if (!(await endsAlike([this.#with.segments, source.segments], shared, signal)))
         throw restored(`${segment} has other bytes before offset ${length}`)
     })
-    this.#compared = { run: round.run }
+    if (round.topic !== undefined || record.topic?.layout === undefined) this.#compared = { run: round.run }
   }
 
   /** Measures the lag against the source's present tail, until the round ends. */
@@ -453,6 +461,16 @@ function requireHistoryKept(
     throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
   if (!isEmpty && !wasCompacted && isCompacted(round.topic?.configs ?? {}))
     throw new SourceLost('compacted', 'has become a compacted topic, which would delete events of the mirror')
+}
+
+/** A restore can change order logs without changing an event. After a forced promotion they are copied again anyway. */
+function sharedLogs({ name, record }: CopyContext, { topic }: Round): readonly Part[] {
+  if (topic === undefined || topic.forcedTerm !== record.topic?.forcedTerm) return []
+  return topic.partitions.map(({ home }, nth) => ({
+    segment: partitionSegmentName(name, home, 'log'),
+    ...topic.cuts[nth]!.log,
+    isHidden: true,
+  }))
 }
 
 /** Tags decide the members of sets, so a set must select the same streams at both sites. */
