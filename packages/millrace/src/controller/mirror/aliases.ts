@@ -167,14 +167,9 @@ export class AliasCopies implements CopierHooks {
     await finishSwitch(this.#with, open, name.stream)
     if ((await replica.record()).continuedIn !== undefined) return
     const next = (await this.#with.streams.peek(open, continuedIn.stream))?.mirror
-    const { retentionPolicy, tiering } = record.settings
     try {
       if (next?.stop !== undefined) throw new Error('Its mirror has stopped')
-      if (next === undefined)
-        await this.#with.copiers().create(open, continuedIn.stream, record.mirror, {
-          retentionPolicy,
-          ...(tiering && { tiering }),
-        })
+      if (next === undefined) await this.#with.copiers().create(open, continuedIn.stream, record.mirror)
     } catch (cause) {
       throw new Error(
         `The source continues in ${scopedName(open.scope, continuedIn.stream)}. ${reasonOf(cause)}`,

@@ -8,7 +8,7 @@ import type { Round } from '../../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
 import type { History } from '../../stream/history.ts'
-import type { StreamRecord, StreamSettings } from '../../stream/lifecycle.ts'
+import type { StreamRecord } from '../../stream/lifecycle.ts'
 import type { MirrorRecord } from '../../stream/mirror.ts'
 import { rejectionOf } from '../../stream/refusal.ts'
 import { newSegment } from '../../stream/segment.ts'
@@ -76,7 +76,6 @@ export class Copiers {
     open: ScopeTable,
     stream: string,
     { site, groups }: Pick<MirrorRecord, 'site' | 'groups'>,
-    own: Partial<Pick<StreamSettings, 'retentionPolicy' | 'tiering'>> = {},
   ): Promise<'created' | 'exists'> {
     const { streams, closing } = this.#with
     const name = scopedName(open.scope, stream)
@@ -101,14 +100,17 @@ export class Copiers {
           )
         })
         const { scalingPolicy, tags, validate } = round.settings
+        // After a switch, this site's policy for the alias goes on in the new stream.
+        const before = round.continues && (await streams.peek(open, round.continues.stream))
+        const own = before?.mirror && before.settings
         const settings = {
           scalingPolicy: scalingPolicy as ScalingPolicy,
-          retentionPolicy: undefined,
+          retentionPolicy: own?.retentionPolicy,
           tags,
           timestampAggregationTimeout: 0n,
           rolloverSizeBytes: 0n,
           ...(validate && { validate }),
-          ...own,
+          ...(own?.tiering && { tiering: own.tiering }),
         }
         const fields = { ...beginningOf(round), mirror: { site, groups, tags, isComplete: false } }
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
