@@ -46,7 +46,7 @@ export async function checkView(run: Run, site: Site, feed: Feed, view: View): P
 export async function checkCopy(run: Run, site: Site, feed: Feed): Promise<void> {
   for (const view of feed.views) await checkView(run, site, feed, view)
   for (const stream of feed.streams) {
-    const { policy, tiers } = await site.stream(stream).info()
+    const { policy, tiers, mirror, sealed } = await site.stream(stream).info()
     if (run.has('archive') && (tiers?.archived ?? 0) > 0) run.count('a record is archived')
     const { ageMs, bytes } = feed.at(site.name).retention.get(stream) ?? {}
     const [actual, wanted] = [{ ...policy.retention }, { ageMs, bytes }].map((one) => JSON.stringify(one))
@@ -54,6 +54,8 @@ export async function checkCopy(run: Run, site: Site, feed: Feed): Promise<void>
       actual === wanted,
       `reconfigured: ${stream} at ${site.name} has the retention ${actual} instead of ${wanted}`,
     )
+    // A mirror that has stopped follows no switch.
+    if (mirror?.state === 'stopped' && !sealed) break
   }
 }
 
@@ -141,7 +143,7 @@ export async function checkRefused(
 }
 
 async function settingsOf(site: Site, feed: Feed): Promise<unknown> {
-  const { sealed, continuedIn, policy, topology, mirror } = await site.stream(feed.target).info()
+  const { sealed, continuedIn, policy, topology, mirror } = await site.stream(feed.name).info()
   const aliases = await collect(site.store.aliases({ scope: SCOPE }))
   return {
     sealed,

@@ -87,7 +87,7 @@ export async function catchUp(run: Run, ...feeds: readonly Feed[]): Promise<void
   const { secondary } = run
   const follows = await Promise.all(feeds.map((feed) => checkMirror(run, feed)))
   for (const feed of feeds.filter((_, nth) => !follows[nth])) {
-    await checkRefused(run, secondary, feed, () => secondary.mirror(feed.target).promote())
+    await checkRefused(run, secondary, feed, () => secondary.mirror(feed.name).promote())
     await replaceMirror(run, feed)
   }
 }
