@@ -330,3 +330,20 @@ test(
     strictEqual(await holds(), 0)
   }),
 )
+
+test(
+  'mirrored alias: does not pass a stream whose mirror has stopped before the switch',
+  withSites(async (eu, us, sites) => {
+    await us.store.mirror(ALIAS).create({ from: 'eu' })
+    await untilFollowing(sites, us)
+    sites.at('us').kill()
+    await eu.stream().write('missed')
+    await eu.stream(V1).truncate('tail')
+    await eu.stream().write('unread')
+    await eu.switchTo(V2)
+    await sites.at('us').start()
+    await sites.until(async () => (await us.store.mirror(V2).status())[0]?.state === 'following')
+    await rejects(us.store.mirror(V2).promote(), /default\/v1 is not complete/)
+    deepStrictEqual(await us.chain(), [V1])
+  }),
+)

@@ -61,14 +61,16 @@ export async function finishSwitch(
   if (currentEpoch(next) >= link.epoch) await aliases.copySwitch(open, stream, link)
 }
 
-/** The mirror of the stream that the round's stream continues, while it is running and has not finished the switch. */
+/** The mirror of the stream that the round's stream continues, until it has finished the switch or its source is gone. */
 export async function unfinishedBefore(
   { streams }: MirrorParts,
   open: ScopeTable,
   { continues }: Round,
 ): Promise<StreamRecord['mirror']> {
   const before = continues && (await streams.peek(open, continues.stream))
-  return before?.continuedIn === undefined && before?.mirror?.stop === undefined ? before?.mirror : undefined
+  return before?.continuedIn === undefined && before?.mirror?.stop?.code !== 'deleted'
+    ? before?.mirror
+    : undefined
 }
 
 /** Otherwise one name would lead to a writable stream at each site. */
@@ -119,8 +121,8 @@ export class AliasCopies implements CopierHooks {
     if (continues === undefined || isDeepStrictEqual(continues, record.continues)) return
     for (let waitedMs = 0; ; waitedMs += SWITCH_WAIT.pollMs) {
       const before = await unfinishedBefore(this.#with, open, round)
-      // A first copy may take hours, and cannot be promoted anyway.
-      if (before?.isComplete !== true || before.continuesIn !== undefined) break
+      // A first copy may take hours, and a stopped mirror never gets there. Both prevent a planned promotion.
+      if (before?.isComplete !== true || before.stop || before.continuesIn !== undefined) break
       if (waitedMs >= SWITCH_WAIT.ms)
         throw new Error(
           `The stream continues ${scopedName(open.scope, continues.stream)}, whose last events have not arrived`,
