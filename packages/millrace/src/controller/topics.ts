@@ -373,6 +373,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),
     ...(record.topic?.continues && { continues: record.topic.continues }),
     ...(record.mirror && { mirrorOf: record.mirror.site }),
+    ...(record.mirror?.stop && { hasStopped: true }),
     ...(record.term !== undefined && { term: record.term }),
     ...(record.topic?.forcedTerm !== undefined && { forcedTerm: record.topic.forcedTerm }),
   }

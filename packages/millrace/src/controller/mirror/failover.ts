@@ -30,6 +30,7 @@ import type { MirrorRecord } from '../stream/mirror.ts'
 import { bordersOf, cutAt } from '../stream/partitions.ts'
 import { rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable } from '../stream/streams.ts'
+import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
 import { chainOf, streamsBefore } from '../names/chain.ts'
 import { finishSwitch, requireSameAliases, SWITCH_WAIT, unfinishedBefore } from './aliases.ts'
 import type { MirroredRecord } from './copying/replica.ts'
@@ -72,6 +73,7 @@ export class Failover implements CopierHooks {
       )
     const isReplaced =
       record.mirror.successor !== undefined && (!round.isMirror || round.term !== record.term)
+    if (isReplaced) await this.#dropHold(open, name.stream, record.mirror.successor!)
     if (!isReplaced && forksOnlyIn(round, record).length === 0) return
     await this.#change(open, name.stream, (now) => ({
       ...now,
@@ -178,8 +180,16 @@ export class Failover implements CopierHooks {
       }
       return { isReversed: known !== undefined }
     })
+    if (forced && response.refusal === undefined) await this.#dropHold(open, stream, successor)
     if (forced) await this.#fenceLater(open, stream, forced, call)
     return response
+  }
+
+  /** The new source ends its hold on this site's retention itself, but not if it restarts first. */
+  #dropHold(open: ScopeTable, stream: string, successor: string): Promise<void> {
+    return this.#with.streams.subscribers(open, { stream }, (all) =>
+      all.remove(MIRROR_SUBSCRIBER + successor),
+    )
   }
 
   /** The new source knows nothing of a switch since the fork, and writers here would go on in the next stream. */

@@ -73,7 +73,7 @@ export class OrderLog {
     const { snapshotAt = -1 } = log
     // A mirror that has skipped what its source had truncated lacks a snapshot until it has caught up.
     const hasSnapshot = snapshotAt >= startOffset
-    if (log.isCopy && !hasSnapshot && startOffset > 0) throw beingCopied(log.name)
+    if (log.isCopy && !topic.hasStopped && !hasSnapshot && startOffset > 0) throw beingCopied(log.name)
     const from = Math.max(snapshotAt, startOffset)
     let part = hasSnapshot ? 0 : -1
     log.position = from
@@ -161,6 +161,8 @@ export class OrderLog {
   }
 
   setTopic(topic: Topic): void {
+    // It may have been loaded without its snapshot or its base.
+    if (this.topic.hasStopped && !topic.hasStopped) this.close(beingCopied(this.name))
     this.topic = topic
     this.limits = limitsOf(topic)
   }
@@ -251,7 +253,7 @@ export class OrderLog {
     const { startOffset, durableLength } = entries.segment
     this.base = state.base && this.#copyOf(state.base)
     if (this.base === undefined && state.base !== undefined) {
-      if (this.isCopy) throw beingCopied(this.name)
+      if (this.isCopy && !this.topic.hasStopped) throw beingCopied(this.name)
       state.start = Math.max(state.start, state.base.to)
       state.base = undefined
     }

@@ -63,6 +63,8 @@ export interface Topic extends StreamName {
   readonly continues?: Continuation
   /** The site from which the stream is mirrored. */
   readonly mirrorOf?: string
+  /** The mirror has stopped, so what a partition lacks will not arrive. */
+  readonly hasStopped?: true
   /** The stream's term, once it has been promoted, and the term that the last forced promotion began. */
   readonly term?: number
   readonly forcedTerm?: number

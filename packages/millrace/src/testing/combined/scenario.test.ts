@@ -39,6 +39,8 @@ const CASES: Readonly<Record<string, number>> = {
   "a mirror's cancelled call does not fail another call that waits for the same partition": 62,
   'a topic is mirrored after four forced promotions': 213,
   'a mirror stops if a restore has changed only the order log of its source': 10_055,
+  "a mirror that stops in the middle of a round still serves Kafka's consumers": 20_091,
+  'a crash after a promotion leaves no hold at the old source': 20_141,
   "the next stream of a mirrored alias gets the mirror's retention, whichever part creates it": 20_019,
 }
 

@@ -162,3 +162,20 @@ test(
     deepStrictEqual(await take(eu, 1), [0])
   }),
 )
+
+test(
+  'mirror promotion: leaves no hold at the old source if the new one restarts before it has ended it',
+  withSites(async (eu, us, sites) => {
+    const holds = async () =>
+      (await eu.controller.listSubscribers({ scope: 'shop', stream: 'orders' })).subscribers.length
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await sites.until(
+      async () => (await us.store.mirrors())[0]?.state === 'following' && (await holds()) === 1,
+    )
+    eu.kill()
+    await us.store.mirror(NAME).promote({ force: true })
+    await us.crash()
+    await eu.start()
+    await sites.until(async () => (await holds()) === 0, 30_000)
+  }),
+)
