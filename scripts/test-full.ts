@@ -46,6 +46,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: [],
     steps: [['scripts/heap.ts']],
   },
+  limits: {
+    about: 'every HTTP route and Kafka API without permission, and with its largest requests on a small heap',
+    peers: [],
+    steps: [['interop/limits/run.ts']],
+  },
   crash: {
     about: 'kill -9 and power cuts under load, a planted fsync bug, the exactly-once example',
     peers: ['pravega-java'],

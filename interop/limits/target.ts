@@ -1,0 +1,157 @@
+/** The server under test: a process with users and a small heap, and a bystander whose requests must keep working. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from 'millrace'
+import { usageOf } from '../../bench/servers/process-usage.ts'
+import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
+import { KafkaClient, succeeded } from '../../packages/millrace/src/testing/kafka/client.ts'
+import { within } from '../child.ts'
+import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
+
+const HEAP_MIB = 512
+const RESIDENT_MIB_MAX = 1024
+const STEP_MS_MAX = 180_000
+/** Slowing others down is outside the threat model, so the timeout only tells a delay from a deadlock. */
+const BYSTANDER = { pauseMs: 100, timeoutMs: 60_000 }
+
+/** The scope that the cases work in. */
+export const SCOPE = 'shop'
+const GRANTS: Record<User, string> = {
+  admin: '*',
+  owner: SCOPE,
+  outsider: 'elsewhere',
+  bystander: 'bystander',
+}
+/** Each has `update` on its entry of `GRANTS`, and nothing else. */
+export type User = 'admin' | 'owner' | 'outsider' | 'bystander'
+
+export interface Target {
+  readonly server: ServerProcess
+  /** The URL of the HTTP port. */
+  readonly http: string
+  /** API tokens. */
+  readonly tokens: Readonly<Record<User, string>>
+  /** Connects to the Kafka port, and logs in if there is a user. The default scope is `SCOPE`. */
+  kafka(user?: User, scope?: string): Promise<KafkaClient>
+  /**
+   * Runs `work` while the bystander writes and reads, and prints a line with the text that `work` returns. Rejects if the
+   * server has ended or passed its memory limit, or if a request of the bystander has failed.
+   */
+  step(name: string, work: () => Promise<string | void>): Promise<void>
+}
+
+/** Starts a server for one case, and prints its peak of resident memory. `args` are more options of `millrace serve`. */
+export function withTarget(
+  play: (target: Target) => Promise<void>,
+  args: readonly string[] = [],
+): Promise<void> {
+  return withDirectory(async (directory) => {
+    const data = join(directory, 'data')
+    const tokens = addUsers(data)
+    await using server = new ServerProcess({
+      data,
+      httpPort: 0,
+      args: ['--kafka-port', '0', '--kafka-scope', SCOPE, '--audit-log', '/dev/null', ...args],
+      nodeArgs: [`--max-old-space-size=${HEAP_MIB}`],
+    })
+    await server.ready
+    const port = Number(String(server.announced!['kafka']).split(':').at(-1))
+    const kafka: Target['kafka'] = async (user, scope = SCOPE) => {
+      const client = await KafkaClient.connect(nodeHost(), { host: '127.0.0.1', port })
+      if (user === undefined) return client
+      succeeded(await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' }))
+      const authBytes = Buffer.from(`\0${scope}:${user}\0${tokens[user]}`)
+      succeeded(await client.request('SaslAuthenticate', 1, { authBytes }))
+      return client
+    }
+    const access = { server, http: server.http!, tokens, kafka }
+    await using bystander = await startBystander(access)
+    await play({ ...access, step: (name, work) => step(server, bystander, name, work) })
+    console.log(`     peak resident memory: ${checkedPeakMiB(server)} MiB of ${RESIDENT_MIB_MAX} MiB`)
+  })
+}
+
+function addUsers(data: string): Record<User, string> {
+  const run = (...args: string[]): string => runMillrace([...args, '--data', data])
+  const tokens = Object.entries(GRANTS).map(([name, resource]) => {
+    run('user', 'add', name, '--generate')
+    run('user', 'grant', name, 'update', resource)
+    return [name, run('token', 'add', `${name}/all`)]
+  })
+  return Object.fromEntries(tokens) as Record<User, string>
+}
+
+interface Bystander extends AsyncDisposable {
+  /** Writes an event through each protocol, and reads one back. */
+  round(): Promise<void>
+}
+
+/** Its Kafka connection is never opened again, so evicting it fails the case. */
+async function startBystander(target: Omit<Target, 'step'>): Promise<Bystander> {
+  const token = target.tokens.bystander
+  const store = await connect(await target.server.ready, { credentials: { token } })
+  const stream = store.stream<string>('bystander/events', { key: (text) => text })
+  await stream.write('first')
+  const client = await target.kafka('bystander', 'bystander')
+  return {
+    async round() {
+      await stream.write('native')
+      const response = await fetch(`${target.http}/api/streams/bystander/events/events`, {
+        method: 'POST',
+        headers: {
+          authorization: `Bearer ${token}`,
+          'content-type': 'application/json',
+          connection: 'close',
+        },
+        body: '"http"',
+      })
+      assert.ok(response.ok, `The bystander got ${response.status}: ${await response.text()}`)
+      const { baseOffset } = succeeded(await client.produce('events', ['"kafka"']))
+      assert.equal(succeeded(await client.fetch('events', baseOffset)).records[0]?.value, '"kafka"')
+    },
+    async [Symbol.asyncDispose]() {
+      client.close()
+      // A write to a server that has crashed is retried for a long time.
+      await within(5000, 'closing', store.close()).catch(() => undefined)
+    },
+  }
+}
+
+async function step(
+  server: ServerProcess,
+  bystander: Bystander,
+  name: string,
+  work: () => Promise<string | void>,
+): Promise<void> {
+  const startedMs = performance.now()
+  const done = new AbortController()
+  const round = (): Promise<void> =>
+    within(BYSTANDER.timeoutMs, "the bystander's requests", bystander.round())
+  const watch = async (): Promise<void> => {
+    do {
+      await sleep(BYSTANDER.pauseMs, undefined, { signal: done.signal }).catch(() => undefined)
+      checkedPeakMiB(server)
+      await round()
+    } while (!done.signal.aborted)
+  }
+  try {
+    const working = within(STEP_MS_MAX, 'the step', work()).finally(() => done.abort())
+    const ended = server.child.ended.then((status) =>
+      Promise.reject(new Error(`The server ended with ${status}`)),
+    )
+    const [outcome] = await Promise.race([Promise.all([working, watch()]), ended])
+    const seconds = ((performance.now() - startedMs) / 1000).toFixed(1)
+    console.log(`     ${name}: ${outcome ?? 'done'} (${seconds} s, peak ${checkedPeakMiB(server)} MiB)`)
+  } catch (cause) {
+    throw new Error(server.child.failure(`failed at '${name}'`).message, { cause })
+  }
+}
+
+function checkedPeakMiB({ child }: ServerProcess): number {
+  assert.ok(child.alive, 'The server has ended')
+  const peak = Math.ceil(usageOf([child.pid]).residentBytesPeak / 2 ** 20)
+  assert.ok(peak > 0, 'The server has ended')
+  assert.ok(peak < RESIDENT_MIB_MAX, `The server has had ${peak} MiB resident`)
+  return peak
+}
