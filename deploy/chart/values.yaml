@@ -55,6 +55,8 @@ service:
 # The host that clients are then sent to. It may contain $(POD_NAME) or $(POD_IP).
 # By default the Service's DNS name, or in a cluster the pod's.
 advertise: ""
+# With auth.enabled=false, further host names for which the server answers HTTP, such as that of an Ingress.
+httpHosts: []
 # A new pod waits this long before it joins a cluster, so that DNS caches forget the previous address of its name.
 # It doesn't wait if `advertise` is set.
 dnsCacheSeconds: 30

@@ -6,8 +6,9 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { VERSION } from '../../packages/millrace/src/base/version.ts'
 import { readConfig, type ServerConfig, SETTINGS } from '../../packages/millrace/src/server/config.ts'
+import { statusOf } from '../../packages/millrace/src/testing/harness/http.ts'
 import { Child } from '../child.ts'
-import { certify, MILLRACE, withDirectory } from '../server.ts'
+import { certify, MILLRACE, ServerProcess, withDirectory } from '../server.ts'
 import { needHelm } from './programs.ts'
 
 const CHART = join(import.meta.dirname, '../../deploy/chart')
@@ -239,6 +240,20 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
     deepStrictEqual([config.insecure, config.users], [true, undefined])
     deepStrictEqual(pod.volumes, [{ name: 'data', emptyDir: {} }])
   },
+  "chart: without authentication, a pod answers HTTP for the chart's names only": () =>
+    withDirectory(async (data) => {
+      const { env } = await render('auth.enabled=false,httpHosts={ingress.example},advertise=store.example')
+      const args = ['--http-host', env['MILLRACE_HTTP_HOST']!, '--advertise', env['MILLRACE_ADVERTISE']!]
+      await using server = new ServerProcess({ data, httpPort: 0, args })
+      await server.ready
+      const names = ['millrace', 'millrace-pods', 'millrace-1.millrace-pods'].flatMap((name) =>
+        ['', '.shop', '.shop.svc', '.shop.svc.cluster.local'].map((domain) => name + domain),
+      )
+      // Probes and the PodMonitor use the pod's address.
+      for (const host of [...names, 'ingress.example', 'store.example', '10.0.0.7', '[fd00::7]'])
+        strictEqual(await statusOf(`${server.http}/metrics`, { host: `${host}:10080` }), 200, host)
+      strictEqual(await statusOf(`${server.http}/metrics`, { host: 'evil.example' }), 403)
+    }),
   'chart: values that cannot work are refused with the reason': async () => {
     for (const [values, reason] of REFUSALS)
       await rejects(helm('template', CHART, '--set', values), { stderr: reason }, values)

@@ -74,10 +74,10 @@ export async function needChromium(): Promise<Installation & { readonly playwrig
   }
 }
 
-export async function launchChromium(): Promise<Browser> {
+export async function launchChromium(args: readonly string[] = []): Promise<Browser> {
   const { playwright, ...installation } = await needChromium()
   const { chromium } = createRequire(join(playwright, 'package.json'))('playwright-core') as {
-    chromium: { launch(options: Installation): Promise<Browser> }
+    chromium: { launch(options: Installation & { args: readonly string[] }): Promise<Browser> }
   }
-  return chromium.launch(installation)
+  return chromium.launch({ ...installation, args })
 }

@@ -10,12 +10,13 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { connect, type Store, type TokenOptions } from 'millrace'
 import type * as Web from 'millrace/web'
+import { GRPC_METHODS } from '../../packages/millrace/src/protocol/controller/grpc-messages.ts'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { range, valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
 import { webBundle } from '../../scripts/web-bundle.ts'
 import { endOnSignals, within } from '../child.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { certify, freePorts, ServerProcess, withDirectory } from '../server.ts'
 import { casesOf, runSuite } from '../suite.ts'
 import { type Browser, launchChromium, type Page } from './chromium.ts'
 
@@ -164,6 +165,27 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     match(await write(await open(), 'write', 'http://127.0.0.1:10080'), /^invalid-argument: .*port 10080/)
     deepStrictEqual(await stream.cut('tail'), await stream.cut('head'))
   },
+
+  'a foreign page reaches a server without users neither by DNS rebinding nor through gRPC': ({ open }) =>
+    withDirectory(async (directory) => {
+      const args = ['--http-host', 'own.example', ...certify(directory, '127.0.0.1').args]
+      await using running = new ServerProcess({ data: join(directory, 'store'), httpPort: 0, args })
+      await running.ready
+      const page = await open('/', 'evil.example')
+      const { path } = GRPC_METHODS.find(({ rpc }) => rpc === 'createScope')!
+      await page.evaluate(
+        (url) => fetch(url, { method: 'POST', mode: 'no-cors', body: '\0\0\0\0\x06\n\x04evil' }).then(String),
+        `https://127.0.0.1:${running.ports[0]}${path}`,
+      )
+      const scopesAt = async (host: string): Promise<string> => {
+        await page.goto(`https://${host}:${new URL(running.http!).port}/`)
+        return page.evaluate(() =>
+          fetch('/api/scopes').then(async (got) => `${got.status} ${await got.text()}`),
+        )
+      }
+      match(await scopesAt('evil.example'), /^403 .*--http-host evil.example/)
+      match(await scopesAt('own.example'), /^200 (?!.*evil)/)
+    }),
 }
 
 async function runCases(browser: Browser, data: string): Promise<void> {
@@ -224,7 +246,11 @@ async function runCases(browser: Browser, data: string): Promise<void> {
 }
 
 endOnSignals()
-const browser = await launchChromium()
+const browser = await launchChromium([
+  '--host-resolver-rules=MAP *.example 127.0.0.1',
+  '--no-proxy-server',
+  '--ignore-certificate-errors',
+])
 try {
   console.log(`     Chromium ${browser.version()}`)
   await withDirectory((data) => runCases(browser, data))

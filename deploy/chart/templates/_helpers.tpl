@@ -39,6 +39,18 @@ labels:
 {{ include "millrace.name" . }}-pods.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
+{{/* The names for which a server without users answers HTTP: each DNS name of the Services and the pod, and httpHosts. */}}
+{{- define "millrace.httpHosts" -}}
+{{- $name := include "millrace.name" . -}}
+{{- $pod := print "$(POD_NAME)." $name "-pods" -}}
+{{- $hosts := append .Values.httpHosts $pod -}}
+{{- range list $name (print $name "-pods") $pod -}}
+{{- $short := print . "." $.Release.Namespace -}}
+{{- $hosts = concat $hosts (list $short (print $short ".svc") (print $short ".svc." $.Values.clusterDomain)) -}}
+{{- end -}}
+{{ join "," $hosts }}
+{{- end -}}
+
 {{/* The ports for clients. Both HTTP ports serve the same, but browsers refuse 10080. */}}
 {{- define "millrace.ports" -}}
 { controller: 9090, segment-store: 12345, kafka: 9092, http: 10080, console: 10081 }

@@ -83,6 +83,7 @@ spec:
             - { name: MILLRACE_USERS, value: /etc/millrace/auth/users }
             {{- else }}
             - { name: MILLRACE_INSECURE, value: "true" }
+            - { name: MILLRACE_HTTP_HOST, value: {{ include "millrace.httpHosts" . | quote }} }
             {{- end }}
             {{- if .Values.tls.secret }}
             - { name: MILLRACE_TLS_CERT, value: /etc/millrace/tls/tls.crt }

@@ -1,7 +1,7 @@
 /** Opens a store in a directory, embedded in the calling process. */
 import { join as joined, resolve } from 'node:path'
 import { type ServerTls, showAddress } from './base/host.ts'
-import { parseOrigin } from './base/parsing/origin.ts'
+import { parseHostName, parseOrigin } from './base/parsing/origin.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './server/archive-url.ts'
 import { halfOfHeap } from './base/node/heap.ts'
 import { nodeHost } from './base/node/host.ts'
@@ -66,6 +66,11 @@ export interface ListenOptions {
   readonly httpPort?: number | undefined
   /** Web origins that may call the HTTP API, such as `https://shop.example`. */
   readonly httpOrigins?: readonly string[] | undefined
+  /**
+   * Host names for which a store without users answers HTTP requests, such as `store.example.org`. IP addresses,
+   * `localhost` and names without a dot always pass.
+   */
+  readonly httpHosts?: readonly string[] | undefined
   /**
    * The port for Kafka's clients. By default there is none. 0 picks a free port, and makes 0 the default of
    * `controllerPort` and `segmentStorePort` too, so that tests can run in parallel. See {@link OpenStore.kafkaBrokers}.
@@ -232,7 +237,7 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
   checkOptions('listen', listen, LISTEN_OPTIONS)
   const problem = servingProblem()
   if (problem !== undefined) throw new MillraceError('unsupported', problem)
-  const { host = '127.0.0.1', tls, insecure = false, httpPort, httpOrigins = [] } = listen
+  const { host = '127.0.0.1', tls, insecure = false, httpPort } = listen
   const users = joined(data, 'users')
   if (tls !== undefined) await checkTls(tls())
   if (!insecure && lacksUsers({ host, users }))
@@ -251,7 +256,11 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
     http:
       httpPort === undefined
         ? undefined
-        : { address: { host, port: httpPort }, origins: httpOrigins.map(originOf) },
+        : {
+            address: { host, port: httpPort },
+            origins: listOf(listen, 'httpOrigins', parseOrigin),
+            hosts: listOf(listen, 'httpHosts', parseHostName),
+          },
     tls,
     logins: insecure
       ? undefined
@@ -265,12 +274,20 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
   }
 }
 
-function originOf(text: string): string {
-  try {
-    return parseOrigin(text)
-  } catch (error) {
-    throw invalidArgument(`Each of \`listen.httpOrigins\` ${(error as Error).message}, not '${text}'`)
-  }
+function listOf(
+  listen: ListenOptions,
+  key: 'httpOrigins' | 'httpHosts',
+  parse: (text: string) => string,
+): string[] {
+  const texts = listen[key] ?? []
+  if (!Array.isArray(texts)) throw invalidArgument(`\`listen.${key}\` must be an array`)
+  return texts.map((text: string) => {
+    try {
+      return parse(text)
+    } catch (error) {
+      throw invalidArgument(`Each of \`listen.${key}\` ${(error as Error).message}, not '${text}'`)
+    }
+  })
 }
 
 const LISTEN_OPTIONS = {
@@ -279,6 +296,7 @@ const LISTEN_OPTIONS = {
   segmentStorePort: true,
   httpPort: true,
   httpOrigins: true,
+  httpHosts: true,
   kafkaPort: true,
   kafkaScope: true,
   kafkaPartitions: true,

@@ -1,14 +1,15 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
-import { once } from 'node:events'
-import { get, type IncomingMessage } from 'node:http'
 import { connect } from 'node:net'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../open.ts'
-import { type Millrace, millrace, withServer } from '../testing/harness/command-line.ts'
+import { type Millrace, millrace, serveProcess, withServer } from '../testing/harness/command-line.ts'
 import { inDirectory } from '../testing/harness/directories.ts'
+import { statusOf } from '../testing/harness/http.ts'
 import { fileIdOf, handleOf } from './handles.ts'
 import { MOUNT, NFS, Status } from './nfs.ts'
 import { CALL_BYTES_MAX } from './rpc.ts'
+import { FRESH_MS } from './source.ts'
 import { encode, type Xdr, XdrReader } from './xdr.ts'
 
 const DIRECTORY = ['_jsonl', 'shop', 'orders']
@@ -29,7 +30,9 @@ async function withGateway(
       return undefined
     }
   })
-  const args = 'gateway --nfs-port 0 --webhdfs-port 0 --file-size 1KiB --json'.split(' ')
+  const args = 'gateway --nfs-port 0 --webhdfs-port 0 --file-size 1KiB --http-host own.example --json'.split(
+    ' ',
+  )
   const ended = run(args, { stop: stopping.signal, onOutput })
   try {
     await scenario(JSON.parse(await Promise.race([ready, ended.then(({ stderr }) => stderr)])))
@@ -128,9 +131,42 @@ test('gateway: WebHDFS serves a directory of an application, and refuses bad inp
         match(await text('/..%2F..?op=LISTSTATUS', 404), /FileNotFoundException/)
         match(await text(`/${FIRST}?op=OPEN&offset=-1`, 400), /offset must be/)
         match(await text('?op=constructor', 400), /UnsupportedOperationException/)
-        const rebound = get(`${base}?op=LISTSTATUS`, { headers: { host: 'example.org' } })
-        const [response] = (await once(rebound, 'response')) as [IncomingMessage]
-        strictEqual(response.resume().statusCode, 403)
+        strictEqual(await statusOf(`${base}?op=LISTSTATUS`, { host: 'example.org' }), 403)
+      },
+    )
+  }))
+
+test('web pages: the HTTP port and WebHDFS refuse the same requests, until the server has users', () =>
+  inDirectory(async (data) => {
+    const flags = '--host 0.0.0.0 --insecure --http-port 0 --http-host own.example --advertise store.example'
+    const { server, ready } = await serveProcess(data, flags.split(' '))
+    await using _ = server
+    const local = (url: string): string => `127.0.0.1:${new URL(url).port}`
+    await withGateway(
+      (args, options) => millrace([...args, '--server', local(ready.controller)], options),
+      async ({ webhdfsPort }) => {
+        const urls = [
+          `http://${local(ready.http!)}/api/scopes`,
+          `http://127.0.0.1:${webhdfsPort}/webhdfs/v1?op=LISTSTATUS`,
+        ]
+        const expect = async (status: number, headers: Record<string, string>): Promise<void> => {
+          for (const url of urls)
+            strictEqual(await statusOf(url, headers), status, `${url} ${JSON.stringify(headers)}`)
+        }
+        for (const host of ['10.0.0.7:1', '[::1]:1', 'localhost', 'a.localhost', 'node1:1', 'OWN.example.:1'])
+          await expect(200, { host })
+        strictEqual(await statusOf(urls[0]!, { host: 'store.example' }), 200)
+        for (const host of ['evil.example:1', '127.0.0.1.evil.example', 'localhost.example', 'a.own.example'])
+          await expect(403, { host, origin: `http://${host}`, authorization: 'Bearer any' })
+        await expect(403, { origin: 'http://evil.example' })
+        await expect(403, { 'sec-fetch-site': 'cross-site', 'sec-fetch-dest': 'image' })
+        await expect(200, { 'sec-fetch-site': 'cross-site', 'sec-fetch-dest': 'document' })
+
+        await millrace(['user', 'add', 'ada', '--generate', '--data', data])
+        await millrace(['user', 'grant', 'ada', 'read', '*', '--data', data])
+        const { stdout: token } = await millrace(['token', 'add', 'ada/all', '--data', data])
+        await sleep(FRESH_MS)
+        await expect(200, { host: 'any.example', authorization: `Bearer ${token.trim()}` })
       },
     )
   }))

@@ -10,7 +10,7 @@ import type { Retention } from '../client/metadata/policy.ts'
 import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
 import { userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from '../base/host.ts'
-import { parseOrigin } from '../base/parsing/origin.ts'
+import { parseHostName, parseOrigin } from '../base/parsing/origin.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './archive-url.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { parseTargets, REPORT_INTERVAL_MS, type ReportTarget } from './reporters/targets.ts'
@@ -24,6 +24,8 @@ export interface ServerConfig extends ClusterConfig {
   readonly httpPort: readonly number[]
   /** Web origins that may call the HTTP API. */
   readonly httpOrigins: readonly string[]
+  /** Further host names for which a server without users answers HTTP requests. */
+  readonly httpHosts: readonly string[]
   /** Undefined: no Kafka port. */
   readonly kafkaPort: number | undefined
   /** The Kafka port that clients are given. Undefined: `kafkaPort`. */
@@ -184,6 +186,16 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: [],
     isList: true,
     parse: (text) => text.split(',').map(parseOrigin),
+  },
+  httpHosts: {
+    flag: '--http-host',
+    env: 'MILLRACE_HTTP_HOST',
+    key: 'httpHosts',
+    argument: 'NAME',
+    help: 'further host name for which a server without users answers HTTP requests; can be repeated',
+    fallback: [],
+    isList: true,
+    parse: (text) => text.split(',').map(parseHostName),
   },
   kafkaPort: {
     flag: '--kafka-port',
@@ -665,6 +677,7 @@ export function readConfig(sources: {
     segmentStorePort: value('segmentStorePort'),
     httpPort: value('httpPort'),
     httpOrigins: value('httpOrigins'),
+    httpHosts: value('httpHosts'),
     kafkaPort: value('kafkaPort'),
     kafkaAdvertisePort: value('kafkaAdvertisePort'),
     kafkaScope: value('kafkaScope'),

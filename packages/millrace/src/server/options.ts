@@ -40,7 +40,9 @@ export interface ServerOptions extends ControllerSettings {
     /** The port for appends and reads. Port 0 picks a free one. */
     readonly segmentStore: Address
     /** The HTTP port, and the web origins that may call it. Default: none. */
-    readonly http?: Pick<HttpOptions, 'address' | 'otherPorts' | 'origins' | 'consoleDirectory'> | undefined
+    readonly http?:
+      | Pick<HttpOptions, 'address' | 'otherPorts' | 'origins' | 'hosts' | 'consoleDirectory'>
+      | undefined
     /** The Kafka port. Default: none. */
     readonly kafka?: KafkaOptions | undefined
     /** The segment store address to give to clients. Default: the host that they connected to. */

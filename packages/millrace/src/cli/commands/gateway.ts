@@ -4,6 +4,8 @@ import { BlockList, isIP } from 'node:net'
 import { Command, InvalidArgumentError } from 'commander'
 import { isLoopback, type Listener, showAddress } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
+import { parseHostName } from '../../base/parsing/origin.ts'
+import { WebPages } from '../../base/web-pages.ts'
 import { connect } from '../../client/connect.ts'
 import type { Store } from '../../client/store.ts'
 import { FileError } from '../../gateway/errors.ts'
@@ -24,6 +26,7 @@ interface Options extends ServerOption {
   readonly webhdfsPort?: number
   readonly host: string
   readonly allow?: BlockList
+  readonly httpHost?: readonly string[]
   readonly fileSize?: number
   readonly webhdfsCert?: string
   readonly webhdfsKey?: string
@@ -50,6 +53,11 @@ export function gatewayCommand(terminal: Terminal): Command {
       '--allow <networks>',
       'addresses or networks that may connect besides loopback, such as 10.1.0.0/16; can be repeated',
       parseNetworks,
+    )
+    .option(
+      '--http-host <name>',
+      'further host name for which WebHDFS answers if the server has no users; can be repeated',
+      parseHosts,
     )
     .option('--file-size <size>', 'approximate size of a file (default: 64MiB)', parseSize)
     .option('--webhdfs-cert <file>', 'certificate (PEM) for serving WebHDFS over TLS')
@@ -79,7 +87,7 @@ async function run(terminal: Terminal, store: Store, options: Options): Promise<
   const { host, allow, nfsPort, webhdfsPort } = options
   const caches = new Caches(options.fileSize)
   const tree = new Tree(store, caches)
-  const callers = new Callers((token) => connectAs(token, options), caches)
+  const callers = new Callers((token) => connectAs(token, options), caches, nodeHost().clock)
   const isAllowed = (address: string): boolean =>
     isLoopback(address.replace(/^::ffff:/, '')) || allow?.check(address, familyOf(address)) === true
   let reported = ''
@@ -100,7 +108,17 @@ async function run(terminal: Terminal, store: Store, options: Options): Promise<
       const treeOf = async (token: string | undefined): Promise<Tree> =>
         options.data === undefined ? callers.treeOf(token) : tree
       const address = { host, port: webhdfsPort }
-      webhdfs = await listenWebHdfs({ address, tls: tls?.current, treeOf, isAllowed, onProblem })
+      const pages = new WebPages([host, ...(options.httpHost ?? [])])
+      const hasUsers = async (): Promise<boolean> => options.data === undefined && callers.hasUsers()
+      webhdfs = await listenWebHdfs({
+        address,
+        pages,
+        hasUsers,
+        tls: tls?.current,
+        treeOf,
+        isAllowed,
+        onProblem,
+      })
     }
     const stop = terminal.stopSignal()
     const urls = [
@@ -151,6 +169,14 @@ function parsePort(text: string): number {
   if (!/^\d{1,5}$/.test(text) || Number(text) > 65_535)
     throw new InvalidArgumentError('Expected a port from 0 to 65535.')
   return Number(text)
+}
+
+function parseHosts(text: string, before: readonly string[] = []): string[] {
+  try {
+    return [...before, ...text.split(',').map(parseHostName)]
+  } catch (error) {
+    throw new InvalidArgumentError(`It ${(error as Error).message}.`)
+  }
 }
 
 function parseNetworks(text: string, networks: BlockList = new BlockList()): BlockList {

@@ -143,6 +143,9 @@ export class GrpcCall {
           'unauthenticated',
           'This server requires a client certificate signed by its CA',
         )
+      // With TLS a browser speaks HTTP/2, so any page can post a call. Unlike an HTTP port, this one has no page to allow.
+      if (this.#headers.origin !== undefined)
+        throw new ControllerError('permission-denied', 'Web pages cannot call this port. Use the HTTP API')
       if (method === undefined)
         throw new ControllerError('unimplemented', `Unknown method ${this.#headers[':path']}`)
       const isPublic = isForAnybody(method.rpc)

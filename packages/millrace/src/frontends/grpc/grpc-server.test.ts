@@ -86,6 +86,12 @@ test('grpc: requests and responses arrive unchanged, with the addresses and meta
   strictEqual(context.metadata?.['requestid'], '7')
 })
 
+test('grpc: a call from a web page is refused', async (t) => {
+  const { client } = await serveWith(t, async () => ({}))
+  const metadata = { origin: 'https://evil.example' }
+  await rejects(client.createScope({ scope: 'a' }, { metadata }), { code: 'permission-denied' })
+})
+
 test('pravega.md 38: an error keeps its code and message', async (t) => {
   const { client } = await serveWith(t, async (rpc) => {
     if (rpc === 'scale') throw new Error('a bug')

@@ -1,10 +1,9 @@
 /** Decides whether a request may proceed: by its origin, its host and its credentials. */
-import { isIP } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { EVERYONE } from '../../admission/flow.ts'
-import { isLoopback } from '../../base/host.ts'
 import { peerOf } from '../../base/node/tls.ts'
+import { WebPages } from '../../base/web-pages.ts'
 import { accountOf } from '../../protocol/access/identity.ts'
 import { parseStreamToken } from '../../protocol/access/stream-token.ts'
 import type { Caller } from '../backend.ts'
@@ -37,29 +36,15 @@ export function addAccessHooks(app: FastifyInstance, options: HttpOptions): void
   })
 }
 
-/**
- * Any web page can send requests to any address, loopback included. A foreign page has a foreign `Origin`. After DNS
- * rebinding it has our origin, but a `Host` that is not ours.
- */
-function siteCheck({
-  address,
-  origins,
-}: HttpOptions): (request: FastifyRequest, reply: FastifyReply) => void {
-  const hostnames = new Set(origins.map((origin) => new URL(origin).hostname))
-  const isOurs = (name: string): boolean =>
-    isIP(name) !== 0 || /^\[|(^|\.)localhost$/.test(name) || hostnames.has(name)
-  const checksHost = isLoopback(address.host)
-  return (request, reply) => {
-    const { origin, host = '' } = request.headers
-    if (checksHost && host !== '' && !isOurs(host.replace(/:\d*$/, '').toLowerCase())) {
-      const remedy = `Behind a proxy, start the server with --http-origin and the proxy's URL`
-      throw new HttpError(403, `This server does not answer for the host ${host}. ${remedy}`, 'unauthorized')
-    }
-    if (origin === undefined || URL.parse(origin)?.host === host) return
-    if (!origins.includes(origin)) {
-      const remedy = 'To allow it, start the server with --http-origin and that URL'
-      throw new HttpError(403, `Requests from the origin ${origin} are refused. ${remedy}`, 'unauthorized')
-    }
+/** Refuses foreign web pages, and lets those of `origins` read the response. */
+function siteCheck(options: HttpOptions): (request: FastifyRequest, reply: FastifyReply) => void {
+  const { backend, address, hosts = [], origins } = options
+  const pages = new WebPages([address.host, ...hosts], origins)
+  return ({ headers }, reply) => {
+    const problem = pages.problemOf(headers, { hasUsers: backend.requiresLogin() })
+    if (problem !== undefined) throw new HttpError(403, problem, 'unauthorized')
+    const { origin } = headers
+    if (origin === undefined || !origins.includes(origin)) return
     // Set on the raw response, so that routes which stream have them too.
     reply.raw.setHeader('access-control-allow-origin', origin)
     reply.raw.setHeader('access-control-expose-headers', '*')

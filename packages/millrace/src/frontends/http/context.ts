@@ -24,6 +24,8 @@ export interface HttpOptions {
   readonly consoleDirectory?: string | undefined
   /** Web origins that may call the API, such as `https://shop.example`. The server's own origin always may. */
   readonly origins: readonly string[]
+  /** Further names for which a server without users answers. See `WebPages`. */
+  readonly hosts?: readonly string[] | undefined
   /** See `Network.listen`. */
   readonly tls?: (() => ServerTls) | undefined
 }

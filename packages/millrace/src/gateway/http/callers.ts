@@ -1,19 +1,25 @@
 /** Each token of a WebHDFS caller gets a client of its own, so that the server checks that caller's rights. */
+import type { Clock } from '../../base/host.ts'
 import type { Store } from '../../client/store.ts'
 import { asFileError, FileError } from '../errors.ts'
 import { type Caches, Tree } from '../tree.ts'
 
 const CLIENTS_MAX = 64
+/** A server has users until it restarts, and asking leaves a refusal in its audit log. */
+const HAS_USERS_MS = 60_000
 
 export class Callers {
   readonly #connect: (token: string | undefined) => Promise<Store>
   readonly #caches: Caches
   /** By token, the least recently used first. Only valid tokens get here, so invalid ones cannot evict them. */
   readonly #open = new Map<string | undefined, { readonly store: Store; readonly tree: Tree }>()
+  readonly #clock: Clock
+  #hasUsersUntilMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   /** `connect` rejects for an invalid token. */
-  constructor(connect: (token: string | undefined) => Promise<Store>, caches: Caches) {
+  constructor(connect: (token: string | undefined) => Promise<Store>, caches: Caches, clock: Clock) {
+    this.#clock = clock
     this.#connect = connect
     this.#caches = caches
   }
@@ -36,6 +42,20 @@ export class Callers {
       void store.close()
     }
     return caller.tree
+  }
+
+  /** Whether the server refuses a caller without a token. */
+  async hasUsers(): Promise<boolean> {
+    if (this.#clock.monotonicMs() < this.#hasUsersUntilMs) return true
+    try {
+      const tree = await this.treeOf(undefined)
+      await tree.list(await tree.stat([])).next()
+      return false
+    } catch (error) {
+      if (!(error instanceof FileError && error.code === 'denied')) throw error
+      this.#hasUsersUntilMs = this.#clock.monotonicMs() + HAS_USERS_MS
+      return true
+    }
   }
 
   async close(): Promise<void> {

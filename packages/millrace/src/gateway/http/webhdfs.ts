@@ -7,15 +7,9 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https'
 import type { AddressInfo, Socket } from 'node:net'
 import { pipeline } from 'node:stream/promises'
-import {
-  type Address,
-  isLoopback,
-  type Listener,
-  NetworkError,
-  type ServerTls,
-  showAddress,
-} from '../../base/host.ts'
+import { type Address, type Listener, NetworkError, type ServerTls, showAddress } from '../../base/host.ts'
 import { tlsServerOptions } from '../../base/node/tls.ts'
+import type { WebPages } from '../../base/web-pages.ts'
 import { BLOCK_BYTES } from '../blocks.ts'
 import { asFileError, FileError, type FileErrorCode } from '../errors.ts'
 import { type Entry, showPath, type Tree } from '../tree.ts'
@@ -36,6 +30,9 @@ export interface WebHdfsOptions {
   /** Called for each connection, so that the certificate can be replaced. */
   readonly tls?: (() => ServerTls) | undefined
   readonly isAllowed: (host: string) => boolean
+  readonly pages: WebPages
+  /** Whether the server checks tokens. One without users accepts any. */
+  readonly hasUsers: () => Promise<boolean>
   /** The tree with the rights of this token. */
   readonly treeOf: (token: string | undefined) => Promise<Tree>
   readonly onProblem: (problem: FileError) => void
@@ -150,6 +147,7 @@ async function handle(
   request: IncomingMessage,
   response: ServerResponse,
 ): Promise<void> {
+  await refuseForeignPage(options, request)
   const url = urlOf(options, request)
   if (url.pathname === TOKEN_PATH && request.method === 'POST') return logIn(options, request, response)
   if (!`${url.pathname}/`.startsWith(`${PREFIX}/`))
@@ -169,14 +167,20 @@ async function handle(
   if (json !== undefined) sendJson(response, 200, json)
 }
 
+/** Asks the server only if its answer matters. */
+async function refuseForeignPage(
+  { pages, hasUsers }: WebHdfsOptions,
+  { headers }: IncomingMessage,
+): Promise<void> {
+  if (pages.problemOf(headers, { hasUsers: false }) === undefined) return
+  const problem = pages.problemOf(headers, { hasUsers: await hasUsers() })
+  if (problem !== undefined) throw new FileError('denied', problem)
+}
+
 /** Parameter names are case-insensitive in WebHDFS, so the result has them in lower case. */
-function urlOf({ address, tls }: WebHdfsOptions, { url: target = '', headers }: IncomingMessage): URL {
+function urlOf({ tls }: WebHdfsOptions, { url: target = '', headers }: IncomingMessage): URL {
   const url = URL.parse(`${tls === undefined ? 'http' : 'https'}://${headers.host}${target}`)
   if (url === null) throw new BadRequest('invalid', 'The Host header or the path is invalid')
-  // A web page could otherwise point its own host name at loopback, and read a server that has no users.
-  const isLocal = isLoopback(url.hostname.replace(/^\[|\]$/g, ''))
-  if (isLoopback(address.host) && !isLocal && tls === undefined && headers.authorization === undefined)
-    throw new FileError('denied', 'Address this gateway as localhost, or send a token')
   url.search = new URLSearchParams(
     [...url.searchParams].map(([name, value]): [string, string] => [name.toLowerCase(), value]),
   ).toString()

@@ -66,6 +66,7 @@ export async function openHttp(
   const topics = (caller: Caller): Promise<TopicService> => topicsOf(caller, access)
   late.http = await modules.frontends!.startHttpServer({
     ...listen.http,
+    hosts: (listen.http.hosts ?? []).concat(listen.advertise?.host ?? []),
     tls: listen.tls,
     backend,
     monitoring,

@@ -134,6 +134,7 @@ export interface ReadyLine {
   readonly event: string
   readonly controller: string
   readonly segmentStore: string
+  readonly http?: string
   readonly data: string
   readonly readyMs: number
 }

@@ -1,6 +1,7 @@
 /** A real server with an HTTP port, for tests. */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { mkdtemp, rename, rm, writeFile } from 'node:fs/promises'
+import { get } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
@@ -140,6 +141,16 @@ export async function refusal(response: Response | Promise<Response>, status: nu
   const problem = JSON.parse(text) as Problem
   strictEqual(problem.status, status)
   return problem
+}
+
+/** The status of a GET with headers that `fetch` does not let a caller set, such as `Host`. */
+export function statusOf(url: string, headers: Readonly<Record<string, string>>): Promise<number> {
+  return new Promise((resolve, reject) => {
+    get(url, { headers, agent: false }, (response) => resolve(response.resume().statusCode!)).on(
+      'error',
+      reject,
+    )
+  })
 }
 
 /** Waits in real time until the condition holds. Rejects after a minute. */

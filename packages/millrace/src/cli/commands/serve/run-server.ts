@@ -141,7 +141,7 @@ async function start(
   { tls, logins }: Pick<NonNullable<ServerOptions['listen']>, 'tls' | 'logins'>,
   onEvent: (event: ServerEvent) => void,
 ): Promise<Server> {
-  const { host, httpOrigins: origins, kafkaPort } = config
+  const { host, httpOrigins: origins, httpHosts: hosts, kafkaPort } = config
   const [httpPort, ...otherPorts] = config.httpPort
   return startServer({
     host: nodeHost(),
@@ -167,7 +167,10 @@ async function start(
     listen: {
       controller: { host, port: config.controllerPort },
       segmentStore: { host, port: config.segmentStorePort },
-      http: httpPort === undefined ? undefined : { address: { host, port: httpPort }, otherPorts, origins },
+      http:
+        httpPort === undefined
+          ? undefined
+          : { address: { host, port: httpPort }, otherPorts, origins, hosts },
       kafka:
         kafkaPort === undefined
           ? undefined
