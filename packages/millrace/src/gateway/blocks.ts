@@ -5,6 +5,8 @@ import { FileError } from './errors.ts'
 import type { Source } from './source.ts'
 
 export const BLOCK_BYTES: number = 1024 * 1024
+/** How long a block is served. Only reading it again shows whether its client has lost the right to. */
+export const BLOCK_TTL_MS = 5000
 const BLOCKS_MAX = 64
 const BLOCKS_AHEAD = 4
 /** With so many blocks in flight, reading ahead would evict blocks before they are used. */
@@ -28,7 +30,7 @@ interface Block {
 }
 
 export class Blocks {
-  readonly #cache = new LruCache<string, Promise<Block>>(BLOCKS_MAX)
+  readonly #cache = new LruCache<string, { readonly block: Promise<Block>; untilMs: number }>(BLOCKS_MAX)
   /** A block is served only to the client that read it, because the server has checked only that client's rights. */
   readonly #owners = new WeakMap<Source, number>()
   #nextOwner = 0
@@ -59,13 +61,19 @@ export class Blocks {
       `${this.#owners.get(source)} ${content.segment} ${content.isLines} ${start} ${end}`
     const key = keyOf(from, until)
     const cached = this.#cache.get(key)
-    if (cached !== undefined) return cached
+    if (cached !== undefined && source.monotonicMs() < cached.untilMs) return cached.block
     const block = content.isLines
-      ? readLines(source, content, { from, until }, this.#cache.peek(keyOf(from - BLOCK_BYTES, from)))
+      ? readLines(source, content, { from, until }, this.#cache.peek(keyOf(from - BLOCK_BYTES, from))?.block)
       : source.read(content.segment, from, until).then((data) => ({ data }))
-    this.#cache.set(key, block)
+    const entry = { block, untilMs: Infinity }
+    this.#cache.set(key, entry)
     this.#loading++
-    void block.catch(() => this.#cache.delete(key)).finally(() => this.#loading--)
+    void block
+      .then(
+        () => (entry.untilMs = source.monotonicMs() + BLOCK_TTL_MS),
+        () => this.#cache.delete(key),
+      )
+      .finally(() => this.#loading--)
     return block
   }
 }

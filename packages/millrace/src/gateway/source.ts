@@ -49,6 +49,10 @@ export class Source {
     return this.#context.host.clock.now()
   }
 
+  monotonicMs(): number {
+    return this.#context.host.clock.monotonicMs()
+  }
+
   /** The streams of a scope, or without one the scopes. Sorted. */
   names(scope?: string): Promise<readonly string[]> {
     return this.#recent(scope ?? '/', async (wait) => {
@@ -125,7 +129,7 @@ export class Source {
 
   /** The names of scopes, streams and segments differ in their number of slashes, so they share one cache. */
   #recent<T>(name: string, call: (wait: Wait) => Promise<T>): Promise<T> {
-    const atMs = this.#context.host.clock.monotonicMs()
+    const atMs = this.monotonicMs()
     const known = this.#fresh.get(name)
     if (known !== undefined && atMs - known.atMs < FRESH_MS) return known.result as Promise<T>
     const result = this.#call(name, call)

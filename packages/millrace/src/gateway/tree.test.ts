@@ -7,7 +7,7 @@ import { corruptText } from '../testing/failures/corrupt-text.ts'
 import { type SecuredServer, securedServer } from '../testing/harness/secured-server.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
-import { BLOCK_BYTES } from './blocks.ts'
+import { BLOCK_BYTES, BLOCK_TTL_MS } from './blocks.ts'
 import { FRESH_MS } from './source.ts'
 import { Caches, type Entry, Tree } from './tree.ts'
 
@@ -153,5 +153,23 @@ test(
     await store.alias('shop/current').switch('shop/next')
     await world.sleep(FRESH_MS)
     deepStrictEqual((await tree.follow(['shop', 'current'])).path, ['shop', 'next'])
+  }),
+)
+
+test(
+  'gateway: a client that loses `read` also loses its cached blocks, however often it uses them',
+  withOrders(async ({ world, server, orders }) => {
+    await orders.write('secret')
+    const tree = new Tree(server.connect('bob'), new Caches())
+    for (const path of [RAW, LINES]) {
+      server.grant('bob', 'prn::/scope:shop/stream:orders,READ')
+      const [file] = await filesIn(tree, path)
+      ok((await textOf(tree, file!)).includes('secret'))
+      server.grant('bob', 'prn::/scope:shop/stream:orders,WRITE')
+      await world.sleep(BLOCK_TTL_MS / 2)
+      await textOf(tree, file!)
+      await world.sleep(BLOCK_TTL_MS / 2 + 1)
+      await rejects(textOf(tree, await tree.stat(file!.path)), { code: 'denied' })
+    }
   }),
 )
