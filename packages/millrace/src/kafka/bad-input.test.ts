@@ -1,14 +1,17 @@
-import { deepStrictEqual, equal, ok, rejects } from 'node:assert/strict'
+import { deepStrictEqual, equal, ok, rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { type ApiName, decodeResponse } from '../protocol/kafka/codec.ts'
+import { type ApiName, decodeResponse, encodeResponse } from '../protocol/kafka/codec.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import { batchOf } from '../testing/kafka/batches.ts'
 import { changed, compressed, COMPRESSORS } from '../testing/kafka/compressors.ts'
 import { messagesOf } from '../testing/kafka/messages.ts'
 import { KAFKA_ADDRESS, type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
+import { simulate } from '../testing/sim/simulate.ts'
 import { sized } from '../testing/size.ts'
 import { HANDLERS } from './apis/all.ts'
+import { Reads, type Reserve } from './partition/memory.ts'
+import { type Client, topicService } from './service.ts'
 
 const MIB = 1024 * 1024
 const ZSTD = 4
@@ -151,15 +154,115 @@ test(
       (await client.request('Metadata', 9, { topics: many({ name: 'orders' }) })).topics,
       (
         await client.request('DescribeConfigs', 4, {
-          resources: many({ resourceType: 2, resourceName: 'orders' }),
+          resources: many(0).map((_, nth) => ({
+            resourceType: 2,
+            resourceName: 'orders',
+            configurationKeys: [`key${nth}`],
+          })),
         })
       ).results,
       (await client.request('DescribeTransactions', 0, { transactionalIds: many('till') })).transactionStates,
+      (await client.request('DescribeProducers', 0, { topics })).topics.flatMap(
+        ({ partitions }) => partitions,
+      ),
+      (
+        await client.request('Fetch', 12, {
+          topics: many({ topic: 'orders', partitions: [{ fetchOffset: 0 }, { fetchOffset: 1 }] }),
+        })
+      ).responses.flatMap(({ partitions }) => partitions),
     ]
     deepStrictEqual(
       lists.map(({ length }) => length),
       lists.map(() => 1),
     )
+  }),
+)
+
+test(
+  'kafka memory: a parked Fetch and the requests behind it hold nothing that writers need',
+  withBroker(async (broker) => {
+    const { client, server, world } = broker
+    await broker.createTopic('orders', 20)
+    await broker.createTopic('carts')
+    const partitions = Array.from({ length: 20 }, (_, partition) => ({ partition, partitionMaxBytes: MIB }))
+    const requests = [
+      client.request('Fetch', 12, {
+        maxWaitMs: 20_000,
+        minBytes: 1,
+        topics: [{ topic: 'orders', partitions }],
+      }),
+      ...Array.from({ length: 100 }, () => client.request('ApiVersions', 3, {})),
+    ]
+    const producing = client.produce('carts', [{ value: Buffer.alloc(MIB / 2) }])
+    await world.sleep(5000)
+    const { receive, inFlight, session } = server.admission.stats()
+    deepStrictEqual({ receive, inFlight }, { receive: 0, inFlight: 0 })
+    await Promise.all(requests)
+    equal((await producing).errorCode, Code.NONE)
+    ok(session - server.admission.stats().session > 20 * 768 + 4096)
+  }),
+)
+
+test(
+  'kafka memory: consumers that ask for one byte of a large batch and read nothing are evicted',
+  withBroker(
+    async (broker) => {
+      const { client, server, world } = broker
+      await broker.createTopic('orders', 1, { 'max.message.bytes': String(8 * MIB) })
+      for (let nth = 0; nth < 16; nth++) {
+        const consumer = await broker.connect()
+        consumer.socket.pause()
+        consumer.fetch('orders', 0, { maxWaitMs: 20_000, maxBytes: 1 }).catch(() => undefined)
+      }
+      await client.produce('orders', [{ value: Buffer.alloc(7 * MIB) }])
+      await world.sleep(5000)
+      const { reply, session, evictions } = server.admission.stats()
+      ok(evictions > 0 && reply + session < 72 * MIB, `${reply + session} bytes are held`)
+      equal((await client.produce('orders', ['more'])).errorCode, Code.NONE)
+    },
+    { memoryBytes: 16 * MIB },
+  ),
+)
+
+test('kafka memory: reads that grow stay near their limit, and all finish', () =>
+  simulate(1, async (world) => {
+    const reads = new Reads(world.node('server').host.clock)
+    let [held, peak] = [0, 0]
+    const read = async (reserve: Reserve): Promise<void> => {
+      for (const mib of [1, 8]) {
+        await reserve(mib * MIB)
+        peak = Math.max(peak, (held += mib))
+        await world.sleep(1)
+      }
+      held -= 9
+    }
+    await Promise.all(Array.from({ length: 200 }, () => reads.run(read)))
+    ok(peak >= 32 && peak <= 32 + 8 + 9, `${peak} MiB were held`)
+  }).then(() => undefined))
+
+test('kafka memory: encoding stops at a response of 100 MB', () => {
+  const members = Array.from({ length: 100 }).fill({ memberMetadata: Buffer.alloc(MIB) }) as object[]
+  const header = { name: 'DescribeGroups', version: 5, correlationId: 1 } as const
+  throws(() => encodeResponse(header, { groups: [{ members }] }), /Ask for less/)
+})
+
+test(
+  'kafka memory: a read of records ends when its batches have decompressed to its limit',
+  withBroker(async (broker) => {
+    await broker.createTopic('orders')
+    for (let nth = 0; nth < 5; nth++)
+      await broker.client.produce('orders', compressed(batchOf([{ value: Buffer.alloc(40_000) }]), ZSTD))
+    const backend = { authorize: () => undefined, requiresLogin: () => false }
+    const service = topicService(await broker.server.broker(), { backend } as unknown as Client)
+    const { records, next } = await service.read({
+      scope: 'default',
+      topic: 'orders',
+      partition: 0,
+      from: 1,
+      bytesMax: 65_536,
+      waitMs: 0,
+    })
+    deepStrictEqual([Array.from(records, ({ offset }) => offset), next()], [[1, 2], 3])
   }),
 )
 

@@ -1,10 +1,11 @@
 /**
  * One connection of a Kafka client. Requests run one after the other, except that a Produce lets the next one begin before its
  * fsync. Responses leave in the order of the requests. A malformed or unsupported request closes the connection, as in Kafka.
+ *
+ * A request is taken from the input only when it can run. Its memory and that of its response are charged here, for every API.
  */
 import { EVERYONE } from '../admission/flow.ts'
 import type { Address, Connection } from '../base/host.ts'
-import { Fifo } from '../base/concurrency/queues.ts'
 import { pause } from '../base/concurrency/waiting.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
@@ -16,19 +17,20 @@ import {
 } from '../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import { APIS } from '../protocol/kafka/gen/messages.ts'
+import { mergeRepeats } from '../protocol/kafka/repeats.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
 import { apiVersions, HANDLERS } from './apis/all.ts'
 import { Call, type Handler, Pipelined, type Reply, type Session } from './apis/call.ts'
+import { Charges } from './apis/charges.ts'
 import { Login } from './login.ts'
 
 /** Before login, the longest request is one with an OIDC token. */
 const REQUEST_BYTES = { min: 10, max: 32 * 1024 * 1024, anonymous: 16 * 1024 }
-/** The memory of a request besides its bytes. */
-const OVERHEAD_BYTES = 1024
-/** The memory of each partition or name that a request lists. Usual requests are not charged, because a Fetch can wait long. */
-const ELEMENTS = { bytes: 6144, free: 2000 }
-/** The connection stops reading while so many requests wait for their turn. */
-const QUEUED_MAX = 8
+/** Behind a request that waits, the connection reads on this far, so that it notices when the client leaves. */
+const READ_AHEAD_BYTES = 4096
+const NO_INPUT: Buffer = Buffer.alloc(0)
+/** These wait for the other members of a group. A Fetch parks itself. */
+const PARKED: ReadonlySet<ApiName> = new Set(['JoinGroup', 'SyncGroup'])
 const BEFORE_LOGIN: ReadonlySet<ApiName> = new Set(['ApiVersions', 'SaslHandshake', 'SaslAuthenticate'])
 
 export interface ConnectionParts extends Pick<Session, 'broker' | 'backend' | 'settings'> {
@@ -47,7 +49,10 @@ export class KafkaConnection {
   /** The length or the request that is arriving, and how much of it has. */
   #arriving: Buffer = this.#length
   #arrived = 0
-  readonly #requests = new Fifo<Buffer>()
+  /** What the socket has delivered beyond that. */
+  #input = NO_INPUT
+  /** Input that is charged to the `session` pool. */
+  #bufferedBytes = 0
   /** Resolves when the responses to all requests that have begun are written. */
   #responded: Promise<void> = Promise.resolve()
   #isBusy = false
@@ -57,14 +62,14 @@ export class KafkaConnection {
   #isPaused = false
   #isCheckingCertificate = false
   /** Set while the scope is over a rate limit. */
-  #muted: Promise<void> | undefined
+  #isMuted = false
 
   constructor(socket: Connection, parts: ConnectionParts) {
     const { broker, backend, settings } = parts
     const flow = backend.admission.open({
-      resume: () => this.#regulate(),
+      resume: () => this.#proceed(),
       evict: (reason) => this.close(reason),
-      isWaitingForServer: () => this.#requests.length >= QUEUED_MAX || this.#muted !== undefined,
+      isWaitingForServer: () => this.#isWaiting,
     })
     this.#socket = socket
     this.session = {
@@ -90,7 +95,7 @@ export class KafkaConnection {
       data: (chunk) => this.#onData(chunk),
       drain: () => {
         this.#isCongested = false
-        void this.#run()
+        this.#proceed()
       },
       closed: (reason) => {
         this.#end()
@@ -106,51 +111,79 @@ export class KafkaConnection {
     this.#socket.destroy(reason)
   }
 
-  /** Reads nothing meanwhile, because the first request may be larger than an anonymous client's. */
+  /** Begins no request meanwhile, because the first one may be larger than an anonymous client's. */
   async #checkCertificate(): Promise<void> {
     this.#isCheckingCertificate = true
-    this.#regulate()
     await this.login.useCertificate().catch((error: unknown) => this.#fail(error))
     this.#isCheckingCertificate = false
-    this.#regulate()
+    this.#proceed()
   }
 
   #mute(ms: number): void {
     const { broker, signal } = this.session
-    this.#muted = pause(broker.env.host.clock, ms, signal).then(() => {
-      this.#muted = undefined
-      this.#regulate()
+    this.#isMuted = true
+    void pause(broker.env.host.clock, ms, signal).then(() => {
+      this.#isMuted = false
+      this.#proceed()
     })
-    this.#regulate()
   }
 
   #end(): void {
-    const { flow } = this.session
     this.#closed.abort(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The connection has closed'))
-    flow.close()
+    this.#isCongested = false
     // Requests without acks are still to be stored if their producer has closed the connection behind them.
-    void this.#run()
+    if (this.#isBroken) this.#dropInput()
+    else this.#proceed()
+  }
+
+  #dropInput(): void {
+    this.#input = NO_INPUT
+    this.#arriving = this.#length
+    this.session.flow.close()
   }
 
   #onData(chunk: Buffer): void {
+    const isBorrowed = this.#input.length === 0
+    this.#input = isBorrowed ? chunk : Buffer.concat([this.#input, chunk])
+    this.#proceed()
+    if (isBorrowed && this.#input.length > 0) this.#input = Buffer.from(this.#input)
+  }
+
+  get #isWaiting(): boolean {
+    return this.#isBusy || this.#isMuted || this.#isCheckingCertificate
+  }
+
+  /** Begins the next request if it can, and decides whether the socket reads on. */
+  #proceed(): void {
     const { flow, signal } = this.session
-    for (let at = 0; at < chunk.length && !signal.aborted; ) {
-      const copied = chunk.copy(this.#arriving, this.#arrived, at)
-      at += copied
-      this.#arrived += copied
-      if (this.#arrived < this.#arriving.length) break
+    if (this.#input.length > 0) flow.run(this.#step)
+    if (this.#isBroken || (signal.aborted && this.#input.length === 0)) return this.#dropInput()
+    const before = this.#bufferedBytes
+    this.#bufferedBytes = this.#input.length + (flow.reservedBytes > 0 ? 0 : this.#arrived)
+    flow.charge('session', this.#bufferedBytes - before)
+    const mustPause = this.#input.length >= READ_AHEAD_BYTES
+    if (mustPause === this.#isPaused || signal.aborted) return
+    this.#isPaused = mustPause
+    if (mustPause) this.#socket.pause()
+    else this.#socket.resume()
+  }
+
+  /** Takes a length or a request from the input. Returns false if there is no more to do now. */
+  readonly #step = (): boolean => {
+    const { flow } = this.session
+    if (this.#isWaiting || this.#isCongested || flow.isBlocked) return false
+    const [input, arriving] = [this.#input, this.#arriving]
+    const copied = input.copy(arriving, this.#arrived)
+    this.#input = copied === input.length ? NO_INPUT : input.subarray(copied)
+    this.#arrived += copied
+    if (this.#arrived === arriving.length) {
       this.#arrived = 0
-      if (this.#arriving === this.#length) this.#begin(this.#length.readInt32BE())
-      else {
-        flow.expect(0)
-        flow.charge('inFlight', this.#arriving.length + OVERHEAD_BYTES)
-        this.#requests.push(this.#arriving)
-        this.#arriving = this.#length
-      }
+      this.#arriving = this.#length
+      if (arriving === this.#length) this.#begin(arriving.readInt32BE())
+      else void this.#serve(arriving)
     }
-    if (this.#arriving !== this.#length && !signal.aborted) flow.expect(this.#arriving.length, this.#arrived)
-    void this.#run()
-    this.#regulate()
+    flow.expect(this.#arriving === this.#length ? 0 : this.#arriving.length, this.#arrived)
+    return this.#input.length > 0 && !this.#isBusy
   }
 
   #begin(length: number): void {
@@ -171,48 +204,26 @@ export class KafkaConnection {
     this.#arriving = Buffer.allocUnsafe(length)
   }
 
-  #regulate(): void {
-    const { flow, signal } = this.session
-    const mustWait =
-      flow.isBlocked ||
-      this.#requests.length >= QUEUED_MAX ||
-      this.#isCheckingCertificate ||
-      this.#muted !== undefined
-    if (mustWait === this.#isPaused || signal.aborted) return
-    this.#isPaused = mustWait
-    if (mustWait) this.#socket.pause()
-    else this.#socket.resume()
-  }
-
-  async #run(): Promise<void> {
-    const { flow, signal } = this.session
-    if (this.#isBusy) return
+  async #serve(frame: Buffer): Promise<void> {
+    const charges = new Charges(this.session.flow, frame)
+    const fail = (error: unknown): undefined => this.#fail(error)
     this.#isBusy = true
-    while (this.#requests.length > 0 && (!this.#isCongested || signal.aborted)) {
-      const frame = this.#requests.shift()!
-      this.#regulate()
-      const pieces = this.#isBroken
-        ? undefined
-        : await this.#handle(frame).catch((error: unknown) => this.#fail(error))
-      const isPipelined = pieces instanceof Pipelined
-      const response = isPipelined ? pieces.response.catch((error: unknown) => this.#fail(error)) : pieces
-      this.#responded = this.#responded.then(async () => {
-        this.#send((await response) ?? [])
-        flow.charge('inFlight', -frame.length - OVERHEAD_BYTES)
-        this.#regulate()
-      })
-      if (!isPipelined) await this.#responded
-      if (this.#muted !== undefined) await this.#muted
-    }
+    const pieces = await this.#handle(frame, charges).catch(fail)
+    const isPipelined = pieces instanceof Pipelined
+    const response = isPipelined ? pieces.response.catch(fail) : pieces
+    this.#responded = this.#responded.then(async () => this.#send((await response) ?? [], charges))
+    if (isPipelined) charges.submitted()
+    else await this.#responded
     this.#isBusy = false
+    this.#proceed()
   }
 
-  async #handle(frame: Buffer): Promise<Buffer[] | Pipelined<Buffer[]>> {
+  async #handle(frame: Buffer, charges: Charges): Promise<Buffer[] | Pipelined<Buffer[]>> {
     const { session } = this
     const { clock } = session.broker.env.host
     const startMs = clock.monotonicMs()
     if (this.login.refusal !== undefined) throw this.login.refusal
-    if (this.login.expectsBareMessage) return this.#authenticateBare(frame)
+    if (this.login.expectsBareMessage) return charged(await this.#authenticateBare(frame), charges)
     const { key, versions } = APIS.ApiVersions
     // A newer client learns from this which versions it can use.
     if (
@@ -221,19 +232,22 @@ export class KafkaConnection {
       !includesVersion(versions, frame.readInt16BE(2))
     ) {
       const header = { name: 'ApiVersions', version: 0, correlationId: frame.readInt32BE(4) } as const
-      return encodeResponse(header, { ...apiVersions(), errorCode: Code.UNSUPPORTED_VERSION })
+      return charged(
+        encodeResponse(header, { ...apiVersions(), errorCode: Code.UNSUPPORTED_VERSION }),
+        charges,
+      )
     }
     const { request, elements, ...header } = decodeRequest(frame)
-    const replying = this.#handlerOf(header)(request as never, new Call(session, header))
-    session.flow.spend(clock.monotonicMs() - startMs)
-    const working = Math.max(0, elements - ELEMENTS.free) * ELEMENTS.bytes
-    session.flow.charge('inFlight', working)
-    const reply = await (working === 0
-      ? replying
-      : replying.finally(() => session.flow.charge('inFlight', -working)))
+    const handler = this.#handlerOf(header)
+    charges.decoded(elements)
+    if (PARKED.has(header.name)) charges.park()
+    mergeRepeats(header.name, request)
+    const reply = await handler(request as never, new Call(session, header, charges))
     const encode = (response: Reply<ApiName> | undefined): Buffer[] => {
       session.broker.traffic.answered(header.name, response, clock.monotonicMs() - startMs)
-      return response === undefined ? [] : encodeResponse(header, response)
+      return response === undefined || session.signal.aborted
+        ? []
+        : charged(encodeResponse(header, response), charges)
     }
     return reply instanceof Pipelined ? new Pipelined(reply.response.then(encode)) : encode(reply)
   }
@@ -255,13 +269,10 @@ export class KafkaConnection {
     return handler
   }
 
-  #send(pieces: readonly Buffer[]): void {
-    const { flow, signal } = this.session
-    if (pieces.length === 0 || signal.aborted) return
-    const bytes = pieces[0]!.readInt32BE()
-    flow.charge('reply', bytes)
+  #send(pieces: readonly Buffer[], charges: Charges): void {
+    if (pieces.length === 0 || this.session.signal.aborted) return charges.release()
     for (const piece of pieces) {
-      const release = piece === pieces.at(-1) ? (): void => flow.charge('reply', -bytes) : undefined
+      const release = piece === pieces.at(-1) ? (): void => charges.release() : undefined
       if (!this.#socket.write(piece, release)) this.#isCongested = true
     }
   }
@@ -272,4 +283,11 @@ export class KafkaConnection {
     this.close(error as Error)
     return undefined
   }
+}
+
+/** From here on, the request holds only its response. */
+function charged(response: Buffer[], charges: Charges): Buffer[] {
+  charges.release()
+  charges.addResponse(response[0]!.readInt32BE())
+  return response
 }

@@ -169,11 +169,21 @@ class Service implements TopicService {
       request.scope,
       batches.reduce((sum, one) => sum + Buffer.byteLength(one, 'base64'), 0),
     )
+    let rest = next
     function* records(): Generator<KafkaRecord> {
-      for (const batch of batches)
-        yield* decodeRecords(Buffer.from(batch, 'base64')).filter(({ offset }) => offset >= from)
+      // A record keeps its whole batch in memory, and a batch can decompress to 30,000 times its size.
+      let bytes = 0
+      for (const batch of batches) {
+        const decoded = decodeRecords(Buffer.from(batch, 'base64'))
+        const wanted = decoded.filter(({ offset }) => offset >= from)
+        yield* wanted
+        for (const { key, value, headers } of decoded)
+          for (const one of [{ key, value }, ...headers])
+            bytes += 1 + (one.key?.length ?? 0) + (one.value?.length ?? 0)
+        if (bytes >= request.bytesMax && wanted.length > 0) return void (rest = wanted.at(-1)!.offset + 1)
+      }
     }
-    return { records: records(), next, stable }
+    return { records: records(), next: () => rest, stable }
   }
 
   async listGroups({ scope }: { scope: string }): Promise<string[]> {

@@ -17,6 +17,7 @@ import type { Broker } from '../broker.ts'
 import { TruncatedError } from '../partition/entries.ts'
 import type { View } from '../partition/view.ts'
 import { type BrokerAddress, unknownTopic } from '../env.ts'
+import type { Charges } from './charges.ts'
 
 /** The id of a server that is not a node of a cluster. */
 const SINGLE_BROKER_ID = 1
@@ -82,8 +83,10 @@ export class Call {
   readonly api: ApiName
   readonly version: number
   readonly clientId: string
+  readonly charges: Charges
 
-  constructor(session: Session, { name, version, clientId }: RequestHeader) {
+  constructor(session: Session, { name, version, clientId }: RequestHeader, charges: Charges) {
+    this.charges = charges
     this.session = session
     this.broker = session.broker
     this.scope = session.scope

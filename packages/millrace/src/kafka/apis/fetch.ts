@@ -14,6 +14,7 @@ import type { Call, Handlers, Reply } from './call.ts'
 const READ_COMMITTED = 1
 /** A client that is over its share of the reply memory gets short responses. */
 const RESPONSE_BYTES = { max: 16 * 1024 * 1024, short: 64 * 1024 }
+const READS_AT_ONCE = 256
 const WAIT_MS_MAX = 60_000
 /** How long a request waits for a partition that is moving or catching up. */
 const OPEN_MS = 10_000
@@ -57,6 +58,7 @@ export const FETCH_APIS: Handlers = {
     )
     const fetches = byTopic.flat()
     const unopened = fetches.filter((fetch) => fetch.view === undefined && !('error' in fetch))
+    call.charges.park(unopened.length)
     await Promise.all(
       unopened.map((fetch) =>
         withTimeout(clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, (signal) =>
@@ -67,47 +69,43 @@ export const FETCH_APIS: Handlers = {
         ),
       ),
     )
+    call.charges.park()
 
-    const bytesMax = Math.min(
-      request.maxBytes,
-      tenants.throttleRead(scope)?.bytesMax ?? Infinity,
-      session.flow.hasCapacity('reply') ? RESPONSE_BYTES.max : RESPONSE_BYTES.short,
-    )
+    const askedBytes = Math.min(request.maxBytes, tenants.throttleRead(scope)?.bytesMax ?? Infinity)
     let bytes = 0
-    try {
-      for (let isDone = false; !isDone; ) {
-        const ready = fetches.filter((fetch) => hasNews(fetch, isCommitted))
-        for (let next = 0; next < ready.length; ) {
-          // Partitions are read together as long as the response has space for all that they may return.
-          const reads: Promise<number>[] = []
-          let left = bytesMax - bytes
-          do {
-            const fetch = ready[next++]!
-            const atLeastOne = bytes === 0 && reads.length === 0
-            const own = Math.max(0, Math.min(left, fetch.bytesLeft))
-            left -= own
-            reads.push(
-              readInto(call, fetch, { isCommitted, bytesMax: own, atLeastOne }).then((read) => {
-                // What is left did not fit, so waiting would add nothing.
-                isDone ||= hasNews(fetch, isCommitted)
-                return read
-              }),
-            )
-          } while (next < ready.length && ready[next]!.bytesLeft <= left)
-          const read = (await Promise.all(reads)).reduce((sum, one) => sum + one)
-          session.flow.charge('reply', read)
-          bytes += read
-        }
-        const waitMs = untilMs - clock.monotonicMs()
-        isDone ||=
-          bytes >= request.minBytes ||
-          waitMs <= 0 ||
-          fetches.some((fetch) => 'error' in fetch || isSwitchedAway(fetch.view!, fetch.topic))
-        if (!isDone && !fetches.some((fetch) => hasNews(fetch, isCommitted)))
-          await untilChanged(call, fetches, waitMs)
+    for (let isDone = false; !isDone; ) {
+      const ready = fetches.filter((fetch) => hasNews(fetch, isCommitted))
+      for (let next = 0; next < ready.length; ) {
+        // Partitions are read together as long as the response has space for all that they may return.
+        const reads: Promise<number>[] = []
+        session.signal.throwIfAborted()
+        const allowed = session.flow.hasCapacity('reply') ? RESPONSE_BYTES.max : RESPONSE_BYTES.short
+        let left = Math.min(askedBytes, allowed) - bytes
+        do {
+          const fetch = ready[next++]!
+          const atLeastOne = bytes === 0 && reads.length === 0
+          const own = Math.max(0, Math.min(left, fetch.bytesLeft))
+          left -= own
+          session.flow.charge('reply', own)
+          reads.push(
+            readInto(call, fetch, { isCommitted, bytesMax: own, atLeastOne }).then((read) => {
+              session.flow.charge('reply', -own)
+              call.charges.addResponse(read)
+              // What is left did not fit, so waiting would add nothing.
+              isDone ||= hasNews(fetch, isCommitted)
+              return read
+            }),
+          )
+        } while (next < ready.length && reads.length < READS_AT_ONCE && ready[next]!.bytesLeft <= left)
+        for (const read of await Promise.all(reads)) bytes += read
       }
-    } finally {
-      session.flow.charge('reply', -bytes)
+      const waitMs = untilMs - clock.monotonicMs()
+      isDone ||=
+        bytes >= request.minBytes ||
+        waitMs <= 0 ||
+        fetches.some((fetch) => 'error' in fetch || isSwitchedAway(fetch.view!, fetch.topic))
+      if (!isDone && !fetches.some((fetch) => hasNews(fetch, isCommitted)))
+        await untilChanged(call, fetches, waitMs)
     }
     tenants.chargeRead(scope, bytes)
     return {
@@ -202,7 +200,11 @@ async function readInto(
       for (const one of view.abortedIn(fetch.next, read.end + shift)) fetch.aborted.set(one.firstOffset, one)
     // The stream's head has moved, and the log start may have to follow it.
     if (read.isTruncated) await cleaner.trim().then(requireInRange)
-    for (const batch of view.shifted(read.batches)) fetch.batches.push(batch)
+    // A view keeps all that was read with it, and only its own bytes are charged.
+    for (const batch of view.shifted(read.batches))
+      fetch.batches.push(
+        batch.buffer.byteLength > 2 * read.bytes + Buffer.poolSize ? Buffer.from(batch) : batch,
+      )
     partition.countRead(read.batches)
     fetch.next = read.end + shift
     fetch.bytesLeft -= read.bytes

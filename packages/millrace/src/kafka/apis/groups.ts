@@ -213,7 +213,6 @@ export async function codeOf(call: Call, work: () => unknown): Promise<Code> {
   }
 }
 
-/** A repeated id is described once, so that a short request cannot ask for a huge response. */
 function describe<T>(
   call: Call,
   ids: readonly string[],
@@ -221,7 +220,7 @@ function describe<T>(
   read: (group: Membership) => T,
 ) {
   return Promise.all(
-    Array.from(new Set(ids), async (groupId) => {
+    ids.map(async (groupId) => {
       const resource = groupResource(call.scope, groupId)
       const operations =
         (call.may('describe', resource) ? OPERATIONS.describe : 0) |

@@ -73,8 +73,7 @@ export const OFFSET_APIS: Handlers = {
       orFailure(call, { groupId: group.groupId }, () => fetchOffsets(call, group, { requireStable }))
     if (call.version >= 8) {
       const groups = []
-      for (const group of new Map(asked.map((one) => [one.groupId, one])).values())
-        groups.push(await fetch(group))
+      for (const group of asked) groups.push(await fetch(group))
       return { groups }
     }
     const reply = await fetch({ groupId, topics, memberId: null, memberEpoch: -1 })
@@ -190,8 +189,7 @@ async function fetchOffsets(
       .map(({ topic, partition }) => ({ name: topic, partitionIndexes: [partition] }))
   const topics = []
   for (const [name, some] of Map.groupBy(asked, (one) => one.name)) {
-    // A repeated partition is answered once, because its metadata may be a thousand times as long as its index.
-    const partitionIndexes = [...new Set(some.flatMap((one) => one.partitionIndexes))]
+    const partitionIndexes = some.flatMap((one) => one.partitionIndexes)
     const refusal = await codeOf(call, () => call.requireOnTopic('describe', name))
     const partitions = partitionIndexes.map((partitionIndex) => {
       const found = byPartition.get(`${name}/${partitionIndex}`) ?? []

@@ -137,7 +137,7 @@ export const TRANSACTION_APIS: Handlers = {
       }
     }
     const transactionStates = []
-    for (const id of new Set(transactionalIds)) transactionStates.push(await describe(id))
+    for (const id of transactionalIds) transactionStates.push(await describe(id))
     return { transactionStates }
   },
 }

@@ -6,6 +6,7 @@ import type { Container } from '../../segment-store/container/container.ts'
 import type { ReadRequest } from '../../segment-store/container/reader.ts'
 import type { AppendRequest } from '../../segment-store/state/requests.ts'
 import { attributeOf, type Segment } from '../../segment-store/state/segment.ts'
+import type { BatchMemory, Reads, Reserve } from './memory.ts'
 
 export const Kind = {
   /** The records are events that another protocol has written. */
@@ -159,10 +160,12 @@ export async function untilLocalByte(
 export class EntryLog {
   readonly segment: Segment
   readonly #container: Container
+  readonly #memory: BatchMemory
   /** Where recent reads have ended, by the next offset. */
   readonly #cursors = new Map<number, number>()
 
-  constructor(container: Container, segment: Segment) {
+  constructor(container: Container, segment: Segment, memory: BatchMemory) {
+    this.#memory = memory
     this.#container = container
     this.segment = segment
   }
@@ -213,14 +216,22 @@ export class EntryLog {
     }
   }
 
+  readsAt(position: number): Reads {
+    return position < this.segment.localFrom ? this.#memory.archiveReads : this.#memory.localReads
+  }
+
   /** The entries that about `bytes` hold, and at least one. The position must be below the durable length. */
-  async read(position: number, bytes: number): Promise<StoredEntry[]> {
+  async read(position: number, bytes: number, reserve?: Reserve): Promise<StoredEntry[]> {
+    if (reserve === undefined) return this.readsAt(position).run((own) => this.read(position, bytes, own))
     const end = Math.min(this.segment.durableLength, position + Math.max(bytes, ENTRY_HEADER_BYTES))
     if (end <= position) throw new TruncatedError(`${this.segment.name} ends before ${position}`)
+    await reserve(end - position)
     let input = await readLocal(this.#container, this.segment, position, end)
     const firstBytes = 8 + input.readInt32BE(4)
-    if (firstBytes > input.length)
+    if (firstBytes > input.length) {
+      await reserve(firstBytes)
       input = await readLocal(this.#container, this.segment, position, position + firstBytes)
+    }
     const entries: StoredEntry[] = []
     for (
       let at = 0, next;
@@ -247,9 +258,9 @@ export class EntryLog {
   }
 
   /** Yields the durable entries from a position on, in pages that grow. The first also has the bytes that the caller expects to need. */
-  async *pages(from: number, expectedBytes = 0): AsyncGenerator<StoredEntry[]> {
+  async *pages(from: number, expectedBytes = 0, reserve?: Reserve): AsyncGenerator<StoredEntry[]> {
     for (let [position, bytes] = [from, READ_BYTES.first]; position < this.segment.durableLength; ) {
-      const entries = await this.read(position, bytes + (position === from ? expectedBytes : 0))
+      const entries = await this.read(position, bytes + (position === from ? expectedBytes : 0), reserve)
       position = entries.at(-1)!.end
       bytes = Math.min(4 * bytes, READ_BYTES.max)
       yield entries

@@ -16,6 +16,7 @@ import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import { Changes, type BrokerEnv, unknownTopic, isMoving, untilDurable } from '../env.ts'
 import { type Entry, EntryLog, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
+import type { BatchMemory } from './memory.ts'
 import { Source } from './source.ts'
 import { type Base, PartitionState } from './state.ts'
 
@@ -36,6 +37,7 @@ export interface NewEntry extends Partial<Omit<Entry, 'offset' | 'size' | 'times
 
 export class OrderLog {
   readonly env: BrokerEnv
+  readonly memory: BatchMemory
   readonly index: number
   readonly range: PartitionRange
   readonly container: Container
@@ -65,8 +67,8 @@ export class OrderLog {
   #chargedBytes = 0
 
   /** The log must exist in a container of this node. */
-  static async load(env: BrokerEnv, topic: Topic, index: number): Promise<OrderLog> {
-    const log = new OrderLog(env, topic, index)
+  static async load(env: BrokerEnv, memory: BatchMemory, topic: Topic, index: number): Promise<OrderLog> {
+    const log = new OrderLog(env, memory, topic, index)
     const { state, entries } = log
     await log.durable()
     const { startOffset } = entries.segment
@@ -103,8 +105,9 @@ export class OrderLog {
     return log
   }
 
-  private constructor(env: BrokerEnv, topic: Topic, index: number) {
+  private constructor(env: BrokerEnv, memory: BatchMemory, topic: Topic, index: number) {
     this.env = env
+    this.memory = memory
     this.topic = topic
     this.index = index
     this.range = topic.partitions[index]!
@@ -115,7 +118,7 @@ export class OrderLog {
     this.container = env.store.containerOf(name)
     const segment = this.container.find(name)
     if (segment === undefined) throw this.#failure()
-    this.entries = new EntryLog(this.container, segment)
+    this.entries = new EntryLog(this.container, segment, memory)
     this.isCopy = readOnlySourceOf(segment) !== undefined
   }
 
@@ -157,7 +160,7 @@ export class OrderLog {
   openBase(slot: 0 | 1): EntryLog {
     const segment = this.container.find(this.nameOf(`base${slot}`))
     if (segment === undefined) throw this.#failure()
-    return new EntryLog(this.container, segment)
+    return new EntryLog(this.container, segment, this.memory)
   }
 
   setTopic(topic: Topic): void {

@@ -19,7 +19,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
-import { Changes, unlessMoving } from '../env.ts'
+import { unlessMoving } from '../env.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from './cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
@@ -35,30 +35,6 @@ const COPY_RETRIES = { delayMsMin: 100, delayMsMax: 10_000, growth: 2 }
 const POLL_MS = 5
 /** Limits `holdMarkers`, because the controller may fail before it takes its cut. */
 const HOLD_MS = 1000
-
-/**
- * Admission control sees only a request's bytes, and those can decompress to 30,000 times as many. So the partitions of a broker
- * count their decompressed values until these are durable, and wait before they decompress more.
- */
-export class Decompressed {
-  static readonly #BYTES_MAX = 32 * 1024 * 1024
-  readonly #released = new Changes()
-  #bytes = 0
-
-  /** Undefined if there is room for another batch. */
-  obstacle(signal: AbortSignal): Promise<void> | undefined {
-    return this.#bytes < Decompressed.#BYTES_MAX ? undefined : this.#released.next(signal)
-  }
-
-  hold(bytes: number, until: Promise<unknown>): void {
-    const release = (): void => {
-      this.#bytes -= bytes
-      this.#released.notify()
-    }
-    this.#bytes += bytes
-    until.then(release, release)
-  }
-}
 
 export interface Appended {
   readonly offset: number
@@ -93,15 +69,13 @@ export class Partition {
   /** Transactional batches that are waiting. A marker may overtake them. */
   readonly #waiting = new Set<{ readonly producerId: number; readonly ended: number[] }>()
   readonly #namesUsed = new WeakMap<Producer, string>()
-  readonly #decompressed: Decompressed
   /** By token, until when markers wait for a mirror's cut. */
   readonly #holds = new Map<number, number>()
   #refusesTransactionsUntilMs = -Infinity
   #isRetryingCopy = false
 
-  constructor(log: OrderLog, decompressed: Decompressed) {
+  constructor(log: OrderLog) {
     this.log = log
-    this.#decompressed = decompressed
     this.follower = new Follower(log)
     this.cleaner = new Cleaner(log)
   }
@@ -129,10 +103,11 @@ export class Partition {
       throw new KafkaError(Code.POLICY_VIOLATION, refusal)
     const validation = validationOf(log.entries.segment)
     if (validation !== undefined && log.state.checkSequence(header) === undefined) {
-      for (let obstacle; (obstacle = this.#decompressed.obstacle(signal)) !== undefined; ) await obstacle
+      for (let obstacle; (obstacle = this.log.memory.decompressed.obstacle(signal)) !== undefined; )
+        await obstacle
       const checking = checkRecords(log.env, validation, batch)
       if (checking !== undefined) {
-        this.#decompressed.hold(checking.bytes, checking.done)
+        this.log.memory.decompressed.hold(checking.bytes, checking.done)
         await orAborted(checking.done, signal)
       }
     }
@@ -294,7 +269,7 @@ export class Partition {
     if (!log.limits.hasEvents || isTransactional || state.open.size > 0) return undefined
     if (state.copiedTo < state.end) return orAborted(this.copy(), signal)
     if (follower.home === undefined) return this.#nextHome(signal)
-    return isCompressed ? this.#decompressed.obstacle(signal) : undefined
+    return isCompressed ? this.log.memory.decompressed.obstacle(signal) : undefined
   }
 
   async #nextHome(signal: AbortSignal): Promise<void> {
@@ -347,7 +322,7 @@ export class Partition {
       { ...entry, segment: home.id },
       appendOf(home.segment, [events], eventCount),
     )
-    if (skeleton === undefined) this.#decompressed.hold(events.length, this.log.durable())
+    if (skeleton === undefined) this.log.memory.decompressed.hold(events.length, this.log.durable())
     return offset
   }
 
@@ -357,7 +332,7 @@ export class Partition {
     if (this.follower.isSealed) return undefined
     if (this.follower.home === undefined) return this.#nextHome(signal)
     if (env.store.diskSpace(batch.length) !== 'open') return sleep(env.host.clock, 20 * POLL_MS, signal)
-    return headerOf(batch).isCompressed ? this.#decompressed.obstacle(signal) : undefined
+    return headerOf(batch).isCompressed ? this.log.memory.decompressed.obstacle(signal) : undefined
   }
 
   async #copy(): Promise<void> {

@@ -8,7 +8,8 @@ import { isGone, isServed, type BrokerEnv, unknownTopic, unlessMoving } from '..
 import { FRESH_MS, Topics } from '../topics.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { OrderLog } from './order-log.ts'
-import { Decompressed, Partition } from './partition.ts'
+import { type BatchMemory, batchMemory } from './memory.ts'
+import { Partition } from './partition.ts'
 import { TruncatedError } from './entries.ts'
 
 const POLL_MS = 20
@@ -35,13 +36,14 @@ export class Partitions {
   readonly #opening = new Map<string, Promise<Partition>>()
   /** Order logs on this node that no request has opened. */
   readonly #unopened = new Set<string>()
-  readonly #decompressed = new Decompressed()
+  readonly #memory: BatchMemory
 
   readonly #onOpened: (partition: Partition) => void
 
   constructor(env: BrokerEnv, closing: AbortSignal, onOpened: (partition: Partition) => void) {
     this.#onOpened = onOpened
     this.#env = env
+    this.#memory = batchMemory(env.host.clock)
     this.#closing = closing
     this.topics = new Topics(env, (topic) => {
       for (const { log } of this.#open.get(`${topic.scope}/${topic.name}`)?.partitions.values() ?? [])
@@ -149,11 +151,11 @@ export class Partitions {
       })
     await this.#untilServed(topic, index)
     const container = this.containerOf(topic, index)
-    const log = await OrderLog.load(env, topic, index).catch((error: unknown) => {
+    const log = await OrderLog.load(env, this.#memory, topic, index).catch((error: unknown) => {
       // The log may move, or be deleted or truncated, while it is read.
       throw error instanceof TruncatedError || container.failure?.code === 'moved' ? notLeader() : error
     })
-    const partition = new Partition(log, this.#decompressed)
+    const partition = new Partition(log)
     try {
       await partition.follower.refresh.run()
       if (this.#closing.aborted) throw notLeader()

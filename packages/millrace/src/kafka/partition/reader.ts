@@ -9,7 +9,8 @@ import {
 } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
-import { batchBytesOf, type Entry, Kind, type StoredEntry, TruncatedError } from './entries.ts'
+import { batchBytesOf, type Entry, type EntryLog, Kind, type StoredEntry, TruncatedError } from './entries.ts'
+import type { Reserve } from './memory.ts'
 import type { OrderLog } from './order-log.ts'
 
 /** Pravega's large events may have a gigabyte, but Kafka's clients accept responses of about 100 MB. */
@@ -38,8 +39,10 @@ export async function readBatches(
 ): Promise<Read> {
   for (let attempts = 1; ; attempts++)
     try {
-      const entries = await select(log, range)
-      const { batches, isTruncated } = await batchesOf(log, entries)
+      const stored = entriesAt(log, range.from)
+      const { entries, batches, isTruncated } = await stored
+        .readsAt(stored.positionOf(range.from))
+        .run(async (reserve) => batchesOf(log, await select(log, range, reserve), reserve))
       const last = entries.at(-1)
       const end = last === undefined ? range.from : last.offset + last.count
       return {
@@ -56,13 +59,21 @@ export async function readBatches(
     }
 }
 
-async function select(log: OrderLog, range: Parameters<typeof readBatches>[1]): Promise<StoredEntry[]> {
+function entriesAt(log: OrderLog, offset: number): EntryLog {
+  return log.base !== undefined && offset < log.state.base!.to ? log.base : log.entries
+}
+
+async function select(
+  log: OrderLog,
+  range: Parameters<typeof readBatches>[1],
+  reserve: Reserve,
+): Promise<StoredEntry[]> {
   const { from, until, bytesMax, atLeastOne } = range
   const { state } = log
   // Values that are not copied yet outlast the log start.
   if (from < Math.min(state.start, state.copiedTo))
     throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} begins at offset ${state.start}`)
-  const entries = from < (state.base?.to ?? 0) ? log.base! : log.entries
+  const entries = entriesAt(log, from)
   const selected: StoredEntry[] = []
   let bytes = 0
   if (from >= until) return selected
@@ -70,13 +81,14 @@ async function select(log: OrderLog, range: Parameters<typeof readBatches>[1]): 
   reading: for await (const page of entries.pages(
     entries.positionOf(from),
     Math.ceil(share * Math.max(0, bytesMax)),
+    reserve,
   ))
     for (const entry of page) {
       if (entry.count === 0 || entry.offset + entry.count <= from) continue
       bytes += batchBytesOf(entry)
       if (entry.offset >= until || (bytes > bytesMax && (selected.length > 0 || !atLeastOne))) break reading
       selected.push(entry)
-      if (entry.offset + entry.count >= until) break reading
+      if (entry.offset + entry.count >= until || bytes >= bytesMax) break reading
     }
   const last = selected.at(-1)
   if (last !== undefined) entries.remember(last.offset + last.count, last.end)
@@ -84,13 +96,14 @@ async function select(log: OrderLog, range: Parameters<typeof readBatches>[1]): 
   if (entries !== log.base || last?.end !== entries.segment.length) return selected
   // The base's last batch may have nothing for the consumer, and kafkajs moves on only when it gets a later record.
   const rest = { from: last.offset + last.count, until, bytesMax: bytesMax - bytes, atLeastOne: false }
-  return [...selected, ...(await select(log, rest))]
+  return [...selected, ...(await select(log, rest, reserve))]
 }
 
 async function batchesOf(
   log: OrderLog,
-  entries: readonly Entry[],
-): Promise<Pick<Read, 'batches' | 'isTruncated'>> {
+  entries: readonly StoredEntry[],
+  reserve: Reserve,
+): Promise<Pick<Read, 'entries' | 'batches' | 'isTruncated'>> {
   // Neighbouring events are read at once.
   const spans: { segment: bigint; from: number; to: number; bytes?: Buffer | undefined }[] = []
   const lastSpans = new Map<bigint, (typeof spans)[number]>()
@@ -102,6 +115,8 @@ async function batchesOf(
     span.to += length
     return span
   })
+  // The events, and the batches that are made of them.
+  await reserve(2 * spans.reduce((sum, { from, to }) => sum + to - from, 0))
   await Promise.all(
     spans.map(async (span) => (span.bytes = await log.source.read(span.segment, span.from, span.to))),
   )
@@ -128,7 +143,7 @@ async function batchesOf(
       )
     } else batches.push(entry.body.length > 0 ? entry.body : placeholderOf(entry))
   }
-  return { batches, isTruncated }
+  return { entries, batches, isTruncated }
 }
 
 function placeholderOf({ kind, offset, count, atMs, length }: Entry): Buffer {
@@ -161,39 +176,44 @@ export async function retainedRecords(log: OrderLog, entry: Entry): Promise<Kafk
   return decodeRecords(batchOfEvents(events, entry.offset + entry.count - count, count, entry.atMs))
 }
 
+/** A whole record would keep its decompressed batch in memory. */
+export type Found = Pick<KafkaRecord, 'offset' | 'timestamp'>
+
 /** The first record in the range with this timestamp or a later one. */
 export async function findByTime(
   log: OrderLog,
   timestamp: number,
   { from: first, until }: { readonly from: number; readonly until: number },
-): Promise<KafkaRecord | undefined> {
+): Promise<Found | undefined> {
   const { state } = log
   if (timestamp > state.timestampMax) return undefined
   let from = Math.max(first, state.start)
+  let isReached = false
   for (const entries of [log.base, log.entries])
-    if (entries !== undefined && entries.segment.durableLength > entries.segment.startOffset) {
+    if (!isReached && entries !== undefined && entries.segment.durableLength > entries.segment.startOffset) {
       const position = await entries.positionOfTime(timestamp)
       for await (const page of entries.pages(position)) {
         const reached = page.find(({ timestampMax }) => timestampMax >= timestamp)
         from = Math.max(from, reached?.offset ?? page.at(-1)!.offset)
-        if (reached !== undefined) return scanByTime(log, timestamp, { from, until })
+        isReached = reached !== undefined
+        if (isReached) break
       }
     }
-  return undefined
+  return isReached ? scanByTime(log, timestamp, { from, until }) : undefined
 }
 
 async function scanByTime(
   log: OrderLog,
   timestamp: number,
   range: { from: number; until: number },
-): Promise<KafkaRecord | undefined> {
+): Promise<Found | undefined> {
   for (let [from, bytesMax] = [range.from, 0]; from < range.until; bytesMax = 1024 * 1024) {
     const { batches, end } = await readBatches(log, { from, until: range.until, bytesMax, atLeastOne: true })
     for (const batch of batches.filter((one) => !headerOf(one).isControl)) {
       const found = decodeRecords(batch).find(
         (record) => record.offset >= range.from && record.timestamp >= timestamp,
       )
-      if (found !== undefined) return found
+      if (found !== undefined) return { offset: found.offset, timestamp: found.timestamp }
     }
     from = end
   }

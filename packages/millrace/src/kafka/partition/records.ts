@@ -6,17 +6,12 @@ import type { From, PartitionOffsets } from '../../protocol/kafka/service.ts'
 import type { Aliases } from '../aliases.ts'
 import { type BrokerEnv, withTimeout } from '../env.ts'
 import type { PartitionName } from './partitions.ts'
-import { findByTime, readBatches } from './reader.ts'
+import { findByTime, type Found, readBatches } from './reader.ts'
 import type { LeaderCall, View, ViewName } from './view.ts'
 
 const TIMESTAMP = { latest: -1, earliest: -2, max: -3 }
 /** How long a call waits for a partition that is moving or catching up. */
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
-
-interface Found {
-  readonly offset: number
-  readonly timestamp: number
-}
 
 interface Range {
   readonly from: number

@@ -32,6 +32,8 @@ export const NO_UUID = 'AAAAAAAAAAAAAAAAAAAAAA'
 
 /** An element can take one byte on the wire, and kilobytes while its request is served. A topic has at most 10,000 partitions. */
 const ELEMENTS_MAX = 25_000
+/** A Fetch can return one event of 64 MiB. librdkafka accepts no longer response by default. */
+const MESSAGE_BYTES_MAX = 100_000_000
 /** Longer bytes are sent as pieces of their own. */
 const COPIED_BYTES_MAX = 4096
 const NO_BYTES = Buffer.alloc(0)
@@ -57,7 +59,7 @@ export function decodeRequest(
   })
 }
 
-/** The pieces of the frame, with its length. */
+/** The pieces of the frame, with its length. Throws `ProtocolError` if it is too long. */
 export function encodeResponse<N extends ApiName>(
   { name, version, correlationId }: Omit<RequestHeader, 'clientId'> & { readonly name: N },
   response: Draft<ResponseOf<N>>,
@@ -110,7 +112,8 @@ function decoding<T>(frame: Buffer, read: (reader: Reader) => T): T {
 class Reader {
   readonly #input: Buffer
   #at = 0
-  /** Of all arrays and tagged fields so far. */
+  #tags = 0
+  /** Of all arrays so far. */
   elements = 0
 
   constructor(input: Buffer) {
@@ -139,14 +142,14 @@ class Reader {
     return this.#input.subarray(this.#at, (this.#at += length))
   }
 
-  count(elements: number): number {
-    if ((this.elements += elements) <= ELEMENTS_MAX) return elements
+  count(elements: number, tags = 0): number {
+    if ((this.elements += elements) + (this.#tags += tags) <= ELEMENTS_MAX) return elements + tags
     throw new ProtocolError('malformed', `A Kafka message has more than ${ELEMENTS_MAX} elements`)
   }
 
   /** `read` returns false for an unknown tag. */
   tags(read?: (tag: number) => boolean): void {
-    for (let left = this.count(this.varint()); left > 0; left--) {
+    for (let left = this.count(0, this.varint()); left > 0; left--) {
       const [tag, length] = [this.varint(), this.varint()]
       if (read?.(tag) !== true) this.bytes(length)
     }
@@ -159,6 +162,8 @@ class Writer {
   /** The unfinished piece is between these. The frame's length comes first. */
   #start = 0
   #at = 4
+  /** Of the finished pieces. */
+  #length = 0
 
   int(bytes: number, value: number): void {
     this.#reserve(bytes)
@@ -182,7 +187,7 @@ class Writer {
   bytes(bytes: Buffer): void {
     if (bytes.length > COPIED_BYTES_MAX) {
       this.#cut()
-      this.#pieces.push(bytes)
+      this.#add(bytes)
       return
     }
     this.#reserve(bytes.length)
@@ -191,7 +196,7 @@ class Writer {
 
   finish(): Buffer[] {
     this.#cut()
-    this.#pieces[0]!.writeInt32BE(this.#pieces.reduce((sum, { length }) => sum + length, -4))
+    this.#pieces[0]!.writeInt32BE(this.#length - 4)
     return this.#pieces
   }
 
@@ -202,8 +207,17 @@ class Writer {
     this.#start = this.#at = 0
   }
 
+  #add(piece: Buffer): void {
+    if ((this.#length += piece.length) > MESSAGE_BYTES_MAX)
+      throw new ProtocolError(
+        'malformed',
+        `A Kafka response has more than ${MESSAGE_BYTES_MAX} bytes. Ask for less at a time`,
+      )
+    this.#pieces.push(piece)
+  }
+
   #cut(): void {
-    if (this.#at > this.#start) this.#pieces.push(this.#buffer.subarray(this.#start, this.#at))
+    if (this.#at > this.#start) this.#add(this.#buffer.subarray(this.#start, this.#at))
     this.#start = this.#at
   }
 }

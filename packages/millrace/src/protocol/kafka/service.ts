@@ -20,10 +20,10 @@ export interface NewRecord extends Pick<KafkaRecord, 'key' | 'value' | 'headers'
 export type From = number | 'head' | 'tail' | { readonly ms: number }
 
 export interface Records {
-  /** Only committed ones. Each batch is decoded when the iteration reaches it. */
+  /** Only committed ones. Each batch is decoded when the iteration reaches it. It ends once about `bytesMax` are decoded. */
   readonly records: Iterable<KafkaRecord>
-  /** The offset to read from after all of them. */
-  readonly next: number
+  /** The offset to read from after all of them. Call it after the iteration. */
+  readonly next: () => number
   readonly stable: number
 }
 

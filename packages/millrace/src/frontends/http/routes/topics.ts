@@ -233,17 +233,17 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
           waitMs,
         })
         const startMs = clock.monotonicMs()
-        const { shown, texts, rest = next } = showRecords(records, { ...query, bytesMax })
+        const { shown, texts, rest = next() } = showRecords(records, { ...query, bytesMax })
         flow.spend(clock.monotonicMs() - startMs)
         if (query.decode === true)
           for (const [nth, decoded] of (
             await new Decoder(backend, request, query).decode(shown, signal)
           ).entries())
             texts[nth] = `${texts[nth]!.slice(0, -1)}${decoded}}`
-        if (texts.length > 0 || closing.aborted || (next >= stable && clock.monotonicMs() >= untilMs))
+        if (texts.length > 0 || closing.aborted || (rest >= stable && clock.monotonicMs() >= untilMs))
           return asJson(reply, `{"records":[${texts.join(',')}],"next":${rest},"stable":${stable}}`)
         signal.throwIfAborted()
-        from = next
+        from = rest
         identity = await backend.identify(caller.authorization, caller.remoteAddress, caller.peer)
       }
     },

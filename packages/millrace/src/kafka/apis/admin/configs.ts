@@ -33,19 +33,15 @@ export interface DescribedConfig {
 
 export const CONFIG_APIS: Handlers = {
   async DescribeConfigs({ resources, includeSynonyms }, call) {
-    const results = []
     const defaults = defaultsOf(call)
-    // Unlike a change, a question may be repeated. It gets one answer, which can be a thousand times as large.
-    for (const resource of new Map(resources.map((one) => [JSON.stringify(one), one])).values())
-      results.push(
-        ...(await outcomesOf(call, [resource], nameOf, async ({ configurationKeys: keys }) => {
-          const all = await describe(call, resource, defaults)
-          const configs = all
-            .filter(({ name }) => keys === null || keys.length === 0 || keys.includes(name))
-            .map((one) => ({ ...one, synonyms: includeSynonyms ? one.synonyms : [], documentation: null }))
-          return { configs }
-        })),
-      )
+    const results = await outcomesOf(call, resources, nameOf, async (resource) => {
+      const keys = resource.configurationKeys
+      const all = await describe(call, resource, defaults)
+      const configs = all
+        .filter(({ name }) => keys === null || keys.length === 0 || keys.includes(name))
+        .map((one) => ({ ...one, synonyms: includeSynonyms ? one.synonyms : [], documentation: null }))
+      return { configs }
+    })
     return { results }
   },
 

@@ -40,7 +40,7 @@ export async function outcomesOf<Item, Name extends object, Result extends objec
     try {
       call.session.signal.throwIfAborted()
       if (items.length > ITEMS_MAX)
-        throw new KafkaError(Code.POLICY_VIOLATION, `A request can change at most ${ITEMS_MAX} resources`)
+        throw new KafkaError(Code.POLICY_VIOLATION, `A request can name at most ${ITEMS_MAX} resources`)
       if (repeated.length > 0) throw new KafkaError(Code.INVALID_REQUEST, 'The request names it twice')
       outcome = { errorCode: Code.NONE, errorMessage: null, ...(await work(item!)) }
     } catch (error) {

@@ -1,0 +1,100 @@
+/** The memory that the partitions of a broker take for batches before a connection can be charged for them. */
+import { Fifo } from '../../base/concurrency/queues.ts'
+import type { Clock } from '../../base/host.ts'
+import { Changes } from '../env.ts'
+
+const BYTES_MAX = 32 * 1024 * 1024
+
+/** The limits are separate, so that writers never wait for readers, and a slow archive delays only its own readers. */
+export interface BatchMemory {
+  readonly decompressed: Decompressed
+  readonly localReads: Reads
+  readonly archiveReads: Reads
+}
+
+export function batchMemory(clock: Clock): BatchMemory {
+  return { decompressed: new Decompressed(), localReads: new Reads(clock), archiveReads: new Reads(clock) }
+}
+
+/**
+ * Admission control sees only a request's bytes, and those can decompress to 30,000 times as many. So the partitions of a broker
+ * count their decompressed values until these are durable, and wait before they decompress more.
+ */
+class Decompressed {
+  readonly #released = new Changes()
+  #bytes = 0
+
+  /** Undefined if there is room for another batch. */
+  obstacle(signal: AbortSignal): Promise<void> | undefined {
+    return this.#bytes < BYTES_MAX ? undefined : this.#released.next(signal)
+  }
+
+  hold(bytes: number, until: Promise<unknown>): void {
+    const release = (): void => {
+      this.#bytes -= bytes
+      this.#released.notify()
+    }
+    this.#bytes += bytes
+    until.then(release, release)
+  }
+}
+
+/** Await it before each allocation, and before the next call. The bytes count until the read has ended. */
+export type Reserve = (bytes: number) => Promise<void> | undefined
+
+interface Read {
+  bytes: number
+  /** Set while it waits. */
+  grant?: (() => void) | undefined
+}
+
+/**
+ * A read gets a whole batch, however little it asks for, and learns the batch's size only as it goes. The oldest read never
+ * waits, so reads that grow cannot deadlock.
+ */
+export class Reads {
+  readonly #clock: Clock
+  /** Oldest first. */
+  readonly #running = new Set<Read>()
+  readonly #waiting = new Fifo<Read>()
+  #isWakeDue = false
+  #bytes = 0
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  async run<T>(work: (reserve: Reserve) => Promise<T>): Promise<T> {
+    const read: Read = { bytes: 0 }
+    this.#running.add(read)
+    try {
+      return await work((bytes) => this.#reserve(read, bytes))
+    } finally {
+      this.#running.delete(read)
+      this.#bytes -= read.bytes
+      this.#wakeSoon()
+    }
+  }
+
+  #reserve(read: Read, bytes: number): Promise<void> | undefined {
+    const take = (): undefined => {
+      read.grant = undefined
+      read.bytes += bytes
+      this.#bytes += bytes
+    }
+    if (bytes === 0 || this.#bytes < BYTES_MAX || read === this.#running.values().next().value) return take()
+    this.#waiting.push(read)
+    return new Promise((resolve) => (read.grant = () => resolve(take())))
+  }
+
+  /** In the next loop iteration, when the sockets have taken what was read. */
+  #wakeSoon(): void {
+    if (this.#isWakeDue || this.#waiting.length === 0) return
+    this.#isWakeDue = true
+    this.#clock.defer(() => {
+      this.#isWakeDue = false
+      this.#running.values().next().value?.grant?.()
+      while (this.#waiting.length > 0 && this.#bytes < BYTES_MAX) this.#waiting.shift()!.grant?.()
+    })
+  }
+}
