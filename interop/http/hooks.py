@@ -106,6 +106,8 @@ def aim(case, choice):
             elif name == "receipt":
                 send("POST", STREAM + "/events", 1)
                 values[name] = send("POST", API + "/groups/shop/billing/readers/one/poll", {})["receipt"]
+    if case.path.endswith("/partitions/{partition}/records"):
+        send("POST", API + "/topics/shop/orders/records", {"records": [{"value": 1}]})
     if case.operation.label == "PUT /api/sets/{scope}/{set}" and choice % 3 == 0:
         case.body = {"prefix": "ord"}
     if case.operation.label == "POST /api/session" and admin.auth and choice % 3 == 0:

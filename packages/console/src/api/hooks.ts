@@ -4,7 +4,7 @@ import type { Activity, ActivityQuery, Permissions, SessionInfo } from './types.
 
 interface GetOptions<T> {
   /** Repeats the request at this interval, while the tab is visible. */
-  readonly everyMs?: number | ((latest: T | undefined) => number)
+  readonly everyMs?: number | ((latest: T | undefined) => number | false)
   readonly enabled?: boolean
   /** Shows the previous answer while that for a changed path or query is loading. */
   readonly keep?: boolean

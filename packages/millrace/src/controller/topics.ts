@@ -368,6 +368,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     name: record.topic?.name ?? stream,
     id: idOf({ scope, stream }, record),
     isUsed: record.topic !== undefined,
+    isFixed: record.topic?.layout !== undefined,
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
     ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),

@@ -40,7 +40,7 @@ const CLEAN_GROUPS_MS = 10 * 60_000
 const END_OFFSETS = { waitMs: 2000, concurrency: 64 }
 
 export interface GroupOffset extends Pick<Commit, 'topic' | 'partition' | 'offset' | 'metadata'> {
-  /** The offset of the partition's next record. Undefined, like `lag`, if its leader has not answered in time. */
+  /** The offset of the partition's next record. Undefined, like `lag`, if its leader has not answered in time or it has no offsets yet. */
   readonly endOffset: number | undefined
   readonly lag: number | undefined
 }
@@ -189,7 +189,9 @@ export class Broker {
       ordered,
       END_OFFSETS.concurrency,
       async ({ topic, partition, offset, metadata }) => {
-        const end = await this.callLeader('endOffset', { scope, topic, partition }).catch(() => undefined)
+        const end = await this.callLeader('endOffset', { scope, topic, partition, ifFixed: true }).catch(
+          () => undefined,
+        )
         return {
           topic,
           partition,

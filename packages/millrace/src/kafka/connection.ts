@@ -7,6 +7,7 @@
 import { EVERYONE } from '../admission/flow.ts'
 import type { Address, Connection } from '../base/host.ts'
 import { pause } from '../base/concurrency/waiting.ts'
+import { API_RIGHTS } from '../protocol/access/kafka-rights.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
   type ApiName,
@@ -31,7 +32,6 @@ const READ_AHEAD_BYTES = 4096
 const NO_INPUT: Buffer = Buffer.alloc(0)
 /** These wait for the other members of a group. A Fetch parks itself. */
 const PARKED: ReadonlySet<ApiName> = new Set(['JoinGroup', 'SyncGroup'])
-const BEFORE_LOGIN: ReadonlySet<ApiName> = new Set(['ApiVersions', 'SaslHandshake', 'SaslAuthenticate'])
 
 export interface ConnectionParts extends Pick<Session, 'broker' | 'backend' | 'settings'> {
   /** The address to give to a client that has connected to this one. */
@@ -265,7 +265,8 @@ export class KafkaConnection {
     const { backend, caller } = this.session
     const handler = HANDLERS[name] as Handler<ApiName> | undefined
     if (handler === undefined) throw new ProtocolError('malformed', `Kafka's API ${name} is not served`)
-    if (caller.identity === undefined && !BEFORE_LOGIN.has(name)) backend.authorize(caller, `kafka ${name}`)
+    if (caller.identity === undefined && !API_RIGHTS[name].beforeLogin)
+      backend.authorize(caller, `kafka ${name}`)
     return handler
   }
 

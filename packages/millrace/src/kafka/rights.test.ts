@@ -359,3 +359,44 @@ test(
     deepStrictEqual(await both.values('current'), ['old', 'before', 'after'])
   }),
 )
+
+test(
+  "kafka rights: no refusal names an alias's stream, or shows an outsider that the alias exists",
+  withUsers(async (broker, logIn, admin) => {
+    await admin.request('DeleteTopics', 6, { topics: [{ name }] })
+    const answers = async (needs: Needs): Promise<string> => {
+      const client = await logIn('alice', only({ scope: 'read', group: 'read', ...needs }))
+      const all = []
+      for (const [, needed, ask] of rows())
+        if (typeof needed === 'object' && needed.topic) all.push(await ask(client))
+      ok(all.every(isRefusal))
+      return JSON.stringify(all)
+    }
+    const whileMissing = await answers({})
+    const controller = broker.server.connectController()
+    await controller.pointAlias({ scope: 'default', alias: name, target: 'carts' })
+    await controller.close()
+    equal(await answers({}), whileMissing)
+    ok(!(await answers({ topic: 'update' })).includes('carts'))
+  }),
+)
+
+test(
+  "kafka rights: neither describing nor the permission describe fixes a stream's partitions, but a consumer does",
+  withUsers(async (broker, logIn, admin) => {
+    await admin.request('DeleteTopics', 6, { topics: [{ name }] })
+    await broker.world.sleep(5000)
+    await broker.createTopic(name, 4)
+    const { topics } = await broker.server.broker()
+    const isFixed = async (): Promise<boolean> => (await topics.current('default', name))!.isFixed
+    const watcher = await logIn('watcher', only({ scope: 'read', group: 'update', topic: 'describe' }))
+    for (const [api, needs, ask] of rows()) {
+      if (needs !== 'public') await ask(watcher)
+      if (/Describe|Metadata/.test(api)) await ask(admin)
+      equal(await isFixed(), false, api)
+    }
+    await rejects(watcher.offsetAt(name, -1), { code: Code.OFFSET_NOT_AVAILABLE })
+    equal(await (await logIn('consumer', only({ topic: 'read' }))).offsetAt(name, -1), 0)
+    deepStrictEqual([await isFixed(), await watcher.offsetAt(name, -1)], [true, 0])
+  }),
+)

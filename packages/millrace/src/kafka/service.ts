@@ -1,8 +1,9 @@
-/** Implements `TopicService`. It checks the same rights as Kafka's APIs, and calls the leaders and coordinators on all nodes. */
+/** Implements `TopicService`. It checks `TOPIC_SERVICE_RIGHTS`, and calls the leaders and coordinators on all nodes. */
 import { mapInParallel } from '../base/concurrency/queues.ts'
 import { type ErrorCode, MillraceError } from '../client/errors.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
-import { includes, type Permission, scopeResource, streamResource } from '../protocol/access/resources.ts'
+import { TOPIC_SERVICE_RIGHTS } from '../protocol/access/kafka-rights.ts'
+import { scopeResource } from '../protocol/access/resources.ts'
 import { decodeRecords, encodeBatch, type KafkaRecord } from '../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import { partitionOfKey } from '../protocol/kafka/partitioner.ts'
@@ -25,6 +26,7 @@ import { checkGroupId, groupResource } from './groups/names.ts'
 import type { Commit } from './groups/offsets.ts'
 import { limitsOf } from './partition/limits.ts'
 import { unknownTopic } from './env.ts'
+import { DeniedError, Rights } from './rights.ts'
 
 const CALLS_AT_ONCE = 32
 
@@ -34,6 +36,7 @@ const ERROR_CODES: Readonly<Partial<Record<Code, ErrorCode>>> = {
   [Code.OFFSET_OUT_OF_RANGE]: 'not-retained',
   [Code.MESSAGE_TOO_LARGE]: 'event-too-large',
   [Code.POLICY_VIOLATION]: 'stream-sealed',
+  [Code.OFFSET_NOT_AVAILABLE]: 'conflict',
   [Code.NON_EMPTY_GROUP]: 'conflict',
   [Code.UNKNOWN_MEMBER_ID]: 'conflict',
   [Code.INVALID_TXN_STATE]: 'conflict',
@@ -78,14 +81,14 @@ class Service implements TopicService {
   }
 
   async topicOfStream({ scope, stream }: { scope: string; stream: string }): Promise<TopicInfo | undefined> {
-    this.#require('describeTopic', 'describe', streamResource(scope, stream))
+    this.#rights('topicOfStream', { scope }).requireOnStream(stream, stream)
     const [topic] = (await this.#broker.env.topics('describe', { scope, streams: [stream] })).topics
     return topic?.isUsed === true && topic.alias === undefined ? this.#infoOf(topic) : undefined
   }
 
   async describeTopic(name: TopicName): Promise<TopicInfo> {
     const topic = await this.#broker.topics.current(name.scope, name.topic)
-    this.#requireOn('describeTopic', 'describe', name, topic)
+    this.#rights('describeTopic', name).requireOnStream(name.topic, topic?.stream)
     if (topic === undefined) throw unknownTopic(name.topic)
     return this.#infoOf(topic)
   }
@@ -98,10 +101,11 @@ class Service implements TopicService {
     const { clock, random } = broker.env.host
     const highest = records.reduce((max, { partition = 0 }) => Math.max(max, partition), 0)
     const found = await broker.topics.find(name.scope, name.topic, highest)
-    this.#requireOn('writeRecords', 'write', name, found)
+    const rights = this.#rights('append', name)
+    rights.requireOnStream(name.topic, found?.stream)
     const refusal = broker.env.tenants.refusalOf(name.scope)
     if (refusal !== undefined) throw new MillraceError('quota-exceeded', refusal)
-    const topic = found ?? (await this.#create(name))
+    const topic = found ?? (await this.#create(rights, name))
     const mirrorOf = topic.mirrorOf && (await broker.topics.current(name.scope, name.topic))?.mirrorOf
     if (mirrorOf !== undefined) throw new MillraceError('read-only', mirrorProblem(name.topic, mirrorOf))
     const count = topic.partitions.length
@@ -139,7 +143,7 @@ class Service implements TopicService {
         const { id } = broker.partitions.containerOf(topic, partition)
         let answer = await broker.call(id, 'appendBatch', { ...request, stream: topic.stream })
         while ('stream' in answer) {
-          this.#require('writeRecords', 'write', streamResource(name.scope, answer.stream))
+          rights.requireOnStream(name.topic, answer.stream)
           answer = await broker.call(id, 'appendBatch', { ...request, stream: answer.stream })
         }
         bases.set(partition, answer.offset)
@@ -158,13 +162,18 @@ class Service implements TopicService {
   async read(request: Parameters<TopicService['read']>[0]): Promise<Records> {
     const broker = this.#broker
     const topic = await broker.topics.find(request.scope, request.topic, request.partition)
-    this.#requireOn('readRecords', 'read', request, topic)
+    const rights = this.#rights('read', request)
+    rights.requireOnStream(request.topic, topic?.stream)
+    // The leader's errors can name the earlier streams of an alias.
+    for (const { stream } of topic?.continues?.earlier.slice(0, topic.alias?.switches ?? 0) ?? [])
+      rights.requireOnStream(request.topic, stream)
+    const asked = { ...request, ifFixed: !rights.mayFixPartitions(request.topic) }
     if (topic?.partitions[request.partition] === undefined)
       throw unknownTopic(`${request.topic}-${request.partition}`)
     const { id } = broker.partitions.containerOf(topic, request.partition)
-    const { batches, from, next, stable, streams } = await broker.call(id, 'readCommitted', request)
+    const { batches, from, next, stable, streams } = await broker.call(id, 'readCommitted', asked)
     // Only the leader knows where an alias leads at this moment.
-    for (const stream of streams) this.#require('readRecords', 'read', streamResource(request.scope, stream))
+    for (const stream of streams) rights.requireOnStream(request.topic, stream)
     broker.env.tenants.chargeRead(
       request.scope,
       batches.reduce((sum, one) => sum + Buffer.byteLength(one, 'base64'), 0),
@@ -187,17 +196,18 @@ class Service implements TopicService {
   }
 
   async listGroups({ scope }: { scope: string }): Promise<string[]> {
-    this.#require('listKafkaGroups', 'describe', scopeResource(scope))
+    const rights = this.#rights('listGroups', { scope })
+    rights.require('scope')
     const groups = await this.#broker.listGroups(scope)
-    return groups.map(({ id }) => id).filter((id) => this.#may('describe', groupResource(scope, id)))
+    return groups.map(({ id }) => id).filter((id) => rights.may('group', id))
   }
 
   async describeGroup({ scope, group }: GroupName): Promise<GroupInfo | undefined> {
-    this.#require('describeKafkaGroup', 'describe', groupResource(scope, group))
+    const rights = this.#rights('describeGroup', { scope, group })
+    rights.require('group', group)
     const found = await this.#broker.describeGroup(scope, group).catch(unlessNoGroup)
     if (found === undefined) return undefined
-    const isVisible = ({ topic }: { topic: string }): boolean =>
-      this.#may('describe', streamResource(scope, this.#broker.topics.streamOf(scope, topic)))
+    const isVisible = ({ topic }: { topic: string }): boolean => rights.may('topic', topic)
     return {
       group: `${scope}/${group}`,
       type: found.type,
@@ -216,11 +226,10 @@ class Service implements TopicService {
   }
 
   async deleteGroup({ scope, group }: GroupName): Promise<boolean> {
-    const { backend, caller } = this.#client
-    const [call, resource] = ['deleteKafkaGroup', groupResource(scope, group)]
-    this.#require(call, 'update', resource)
+    const rights = this.#rights('deleteGroup', { scope, group })
+    rights.require('group', group)
     const isDeleted = await this.#broker.deleteGroup(scope, group).then(() => true, unlessNoGroup)
-    if (isDeleted) backend.audit(caller, { call, resource: resource!, outcome: 'done' })
+    if (isDeleted) rights.audit('group', group, 'done')
     return isDeleted ?? false
   }
 
@@ -228,26 +237,25 @@ class Service implements TopicService {
     const broker = this.#broker
     const { scope, group: id, topic: name, to } = request
     checkGroupId(id)
-    const [call, resource] = ['createKafkaGroup', groupResource(scope, id)]
-    // These are the rights with which a consumer creates its group.
-    this.#require(call, 'read', resource)
+    const rights = this.#rights('createGroup', request)
+    rights.require('group', id)
     const topic = await broker.topics.current(scope, name)
-    this.#requireOn(call, 'read', request, topic)
+    rights.requireOnStream(name, topic?.stream)
     const container = broker.groups.containerOf(scope, id)
     if (await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)) return false
     if (topic === undefined) throw unknownTopic(name)
-    const commits = (await this.#commitsAt(topic, name, to)).map(({ commit }) => commit)
+    const ifFixed = !rights.mayFixPartitions(name)
+    const commits = (await this.#commitsAt(topic, name, to, ifFixed)).map(({ commit }) => commit)
     await broker.call(container, 'resetGroup', { scope, id, commits })
-    this.#client.backend.audit(this.#client.caller, { call, resource: resource!, outcome: 'done' })
+    rights.audit('group', id, 'done')
     return true
   }
 
   async resetGroup(request: Parameters<TopicService['resetGroup']>[0]): Promise<KafkaReset | undefined> {
     const broker = this.#broker
     const { scope, group: id, to } = request
-    const [call, resource] = ['resetKafkaGroup', groupResource(scope, id)]
-    // These are the rights of OffsetCommit, with which Kafka's tools reset a group.
-    this.#require(call, 'read', resource)
+    const rights = this.#rights('resetGroup', request)
+    rights.require('group', id)
     const container = broker.groups.containerOf(scope, id)
     const group = await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)
     if (group === undefined) return undefined
@@ -258,10 +266,11 @@ class Service implements TopicService {
     const moves = []
     for (const name of new Set(names.toSorted())) {
       const topic = await broker.topics.current(scope, name)
-      this.#requireOn(call, 'read', { scope, topic: name }, topic)
-      // Finding offsets would fix the partitions of a plain stream, even in a dry run.
+      rights.requireOnStream(name, topic?.stream)
+      // Finding offsets would fix the partitions of a plain stream.
       if (topic?.isUsed !== true) throw unknownTopic(name)
-      for (const { commit, lag } of await this.#commitsAt(topic, name, to)) {
+      const ifFixed = request.isDryRun || !rights.mayFixPartitions(name)
+      for (const { commit, lag } of await this.#commitsAt(topic, name, to, ifFixed)) {
         const { partition, offset } = commit
         const from = committed.get(`${topic.id}/${partition}`)
         moves.push({ commit, lag, topic: name, partition, from, to: offset })
@@ -269,7 +278,7 @@ class Service implements TopicService {
     }
     if (!request.isDryRun) {
       await broker.call(container, 'resetGroup', { scope, id, commits: moves.map(({ commit }) => commit) })
-      this.#client.backend.audit(this.#client.caller, { call, resource: resource!, outcome: 'done' })
+      rights.audit('group', id, 'done')
     }
     const steps = moves.map((move) => move.to - (move.from ?? move.to))
     return {
@@ -282,7 +291,8 @@ class Service implements TopicService {
 
   async listTransactions({ scope, stream }: { scope: string; stream: string }): Promise<OpenTransaction[]> {
     const broker = this.#broker
-    this.#require('listTransactions', 'describe', streamResource(scope, stream))
+    const rights = this.#rights('listTransactions', { scope })
+    rights.requireOnStream(stream, stream)
     const lists = await Promise.all(
       Array.from(broker.transactions.containersOf(scope), (container) =>
         broker.call(container, 'listTransactions', { scope, container }),
@@ -292,24 +302,29 @@ class Service implements TopicService {
       .flatMap(({ transactions }) => transactions)
       .filter(({ topics = [] }) => topics.some((topic) => streamOfTopic(topic) === stream))
       .filter(({ topics = [] }) =>
-        topics.every((topic) => this.#may('update', topicResource({ scope, topic }))),
+        topics.every((topic) => rights.may('topic', topic, TOPIC_SERVICE_RIGHTS.abortTransaction)),
       )
   }
 
   async abortTransaction({ scope, topic, id }: TopicName & { id: string }): Promise<boolean> {
     const broker = this.#broker
-    const [call, resource] = ['abortKafkaTransaction', topicResource({ scope, topic })]
-    this.#require(call, 'update', resource)
+    const rights = this.#rights('abortTransaction', { scope, topic })
+    rights.requireOnStream(topic)
     const all = await this.listTransactions({ scope, stream: streamOfTopic(topic) })
     const topics = all.find((one) => one.id === id && one.status === 'open')?.topics
     if (topics === undefined) return false
     await broker.call(broker.transactions.containerOf(scope, id), 'abortTransaction', { scope, id, topics })
-    this.#client.backend.audit(this.#client.caller, { call, resource: resource!, outcome: 'done' })
+    rights.audit('topic', topic, 'done')
     return true
   }
 
   /** For each partition, the commit that puts a group at `from`, and the group's lag there. */
-  #commitsAt(topic: Topic, name: string, from: From): Promise<{ commit: Commit; lag: number }[]> {
+  #commitsAt(
+    topic: Topic,
+    name: string,
+    from: From,
+    ifFixed: boolean,
+  ): Promise<{ commit: Commit; lag: number }[]> {
     const broker = this.#broker
     return mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
       const { id: leader } = broker.partitions.containerOf(topic, partition)
@@ -318,6 +333,7 @@ class Service implements TopicService {
         scope: topic.scope,
         ...place,
         from,
+        ifFixed,
       })
       const commit = { ...place, topicId: topic.id, offset, leaderEpoch: -1, metadata: '' }
       return { commit, lag: stable - offset }
@@ -326,55 +342,43 @@ class Service implements TopicService {
 
   async #infoOf(topic: Topic): Promise<TopicInfo> {
     const { scope, stream, name, id, configs } = topic
+    const info = { topic: name, stream: `${scope}/${stream}`, id, configs }
+    if (!topic.isFixed) return { ...info, partitions: [], pendingPartitions: topic.partitions.length }
     const partitions = await mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (partition) =>
       this.#broker.call(this.#broker.partitions.containerOf(topic, partition).id, 'offsetsOf', {
         scope,
         topic: name,
         partition,
+        ifFixed: true,
       }),
     )
-    return { topic: name, stream: `${scope}/${stream}`, id, configs, partitions }
+    return { ...info, partitions }
   }
 
-  async #create({ scope, topic: name }: TopicName): Promise<Topic> {
-    const { backend, caller, settings } = this.#client
+  async #create(rights: Rights, { scope, topic: name }: TopicName): Promise<Topic> {
+    const { settings } = this.#client
     const { topics } = this.#broker
     if (!settings.createsTopics) throw unknownTopic(name)
-    this.#require('writeRecords', 'update', scopeResource(scope))
+    rights.require('newTopic')
     const topic = await topics.create(
       { scope, name, partitions: settings.partitions, configs: {} },
       this.#client,
     )
-    const resource = topicResource({ scope, topic: name })!
-    if (topic !== undefined) backend.audit(caller, { call: 'createTopic', resource, outcome: 'done' })
+    if (topic !== undefined) rights.audit('topic', name, 'done', 'createTopic')
     return (await topics.find(scope, name)) ?? Promise.reject(collision(name))
   }
 
-  #may(permission: Permission, resource: string | undefined): boolean {
-    const { backend, caller } = this.#client
-    if (!backend.requiresLogin()) return true
-    return resource !== undefined && includes(caller.identity?.permissionOn(resource), permission)
+  /** Throws for a name that nothing can have. */
+  #rights(
+    method: keyof TopicService,
+    { scope, topic, group }: { scope: string; topic?: string | undefined; group?: string },
+  ): Rights {
+    const resource = group === undefined ? scopeResource(scope) : groupResource(scope, group)
+    if (resource === undefined || (topic !== undefined && topicNameProblem(topic) !== undefined))
+      throw new KafkaError(Code.INVALID_REQUEST, 'The name is not valid')
+    const entry = TOPIC_SERVICE_RIGHTS[method]
+    return new Rights(this.#broker.topics, { ...this.#client, scope }, entry.call, entry)
   }
-
-  /** The rights on an alias are those on its stream. */
-  #requireOn(call: string, permission: Permission, name: TopicName, found: Topic | undefined): void {
-    this.#require(
-      call,
-      permission,
-      found === undefined ? topicResource(name) : streamResource(found.scope, found.stream),
-    )
-  }
-
-  /** `resource` is undefined for a name that nothing can have. */
-  #require(call: string, permission: Permission, resource: string | undefined): void {
-    const { backend, caller } = this.#client
-    if (resource === undefined) throw new KafkaError(Code.INVALID_REQUEST, 'The name is not valid')
-    backend.authorize(caller, call, { permission, resource })
-  }
-}
-
-function topicResource({ scope, topic }: TopicName): string | undefined {
-  return topicNameProblem(topic) === undefined ? streamResource(scope, streamOfTopic(topic)) : undefined
 }
 
 function unlessNoGroup(error: unknown): undefined {
@@ -386,6 +390,7 @@ function codeOf(error: Error): ErrorCode {
 }
 
 function translate(error: unknown): never {
+  if (error instanceof DeniedError) throw error.cause
   throw error instanceof KafkaError
     ? new MillraceError(codeOf(error), error.message, { cause: error })
     : error

@@ -30,8 +30,11 @@ import { SHOWN_BYTES, ValueButton, ValueView } from './value.tsx'
 import { WriteDialog } from './write.tsx'
 
 export function EventsTab({ stream }: { stream: StreamInfo }) {
-  // Unlike the routes of topics, this one does not turn the stream into a topic.
-  const found = useGet<{ topic?: TopicInfo }>(`streams/${stream.name}/topic`)
+  const found = useGet<{ topic?: TopicInfo }>(
+    `streams/${stream.name}/topic`,
+    {},
+    { everyMs: (latest) => (latest?.topic?.pendingPartitions === undefined ? false : 2000) },
+  )
   return <Loaded query={found}>{({ topic }) => <Events stream={stream} topic={topic} />}</Loaded>
 }
 
@@ -44,9 +47,10 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
   const [selected, select] = useParam('event', '')
   const filter = useSettled(typed.trim())
   const topicPath = topic && `${name.split('/')[0]}/${topic.topic}`
+  // A topic has no records until its partitions are fixed, but it may have events.
   const count = topic?.partitions.length ?? 0
   const source = useMemo(() => {
-    if (topicPath === undefined) return eventSource(name)
+    if (topicPath === undefined || count === 0) return eventSource(name)
     const partitions = partition === '' ? [...Array(count).keys()] : [Number(partition)]
     return recordSource(name, topicPath, partitions)
   }, [name, topicPath, partition, count])
@@ -58,7 +62,7 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
   const { feed, start, stop } = useFeed(open, filter, isTail)
   const { rows, state, error } = feed
   const isRunning = state === 'opening' || state === 'reading'
-  const noun = topic ? 'record' : 'event'
+  const noun = count > 0 ? 'record' : 'event'
   const mode = isTail || from === 'head' ? from : 'time'
   // Progress changes more often than the rows.
   const table = useMemo(
@@ -108,7 +112,7 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
         </Notice>
       )}
       <Card
-        title={topic ? 'Records' : 'Events'}
+        title={count > 0 ? 'Records' : 'Events'}
         note={<Progress feed={feed} noun={noun} isTail={isTail} isFiltered={filter !== ''} />}
         actions={
           <>

@@ -173,6 +173,15 @@ const PARTITIONS: readonly Column<TopicInfo['partitions'][number]>[] = [
 function Partitions({ name }: { name: string }) {
   const { topic } = useGet<{ topic?: TopicInfo }>(`streams/${name}/topic`, {}, { everyMs: 10_000 }).data ?? {}
   if (topic === undefined) return null
+  if (topic.pendingPartitions !== undefined)
+    return (
+      <Card title="Kafka partitions" note={`Topic ${topic.topic}`}>
+        <p>
+          {format.plural(topic.pendingPartitions, 'partition')}, without offsets until a Kafka client reads or
+          writes.
+        </p>
+      </Card>
+    )
   return (
     <Card title="Kafka partitions" note={`Topic ${topic.topic}`}>
       <PagedTable

@@ -65,12 +65,15 @@ export function showGroup({ group, type, state, members, offsets }: GroupInfo): 
   ].join('\n')
 }
 
-export function showTopic({ topic, configs, partitions }: TopicInfo): string {
+export function showTopic({ topic, configs, partitions, pendingPartitions }: TopicInfo): string {
   const settings = Object.entries(configs).map(([name, value]) => `, ${name}=${value}`)
+  const title = `  Kafka topic ${topic}${settings.join('')}`
+  if (pendingPartitions !== undefined)
+    return `${title}\n  ${showCount(pendingPartitions, 'partition')}, without offsets until a Kafka client reads or writes`
   const rows = partitions.map(({ partition, start, end }) => [partition, start, end].map(showNumber))
   const table = showTable([['PARTITION', 'START OFFSET', 'END OFFSET'], ...rows], {
     indent: '  ',
     right: [0, 1, 2],
   })
-  return `  Kafka topic ${topic}${settings.join('')}\n${table}`
+  return `${title}\n${table}`
 }

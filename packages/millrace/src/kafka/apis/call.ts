@@ -6,17 +6,17 @@ import { orAborted } from '../../base/concurrency/waiting.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import type { Backend, Caller } from '../../frontends/backend.ts'
 import { accountOf } from '../../protocol/access/identity.ts'
-import { includes, type Permission, streamResource } from '../../protocol/access/resources.ts'
+import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { ApiName, Draft, RequestHeader, RequestOf, ResponseOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import { topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { Broker } from '../broker.ts'
 import { TruncatedError } from '../partition/entries.ts'
 import type { View } from '../partition/view.ts'
-import { type BrokerAddress, unknownTopic } from '../env.ts'
+import type { BrokerAddress } from '../env.ts'
+import { Rights } from '../rights.ts'
 import type { Charges } from './charges.ts'
 
 /** The id of a server that is not a node of a cluster. */
@@ -76,20 +76,19 @@ export type Handler<N extends ApiName> = (
 ) => Promise<Reply<N> | Pipelined<Reply<N>>>
 export type Handlers = { readonly [N in ApiName]?: Handler<N> }
 
-export class Call {
+export class Call extends Rights {
   readonly session: Session
   readonly broker: Broker
-  readonly scope: string
   readonly api: ApiName
   readonly version: number
   readonly clientId: string
   readonly charges: Charges
 
   constructor(session: Session, { name, version, clientId }: RequestHeader, charges: Charges) {
+    super(session.broker.topics, session, `kafka ${name}`, API_RIGHTS[name])
     this.charges = charges
     this.session = session
     this.broker = session.broker
-    this.scope = session.scope
     this.api = name
     this.version = version
     this.clientId = clientId
@@ -100,75 +99,26 @@ export class Call {
     return accountOf(this.session.caller.identity)
   }
 
-  /** For listings, which leave out what the caller may not see. It does not audit. */
-  may(permission: Permission, resource: string | undefined): boolean {
-    const { backend, caller } = this.session
-    if (!backend.requiresLogin()) return true
-    return resource !== undefined && includes(caller.identity?.permissionOn(resource), permission)
-  }
-
-  /** Audits a refusal, and throws it with `code`. */
-  require(permission: Permission, resource: string | undefined, code: Code): void {
-    if (this.may(permission, resource)) return
-    try {
-      this.session.backend.authorize(this.session.caller, `kafka ${this.api}`, {
-        permission,
-        resource: resource ?? '',
-      })
-    } catch (cause) {
-      throw new KafkaError(code, (cause as Error).message, { cause })
-    }
-  }
-
   /** Records the outcome of an administrative change in the audit log. Check the right first. */
-  async audited<T>(resource: string | undefined, change: () => Promise<T>): Promise<T> {
-    const { backend, caller } = this.session
-    const request = { call: `kafka ${this.api}`, resource: resource ?? '' }
+  async audited<T>(kind: 'topic' | 'group', name: string, change: () => Promise<T>): Promise<T> {
     try {
       const result = await change()
-      backend.audit(caller, { ...request, outcome: 'done' })
+      this.audit(kind, name, 'done')
       return result
     } catch (error) {
       // The change may still complete on a node that has not answered.
       const isUnknown = error instanceof ControllerError && error.code === 'unavailable'
-      backend.audit(caller, { ...request, outcome: isUnknown ? 'unknown' : 'failed' })
+      this.audit(kind, name, isUnknown ? 'unknown' : 'failed')
       throw error
     }
   }
 
-  /** For an alias that has been resolved, it is that of the current stream. */
-  topicResource(name: string): string | undefined {
-    const { scope, broker } = this
-    return topicNameProblem(name) === undefined
-      ? streamResource(scope, broker.topics.streamOf(scope, name))
-      : undefined
-  }
-
-  /** Prepares `topicResource` for names that may be aliases. */
-  async resolve(names: readonly string[]): Promise<void> {
-    if (this.session.backend.requiresLogin())
-      await Promise.all(names.map((name) => this.broker.topics.resolve(this.scope, name)))
-  }
-
-  /** Rejects with UNKNOWN_TOPIC_OR_PARTITION for a name that no topic can have. */
-  async requireOnTopic(permission: Permission, name: string): Promise<void> {
-    if (topicNameProblem(name) !== undefined) throw unknownTopic(name)
-    if (!this.session.backend.requiresLogin()) return
-    await this.broker.topics.resolve(this.scope, name)
-    this.require(permission, this.topicResource(name), Code.TOPIC_AUTHORIZATION_FAILED)
-  }
-
-  /** Call it with the stream that a request really uses, because an alias may have changed since `requireOnTopic`. */
-  requireOnStream(permission: Permission, stream: string): void {
-    if (this.session.backend.requiresLogin())
-      this.require(permission, streamResource(this.scope, stream), Code.TOPIC_AUTHORIZATION_FAILED)
-  }
-
-  /** Opens a partition of a topic or an alias, if the caller has the permission. */
-  async open(permission: Permission, topic: string, partition: number, signal: AbortSignal): Promise<View> {
-    await orAborted(this.requireOnTopic(permission, topic), signal)
-    const view = await this.broker.aliases.open({ scope: this.scope, topic, partition }, signal)
-    this.requireOnStream(permission, view.partition.log.topic.stream)
+  /** Opens a partition of a topic or an alias, if the caller has the permission. Rejects like `Partitions.open`. */
+  async open(topic: string, partition: number, signal: AbortSignal): Promise<View> {
+    await orAborted(this.requireOnTopic(topic), signal)
+    const name = { scope: this.scope, topic, partition, ifFixed: !this.mayFixPartitions(topic) }
+    const view = await this.broker.aliases.open(name, signal)
+    this.requireOnStream(topic, view.partition.log.topic.stream)
     return view
   }
 

@@ -1,7 +1,7 @@
 /** Fetch and ListOffsets. There are no fetch sessions: clients then send full requests (KIP-227). */
 import { untilAborted } from '../../base/concurrency/waiting.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
-import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { isSwitchedAway } from '../aliases.ts'
 import { TruncatedError } from '../partition/entries.ts'
 import { readBatches } from '../partition/reader.ts'
@@ -49,7 +49,7 @@ export const FETCH_APIS: Handlers = {
         try {
           const view = broker.aliases.find({ scope, topic, partition: index })
           if (view === undefined) return fetch
-          call.requireOnStream('read', view.partition.log.topic.stream)
+          call.requireOnStream(topic, view.partition.log.topic.stream)
           return { ...fetch, view }
         } catch (error) {
           return { ...fetch, error }
@@ -62,7 +62,7 @@ export const FETCH_APIS: Handlers = {
     await Promise.all(
       unopened.map((fetch) =>
         withTimeout(clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, (signal) =>
-          call.open('read', fetch.topic, fetch.index, signal),
+          call.open(fetch.topic, fetch.index, signal),
         ).then(
           (view) => (fetch.view = view),
           (error: unknown) => (fetch.error = error),
@@ -130,7 +130,7 @@ export const FETCH_APIS: Handlers = {
           broker.env.host.clock,
           { ms: OPEN_MS, code: notYet },
           async (signal) => {
-            const view = await call.open('describe', topic, partitionIndex, signal)
+            const view = await call.open(topic, partitionIndex, signal)
             return offsetAt(broker, view, timestamp, {
               isCommitted: isolationLevel === READ_COMMITTED,
               signal,
@@ -139,6 +139,7 @@ export const FETCH_APIS: Handlers = {
         )
         return { partitionIndex, ...found }
       } catch (error) {
+        if (isKafkaError(error, Code.OFFSET_NOT_AVAILABLE)) return { partitionIndex, errorCode: notYet }
         return { partitionIndex, errorCode: call.failure(error, Code.NOT_LEADER_OR_FOLLOWER).errorCode }
       }
     }
@@ -222,7 +223,7 @@ async function readEarlier(
   limits: { bytesMax: number; atLeastOne: boolean },
 ): Promise<number> {
   const view = fetch.view!
-  for (const stream of view.earlierStreams) call.requireOnStream('read', stream)
+  for (const stream of view.earlierStreams) call.requireOnStream(fetch.topic, stream)
   const read = await readStable(call.broker, view, {
     from: fetch.next,
     bytesMax: limits.bytesMax,

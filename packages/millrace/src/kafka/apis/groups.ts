@@ -1,12 +1,12 @@
 /** The APIs by which members take part in a group, and those by which tools list, describe and delete groups. */
-import type { Permission } from '../../protocol/access/resources.ts'
+import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { ClassicGroup } from '../groups/classic.ts'
 import { ConsumerGroup, EPOCH, withNames } from '../groups/consumer.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
 import type { Client, Membership } from '../groups/membership.ts'
-import { checkGroupId, groupResource } from '../groups/names.ts'
+import { checkGroupId } from '../groups/names.ts'
 import type { Call, Handlers } from './call.ts'
 
 /** The bits of Kafka's `AclOperation`. */
@@ -32,28 +32,24 @@ export const GROUP_APIS: Handlers = {
       version: call.version,
     }
     return orFailure(call, { memberId }, () =>
-      coordinatorOf(call, 'read', groupId).join(groupId, join, call.session.signal),
+      coordinatorOf(call, groupId).join(groupId, join, call.session.signal),
     )
   },
 
   SyncGroup: ({ groupId, generationId: generation, groupInstanceId: instanceId, ...sync }, call) =>
     orFailure(call, {}, () =>
-      coordinatorOf(call, 'read', groupId).sync(
-        groupId,
-        { ...sync, generation, instanceId },
-        call.session.signal,
-      ),
+      coordinatorOf(call, groupId).sync(groupId, { ...sync, generation, instanceId }, call.session.signal),
     ),
 
   Heartbeat: async ({ groupId, generationId: generation, memberId, groupInstanceId: instanceId }, call) => ({
     errorCode: await codeOf(call, () =>
-      coordinatorOf(call, 'read', groupId).heartbeat(groupId, { generation, memberId, instanceId }),
+      coordinatorOf(call, groupId).heartbeat(groupId, { generation, memberId, instanceId }),
     ),
   }),
 
   LeaveGroup: ({ groupId, memberId: only, members: asked }, call) =>
     orFailure(call, {}, async () => {
-      const coordinator = coordinatorOf(call, 'read', groupId)
+      const coordinator = coordinatorOf(call, groupId)
       const leave = (memberId: string, instanceId: string | null): Promise<Code> =>
         codeOf(call, () => coordinator.leave(groupId, { memberId, instanceId }))
       if (call.version < 3) return { errorCode: await leave(only, null) }
@@ -65,12 +61,12 @@ export const GROUP_APIS: Handlers = {
   ConsumerGroupHeartbeat: (request, call) =>
     orFailure(call, { memberId: null }, async () => {
       const { groupId, memberId, memberEpoch: epoch, instanceId, rackId, rebalanceTimeoutMs } = request
-      const coordinator = coordinatorOf(call, 'read', groupId)
+      const coordinator = coordinatorOf(call, groupId)
       const named = request.subscribedTopicNames?.filter((name) => topicNameProblem(name) === undefined)
       if (epoch === EPOCH.join && named === undefined && request.subscribedTopicRegex === null)
         throw new KafkaError(Code.INVALID_REQUEST, 'A joining member must send its subscription')
       const isLeaving = epoch < EPOCH.join
-      if (!isLeaving) await Promise.all((named ?? []).map((name) => call.requireOnTopic('read', name)))
+      if (!isLeaving) await Promise.all((named ?? []).map((name) => call.requireOnTopic(name)))
       const known = epoch === EPOCH.join ? undefined : coordinator.subscriptionOf(groupId, memberId)
       const subscription = {
         names: named ?? known?.names ?? [],
@@ -79,9 +75,7 @@ export const GROUP_APIS: Handlers = {
       // Each heartbeat looks again, so the group follows changes of topics and of rights.
       const topics = isLeaving
         ? []
-        : await call.broker.subscriptions.resolve(call.scope, subscription, (name) =>
-            call.may('read', call.topicResource(name)),
-          )
+        : await call.broker.subscriptions.resolve(call.scope, subscription, (name) => call.may('topic', name))
       return coordinator.consumerHeartbeat(groupId, {
         ...clientOf(call),
         ...subscription,
@@ -102,7 +96,7 @@ export const GROUP_APIS: Handlers = {
       const listed = lists
         .flat()
         .filter(({ state, type }) => passes(statesFilter, state) && passes(typesFilter, type))
-        .filter(({ id }) => call.may('describe', groupResource(call.scope, id)))
+        .filter(({ id }) => call.may('group', id))
       return {
         groups: listed.map(({ id, protocolType, state, type }) => ({
           groupId: id,
@@ -141,7 +135,7 @@ export const GROUP_APIS: Handlers = {
   ConsumerGroupDescribe: async ({ groupIds, includeAuthorizedOperations }, call) => ({
     groups: await describe(call, groupIds, includeAuthorizedOperations, (group) => {
       if (!(group instanceof ConsumerGroup)) throw otherProtocol(group)
-      if (![...group.subscribedTopics()].every((name) => call.may('describe', call.topicResource(name))))
+      if (![...group.subscribedTopics()].every((name) => call.may('topic', name)))
         throw new KafkaError(
           Code.TOPIC_AUTHORIZATION_FAILED,
           'The group uses a topic that you may not describe',
@@ -170,23 +164,22 @@ export const GROUP_APIS: Handlers = {
       groupsNames.map(async (groupId) => ({
         groupId,
         errorCode: await codeOf(call, () => {
-          const coordinator = coordinatorOf(call, 'update', groupId)
-          return call.audited(groupResource(call.scope, groupId), () => coordinator.delete(groupId))
+          const coordinator = coordinatorOf(call, groupId)
+          return call.audited('group', groupId, () => coordinator.delete(groupId))
         }),
       })),
     ),
   }),
 }
 
-export function requireOnGroup(call: Call, permission: Permission, id: string): void {
+export function requireOnGroup(call: Call, id: string): void {
   checkGroupId(id)
-  if (call.session.backend.requiresLogin())
-    call.require(permission, groupResource(call.scope, id), Code.GROUP_AUTHORIZATION_FAILED)
+  call.require('group', id)
 }
 
 /** Checks the caller's right first. Throws NOT_COORDINATOR unless this node has the group. */
-export function coordinatorOf(call: Call, permission: Permission, id: string): GroupCoordinator {
-  requireOnGroup(call, permission, id)
+export function coordinatorOf(call: Call, id: string): GroupCoordinator {
+  requireOnGroup(call, id)
   return call.broker.groups.of(call.scope, id)
 }
 
@@ -221,14 +214,11 @@ function describe<T>(
 ) {
   return Promise.all(
     ids.map(async (groupId) => {
-      const resource = groupResource(call.scope, groupId)
       const operations =
-        (call.may('describe', resource) ? OPERATIONS.describe : 0) |
-        (call.may('read', resource) ? OPERATIONS.read : 0) |
-        (call.may('update', resource) ? OPERATIONS.delete : 0)
-      const described = await orFailure(call, {}, () =>
-        coordinatorOf(call, 'describe', groupId).inspect(groupId, read),
-      )
+        (call.may('group', groupId, API_RIGHTS.DescribeGroups) ? OPERATIONS.describe : 0) |
+        (call.may('group', groupId, API_RIGHTS.JoinGroup) ? OPERATIONS.read : 0) |
+        (call.may('group', groupId, API_RIGHTS.DeleteGroups) ? OPERATIONS.delete : 0)
+      const described = await orFailure(call, {}, () => coordinatorOf(call, groupId).inspect(groupId, read))
       return { groupId, authorizedOperations: withOperations ? operations : undefined, ...described }
     }),
   )

@@ -1,5 +1,4 @@
 /** The APIs by which clients find brokers, leaders and coordinators. */
-import { scopeResource } from '../../protocol/access/resources.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { NO_UUID } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
@@ -22,15 +21,15 @@ export const METADATA_APIS: Handlers = {
       isAll || asked.some(({ name }) => name === null) ? undefined : asked.map(({ name }) => name!)
     // A listing cannot report a failure, so that closes the connection.
     const found = await broker.topics.describe(scope, names)
-    const visible = [...found.values()].filter(({ name }) => call.may('describe', call.topicResource(name)))
+    const visible = [...found.values()].filter(({ name }) => call.may('topic', name))
     const mayCreate = allowAutoTopicCreation && session.settings.createsTopics
     const describe = async (name: string): Promise<Topic> => {
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
-      await call.requireOnTopic('describe', name)
+      await call.requireOnTopic(name)
       const topic = found.get(name)
       if (topic !== undefined) return topic
-      if (!mayCreate || !call.may('update', scopeResource(scope))) throw unknownTopic(name)
+      if (!mayCreate || !call.may('newTopic')) throw unknownTopic(name)
       const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
     }
@@ -81,8 +80,8 @@ export async function createTopic(
   { name, partitions, configs }: Pick<Topic, 'name' | 'configs'> & { readonly partitions: number },
 ): Promise<Topic | undefined> {
   const { broker, scope, session } = call
-  call.require('update', scopeResource(scope), Code.TOPIC_AUTHORIZATION_FAILED)
-  return call.audited(call.topicResource(name), () =>
+  call.require('newTopic')
+  return call.audited('topic', name, () =>
     broker.topics.create({ scope, name, partitions, configs }, session).catch((error: unknown) => {
       if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
       throw new KafkaError(Code.TOPIC_AUTHORIZATION_FAILED, `There is no scope ${scope}. ${error.message}`)

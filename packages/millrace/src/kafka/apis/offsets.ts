@@ -2,7 +2,6 @@
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Claim } from '../groups/membership.ts'
-import { groupResource } from '../groups/names.ts'
 import type { Commit } from '../groups/offsets.ts'
 import { unknownTopic, withTimeout } from '../env.ts'
 import { type Call, type Handlers, Pipelined } from './call.ts'
@@ -35,7 +34,7 @@ export const OFFSET_APIS: Handlers = {
   },
 
   async AddOffsetsToTxn({ groupId: group, transactionalId, ...producer }, call) {
-    const refusal = await codeOf(call, () => requireOnGroup(call, 'read', group))
+    const refusal = await codeOf(call, () => requireOnGroup(call, group))
     return { errorCode: refusal || (await add(call, transactionalId, producer, [{ group }])) }
   },
 
@@ -93,9 +92,9 @@ export const OFFSET_APIS: Handlers = {
 
   OffsetDelete: ({ groupId, topics }, call) =>
     orFailure(call, {}, async () => {
-      const coordinator = coordinatorOf(call, 'read', groupId)
+      const coordinator = coordinatorOf(call, groupId)
       const { accepted, reply } = await checkPartitions(call, topics, (partition) => partition)
-      const subscribed = await call.audited(groupResource(call.scope, groupId), () =>
+      const subscribed = await call.audited('group', groupId, () =>
         coordinator.deleteOffsets(groupId, accepted),
       )
       return reply((topic) => (subscribed.has(topic) ? Code.GROUP_SUBSCRIBED_TO_TOPIC : Code.NONE))
@@ -112,7 +111,7 @@ function claimOf({
 
 /** `reply` takes the outcome of storing `commits`. */
 async function checkCommits(call: Call, { groupId, topics }: CommitRequest) {
-  const refusal = await codeOf(call, () => requireOnGroup(call, 'read', groupId))
+  const refusal = await codeOf(call, () => requireOnGroup(call, groupId))
   const commitOf = (
     partition: Pick<Commit, 'topic' | 'topicId' | 'partition'>,
     asked: CommitRequest['topics'][number]['partitions'][number],
@@ -142,7 +141,7 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
     const found = refusal
       ? { errorCode: refusal }
       : await orFailure(call, {}, async () => {
-          await call.requireOnTopic('read', name)
+          await call.requireOnTopic(name)
           const last = partitions.reduce((max, one) => Math.max(max, one.partitionIndex), 0)
           return (await call.broker.topics.find(call.scope, name, last)) ?? Promise.reject(unknownTopic(name))
         })
@@ -176,21 +175,18 @@ async function fetchOffsets(
   { requireStable }: { readonly requireStable: boolean },
 ) {
   const claim = { generation, memberId: memberId ?? '', instanceId: null }
-  const records = await coordinatorOf(call, 'describe', groupId).offsets(groupId, claim)
+  const records = await coordinatorOf(call, groupId).offsets(groupId, claim)
   const byPartition = Map.groupBy(records, ({ topic, partition }) => `${topic}/${partition}`)
   if (named === null) await call.resolve(records.map(({ topic }) => topic))
   const asked =
     named ??
     records
-      .filter(
-        ({ topic, transaction }) =>
-          transaction === undefined && call.may('describe', call.topicResource(topic)),
-      )
+      .filter(({ topic, transaction }) => transaction === undefined && call.may('topic', topic))
       .map(({ topic, partition }) => ({ name: topic, partitionIndexes: [partition] }))
   const topics = []
   for (const [name, some] of Map.groupBy(asked, (one) => one.name)) {
     const partitionIndexes = some.flatMap((one) => one.partitionIndexes)
-    const refusal = await codeOf(call, () => call.requireOnTopic('describe', name))
+    const refusal = await codeOf(call, () => call.requireOnTopic(name))
     const partitions = partitionIndexes.map((partitionIndex) => {
       const found = byPartition.get(`${name}/${partitionIndex}`) ?? []
       const isUnstable = requireStable && found.some(({ transaction }) => transaction !== undefined)

@@ -81,11 +81,10 @@ async function append(
   try {
     if (acks < -1 || acks > 1) throw new KafkaError(Code.INVALID_REQUIRED_ACKS, 'acks must be 0, 1 or all')
     const name = { scope, topic, partition: index }
-    if (broker.partitions.find(name) === undefined)
-      await orAborted(call.requireOnTopic('write', topic), signal)
+    if (broker.partitions.find(name) === undefined) await orAborted(call.requireOnTopic(topic), signal)
     return await broker.aliases.following(name, signal, async (view) => {
       const { log } = view.partition
-      call.requireOnStream('write', log.topic.stream)
+      call.requireOnStream(topic, log.topic.stream)
       partition = view.partition
       if (session.failedBatches.size > 0) requireNoGap(call, partition, `${topic}/${index}`, batch)
       const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {

@@ -1,8 +1,7 @@
 /** The APIs of producers towards their transaction coordinator. */
-import { scopeResource } from '../../protocol/access/resources.ts'
+import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { mirrorProblem } from '../../protocol/kafka/topics.ts'
-import { groupResource } from '../groups/names.ts'
 import { unknownTopic, withTimeout } from '../env.ts'
 import {
   newProducerId,
@@ -45,13 +44,13 @@ export const TRANSACTION_APIS: Handlers = {
     for (const participant of participants)
       try {
         const { topic, partition } = participant
-        await call.requireOnTopic('write', topic)
+        await call.requireOnTopic(topic)
         let found = await call.broker.topics.find(call.scope, topic, partition)
         // The markers must go to the stream that gets the records.
         if ((found?.alias ?? found?.mirrorOf) !== undefined)
           found = await call.broker.topics.current(call.scope, topic)
         if (found?.partitions[partition] === undefined) throw unknownTopic(topic)
-        call.requireOnStream('write', found.stream)
+        call.requireOnStream(topic, found.stream)
         if (found.mirrorOf !== undefined)
           throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(topic, found.mirrorOf))
         participant.topic = found.alias?.topic ?? topic
@@ -90,7 +89,7 @@ export const TRANSACTION_APIS: Handlers = {
   async ListTransactions({ stateFilters, producerIdFilters, durationFilter }, call) {
     const { transactions, env } = call.broker
     try {
-      const coordinators = call.may('describe', scopeResource(call.scope)) ? transactions.all(call.scope) : []
+      const coordinators = call.may('transactionalId') ? transactions.all(call.scope) : []
       const lists = await Promise.all(coordinators.map((own) => own.list(requesterOf(call))))
       const listed = lists
         .flatMap((records) => [...records])
@@ -167,7 +166,7 @@ function coordinate<T>(
     broker.env.host.clock,
     { ms: WAIT_MS, code: Code.CONCURRENT_TRANSACTIONS },
     async (signal) => {
-      call.require('describe', scopeResource(scope), Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+      call.require('transactionalId')
       if (id === '' || id.length > 1000)
         throw new KafkaError(Code.INVALID_REQUEST, 'A transactional id has 1 to 1,000 characters')
       return work(broker.transactions.of(scope, id), { id, ...requesterOf(call) }, signal)
@@ -179,8 +178,8 @@ function requesterOf(call: Call): Requester {
   const name = call.session.caller.identity?.name
   const mayUse = (one: Participant): boolean =>
     'group' in one
-      ? call.may('read', groupResource(call.scope, one.group))
-      : call.may('write', call.topicResource(one.topic))
+      ? call.may('group', one.group, API_RIGHTS.AddOffsetsToTxn)
+      : call.may('topic', one.topic, API_RIGHTS.AddPartitionsToTxn)
   return { account: call.account, principal: name === undefined ? undefined : { name, mayUse } }
 }
 

@@ -18,6 +18,8 @@ export interface PartitionName {
   readonly scope: string
   readonly topic: string
   readonly partition: number
+  /** Opening a partition fixes those of its stream. With this, it rejects with OFFSET_NOT_AVAILABLE instead. */
+  readonly ifFixed?: boolean
 }
 
 interface OpenTopic {
@@ -87,10 +89,11 @@ export class Partitions {
     const key = `${name.scope}/${name.topic}/${name.partition}`
     const found = this.find(name)
     if (found !== undefined) return found
+    const fixed = name.ifFixed === true ? await orAborted(this.#describe(name), signal) : undefined
     if (!this.#opening.has(key))
       this.#opening.set(
         key,
-        this.#load(name).finally(() => this.#opening.delete(key)),
+        this.#load(name, fixed).finally(() => this.#opening.delete(key)),
       )
     const opening = this.#opening.get(key)!
     opening.catch(() => undefined)
@@ -132,12 +135,21 @@ export class Partitions {
     if (partition >= 0) await this.open({ scope, topic: topic!.name, partition })
   }
 
-  async #load(name: PartitionName): Promise<Partition> {
+  async #describe({ scope, topic: name, partition, ifFixed }: PartitionName): Promise<Topic> {
+    const topic = await this.topics.current(scope, name)
+    if (topic?.partitions[partition] === undefined || topic.alias !== undefined)
+      throw unknownTopic(`${name}-${partition}`)
+    if (ifFixed !== true || topic.isFixed) return topic
+    throw new KafkaError(
+      Code.OFFSET_NOT_AVAILABLE,
+      'The stream has no offsets yet, because its partitions are not fixed. Read its events instead, or fix the partitions: write a record, or read it with a Kafka client',
+    )
+  }
+
+  async #load(name: PartitionName, fixed: Topic | undefined): Promise<Partition> {
     const { scope, topic: topicName, partition: index } = name
     const env = this.#env
-    const described = await this.topics.current(scope, topicName)
-    if (described?.partitions[index] === undefined || described.alias !== undefined)
-      throw unknownTopic(`${topicName}-${index}`)
+    const described = fixed ?? (await this.#describe(name))
     await this.#untilServed(described, index)
     const known = this.#open.get(`${scope}/${topicName}`)?.partitions.get(index)
     if (known?.log.isOver === false) return known

@@ -88,7 +88,10 @@ export interface TopicInfo {
   readonly id: string
   /** Those that differ from the defaults. */
   readonly configs: Readonly<Record<string, string>>
+  /** Empty until the partitions are fixed. */
   readonly partitions: readonly PartitionOffsets[]
+  /** Only until then: how many partitions the stream would get now. */
+  readonly pendingPartitions?: number
 }
 
 export interface GroupOffset {

@@ -40,7 +40,7 @@ export interface GroupPosition extends GroupName {
 
 /** Acts with the rights of one caller, on any node. The calls reject with `MillraceError` or `ControllerError`. */
 export interface TopicService {
-  /** Undefined if the stream is not used as a topic. Unlike `describeTopic`, it never makes it one. */
+  /** Undefined if the stream is not used as a topic. */
   topicOfStream(name: { scope: string; stream: string }): Promise<TopicInfo | undefined>
   /** The sorted ids of the groups that the caller may see. */
   listGroups(request: { scope: string }): Promise<string[]>
@@ -59,7 +59,7 @@ export interface TopicService {
   abortTransaction(name: TopicName & { id: string }): Promise<boolean>
   /** Resolves when the records are durable. The records of each partition are stored together or not at all. */
   append(name: TopicName, records: readonly NewRecord[]): Promise<{ partition: number; offset: number }[]>
-  /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. */
+  /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. Rejects with `conflict` until the partitions are fixed. */
   read(
     request: TopicName & { partition: number; from: From; bytesMax: number; waitMs: number },
   ): Promise<Records>

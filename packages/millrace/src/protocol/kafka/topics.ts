@@ -54,7 +54,9 @@ export interface Topic extends StreamName {
   readonly id: string
   /** False for a stream that nothing has used as a topic yet. */
   readonly isUsed: boolean
-  /** By index. Until a partition is first opened, these follow the stream's segments. */
+  /** False until a partition is first opened. */
+  readonly isFixed: boolean
+  /** By index. Until they are fixed, these follow the stream's segments. */
   readonly partitions: readonly PartitionRange[]
   /** The configs that differ from the defaults. `retention.ms` is the stream's retention policy. */
   readonly configs: Readonly<Record<string, string>>

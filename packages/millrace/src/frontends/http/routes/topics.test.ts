@@ -195,3 +195,48 @@ test('http topics: each route needs its right', async (t) => {
   deepStrictEqual(await statuses('/api/kafka-groups/default/billing', { method: 'DELETE' }), [403, 403, 403])
   await refusal(call(FIRST), 401)
 })
+
+test('http topics: no GET or dry run fixes the partitions of a stream or of a new topic', async (t) => {
+  const served = await serveHttp(t, { kafka: {} })
+  const { call, store } = served
+  const kafka = await connect(served)
+  await store.stream('plain', { key: null, create: { scaling: { segments: 4 } } }).write(1)
+  await kafka.request('CreateTopics', 5, {
+    topics: [{ name: 'new', numPartitions: 4, replicationFactor: 1 }],
+  })
+  for (const name of ['plain', 'new']) {
+    const [topic, stream, group] = [
+      `/api/topics/default/${name}`,
+      `/api/streams/default/${name}`,
+      `/api/kafka-groups/default/${name}`,
+    ]
+    await kafka.request('OffsetCommit', 8, { groupId: name, topics: [{ name, partitions: [{}] }] })
+    const { partitions, pendingPartitions } = await answer<TopicInfo>(call(topic))
+    deepStrictEqual([partitions, pendingPartitions], [[], 4])
+    await refusal(call(`${topic}/partitions/0/records`), 409)
+    await refusal(call(`${group}/reset?dryRun=true`, { json: { to: 'head' } }), name === 'new' ? 409 : 404)
+    for (const path of [`${stream}/topic`, `${stream}/transactions`, group, '/metrics', '/api/activity'])
+      strictEqual((await call(path)).status, 200, path)
+    await answer(call(stream, { method: 'PATCH', json: { scaling: { segments: 1 } } }))
+
+    succeeded(await kafka.fetch(name, 0))
+    deepStrictEqual(valuesOf(await answer(call(`${topic}/partitions/0/records`))), name === 'new' ? [] : [1])
+  }
+})
+
+test("http topics: a refusal does not name an alias's stream", async (t) => {
+  const users = { other: 'prn::/scope:other,READ', named: 'prn::/scope:default/stream:orders,READ_UPDATE' }
+  const { call, store } = await serveHttp(t, { users })
+  const refusals = (as: string): Promise<unknown[]> =>
+    Promise.all(
+      [call(TOPIC, { as }), call(FIRST, { as }), call(`${TOPIC}/records`, { as, json: { records: [] } })].map(
+        (one) => refusal(one, 403),
+      ),
+    )
+  const whileMissing = await refusals('other')
+  await store.stream('payroll', { key: null }).create()
+  await store.alias('orders').point('payroll')
+  deepStrictEqual(await refusals('other'), whileMissing)
+  const text = JSON.stringify(await refusals('named'))
+  ok(text.includes('orders') && !text.includes('payroll'), text)
+})

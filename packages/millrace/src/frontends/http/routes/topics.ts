@@ -83,6 +83,10 @@ const TOPIC = {
       end: { ...COUNT, description: 'The offset that the next record gets' },
     }),
   ),
+  pendingPartitions: {
+    ...COUNT,
+    description: 'Until the partitions are fixed: how many the stream would get now',
+  },
 }
 
 export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
@@ -100,8 +104,8 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
     {
       operationId: 'describeTopic',
       summary: "Get a topic's partitions and their offsets",
-      description: 'The first use of a stream as a topic fixes its partitions.',
-      response: ok('The topic', TOPIC),
+      description: '`partitions` is empty until a Kafka client or a write of records has fixed them.',
+      response: ok('The topic', TOPIC, ['pendingPartitions']),
     },
     async ({ caller, params }) => (await topics(caller)).describeTopic(params),
   )
@@ -110,8 +114,12 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
     'GET /api/streams/:scope/:stream/topic',
     {
       operationId: 'describeTopicOfStream',
-      summary: 'Find out whether a stream is used as a topic, without making it one',
-      response: ok('`topic` is absent unless the stream is a topic', { topic: object(TOPIC) }, ['topic']),
+      summary: 'Find out whether a stream is used as a topic',
+      response: ok(
+        '`topic` is absent unless the stream is a topic',
+        { topic: object(TOPIC, ['pendingPartitions']) },
+        ['topic'],
+      ),
     },
     async ({ caller, routeOptions, params: { scope, stream } }) => {
       const right = { resource: streamResource(scope, stream)!, permission: 'describe' } as const
@@ -174,7 +182,8 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
     {
       operationId: 'readRecords',
       summary: 'Read the committed records of a partition',
-      description: 'A record that the encoding cannot show has its own `encoding`.',
+      description:
+        'A record that the encoding cannot show has its own `encoding`. Responds with 409 until the partitions are fixed.',
       querystring: optional({
         from: {
           type: 'string',

@@ -1,8 +1,9 @@
 /** Shows Millrace's rights as Kafka's ACLs and authorized operations (KIP-430). Only the users file grants rights. */
 import { permissionOn } from '../../../protocol/access/access-list.ts'
 import type { Identity } from '../../../protocol/access/identity.ts'
-import { EVERYTHING, includes, type Permission, scopeResource } from '../../../protocol/access/resources.ts'
-import type { RequestOf } from '../../../protocol/kafka/codec.ts'
+import { API_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import { includes, scopeResource } from '../../../protocol/access/resources.ts'
+import type { ApiName, RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { streamOfTopic } from '../../../protocol/kafka/topics.ts'
 import type { Call, Handlers } from '../call.ts'
@@ -30,12 +31,12 @@ const KINDS = [
   [RESOURCE.group, 'reader-group'],
 ] as const
 
-/** What each permission allows on a topic. */
-const TOPIC_OPERATIONS: readonly (readonly [Permission, ...number[]])[] = [
-  ['describe', OP.describe, OP.describeConfigs],
-  ['read', OP.read],
-  ['write', OP.write],
-  ['update', OP.delete, OP.alter, OP.alterConfigs],
+/** The operations on a topic, by an API that does them. */
+const TOPIC_OPERATIONS: readonly (readonly [ApiName, ...number[]])[] = [
+  ['Metadata', OP.describe, OP.describeConfigs],
+  ['Fetch', OP.read],
+  ['Produce', OP.write],
+  ['DeleteTopics', OP.delete, OP.alter, OP.alterConfigs],
 ]
 
 interface Acl {
@@ -53,7 +54,7 @@ export const ACL_APIS: Handlers = {
   async DescribeAcls(filter, call) {
     const { backend, caller } = call.session
     if (!backend.requiresLogin()) return refusal(call)
-    const identities = call.may('update', EVERYTHING) ? backend.users() : [caller.identity ?? []].flat()
+    const identities = call.may('otherUsers') ? backend.users() : [caller.identity ?? []].flat()
     const acls = identities.flatMap((one) => aclsOf(one, call.scope)).filter((acl) => matches(filter, acl))
     const byResource = Map.groupBy(
       acls,
@@ -71,8 +72,9 @@ export const ACL_APIS: Handlers = {
 
 /** A bit for each operation that the caller may do. */
 export function topicOperations(call: Call, name: string): number {
-  const resource = call.topicResource(name)
-  const allowed = TOPIC_OPERATIONS.flatMap(([needed, ...some]) => (call.may(needed, resource) ? some : []))
+  const allowed = TOPIC_OPERATIONS.flatMap(([api, ...some]) =>
+    call.may('topic', name, API_RIGHTS[api]) ? some : [],
+  )
   return bitsOf([...allowed, ...creation(call)])
 }
 
@@ -82,7 +84,7 @@ export function clusterOperations(call: Call): number {
 }
 
 function creation(call: Call): number[] {
-  return call.may('update', scopeResource(call.scope)) ? [OP.create] : []
+  return call.may('newTopic', '', API_RIGHTS.CreateTopics) ? [OP.create] : []
 }
 
 function bitsOf(operations: readonly number[]): number {

@@ -11,7 +11,7 @@ import {
   TOPIC_CONFIGS,
   topicConfig,
 } from './config-table.ts'
-import { currentTopic, outcomesOf } from './outcome.ts'
+import { currentTopic, outcomesOf, topicToChange } from './outcome.ts'
 
 const RESOURCE = { topic: 2, broker: 4 }
 const OPERATION = { set: 0, delete: 1, append: 2, subtract: 3 }
@@ -157,7 +157,7 @@ async function describe(
   defaults: () => Promise<string>,
 ): Promise<DescribedConfig[]> {
   if (resourceType === RESOURCE.topic)
-    return describeTopicConfigs(await currentTopic(call, 'describe', resourceName), await defaults())
+    return describeTopicConfigs(await currentTopic(call, resourceName), await defaults())
   if (resourceType !== RESOURCE.broker)
     throw new KafkaError(Code.INVALID_REQUEST, 'Only topics and brokers have configs')
   // The empty name asks for the dynamic defaults of all brokers.
@@ -179,7 +179,7 @@ async function alter(
       Code.INVALID_REQUEST,
       "Only the configs of topics can be altered. Those of brokers follow from the options of 'millrace serve'",
     )
-  const topic = await currentTopic(call, 'update', resourceName)
+  const topic = await topicToChange(call, resourceName)
   if (new Set(configs.map(({ name }) => name)).size < configs.length)
     throw new KafkaError(Code.INVALID_REQUEST, 'The request names a config twice')
   const requestFor = ({
@@ -199,7 +199,7 @@ async function alter(
   }
   let request = requestFor(topic)
   if (validateOnly) return
-  await call.audited(call.topicResource(resourceName), async () => {
+  await call.audited('topic', resourceName, async () => {
     // An appended list and the checks depend on the present configs, so a concurrent change makes it start again.
     for (;;) {
       const outcome = await call.broker.env.topics('configure', request)

@@ -1,6 +1,5 @@
 /** Administrative requests name several resources, and each succeeds or fails alone. */
 import { ControllerError } from '../../../protocol/controller/service.ts'
-import type { Permission } from '../../../protocol/access/resources.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import type { Topic } from '../../../protocol/kafka/topics.ts'
 import { unknownTopic } from '../../env.ts'
@@ -53,12 +52,18 @@ export async function outcomesOf<Item, Name extends object, Result extends objec
 }
 
 /** Checks the caller's right, and asks the controller for the topic as it is now. */
-export async function currentTopic(call: Call, permission: Permission, name: string): Promise<Topic> {
-  await call.requireOnTopic(permission, name)
+export async function currentTopic(call: Call, name: string): Promise<Topic> {
+  await call.requireOnTopic(name)
   const topic = (await call.broker.topics.describe(call.scope, [name])).get(name)
   if (topic === undefined) throw unknownTopic(name)
-  call.requireOnStream(permission, topic.stream)
-  if (permission === 'update' && topic.alias !== undefined) throw aliasRefusal(name, topic.alias.topic)
+  call.requireOnStream(name, topic.stream)
+  return topic
+}
+
+/** Like `currentTopic`, but refuses an alias. */
+export async function topicToChange(call: Call, name: string): Promise<Topic> {
+  const topic = await currentTopic(call, name)
+  if (topic.alias !== undefined) throw aliasRefusal(name, topic.alias.topic)
   return topic
 }
 

@@ -1,6 +1,6 @@
 /** The administrative APIs that a partition's leader answers. */
 import { orAborted } from '../../../base/concurrency/waiting.ts'
-import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { withTimeout } from '../../env.ts'
 import type { Handlers } from '../call.ts'
 import { aliasRefusal } from './outcome.ts'
@@ -18,7 +18,7 @@ export const PARTITION_APIS: Handlers = {
       code: Code.REQUEST_TIMED_OUT,
     }
     const trim = async (topic: string, partition: number, asked: number, signal: AbortSignal) => {
-      const { log, follower, cleaner } = (await call.open('update', topic, partition, signal)).partition
+      const { log, follower, cleaner } = (await call.open(topic, partition, signal)).partition
       if (log.topic.name !== topic) throw aliasRefusal(topic, log.topic.name)
       if (!log.limits.isDeleting)
         throw new KafkaError(Code.POLICY_VIOLATION, `The cleanup.policy of ${topic} does not include delete`)
@@ -28,7 +28,7 @@ export const PARTITION_APIS: Handlers = {
       if (offset < 0 || offset > log.visible.end)
         throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} ends at offset ${log.visible.end}`)
       await orAborted(
-        call.audited(call.topicResource(topic), () => cleaner.trim(offset)),
+        call.audited('topic', topic, () => cleaner.trim(offset)),
         signal,
       )
       return { lowWatermark: log.state.start }
@@ -57,7 +57,7 @@ export const PARTITION_APIS: Handlers = {
         !isOver &&
         topic.scope === call.scope &&
         (wanted === null || wanted.get(topic.name)?.has(index) === true) &&
-        call.may('describe', call.topicResource(topic.name)),
+        call.may('topic', topic.name),
     )
     const topics = []
     for (const [name, some] of Map.groupBy(listed, ({ log }) => log.topic.name)) {
@@ -77,7 +77,8 @@ export const PARTITION_APIS: Handlers = {
     const { broker } = call
     const timeout = { ms: WAIT_MS.max, code: Code.REQUEST_TIMED_OUT }
     const describe = async (topic: string, partition: number, signal: AbortSignal) => {
-      const view = await call.open('read', topic, partition, signal)
+      const view = await call.open(topic, partition, signal).catch(unlessNotFixed)
+      if (view === undefined) return { activeProducers: [], errorMessage: null }
       const { state } = view.partition.log
       const activeProducers = Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
         const [sequence = 0, count = 0, , timestamp] = batches.at(-1) ?? []
@@ -108,4 +109,8 @@ export const PARTITION_APIS: Handlers = {
 
   /** There never are any, because a partition moves with its container and no data is copied. */
   ListPartitionReassignments: async () => ({ errorMessage: null, topics: [] }),
+}
+
+function unlessNotFixed(error: unknown): undefined {
+  if (!isKafkaError(error, Code.OFFSET_NOT_AVAILABLE)) throw error
 }

@@ -1,5 +1,5 @@
 /** The APIs that create, grow and delete topics. Each answers when the change is complete, whatever its timeout. */
-import { scopeResource } from '../../../protocol/access/resources.ts'
+import { API_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import { DeleteStreamStatus } from '../../../protocol/controller/messages.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
@@ -10,7 +10,7 @@ import type { Call, Handlers } from '../call.ts'
 import { collision, createTopic } from '../metadata.ts'
 import { checkedConfigs } from './config-table.ts'
 import { defaultsOf, describeTopicConfigs } from './configs.ts'
-import { currentTopic, outcomesOf } from './outcome.ts'
+import { outcomesOf, topicToChange } from './outcome.ts'
 
 /** Asks for the broker's default (KIP-464). */
 const DEFAULT = -1
@@ -21,7 +21,7 @@ export const TOPIC_APIS: Handlers = {
     const defaults = defaultsOf(call)
     const outcomes = await outcomesOf(call, topics, nameOf, async (asked) => {
       const { name } = asked
-      call.require('update', scopeResource(scope), Code.TOPIC_AUTHORIZATION_FAILED)
+      call.require('newTopic')
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
       const exists = new KafkaError(Code.TOPIC_ALREADY_EXISTS, `Topic '${name}' already exists.`)
@@ -47,7 +47,7 @@ export const TOPIC_APIS: Handlers = {
     const nameOfId = async (topicId: string): Promise<string> => {
       all ??= await broker.topics.describe(scope)
       const name = [...all.values()].find(({ id }) => id === topicId)?.name
-      if (name !== undefined && call.may('describe', call.topicResource(name))) return name
+      if (name !== undefined && call.may('topic', name, API_RIGHTS.Metadata)) return name
       throw new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${topicId}`)
     }
     const responses = await outcomesOf(
@@ -57,11 +57,7 @@ export const TOPIC_APIS: Handlers = {
       async (one) => {
         if ((one.name === null) === (one.topicId === NO_UUID))
           throw new KafkaError(Code.INVALID_REQUEST, 'Give either the name of a topic or its id')
-        const { name, stream, id } = await currentTopic(
-          call,
-          'update',
-          one.name ?? (await nameOfId(one.topicId)),
-        )
+        const { name, stream, id } = await topicToChange(call, one.name ?? (await nameOfId(one.topicId)))
         if (one.name === null && id !== one.topicId)
           throw new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${one.topicId}`)
         const { controller } = session.backend
@@ -83,7 +79,7 @@ export const TOPIC_APIS: Handlers = {
 
   async CreatePartitions({ topics, validateOnly }, call) {
     const results = await outcomesOf(call, topics, nameOf, async ({ name, count, assignments }) => {
-      const { scope, stream, id, partitions, mirrorOf } = await currentTopic(call, 'update', name)
+      const { scope, stream, id, partitions, mirrorOf } = await topicToChange(call, name)
       if (mirrorOf !== undefined) throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(name, mirrorOf))
       if (count <= partitions.length)
         throw new KafkaError(
@@ -98,7 +94,7 @@ export const TOPIC_APIS: Handlers = {
           `The request adds ${added} partitions, but has ${assignments.length} assignments`,
         )
       if (validateOnly) return
-      const { topic } = await call.audited(call.topicResource(name), () =>
+      const { topic } = await call.audited('topic', name, () =>
         call.broker.env.topics('addPartitions', { scope, stream, id, count }),
       )
       call.broker.topics.learn(topic)

@@ -1,0 +1,99 @@
+/** The permissions of Kafka's APIs, and of the calls by which HTTP and the command line use topics. `kafka/rights.ts` enforces them. */
+import type { ApiName } from '../kafka/codec.ts'
+import type { TopicService } from '../kafka/service.ts'
+import type { Permission } from './resources.ts'
+
+/** The permission for each kind of thing that a request uses. A handler cannot check a kind that its entry lacks. */
+export interface KafkaPermissions {
+  /** On the topic's stream. For an alias, on each of its streams that the request uses. */
+  readonly topic?: Permission
+  /** On the reader group with the group's name. */
+  readonly group?: Permission
+  /** On the scope. The id must also be the caller's own. */
+  readonly transactionalId?: Permission
+  /** On the scope, if the request creates a topic. */
+  readonly newTopic?: Permission
+  readonly scope?: Permission
+  /** On the root resource, to see the rights of other users. */
+  readonly otherUsers?: Permission
+}
+
+export interface KafkaRights extends KafkaPermissions {
+  /** Any other request of a client that has not logged in closes its connection. */
+  readonly beforeLogin?: true
+  /**
+   * The request may fix the partitions of a stream, if the caller has more than `describe` on it. That limits how the stream
+   * can scale from then on, so a request that only describes must not have it, and neither must an HTTP GET.
+   */
+  readonly fixesPartitions?: true
+}
+
+const ANY_USER: KafkaRights = {}
+
+export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
+  ApiVersions: { beforeLogin: true },
+  SaslHandshake: { beforeLogin: true },
+  SaslAuthenticate: { beforeLogin: true },
+  DescribeCluster: ANY_USER,
+  FindCoordinator: ANY_USER,
+  Metadata: { topic: 'describe', newTopic: 'update' },
+
+  Produce: { topic: 'write', fixesPartitions: true },
+  Fetch: { topic: 'read', fixesPartitions: true },
+  // A consumer sends it before its first Fetch.
+  ListOffsets: { topic: 'describe', fixesPartitions: true },
+
+  CreateTopics: { newTopic: 'update' },
+  CreatePartitions: { topic: 'update', fixesPartitions: true },
+  DeleteTopics: { topic: 'update' },
+  DeleteRecords: { topic: 'update', fixesPartitions: true },
+  DescribeConfigs: { topic: 'describe' },
+  AlterConfigs: { topic: 'update' },
+  IncrementalAlterConfigs: { topic: 'update' },
+  DescribeProducers: { topic: 'read' },
+  DescribeLogDirs: { topic: 'describe' },
+  DescribeAcls: { otherUsers: 'update' },
+  // The answers to these three are the same for everybody, and change nothing.
+  ListPartitionReassignments: ANY_USER,
+  CreateAcls: ANY_USER,
+  DeleteAcls: ANY_USER,
+
+  JoinGroup: { group: 'read' },
+  SyncGroup: { group: 'read' },
+  Heartbeat: { group: 'read' },
+  LeaveGroup: { group: 'read' },
+  ConsumerGroupHeartbeat: { group: 'read', topic: 'read' },
+  OffsetCommit: { group: 'read', topic: 'read' },
+  OffsetFetch: { group: 'describe', topic: 'describe' },
+  OffsetDelete: { group: 'read', topic: 'read' },
+  ListGroups: { group: 'describe' },
+  DescribeGroups: { group: 'describe' },
+  ConsumerGroupDescribe: { group: 'describe', topic: 'describe' },
+  DeleteGroups: { group: 'update' },
+
+  InitProducerId: { transactionalId: 'describe' },
+  AddPartitionsToTxn: { transactionalId: 'describe', topic: 'write', fixesPartitions: true },
+  AddOffsetsToTxn: { transactionalId: 'describe', group: 'read' },
+  TxnOffsetCommit: { group: 'read', topic: 'read' },
+  EndTxn: { transactionalId: 'describe' },
+  ListTransactions: { transactionalId: 'describe' },
+  DescribeTransactions: { transactionalId: 'describe' },
+}
+
+/** `call` is the name in the audit log. */
+export const TOPIC_SERVICE_RIGHTS: Readonly<
+  Record<keyof TopicService, KafkaRights & { readonly call: string }>
+> = {
+  topicOfStream: { call: 'describeTopic', topic: 'describe' },
+  describeTopic: { call: 'describeTopic', topic: 'describe' },
+  append: { call: 'writeRecords', topic: 'write', newTopic: 'update', fixesPartitions: true },
+  read: { call: 'readRecords', topic: 'read' },
+  listGroups: { call: 'listKafkaGroups', scope: 'describe', group: 'describe' },
+  describeGroup: { call: 'describeKafkaGroup', group: 'describe', topic: 'describe' },
+  deleteGroup: { call: 'deleteKafkaGroup', group: 'update' },
+  // Kafka's consumers and tools do these two with OffsetCommit.
+  createGroup: { call: 'createKafkaGroup', ...API_RIGHTS.OffsetCommit, fixesPartitions: true },
+  resetGroup: { call: 'resetKafkaGroup', ...API_RIGHTS.OffsetCommit, fixesPartitions: true },
+  listTransactions: { call: 'listTransactions', topic: 'describe' },
+  abortTransaction: { call: 'abortKafkaTransaction', topic: 'update' },
+}
