@@ -1,12 +1,11 @@
 /** Authorizes and audits calls to the controller, and issues delegation tokens for the segment store. */
 import type { Address, Clock } from '../base/host.ts'
 import { nextLoopIteration } from '../base/concurrency/waiting.ts'
-import { showRight } from '../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim } from '../protocol/access/claims.ts'
-import type { Identity } from '../protocol/access/identity.ts'
+import { type Identity, isAllowed } from '../protocol/access/identity.ts'
+import { MissingRightError } from '../protocol/access/refusal.ts'
 import {
   EVERYTHING,
-  includes,
   intersection,
   type Right,
   scopeResource,
@@ -88,7 +87,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       })
     if (identity !== undefined && missing !== undefined) {
       audit('refused')
-      throw refusal(identity, missing)
+      throw new MissingRightError(identity, missing)
     }
     try {
       const list = LISTS[rpc]
@@ -138,24 +137,10 @@ export function checkRight(
     ...(account === undefined ? {} : { account }),
     from,
     call,
-    resource: right.resource,
+    resource: right.or ?? right.resource,
     outcome: 'refused',
   })
-  throw refusal(identity, right)
-}
-
-function isAllowed(identity: Identity, { resource, or, permission }: Right): boolean {
-  const has = (one: string): boolean => includes(identity.permissionOn(one), permission)
-  return has(resource) || (or !== undefined && has(or))
-}
-
-function refusal(identity: Identity, missing: Right): ControllerError {
-  const right = showRight({ ...missing, resource: missing.or ?? missing.resource })
-  const hint = identity.hint === undefined ? '' : `: ${identity.hint}`
-  return new ControllerError(
-    'permission-denied',
-    `Permission denied: user "${identity.name}" needs ${right}${hint}`,
-  )
+  throw new MissingRightError(identity, right)
 }
 
 /** Memory is limited per scope. Tables in nonexistent scopes would evade that limit, and no listing would show them. */

@@ -53,8 +53,11 @@ export interface Backend {
   readonly arrivals: (queries: readonly ArrivalsQuery[], signal: AbortSignal) => Promise<Arrivals[]>
   /** Whether the stream has been used as a topic. It does not load the Kafka broker, and checks no rights. */
   readonly isTopic: (name: StreamName) => Promise<boolean>
-  /** Where readers of a name begin: the oldest stream of an alias, or the members of a set. It checks no rights. */
-  readonly streamsOf: (name: StreamName) => Promise<readonly string[]>
+  /**
+   * The streams of an alias or a set. `any` gives all that a call can reach, and none for any other name. `heads` gives those
+   * where readers begin. It checks no rights.
+   */
+  readonly streamsOf: (name: StreamName, which: 'any' | 'heads') => Promise<readonly string[]>
   /** The users of the users file, without API tokens and OIDC groups. It checks no rights. */
   readonly users: () => readonly Identity[]
   /** Reports a request that failed through no fault of the client. */

@@ -75,8 +75,10 @@ export async function openBackend(parts: {
     },
     isTopic: async ({ scope, stream }) =>
       (await parts.topics('describe', { scope, streams: [stream] })).topics[0]?.isUsed === true,
-    async streamsOf(streamInfo) {
-      if ((await parts.trusted.describeName(streamInfo)).kind === 'stream') return [streamInfo.stream]
+    async streamsOf({ scope, stream }, which) {
+      const streamInfo = { scope, stream }
+      if (which === 'any')
+        return (await parts.trusted.describeName({ ...streamInfo, withStreams: true })).streams ?? []
       const { segments } = await parts.trusted.getSegments({ streamInfo, timestamp: 0n })
       return [...new Set(segments.map(({ segmentId }) => segmentId.streamInfo.stream))]
     },

@@ -408,6 +408,9 @@ export class SegmentReader {
       if (this.#pieces.length === 0) return this.#end({ kind: 'ended' })
       return this.#endInvalid(this.#invalid(this.#eventOffset, 'the segment ends within it'))
     }
+    // From an offset inside an event, any bytes can look like a header. The rest of such an event would never arrive.
+    if (atTail && this.#pieces.length > 0 && this.#offset >= this.#endOffset)
+      return this.#endInvalid(this.#invalid(this.#eventOffset, 'it extends past the end of the segment'))
     // A store that is shutting down answers long polls with no data. Retry after a pause.
     if (data.length === 0) return this.#endSession('pause')
     this.#backoff.reset()

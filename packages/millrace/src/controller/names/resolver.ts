@@ -4,6 +4,7 @@
  */
 import { toArray } from '../../base/concurrency/queues.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
+import { MissingRightError } from '../../protocol/access/refusal.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
 import type { AliasChange } from '../../protocol/admin/aliases.ts'
 import { CALLS } from '../../protocol/controller/calls.ts'
@@ -16,7 +17,7 @@ import {
   type RpcName,
   serviceOf,
 } from '../../protocol/controller/service.ts'
-import { markStreamOf, type StreamName, streamOfMarks } from '../../protocol/names.ts'
+import { markStreamOf, type StreamName, streamOfMarks, scopedName } from '../../protocol/names.ts'
 import type { SetName } from '../../protocol/admin/sets.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { NameRecord, Names } from './names.ts'
@@ -29,7 +30,9 @@ export interface NamedCall {
   readonly name: string
   /** Makes the call on a stream of the scope instead, with the caller's rights. `context` adds to the caller's. */
   on(stream: string, context?: CallContext): Promise<object>
-  /** Rejects unless the caller has some right on the stream. */
+  /** Whether the caller has some right on the stream. A message must name no other. */
+  isVisible(stream: string): boolean
+  /** Rejects unless the stream is visible. */
   requireVisible(stream: string): Promise<unknown>
   /** Runs work that reads metadata, so that its errors are mapped and shutdown waits for it. */
   read<T>(work: () => Promise<T>): Promise<T>
@@ -112,7 +115,17 @@ export function resolving(
     // Java's writer keeps asking for tokens by the name that it opened, also after it has followed a switch.
     if (record === undefined)
       return callByName(service, { ...call, context: { ...context, alsoInToken: streams } })
-    if (rpc === 'describeName') return { kind: record.kind }
+    const isVisible = (stream: string): boolean => sees(context.identity, { scope: open.scope, stream })
+    if (rpc === 'describeName') {
+      if (!('withStreams' in request)) return { kind: record.kind }
+      const writesTo = record.kind === 'set' ? record.settings.writesTo : undefined
+      const written =
+        writesTo === undefined ? [] : await read(call, () => toArray(parts.chainOf(open, writesTo)))
+      return {
+        kind: record.kind,
+        streams: [...streams, ...written, ...(record.former ?? [])].filter(isVisible),
+      }
+    }
     const named: NamedCall = {
       rpc,
       request,
@@ -124,10 +137,11 @@ export function resolving(
           request: renamed(request, path, marked === undefined ? stream : markStreamOf(stream)),
           context: { ...context, ...more },
         }),
+      isVisible,
       requireVisible: (stream) => service.checkStreamExists({ scope: open.scope, stream }, context),
       read: (work) => read(call, work),
     }
-    return kindOf(parts, record).answer(named, record, streams)
+    return hidingStreams(kindOf(parts, record).answer(named, record, streams), () => info)
   }
 
   /** The group keeps the name, because the streams behind it change. */
@@ -139,14 +153,21 @@ export function resolving(
       const resources = found.streams.map((one) => streamResource(scope, one)!)
       standsFor.set(streamResource(scope, stream), resources)
     }
-    return callByName(service, { ...call, context: { ...call.context, standsFor } })
+    return hidingStreams(
+      callByName(service, { ...call, context: { ...call.context, standsFor } }),
+      (resource) =>
+        named.find(({ scope, stream }) => standsFor.get(streamResource(scope, stream))?.includes(resource)),
+    )
   }
 
   /** A switch seals the present target. Pinning it makes the right on that stream the one that is checked. */
   async function onSwitch(call: Call, change: AliasChange): Promise<object> {
-    const found = await resolve(call, { scope: change.scope, stream: change.alias })
+    const alias = { scope: change.scope, stream: change.alias }
+    const found = await resolve(call, alias)
     const ifTarget = found?.record?.kind === 'alias' ? found.streams.at(-1) : undefined
-    return callByName(service, { ...call, request: { ...change, ifTarget } })
+    return hidingStreams(callByName(service, { ...call, request: { ...change, ifTarget } }), (resource) =>
+      ifTarget !== undefined && resource === streamResource(alias.scope, ifTarget) ? alias : undefined,
+    )
   }
 
   /** The schemas of an alias are those of its target. */
@@ -162,8 +183,13 @@ export function resolving(
       stream !== undefined && names.mayHaveAny(scope) ? await resolve(call, { scope, stream }) : undefined
     if (found?.record?.kind !== 'alias') return callByName(service, call)
     const target = found.streams.at(-1)!
+    // The guard passes this call, and the registry's "not found" would name the target.
+    if (call.rpc === 'getSchema' && !sees(call.context.identity, { scope, stream: target }))
+      return callByName(service, call)
     const change = isOnStream ? { stream: target } : { subject: target + owner!.suffix }
-    return callByName(service, { ...call, request: { ...request, ...change } })
+    return hidingStreams(callByName(service, { ...call, request: { ...request, ...change } }), (resource) =>
+      resource === streamResource(scope, target) ? { scope, stream: stream! } : undefined,
+    )
   }
 
   return serviceOf(async (rpc, request, context) => {
@@ -187,6 +213,18 @@ export function resolving(
       return onSwitch(call, request as AliasChange)
     else if (CALLS[rpc].servedBy === 'registry') return onSchemas(call, request as SubjectName)
     return callByName(service, call)
+  })
+}
+
+/** Makes a refusal name what the caller has named. `nameOf` returns the alias or set that has led to a resource. */
+function hidingStreams(
+  answer: Promise<object>,
+  nameOf: (resource: string) => StreamName | undefined,
+): Promise<object> {
+  return answer.catch((error: unknown) => {
+    if (!(error instanceof MissingRightError)) throw error
+    const name = nameOf(error.right.resource)
+    throw name === undefined ? error : error.through(scopedName(name.scope, name.stream))
   })
 }
 

@@ -52,7 +52,9 @@ export function aliasKind(streams: Streams): NameKind<Pick<AliasRecord, 'first' 
         case 'createTransaction':
           return onOpenStream(call, target)
         case 'getDelegationToken':
-          return call.on(target, { alsoInToken: [...chain.slice(-TOKEN_STREAMS_MAX), ...former] })
+          // The store asks for a new token if one does not list a segment's stream. For a segment that is named after
+          // the alias itself, the client would renew its token forever.
+          return call.on(target, { alsoInToken: [call.name, ...chain.slice(-TOKEN_STREAMS_MAX), ...former] })
         case 'commitTransaction':
         case 'abortTransaction':
         case 'pingTransaction':
@@ -76,9 +78,10 @@ export function aliasKind(streams: Streams): NameKind<Pick<AliasRecord, 'first' 
       }
       await call.requireVisible(target)
       const { scope } = call.open
+      const visible = chain.filter((one) => call.isVisible(one))
       throw new ControllerError(
         'invalid-argument',
-        `${scope}/${call.name} is an alias, and this operation needs a stream. Name ${chain.map((one) => `${scope}/${one}`).join(' or ')} instead`,
+        `${scope}/${call.name} is an alias, and this operation needs a stream. Name ${visible.map((one) => `${scope}/${one}`).join(' or ')} instead`,
       )
     },
   }

@@ -12,6 +12,7 @@ import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
 import { addRateLimits } from './rate-limits.ts'
+import { addRightsHooks, type Router } from './rights.ts'
 import { activityRoutes } from './routes/activity.ts'
 import { aliasRoutes } from './routes/aliases.ts'
 import { chunkRoutes } from './routes/chunks.ts'
@@ -31,7 +32,7 @@ import { tokenRoutes } from './routes/tokens.ts'
 import { topicRoutes } from './routes/topics.ts'
 import { transactionRoutes } from './routes/transactions.ts'
 
-const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[] = [
+const ROUTES: readonly ((app: Router, context: RouteContext) => void)[] = [
   eventRoutes,
   scopeRoutes,
   streamRoutes,
@@ -106,8 +107,19 @@ export async function createApp(options: HttpOptions): Promise<App> {
       return body.length === 0 ? undefined : parseJson(body, 'The body')
     },
   )
+  app.addHook('preParsing', (request, reply, payload, done) => {
+    const { expect, 'content-length': length = 0 } = request.headers
+    if (
+      expect !== undefined &&
+      request.raw.httpVersion === '1.1' &&
+      Number(length) <= request.routeOptions.bodyLimit
+    )
+      reply.raw.writeContinue()
+    done(null, payload)
+  })
   countRequests(app, options)
   addAccessHooks(app, options)
+  addRightsHooks(app, backend)
   chargeRequests(app, sessions)
   // Otherwise a client would keep its connection to a draining node, and lose a request when the port closes.
   app.addHook('onSend', (_request, reply, payload, done) => {
@@ -118,7 +130,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
   addRateLimits(app, context)
   await addOpenApi(app, cookieNameOf(options))
   // Each in its own plugin, so that it can have its own body parsers and hooks.
-  for (const routes of ROUTES) app.register(async (plugin) => routes(plugin, context))
+  for (const routes of ROUTES) app.register(async (plugin) => routes(plugin as Router, context))
   await app.ready()
   return {
     serve: (request, response) => app.routing(request, response),

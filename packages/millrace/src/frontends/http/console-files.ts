@@ -39,7 +39,7 @@ const NOT_BUILT = Buffer.from(`<!doctype html>
 <p>The <a href="api/openapi.json">HTTP API</a> works without the console.</p></html>
 `)
 
-/** Returns false, and sends nothing, unless the request is for the console. The files are public: they contain no data. */
+/** Returns false, and sends nothing, unless the request is for the console. Its entry in the table of rights is `GET /`. */
 export function serveConsole(
   options: HttpOptions,
   request: IncomingMessage,

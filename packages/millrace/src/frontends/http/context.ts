@@ -3,6 +3,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Address, ServerTls } from '../../base/host.ts'
 import type { TaskName } from '../../base/concurrency/task-names.ts'
+import type { Route } from '../../protocol/access/route-rights.ts'
 import type { Activity, ActivityQuery } from '../../protocol/admin/activity.ts'
 import type { ClusterStatus } from '../../protocol/admin/cluster-status.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
@@ -63,7 +64,9 @@ declare module 'fastify' {
     bodyBytes: number
   }
   interface FastifyContextConfig {
-    /** The route needs neither credentials nor a client certificate. */
+    /** The key in the table of rights. Absent if no route matches the request. */
+    route?: Route
+    /** From that table: the route needs neither credentials nor a client certificate. */
     isPublic?: boolean
   }
 }

@@ -1,6 +1,6 @@
 /** Events in the bodies of requests and responses. */
 import { isUtf8 } from 'node:buffer'
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
 import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
 import type { StreamOptions } from '../../client/stream.ts'
@@ -9,6 +9,7 @@ import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
 import { parseJson, readBody } from './bodies.ts'
 import { EXPECTED, object, response, type Schema } from './openapi.ts'
 import { HttpError } from './problems.ts'
+import type { Router } from './rights.ts'
 
 export const NDJSON = 'application/x-ndjson'
 
@@ -67,7 +68,7 @@ export const WRITE_SCHEMA: {
 }
 
 /** Makes the routes of this plugin scope take bodies of any type, as bytes. */
-export function acceptEvents(app: FastifyInstance): void {
+export function acceptEvents(app: Router): void {
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('*', async (request: FastifyRequest) => readBody(request))
   app.addHook('onRoute', (route) => {

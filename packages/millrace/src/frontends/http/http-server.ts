@@ -58,6 +58,8 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   }
   // Clients close an idle connection by this hint, and so never send a request just as we close it.
   const http = createServer({ maxHeaderSize: HEADER_BYTES_MAX, keepAliveTimeout: IDLE_MS - 5000 }, serve)
+  // Otherwise Node would ask for the body before the rights are checked.
+  http.on('checkContinue', serve)
   http.on('clientError', (error: NodeJS.ErrnoException, socket) => {
     if (!socket.writable || connections.get(socket)?.isIdle !== true) socket.destroy()
     else if (error.code === 'HPE_HEADER_OVERFLOW')

@@ -95,7 +95,5 @@ export async function addOpenApi(app: FastifyInstance, cookie: string): Promise<
       },
     }),
   })
-  app.get('/api/openapi.json', { config: { isPublic: true }, schema: { hide: true } }, async () =>
-    app.swagger(),
-  )
+  app.get('/api/openapi.json', { schema: { hide: true } }, async () => app.swagger())
 }

@@ -5,7 +5,6 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Direction } from '../../admission/tenants.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
-import { groupResource, scopeResource, streamResource } from '../../protocol/access/resources.ts'
 import type { RouteContext } from './context.ts'
 import { HttpError } from './problems.ts'
 
@@ -27,10 +26,12 @@ interface Names {
   readonly scope: string
   readonly stream?: string
   readonly topic?: string
-  readonly group?: string
 }
 
-/** Call it after the hooks that authenticate. It acts before the body is read, so a waiting body takes no memory. */
+/**
+ * Call it after the hooks that check rights, so that other callers do not learn how busy a scope is. It acts before the
+ * body is read, so a waiting body takes no memory.
+ */
 export function addRateLimits(app: FastifyInstance, { backend, closing }: RouteContext): void {
   const { tenants } = backend.admission
   app.addHook('onRequest', async (request, reply) => {
@@ -40,7 +41,7 @@ export function addRateLimits(app: FastifyInstance, { backend, closing }: RouteC
     const delayMs = tenants.delayMs(scope, direction)
     // The debt may be that of other streams.
     const isGuaranteed = direction === 'write' && tenants.hasGuarantee(scope, stream ?? topic ?? '')
-    if (delayMs === 0 || isGuaranteed || !mayKnow(request)) return
+    if (delayMs === 0 || isGuaranteed) return
     if (delayMs > DEBT_MS_MAX) {
       const seconds = Math.ceil(delayMs / 1000)
       reply.header('retry-after', seconds)
@@ -57,14 +58,4 @@ function directionOf({ routeOptions, headers }: FastifyRequest): Direction | und
   // `EventSource` never reconnects after an error status, so a follower is only slowed.
   if (headers.accept?.includes('text/event-stream') === true) return undefined
   return DIRECTIONS[routeOptions.schema?.operationId ?? '']
-}
-
-/** Other callers go on to the route, which refuses them without revealing how busy the scope is. */
-function mayKnow({ caller: { identity }, params }: FastifyRequest): boolean {
-  const { scope, stream, topic, group } = params as Names
-  const own = group === undefined ? streamResource(scope, stream ?? topic ?? '') : groupResource(scope, group)
-  return (
-    identity === undefined ||
-    [own, scopeResource(scope)].some((one) => one !== undefined && identity.permissionOn(one) !== undefined)
-  )
 }

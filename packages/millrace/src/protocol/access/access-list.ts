@@ -47,6 +47,10 @@ const NAMES: Readonly<Record<Permission, { readonly grant: string; readonly entr
   update: { grant: '`update`', entry: 'READ_UPDATE' },
 }
 
+export function showGrant(permission: Permission): string {
+  return NAMES[permission].grant
+}
+
 export function showPermission(permission: Permission | undefined): string {
   return permission === undefined ? 'NONE' : NAMES[permission].entry
 }
@@ -93,5 +97,5 @@ export function mayOverlap(one: string, other: string): boolean {
 export function showRight({ permission, resource }: Right): string {
   const shorthand = resource === EVERYTHING ? '*' : shorthandOf(resource)
   const entry = `${showPermission(permission)} on ${resource}`
-  return shorthand === undefined ? entry : `${NAMES[permission].grant} on ${shorthand} (${entry})`
+  return shorthand === undefined ? entry : `${showGrant(permission)} on ${shorthand} (${entry})`
 }

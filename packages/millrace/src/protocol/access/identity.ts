@@ -1,4 +1,4 @@
-import type { Permission } from './resources.ts'
+import { includes, type Permission, type Right } from './resources.ts'
 
 /** An authenticated caller and its permissions. */
 export interface Identity {
@@ -47,4 +47,9 @@ export function parentOf(name: string): string {
 
 export function isConcerned(name: string | undefined, changed: ReadonlySet<string>): boolean {
   return name !== undefined && (changed.has(name) || changed.has(parentOf(name)))
+}
+
+export function isAllowed(identity: Identity, { resource, or, permission }: Right): boolean {
+  const has = (one: string): boolean => includes(identity.permissionOn(one), permission)
+  return has(resource) || (or !== undefined && has(or))
 }

@@ -38,7 +38,8 @@ export interface NodeService {
 
 /* biome-ignore format: one line an RPC */
 export interface AdminService extends RegistryService, MirrorService, NodeService {
-  describeName(request: StreamName, call?: CallContext): Promise<{ readonly kind: NameKind }>
+  /** With `withStreams`, an alias or a set also lists the streams that a call on it can reach, as far as the caller may see them. */
+  describeName(request: StreamName & { readonly withStreams?: true }, call?: CallContext): Promise<{ readonly kind: NameKind; readonly streams?: readonly string[] }>
   /** Changes only the settings in `policy`, which has the form of `stream.update()`. */
   patchStream(request: StreamName & { readonly policy: object; readonly merge?: boolean | undefined }, call?: CallContext): Promise<UpdateStreamStatus>
   /** Like `truncateStream`, which refuses a sealed stream (pravega.md 77). `cut` has offsets by decimal segment id. */

@@ -6,7 +6,7 @@ import { object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 
 export const SCOPE_PATH = '/v1/scopes/:scopeName'
-export const STREAM_PATH: string = `${SCOPE_PATH}/streams/:streamName`
+export const STREAM_PATH = '/v1/scopes/:scopeName/streams/:streamName'
 
 export interface InScope {
   readonly Params: { readonly scopeName: string }

@@ -1,5 +1,4 @@
 /** `/v1/scopes/{scopeName}/readergroups`. */
-import type { FastifyInstance } from 'fastify'
 import { groupNotFound } from '../../../client/errors.ts'
 import { shownReader } from '../../../client/group/reader/reader-id.ts'
 import { configOf, fetchGroup } from '../../../client/group/state/access.ts'
@@ -9,6 +8,7 @@ import { anyNameProblem, groupOfStream, scopedName } from '../../../protocol/nam
 import { showUuid } from '../../../protocol/uuid.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, object, response, TEXT } from '../openapi.ts'
+import type { Router } from '../rights.ts'
 import { IN_SCOPE, type InScope, noContent, operation, PATH_NAME, SCOPE_PATH, streamNames } from './common.ts'
 
 interface OfGroup {
@@ -25,7 +25,7 @@ const GROUP = object({
   onlineReaderIds: arrayOf(TEXT),
 })
 
-export function groupRoutes(app: FastifyInstance): void {
+export function groupRoutes(app: Router): void {
   app.get<InScope>(
     `${SCOPE_PATH}/readergroups`,
     operation('ListReaderGroups', 'List the reader groups of a scope', {

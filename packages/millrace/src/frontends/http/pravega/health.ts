@@ -1,9 +1,9 @@
 /** `/ping` and `/v1/health`. As in Pravega, a server that is down says so in the body, with the status 200. */
-import type { FastifyInstance, FastifyRequest } from 'fastify'
-import { EVERYTHING } from '../../../protocol/access/resources.ts'
+import type { FastifyRequest } from 'fastify'
 import type { RouteContext } from '../context.ts'
 import { BOOLEAN, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import { noContent, operation, PATH_NAME } from './common.ts'
 import type { TaskName } from '../../../base/concurrency/task-names.ts'
 
@@ -33,27 +33,25 @@ const VIEWS = [
   ['details', 'Details', FIELDS.details],
 ] as const satisfies readonly (readonly [string | undefined, string, Schema])[]
 
-const PUBLIC = { config: { isPublic: true }, exposeHeadRoute: true }
+const PROBE = { exposeHeadRoute: true }
 
-export function healthRoutes(app: FastifyInstance, { backend, monitoring }: RouteContext): void {
+export function healthRoutes(app: Router, { monitoring }: RouteContext): void {
   app.get(
     '/ping',
     {
-      ...PUBLIC,
+      ...PROBE,
       ...operation('Ping', 'Check that the server answers', { response: { 200: noContent('It does') } }),
     },
     async (_request, reply) => reply.send(),
   )
 
   for (const [field, name, schema] of VIEWS) {
-    const path = field === undefined ? '/v1/health' : `/v1/health/${field}`
-    const access = field === 'details' ? {} : PUBLIC
+    const path = field === undefined ? '/v1/health' : (`/v1/health/${field}` as const)
+    const options = field === 'details' ? {} : PROBE
     const subject = name.toLowerCase()
     const answers = { response: { 200: response(`The ${subject}`, schema) } }
     const answer = (request: FastifyRequest<{ Params: { id?: string } }>): string => {
       const { id = '' } = request.params
-      if (field === 'details')
-        backend.authorize(request.caller, `GET ${path}`, { resource: EVERYTHING, permission: 'update' })
       if (id !== '' && !CONTRIBUTORS.includes(id))
         throw new HttpError(404, `There is no service ${id}. Use one of ${CONTRIBUTORS.join(', ')}`)
       const isUp = monitoring.failure() === undefined
@@ -71,7 +69,7 @@ export function healthRoutes(app: FastifyInstance, { backend, monitoring }: Rout
         }),
       ],
     ] as const)
-      app.get<{ Params: { id?: string } }>(url, { ...access, ...described }, async (request, reply) =>
+      app.get<{ Params: { id?: string } }>(url, { ...options, ...described }, async (request, reply) =>
         reply.type('application/json').send(answer(request)),
       )
   }

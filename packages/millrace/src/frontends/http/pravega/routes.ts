@@ -2,15 +2,15 @@
  * The REST API of Pravega 0.13's controller. Paths, bodies and statuses are those of Pravega's server, which differ from
  * its swagger file in places. interop/rest/ compares the two servers, and lists the deliberate differences.
  */
-import type { FastifyInstance } from 'fastify'
 import type { RouteContext } from '../context.ts'
+import type { Router } from '../rights.ts'
 import { groupRoutes } from './groups.ts'
 import { healthRoutes } from './health.ts'
 import { scalingEventRoutes } from './scaling-events.ts'
 import { scopeRoutes } from './scopes.ts'
 import { streamRoutes } from './streams.ts'
 
-export function pravegaRoutes(app: FastifyInstance, context: RouteContext): void {
+export function pravegaRoutes(app: Router, context: RouteContext): void {
   for (const routes of [scopeRoutes, streamRoutes, scalingEventRoutes, groupRoutes, healthRoutes])
     routes(app, context)
 }

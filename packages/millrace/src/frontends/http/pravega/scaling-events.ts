@@ -1,6 +1,5 @@
 /** `/v1/scopes/{scopeName}/streams/{streamName}/scaling-events`: the epochs of a stream in a span of time. */
 import { setImmediate } from 'node:timers/promises'
-import type { FastifyInstance } from 'fastify'
 import { type Segment, StreamMetadata } from '../../../client/metadata/metadata.ts'
 import { epochOf } from '../../../client/metadata/topology.ts'
 import { type ControllerService, OR_FIRST_KNOWN } from '../../../protocol/controller/service.ts'
@@ -9,6 +8,7 @@ import { splitSegmentId, type StreamName } from '../../../protocol/names.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, INTEGER, object, response } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import { OF_STREAM, type OfStream, operation, STREAM_PATH } from './common.ts'
 
 /** Each event lists all of its segments. This many make a response of about 10 MB. */
@@ -35,7 +35,7 @@ interface Epoch {
   readonly segments: readonly Segment[]
 }
 
-export function scalingEventRoutes(app: FastifyInstance): void {
+export function scalingEventRoutes(app: Router): void {
   app.get<OfStream & { Querystring: Span }>(
     `${STREAM_PATH}/scaling-events`,
     operation('GetScalingEvents', 'List how a stream has scaled', {

@@ -1,11 +1,11 @@
 /** `/v1/scopes`. */
-import type { FastifyInstance } from 'fastify'
 import { toArray } from '../../../base/concurrency/queues.ts'
 import { scopePages } from '../../../protocol/controller/listing.ts'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, object, response, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import {
   controllerFailed,
   IN_SCOPE,
@@ -19,7 +19,7 @@ import {
 
 const SCOPE_PROPERTY = object({ scopeName: TEXT })
 
-export function scopeRoutes(app: FastifyInstance): void {
+export function scopeRoutes(app: Router): void {
   app.get(
     '/v1/scopes',
     operation('ListScopes', 'List the scopes', {

@@ -1,6 +1,5 @@
 /** `/v1/scopes/{scopeName}/streams`. */
 import { setImmediate } from 'node:timers/promises'
-import type { FastifyInstance } from 'fastify'
 import { streamNotFound, streamSealed } from '../../../client/errors.ts'
 import {
   CreateStreamStatus,
@@ -16,6 +15,7 @@ import { isInternalName, scopedName } from '../../../protocol/names.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, INTEGER, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import {
   controllerFailed,
   IN_SCOPE,
@@ -101,7 +101,7 @@ const STREAM_PROPERTY = object(
 const SEALED = { type: 'string', enum: ['SEALED'] }
 const STREAMS_PER_TURN = 100
 
-export function streamRoutes(app: FastifyInstance): void {
+export function streamRoutes(app: Router): void {
   app.get<InScope & { Querystring: { filter_type?: string; filter_value?: string } }>(
     `${SCOPE_PATH}/streams`,
     operation('ListStreams', 'List the streams of a scope', {

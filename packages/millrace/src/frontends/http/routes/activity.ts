@@ -1,8 +1,8 @@
 /** `GET /api/activity`: what the console's live views and `millrace top` show. */
-import type { FastifyInstance } from 'fastify'
 import { type ActivityQuery, GROUP_SORTS, ROWS_MAX, STREAM_SORTS } from '../../../protocol/admin/activity.ts'
 import type { RouteContext } from '../context.ts'
 import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
+import type { Router } from '../rights.ts'
 
 const NUMBER: Schema = { type: 'number' }
 const OR_NULL: Schema = { type: ['number', 'null'] }
@@ -78,7 +78,7 @@ const ACTIVITY = object(
   ['totals'],
 )
 
-export function activityRoutes(app: FastifyInstance, { monitoring }: RouteContext): void {
+export function activityRoutes(app: Router, { monitoring }: RouteContext): void {
   app.get<{ Querystring: ActivityQuery }>(
     '/api/activity',
     {

@@ -44,7 +44,7 @@ test('aliases over HTTP: only the rights on the streams count', async (t) => {
   match(await (await read('first')).text(), /"value":1/)
   await refusal(read('named'), 403)
   doesNotMatch((await refusal(read('outsider'), 403)).detail, /v1/)
-  match((await refusal(write('named'), 403)).detail, /shop\/v1/)
+  match((await refusal(write('named'), 403)).detail, /on the streams of shop\/orders$/)
   doesNotMatch((await refusal(write('outsider'), 403)).detail, /v1/)
   deepStrictEqual(await answer(call('/api/aliases?scope=shop', { as: 'second' })), { items: [] })
   await refusal(call(PATH, { as: 'named', method: 'DELETE' }), 403)

@@ -1,9 +1,10 @@
 /** `/api/aliases`. */
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import type { Alias, AliasOptions } from '../../../client/metadata/alias.ts'
 import { parseScopedName, scopedName } from '../../../protocol/names.ts'
 import { arrayOf, BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import { LISTING, type Listing, ok, optional, page, pageOf, type Params, routesOf } from './resources.ts'
 
 const INFO = object({
@@ -25,7 +26,7 @@ const CHANGE = object(
 
 type Change = Pick<AliasOptions, 'ifTarget'> & { readonly target: string }
 
-export function aliasRoutes(app: FastifyInstance): void {
+export function aliasRoutes(app: Router): void {
   const route = routesOf(app, 'aliases')
 
   route<undefined, Listing>(

@@ -1,13 +1,12 @@
 /** `GET /api/streams/{scope}/{stream}/chunks`: direct access to a stream's archive, with the rights of its readers. */
-import type { FastifyInstance } from 'fastify'
 import { ObjectStoreError } from '../../../base/object-store.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
-import { streamResource } from '../../../protocol/access/resources.ts'
 import type { ArchivedChunk } from '../../../protocol/segment/archived-chunk.ts'
 import { showSegmentId } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import { COUNT, optional, page, pageOf, type Paging, paging, routesOf, TIME } from './resources.ts'
 
 const TTL_MS = 15 * 60_000
@@ -29,7 +28,7 @@ const CHUNK = object(
   ['url', 'expiresAt'],
 )
 
-export function chunkRoutes(app: FastifyInstance, { backend }: RouteContext): void {
+export function chunkRoutes(app: Router, { backend }: RouteContext): void {
   const { archive, host } = backend
 
   routesOf(app, 'streams')<undefined, Paging & { ttlMs: number }>(
@@ -52,13 +51,6 @@ export function chunkRoutes(app: FastifyInstance, { backend }: RouteContext): vo
     },
     async ({ session, caller, params: { scope, stream }, query }, reply) => {
       const { identity } = caller
-      // Its holder is a browser, which should get neither the address of the archive nor truncated events.
-      const entitled = identity?.isStreamToken
-        ? { ...identity, hint: 'a stream token cannot list chunks', permissionOn: () => undefined }
-        : identity
-      const right = { resource: streamResource(scope, stream)!, permission: 'read' } as const
-      backend.authorize({ ...caller, identity: entitled }, 'listChunks', right)
-
       const wait = { signal: signalOf(reply) }
       const metadata = new StreamMetadata(session.controller, { scope, stream })
       const ids = await metadata.between(await metadata.head(wait), new Map(), wait)

@@ -1,8 +1,7 @@
 /** `GET /api/cluster`: what `millrace cluster status --json` prints. */
-import type { FastifyInstance } from 'fastify'
-import { EVERYTHING } from '../../../protocol/access/resources.ts'
 import type { RouteContext } from '../context.ts'
 import { arrayOf, BOOLEAN, INTEGER, object, response, TEXT } from '../openapi.ts'
+import type { Router } from '../rights.ts'
 
 const HEALTH = object({
   bytesPerSecond: { ...INTEGER, description: 'Written to the journal, over the last ten seconds' },
@@ -48,7 +47,7 @@ const OF_CLUSTER = {
   problems: { ...arrayOf(TEXT), description: 'Empty if the cluster is healthy' },
 }
 
-export function clusterRoutes(app: FastifyInstance, { backend, monitoring }: RouteContext): void {
+export function clusterRoutes(app: Router, { monitoring }: RouteContext): void {
   app.get(
     '/api/cluster',
     {
@@ -65,9 +64,6 @@ export function clusterRoutes(app: FastifyInstance, { backend, monitoring }: Rou
         },
       },
     },
-    async (request) => {
-      backend.authorize(request.caller, 'GET /api/cluster', { resource: EVERYTHING, permission: 'read' })
-      return (await monitoring.cluster?.()) ?? { isCluster: false }
-    },
+    async () => (await monitoring.cluster?.()) ?? { isCluster: false },
   )
 }

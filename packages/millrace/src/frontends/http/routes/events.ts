@@ -1,5 +1,5 @@
 /** `/api/streams/{scope}/{stream}/events`: writes events, reads them, and follows a stream. */
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { scopedName } from '../../../protocol/names.ts'
@@ -22,7 +22,8 @@ import { lastEvents } from '../last-events.ts'
 import { BOOLEAN, object, STREAM_PARAMS, type StreamParams, TEXT } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
-import { asJson, COUNT, optional, requireRead, routesOf, streamOf, TIME } from './resources.ts'
+import type { Router } from '../rights.ts'
+import { asJson, COUNT, optional, routesOf, streamOf, TIME } from './resources.ts'
 
 const URL = '/api/streams/:scope/:stream/events'
 const POINTER = /^(.+)\/([^/]+):(\d{1,15})-(\d{1,10})$/
@@ -113,7 +114,7 @@ const READ = {
   },
 }
 
-export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
+export function eventRoutes(app: Router, context: RouteContext): void {
   const feeds = new Feeds()
   acceptEvents(app)
 
@@ -136,8 +137,6 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   app.get<Read>(URL, { schema: READ }, async (request, reply) => {
     const { params, query, headers } = request
     const stream = nameOf(params)
-    // A follower of an idle stream would otherwise be refused only after its status was sent.
-    await requireRead(context.backend, request, params, `GET ${URL}`)
     const format = headers.accept?.includes(SSE) === true ? 'sse' : 'ndjson'
     if (query.last !== undefined && (query.from ?? query.until) !== undefined)
       throw new HttpError(400, 'last cannot be combined with from or until')

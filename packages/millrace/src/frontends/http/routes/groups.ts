@@ -1,9 +1,10 @@
 /** `/api/groups`: reader groups, and reading in them. */
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import { groupNotFound, readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import type { Kept } from '../../../client/group/state/configuration.ts'
 import type { Wait } from '../../../client/wire/segment-calls.ts'
+import { rightOnName } from '../../../protocol/access/route-rights.ts'
 import {
   DeleteReaderGroupStatus,
   type ReaderGroupConfiguration,
@@ -16,6 +17,7 @@ import { EVENT_STREAM, streamMember } from '../event-text.ts'
 import { arrayOf, BOOLEAN, NAME, object, TEXT } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
+import { requireRights, type Router } from '../rights.ts'
 import { type Poll, PolledReader, staleReceipt } from './group-reader.ts'
 import {
   addNameList,
@@ -30,7 +32,6 @@ import {
   type Params,
   RANGE,
   RESET_PREVIEW,
-  requireRead,
   routesOf,
   streamOf,
   TIME,
@@ -86,7 +87,7 @@ const EVENT = object(
 
 type GroupRequest = FastifyRequest<{ Params: Params }>
 
-export function groupRoutes(app: FastifyInstance, context: RouteContext): void {
+export function groupRoutes(app: Router, context: RouteContext): void {
   const route = routesOf(app, 'groups')
 
   addNameList(route, 'group', 'listGroups')
@@ -212,7 +213,7 @@ export function groupRoutes(app: FastifyInstance, context: RouteContext): void {
         await group.reset(to)
         return { group: nameOf(request), reset: true }
       }
-      await requireRead(context.backend, request, { scope, stream }, request.routeOptions.url!)
+      await requireRights(context.backend, request, [rightOnName('read', { scope, stream }, 'heads')])
       return {
         group: nameOf(request),
         reset: false,
@@ -248,7 +249,7 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
   /** Every call checks the rights and the group, because a reader holds events. */
   const readable = async (request: GroupRequest): Promise<ReaderGroupConfiguration> => {
     const config = await existing(request)
-    await requireRead(backend, request, streamNameOf(config), request.routeOptions.url!)
+    await requireRights(backend, request, [rightOnName('read', streamNameOf(config), 'heads')])
     return config
   }
 

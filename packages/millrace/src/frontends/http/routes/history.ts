@@ -1,5 +1,4 @@
 /** `GET /api/streams/{scope}/{stream}/history`: the segments of a stream over time, with their rates. */
-import type { FastifyInstance } from 'fastify'
 import { dateOf } from '../../../base/date.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import type {
@@ -12,6 +11,7 @@ import type {
 import { type RouteContext, signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import { COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
 
 /** Buckets are widened until all segments together have about this many. */
@@ -45,7 +45,7 @@ const SEGMENT = object(
 
 type Segment = EpochSpan['segments'][number]
 
-export function historyRoutes(app: FastifyInstance, { backend }: RouteContext): void {
+export function historyRoutes(app: Router, { backend }: RouteContext): void {
   routesOf(app, 'streams')<undefined, { from?: string; until?: string; buckets: number }>(
     'GET /api/streams/:scope/:stream/history',
     {
@@ -87,7 +87,6 @@ export function historyRoutes(app: FastifyInstance, { backend }: RouteContext): 
       const askedUntilMs = query.until === undefined ? Infinity : Date.parse(query.until)
       if (!(askedFromMs < askedUntilMs)) throw new HttpError(400, 'from must be a time before until')
       const untilMs = Math.min(askedUntilMs, nowMs)
-      // This call also checks the caller's rights.
       const span = await session.controller.getEpochSpan(
         { scope, stream, fromMs: askedFromMs, untilMs },
         { signal },

@@ -1,10 +1,11 @@
 /** `/api/sites` and `/api/mirrors`. */
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import type { Mirror, MirrorOptions } from '../../../client/metadata/mirror.ts'
 import type { SiteSettings } from '../../../protocol/admin/mirrors.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { arrayOf, BOOLEAN, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import { COUNT, createdOrNot, ok, optional, type Params, routesOf } from './resources.ts'
 
 const MS = { type: 'number', minimum: 0 }
@@ -54,7 +55,7 @@ const REJOINING = object({ name: TEXT, site: TEXT, unreplicated: object({ stream
   'unreplicated',
 ])
 
-export function mirrorRoutes(app: FastifyInstance): void {
+export function mirrorRoutes(app: Router): void {
   const route = routesOf(app, 'mirrors')
 
   route(
@@ -122,8 +123,8 @@ export function mirrorRoutes(app: FastifyInstance): void {
 }
 
 function addMirrorRoutes(
-  app: FastifyInstance,
-  { path, id, what }: { path: `/api/${string}`; id: string; what: string },
+  app: Router,
+  { path, id, what }: { path: `/api/mirrors/:scope${'' | '/:stream'}`; id: string; what: string },
 ): void {
   const route = routesOf(app, 'mirrors')
 

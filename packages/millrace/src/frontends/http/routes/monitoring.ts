@@ -1,11 +1,10 @@
 /** `/healthz`, `/readyz` and `/metrics`. */
-import type { FastifyInstance } from 'fastify'
-import { EVERYTHING } from '../../../protocol/access/resources.ts'
 import type { RouteContext } from '../context.ts'
 import { response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 
-export function monitoringRoutes(app: FastifyInstance, { backend, monitoring }: RouteContext): void {
+export function monitoringRoutes(app: Router, { monitoring }: RouteContext): void {
   // A full disk or a corrupt container fails neither probe: the server still serves reads, deletions and other streams.
   for (const [url, summary, answer] of [
     ['/healthz', 'Liveness: the server needs no restart', 'ok\n'],
@@ -14,7 +13,6 @@ export function monitoringRoutes(app: FastifyInstance, { backend, monitoring }: 
     app.get(
       url,
       {
-        config: { isPublic: true },
         exposeHeadRoute: true,
         schema: { tags: ['monitoring'], summary, response: { 200: response(summary, TEXT, 'text/plain') } },
       },
@@ -41,9 +39,7 @@ export function monitoringRoutes(app: FastifyInstance, { backend, monitoring }: 
         response: { 200: response('The Prometheus text format', TEXT, 'text/plain') },
       },
     },
-    async (request, reply) => {
-      // Metrics name the streams of all scopes.
-      backend.authorize(request.caller, 'GET /metrics', { resource: EVERYTHING, permission: 'read' })
+    async (_request, reply) => {
       const page = await monitoring.page()
       return reply.type('text/plain; version=0.0.4; charset=utf-8').send(page)
     },

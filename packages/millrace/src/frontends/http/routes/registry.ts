@@ -2,7 +2,8 @@
  * `/registry/{scope}`: the REST API of Confluent's Schema Registry, with its paths, bodies and error codes
  * (https://docs.confluent.io/platform/current/schema-registry/develop/api.html).
  */
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { Route } from '../../../protocol/access/route-rights.ts'
 import {
   REFERENCES_MAX,
   type SchemaDetails,
@@ -18,6 +19,7 @@ import type { SchemaVersion } from '../../../protocol/admin/schemas.ts'
 import { parseJson, readBody } from '../bodies.ts'
 import { DISCONNECTED, type RouteContext } from '../context.ts'
 import { HttpError, problemOf } from '../problems.ts'
+import { addRoute, type Router } from '../rights.ts'
 
 const MEDIA_TYPE = 'application/vnd.schemaregistry.v1+json'
 /** A schema of 1 MiB, with its quotes escaped. */
@@ -41,7 +43,12 @@ const isSet = (flag: string | undefined): boolean => String(flag).toLowerCase() 
 /** Python's client uses the second spelling. */
 const isDeletedOnly = (query: Call['query']): boolean => isSet(query['deletedOnly'] ?? query['deleted_only'])
 
-const ROUTES: Readonly<Record<string, Handler>> = {
+/** A route of the table of rights, without the common start of its path. */
+type Relative<R = Route> = R extends `${infer Method} /registry/:scope${infer Path}`
+  ? `${Method} ${Path}`
+  : never
+
+const ROUTES: Readonly<Partial<Record<Relative, Handler>>> = {
   'GET ': async () => ({}),
   'GET /contexts': async () => ['.'],
   'GET /schemas/types': async () => ['AVRO', 'JSON', 'PROTOBUF'],
@@ -134,7 +141,7 @@ const ROUTES: Readonly<Record<string, Handler>> = {
   },
 }
 
-export function registryRoutes(app: FastifyInstance, { backend }: RouteContext): void {
+export function registryRoutes(app: Router, { backend }: RouteContext): void {
   app.addContentTypeParser(
     [MEDIA_TYPE, 'application/vnd.schemaregistry+json', 'application/octet-stream'],
     async (request: FastifyRequest) => {
@@ -153,11 +160,8 @@ export function registryRoutes(app: FastifyInstance, { backend }: RouteContext):
   })
   const options = { bodyLimit: BODY_BYTES_MAX, schema: { hide: true } }
   for (const [route, handler] of Object.entries(ROUTES)) {
-    const [method, path] = route.split(' ') as [string, string]
-    app.route({
+    addRoute(app, route.replace(' ', ' /registry/:scope') as Route, {
       ...options,
-      method,
-      url: `/registry/:scope${path}`,
       async handler({ session: { controller }, params, query, body }, reply) {
         const call = { controller, ...(params as object), params, query, body: flatten(body) } as Call
         return send(reply, await handler(call))
@@ -165,14 +169,13 @@ export function registryRoutes(app: FastifyInstance, { backend }: RouteContext):
     })
   }
   // Serializers probe for `/associations`, and continue after a 404 in this form.
-  app.route({
-    ...options,
-    method: ['GET', 'POST', 'PUT', 'DELETE'],
-    url: '/registry/:scope/*',
-    async handler({ method, url }) {
-      throw new HttpError(404, `The registry does not support ${method} ${url.split('?')[0]}`)
-    },
-  })
+  for (const verb of ['GET', 'POST', 'PUT', 'DELETE'] as const)
+    addRoute(app, `${verb} /registry/:scope/*`, {
+      ...options,
+      async handler({ method, url }) {
+        throw new HttpError(404, `The registry does not support ${method} ${url.split('?')[0]}`)
+      },
+    })
 }
 
 function send(reply: FastifyReply, body: unknown): FastifyReply {

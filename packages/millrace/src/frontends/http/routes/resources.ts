@@ -1,8 +1,8 @@
 /** What the routes of scopes, streams, groups, transactions and tables share: their declaration, and paging. */
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyReply, FastifyRequest } from 'fastify'
 import { codecs } from '../../../client/codecs.ts'
 import type { StreamHandle } from '../../../client/stream.ts'
-import { includes, type Permission, streamResource } from '../../../protocol/access/resources.ts'
+import type { Route } from '../../../protocol/access/route-rights.ts'
 import { namePages, scopePages } from '../../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
 import {
@@ -11,11 +11,10 @@ import {
   isInternalName,
   parseScopedName,
   scopedName,
-  type StreamName,
 } from '../../../protocol/names.ts'
-import type { Backend } from '../../backend.ts'
 import { arrayOf, BOOLEAN, EXPECTED, NAME, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import { addRoute, type Router } from '../rights.ts'
 
 export const COUNT: Schema = { type: 'integer', minimum: 0 }
 export const TIME: Schema = { type: 'string', format: 'date-time' }
@@ -95,20 +94,17 @@ interface Operation {
 }
 
 export type AddRoute = <Body = undefined, Query = object>(
-  route: `${'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE'} /api/${string}`,
+  route: Route,
   operation: Operation,
   handler: (request: Request<Body, Query>, reply: FastifyReply) => Promise<unknown>,
 ) => void
 
 /** Returns a function that adds routes with this tag. A JSON object without required members may be omitted. */
-export function routesOf(app: FastifyInstance, tag: string): AddRoute {
+export function routesOf(app: Router, tag: string): AddRoute {
   return (route, operation, handler) => {
-    const [method, url] = route.split(' ') as [string, string]
-    const names = [...url.matchAll(/:(\w+)/g)].map(([, name]) => name as Parameter)
+    const names = [...route.matchAll(/:(\w+)/g)].map(([, name]) => name as Parameter)
     const params = object(Object.fromEntries(names.map((name) => [name, PARAMETERS[name]])))
-    app.route({
-      method,
-      url,
+    addRoute(app, route, {
       schema: { tags: [tag], params, ...operation },
       preValidation: async (request) => {
         if (operation.body?.['type'] === 'object' && request.body === undefined) request.body = {}
@@ -146,25 +142,6 @@ export function streamOf(
 ): StreamHandle<Uint8Array> {
   const options = { key: null, codec: codecs.bytes, create: false } as const
   return session.store.stream(scopedName(scope, stream), options) as StreamHandle<Uint8Array>
-}
-
-/**
- * Refuses a reader before it gets any event. The rights that count for an alias or a set are those on its streams,
- * which the segment store checks again at each read.
- */
-export async function requireRead(
-  backend: Backend,
-  { caller }: FastifyRequest,
-  { scope, stream }: StreamName,
-  call: string,
-): Promise<void> {
-  const resourceOf = (name: string): string => streamResource(scope, name)!
-  const held = (name: string): Permission | undefined => caller.identity?.permissionOn(resourceOf(name))
-  const isPlain = caller.identity === undefined || includes(held(stream), 'read')
-  const streams = isPlain ? [] : await backend.streamsOf({ scope, stream })
-  // A caller with no right on any of them must not learn their names.
-  for (const name of streams.some((one) => held(one) !== undefined) ? streams : [stream])
-    backend.authorize(caller, call, { resource: resourceOf(name), permission: 'read' })
 }
 
 export interface Paging {

@@ -1,10 +1,10 @@
 /** `/api/scopes`. */
-import type { FastifyInstance } from 'fastify'
 import { CreateScopeStatus, DeleteScopeStatus } from '../../../protocol/controller/messages.ts'
 import type { ScopeUpdate } from '../../../protocol/admin/tenants.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import {
   COUNT,
   createdOrNot,
@@ -31,7 +31,7 @@ const quotaOf = (amount: Schema): Schema =>
   })
 const SETTINGS = { scope: TEXT, quota: quotaOf(COUNT), weight: COUNT }
 
-export function scopeRoutes(app: FastifyInstance): void {
+export function scopeRoutes(app: Router): void {
   const route = routesOf(app, 'scopes')
 
   route<undefined, Paging>(

@@ -1,5 +1,5 @@
 /** `/api/session` and `/api/permissions`: how a page of this server logs in, and learns what it may offer. */
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyReply, FastifyRequest } from 'fastify'
 import { entriesFor } from '../../../access/grants.ts'
 import { VERSION } from '../../../base/version.ts'
 import type { Identity } from '../../../protocol/access/identity.ts'
@@ -11,6 +11,7 @@ import { authenticate, cookieNameOf, isSameOrigin, sessionOf } from '../access.t
 import type { RouteContext } from '../context.ts'
 import { object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 
 const PERMISSIONS = ['describe', 'read', 'write', 'update'] as const
 
@@ -28,7 +29,7 @@ const SESSION = response(
   ),
 )
 
-export function sessionRoutes(app: FastifyInstance, context: RouteContext): void {
+export function sessionRoutes(app: Router, context: RouteContext): void {
   const { backend, monitoring, tls } = context
   const infoOf = (identity?: Pick<Identity, 'name' | 'untilMs'>): SessionInfo => ({
     requiresLogin: backend.requiresLogin(),
@@ -46,9 +47,6 @@ export function sessionRoutes(app: FastifyInstance, context: RouteContext): void
     )
   }
   const route = (operationId: string, summary: string, more: object = {}): object => ({
-    config: { isPublic: true },
-    // An OIDC token can have hundreds of groups.
-    bodyLimit: 32 * 1024,
     schema: { operationId, tags: ['sessions'], summary, response: { 200: SESSION }, ...more },
   })
 
@@ -99,7 +97,10 @@ export function sessionRoutes(app: FastifyInstance, context: RouteContext): void
     '/api/permissions',
     {
       // A parameter that occurs once is parsed as a string.
-      preValidation: async ({ query }) => void (query.resource &&= [query.resource].flat()),
+      preValidation: async (request) => {
+        const query = request.query as { resource?: string | string[] }
+        query.resource &&= [query.resource].flat()
+      },
       schema: {
         operationId: 'getPermissions',
         tags: ['sessions'],

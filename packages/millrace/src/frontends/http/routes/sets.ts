@@ -1,10 +1,11 @@
 /** `/api/sets`. */
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import type { StreamSet } from '../../../client/set/set.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import type { SetSettings, SetUpdate } from '../../../protocol/admin/sets.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
+import type { Router } from '../rights.ts'
 import {
   addNameList,
   COUNT,
@@ -48,7 +49,7 @@ const CHANGE = {
   deletesBytes: { ...COUNT, description: 'About how many stored bytes are beyond the limits of the set' },
 }
 
-export function setRoutes(app: FastifyInstance): void {
+export function setRoutes(app: Router): void {
   const route = routesOf(app, 'sets')
   const creation = object({ ...CHANGE, created: BOOLEAN })
 

@@ -1,17 +1,16 @@
 /** `/api/streams`, except events and transactions. */
-import type { FastifyInstance } from 'fastify'
 import { isMillraceError } from '../../../client/errors.ts'
 import { lastEpochs } from '../../../client/metadata/epochs.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
 import type { StreamPolicy } from '../../../client/metadata/policy.ts'
 import { currentTopology } from '../../../client/metadata/topology.ts'
 import type { ScaleTo } from '../../../client/scaling/plan.ts'
-import { streamResource } from '../../../protocol/access/resources.ts'
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
-import { type RouteContext, signalOf } from '../context.ts'
+import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, response, type Schema, TEXT } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
+import type { Router } from '../rights.ts'
 import { groupsLosing } from './groups.ts'
 import { MIRROR_STATUS } from './mirrors.ts'
 import {
@@ -122,7 +121,7 @@ const EPOCH = object(
   ['startedAt', 'cause', 'detail'],
 )
 
-export function streamRoutes(app: FastifyInstance, { backend }: RouteContext): void {
+export function streamRoutes(app: Router): void {
   const route = routesOf(app, 'streams')
 
   route<undefined, Listing>(
@@ -275,15 +274,12 @@ export function streamRoutes(app: FastifyInstance, { backend }: RouteContext): v
       ),
     },
     async (request, reply) => {
-      const { params, caller, routeOptions } = request
-      const stream = streamOf(request, params)
+      const stream = streamOf(request, request.params)
       const before = positionOf(stream.name, request.body.before)
       if (!request.query.dryRun) {
         await stream.truncate(before)
         return { stream: stream.name, truncated: true }
       }
-      const resource = streamResource(params.scope, params.stream)!
-      backend.authorize(caller, routeOptions.url!, { resource, permission: 'update' })
       const wait = { signal: signalOf(reply) }
       const { events, bytes, cut } = await stream.previewTruncate(before, wait)
       const groups = events === 0 ? [] : await groupsLosing(request, cut, wait)

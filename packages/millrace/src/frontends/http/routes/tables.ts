@@ -1,5 +1,5 @@
 /** `/api/tables`. The version of an entry is its entity tag (RFC 9110). */
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { EntriesOptions, Entry, Table } from '../../../client/table/table.ts'
@@ -9,6 +9,7 @@ import { signalOf } from '../context.ts'
 import { contentOf, ENCODING } from '../event-bodies.ts'
 import { BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import {
   addNameList,
   asJson,
@@ -45,7 +46,7 @@ const CONDITIONS = { type: 'object', properties: { ...IF_MATCH, ...IF_NONE_MATCH
 
 type TableRequest = FastifyRequest<{ Params: Params }>
 
-export function tableRoutes(app: FastifyInstance): void {
+export function tableRoutes(app: Router): void {
   const route = routesOf(app, 'tables')
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('application/octet-stream', (request: FastifyRequest) => readBody(request))

@@ -1,15 +1,14 @@
 /** `POST /api/tokens`: `store.token()` for back ends in other languages. */
-import type { FastifyInstance } from 'fastify'
 import type { TokenOptions } from '../../../client/token.ts'
 import { TOKEN_TTL_MS_MAX } from '../../../protocol/access/stream-token.ts'
 import { signalOf } from '../context.ts'
 import { object, response } from '../openapi.ts'
+import type { Router } from '../rights.ts'
 
-export function tokenRoutes(app: FastifyInstance): void {
+export function tokenRoutes(app: Router): void {
   app.post<{ Body: TokenOptions }>(
     '/api/tokens',
     {
-      bodyLimit: 4096,
       schema: {
         operationId: 'createToken',
         tags: ['tokens'],

@@ -1,8 +1,7 @@
 /** `/api/topics`: a stream as Kafka has it, with whole records and offsets. `/api/kafka-groups`: Kafka's groups. */
 import { isUtf8 } from 'node:buffer'
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import { oneLineJson, withoutByteOrderMark } from '../../../base/parsing/text.ts'
-import { streamResource } from '../../../protocol/access/resources.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { From, NewRecord } from '../../../protocol/kafka/service.ts'
 import { parseJson, readBody } from '../bodies.ts'
@@ -11,6 +10,7 @@ import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import { EVENT_BYTES_MAX_QUERY } from '../event-text.ts'
 import { arrayOf, BOOLEAN, EXPECTED, object, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import {
   type AddRoute,
   asJson,
@@ -89,7 +89,7 @@ const TOPIC = {
   },
 }
 
-export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
+export function topicRoutes(app: Router, context: RouteContext): void {
   const route = routesOf(app, 'topics')
   const { backend, topics, closing } = context
   app.removeAllContentTypeParsers()
@@ -121,9 +121,7 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
         ['topic'],
       ),
     },
-    async ({ caller, routeOptions, params: { scope, stream } }) => {
-      const right = { resource: streamResource(scope, stream)!, permission: 'describe' } as const
-      backend.authorize(caller, routeOptions.url!, right)
+    async ({ caller, params: { scope, stream } }) => {
       if (!(await backend.isTopic({ scope, stream }))) return {}
       return { topic: await (await topics(caller)).topicOfStream({ scope, stream }) }
     },

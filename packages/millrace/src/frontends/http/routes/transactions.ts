@@ -2,7 +2,7 @@
  * `/api/streams/{scope}/{stream}/transactions`. Nothing of a transaction stays here between requests, so only its
  * client's pings keep it alive.
  */
-import type { FastifyInstance, FastifyRequest } from 'fastify'
+import type { FastifyRequest } from 'fastify'
 import { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import { isMillraceError, txnAborted, txnCommitted, txnNotFound } from '../../../client/errors.ts'
 import { StreamHandle } from '../../../client/stream.ts'
@@ -19,6 +19,7 @@ import { type RouteContext, signalOf } from '../context.ts'
 import { acceptEvents, eventsOf, optionsFor, WRITE_SCHEMA } from '../event-bodies.ts'
 import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
+import type { Router } from '../rights.ts'
 import { COUNT, ok, optional, type Params, routesOf, streamOf } from './resources.ts'
 
 const PATH = '/api/streams/:scope/:stream/transactions'
@@ -53,7 +54,7 @@ const LISTED_MAX = 1000
 
 type TransactionRequest = FastifyRequest<{ Params: Params }>
 
-export function transactionRoutes(app: FastifyInstance, { backend, topics }: RouteContext): void {
+export function transactionRoutes(app: Router, { backend, topics }: RouteContext): void {
   const route = routesOf(app, 'transactions')
   /** A commit waits for the appends before it, so that it never takes half a batch. */
   const turns = new KeyedQueue()
@@ -70,7 +71,6 @@ export function transactionRoutes(app: FastifyInstance, { backend, topics }: Rou
     },
     async ({ session, caller, params: { scope, stream } }) => {
       const name = { scope, stream }
-      // This call also checks the caller's rights.
       const { transactions: unfinished } = await session.controller.listUnfinishedTransactions(name)
       const ofKafka = (await backend.isTopic(name)) ? await (await topics(caller)).listTransactions(name) : []
       const items = [...unfinished, ...ofKafka].toSorted((one, other) => other.ageMs - one.ageMs)
