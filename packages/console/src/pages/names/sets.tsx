@@ -80,7 +80,8 @@ function SetPage({ name }: { name: string }) {
                   Prefix: prefix ?? 'Any',
                   Tags: tagLines(tags).join(', ') || 'Any',
                   Retention: policy ? describePolicy(policy).retention : 'Each member has its own',
-                  'Total size': bytesMax === undefined ? 'No limit' : `Up to ${format.bytes(bytesMax)}`,
+                  'Size limit per member':
+                    bytesMax === undefined ? 'No limit' : `Up to ${format.bytes(bytesMax)}`,
                   'Writes go to': writesTo ? (
                     <StreamLink name={`${scopeOf(name)}/${writesTo}`} />
                   ) : (
@@ -215,7 +216,7 @@ function Settings({ method, name, initial, onClose, children }: SettingsProps) {
         />
       </div>
       <Amount
-        label="Total size"
+        label="Size limit per member"
         blank="No limit"
         units={SIZES}
         value={bytesMax ?? undefined}

@@ -42,7 +42,7 @@ interface Parts extends SetGroupParts {
   readonly closing: AbortSignal
   /** Stops when `closing` aborts. The rest is left to the next controller. */
   readonly tasks: Tasks
-  /** Has retention check the set's total size. */
+  /** Has retention check the sizes of the set's members. */
   watchSize(name: SetName): void
 }
 
