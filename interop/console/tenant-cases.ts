@@ -1,5 +1,6 @@
 /** The case of the pages for tenants, aliases and sets. */
 import { deepStrictEqual, equal, rejects } from 'node:assert/strict'
+import { contextOf } from '../../packages/millrace/src/client/store.ts'
 import type { Scene } from './cases.ts'
 
 export const TENANTS: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
@@ -83,5 +84,12 @@ export const TENANTS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     const { quota, weight } = await store.scope('acme').usage()
     deepStrictEqual(quota, { bytes: 2 ** 30, streams: 2, graceMs: 0 })
     equal(weight, 3)
+
+    await tab.go('sets', 'No sets')
+    await contextOf(store).controller.deleteScopeRecursive({ scope: 'acme' })
+    await tab.go('tenants', 'Scope deleted')
+    await tab.click('Remove quota')
+    await tab.submit('Remove')
+    await rejects(store.scope('acme').usage(), { code: 'not-found' })
   },
 }

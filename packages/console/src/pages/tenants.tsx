@@ -90,7 +90,12 @@ const COLUMNS: readonly Column<Row>[] = [
 ]
 const ACTIONS = column(
   'Actions',
-  (usage) => <Opener label="Edit">{(close) => <Edit usage={usage} onClose={close} />}</Opener>,
+  (usage) =>
+    usage.isDeleted ? (
+      <Opener label="Remove quota">{(close) => <Remove scope={usage.scope} onClose={close} />}</Opener>
+    ) : (
+      <Opener label="Edit">{(close) => <Edit usage={usage} onClose={close} />}</Opener>
+    ),
   { numeric: true },
 )
 
@@ -101,7 +106,15 @@ export function TenantsPage() {
     { after, limit: LIMIT },
     { everyMs: 10_000, keep: true },
   )
-  const scopes = list.data?.items.map(({ scope }) => scope) ?? []
+  const isAdministrator = useMay('*').update
+  const showsDeleted = isAdministrator && after === ''
+  const deleted = useGet<Listed<{ scope: string }>>(
+    'scopes',
+    { deleted: true, limit: LIMIT },
+    { everyMs: 10_000, enabled: showsDeleted },
+  )
+  const items = [list.data, showsDeleted ? deleted.data : undefined].flatMap((page) => page?.items ?? [])
+  const scopes = [...new Set(items.map(({ scope }) => scope))]
   const usages = useQueries({
     queries: scopes.map((scope) => ({
       queryKey: ['usage', scope],
@@ -110,7 +123,6 @@ export function TenantsPage() {
     })),
   })
   const rows = scopes.map((scope, nth) => ({ scope, usage: usages[nth]?.data }))
-  const isAdministrator = useMay('*').update
   return (
     <Page title="Tenants">
       <Card>
@@ -127,7 +139,24 @@ export function TenantsPage() {
   )
 }
 
-function State({ exceeded, quota: { graceMs } }: ScopeUsage) {
+function Remove({ scope, onClose }: { scope: string; onClose(): void }) {
+  return (
+    <ActionDialog
+      title={`Remove the quota of ${scope}`}
+      action="Remove"
+      run={() =>
+        call('PATCH', `scopes/${scope}`, { json: { quota: null } }).then(
+          () => `Removed the quota of ${scope}`,
+        )
+      }
+      onClose={onClose}
+      preview={<p>A new scope named {scope} will have no limits.</p>}
+    />
+  )
+}
+
+function State({ exceeded, isDeleted, quota: { graceMs } }: ScopeUsage) {
+  if (isDeleted) return <Badge>Scope deleted</Badge>
   if (exceeded.length === 0) return <Badge tone="good">OK</Badge>
   if (exceeded.some(({ isEnforced }) => isEnforced)) return <Badge tone="bad">Growth refused</Badge>
   const sinceMs = Math.min(...exceeded.map((one) => one.sinceMs))

@@ -7,8 +7,8 @@ import { checkOptions } from './options.ts'
 import type { Wait } from './wire/segment-calls.ts'
 
 /**
- * A scope as a tenant, with its quota and usage. Calls reject with `not-found` if the scope does not exist, and with
- * `unsupported` on a Pravega server.
+ * A scope as a tenant, with its quota and usage. A quota outlives the deletion of its scope. Calls reject with `not-found` if
+ * there is neither a scope nor a quota, and with `unsupported` on a Pravega server.
  */
 export interface Scope {
   readonly name: string

@@ -577,7 +577,7 @@ function assemble(
       registry,
       closing,
       clientTablesIn: options.tablesIn ?? (async () => []),
-      onTenant: (scope, tenant) => tenants.onScope(scope, tenant),
+      onTenant: (scope, record) => tenants.onScope(scope, record),
       deleteRest: options.deleteAllIn ?? (async () => undefined),
       records: new Records(stored, { codec: SCOPE_CODEC, cacheBytesMax: cacheBytesMax / 8 }),
     },

@@ -15,7 +15,7 @@ import type { LazyRegistry } from './registry/lazy.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
 import type { Tables } from './table/tables.ts'
-import type { TenantRecord } from './tenant/settings.ts'
+import { hasQuota, type TenantRecord, type TenantScope } from './tenant/settings.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import type { Transactions } from './transaction/transactions.ts'
 import { Workflow } from './records/workflow.ts'
@@ -26,6 +26,8 @@ export type ScopeState =
   | { readonly kind: 'active' }
   /** With `withAll` the deletion is recursive. Otherwise a non-empty scope returns to `active`. */
   | { readonly kind: 'deleting'; readonly withAll: boolean }
+  /** Only the quota is left. Otherwise a tenant could shed it by deleting its scope and creating it again. */
+  | { readonly kind: 'deleted' }
 
 export interface ScopeRecord {
   readonly state: ScopeState
@@ -77,8 +79,8 @@ export class Scopes {
       closing: AbortSignal
       /** Deletes the segments that remain in a scope after its streams and groups are gone. */
       deleteRest: (scope: string) => Promise<unknown>
-      /** Called after each write of a scope's record. A scope that is being deleted has no settings. */
-      onTenant: (scope: ScopeTable, tenant: TenantRecord | undefined) => void
+      /** Called after each write of a scope's record. */
+      onTenant: (scope: string, record: TenantScope | undefined) => void
     },
     groupsOf: (scopes: ScopeTables) => Groups,
   ) {
@@ -99,13 +101,13 @@ export class Scopes {
     this.#workflow = new Workflow(
       { records, queue },
       {
-        hasWork: (record) => record.state.kind !== 'active',
+        hasWork: ({ state, tenant }) =>
+          state.kind === 'deleted' ? !hasQuota(tenant) : state.kind !== 'active',
         execute: (key, record) => this.#execute(key.key, record),
         written: ({ key }, record) => {
-          const isListed = record !== undefined && record.state.kind !== 'deleting'
+          const isListed = exists(record) && record.state.kind !== 'deleting'
           this.#directory.update(SCOPES_TABLE, key, isListed ? [] : undefined)
-          const open = { scope: key, table: tableOf(key, record?.id ?? '') }
-          dependencies.onTenant(open, isListed ? record.tenant : undefined)
+          dependencies.onTenant(key, record)
         },
         invalidate: () => this.#directory.forget(SCOPES_TABLE),
       },
@@ -155,17 +157,17 @@ export class Scopes {
   /** Undefined if the scope does not exist or is being deleted recursively. */
   async open(scope: string): Promise<ScopeTable | undefined> {
     const found = await this.#workflow.peek(keyOf(scope))
-    if (found === undefined) return undefined
+    if (!exists(found)) return undefined
     if (found.state.kind === 'active') return { scope, table: tableOf(scope, found.id) }
     if (found.state.kind === 'deleting' && found.state.withAll) return undefined
     const settled = await this.#workflow.read(keyOf(scope))
-    return settled === undefined ? undefined : { scope, table: tableOf(scope, settled.id) }
+    return exists(settled) ? { scope, table: tableOf(scope, settled.id) } : undefined
   }
 
   /** Also finds a scope that is being created or deleted. */
   async find(scope: string): Promise<ScopeTable | undefined> {
     const found = await this.#workflow.peek(keyOf(scope))
-    return found === undefined ? undefined : { scope, table: tableOf(scope, found.id) }
+    return exists(found) ? { scope, table: tableOf(scope, found.id) } : undefined
   }
 
   /** A page of sorted names. */
@@ -181,12 +183,10 @@ export class Scopes {
           yield { scope: key, table: tableOf(key, record.id) }
   }
 
-  /** The active scopes that have settings, unordered. */
-  async *everyTenant(): AsyncGenerator<ScopeTable & { readonly tenant: TenantRecord }> {
+  /** The scopes that have settings, in any state, unordered. */
+  async *everyTenant(): AsyncGenerator<readonly [scope: string, record: TenantScope]> {
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
-      for (const { key, record } of page)
-        if (record.state.kind === 'active' && record.tenant !== undefined)
-          yield { scope: key, table: tableOf(key, record.id), tenant: record.tenant }
+      for (const { key, record } of page) if (record.tenant !== undefined) yield [key, record]
   }
 
   /** The groups of all scopes that subscribe to streams of this name. */
@@ -199,9 +199,9 @@ export class Scopes {
 
   create(scope: string): Promise<'created' | 'exists'> {
     return this.#workflow.change<'created' | 'exists'>(keyOf(scope), (record) => {
-      if (record !== undefined) return { answer: 'exists' }
+      if (exists(record)) return { answer: 'exists' }
       if (scope !== SYSTEM_SCOPE) this.#streams.refuseIfFull('scope')
-      return { next: this.#newScope(), answerFor: () => 'created' }
+      return { next: this.#newScope(record), answerFor: () => 'created' }
     })
   }
 
@@ -210,20 +210,19 @@ export class Scopes {
     return this.#workflow.change<'deleted' | 'missing' | 'not-empty'>(
       keyOf(scope),
       async (record, interrupted) => {
-        if (record === undefined)
-          return { answer: interrupted?.state.kind === 'deleting' ? 'deleted' : 'missing' }
+        if (!exists(record)) return { answer: interrupted?.state.kind === 'deleting' ? 'deleted' : 'missing' }
         const open = { scope, table: tableOf(scope, record.id) }
         // Check before changing the state, so that a scope in use never appears deleted.
         if (!withAll && !(await this.#isEmpty(open))) return { answer: 'not-empty' }
         return {
           next: { ...record, state: { kind: 'deleting', withAll } },
-          answerFor: (after) => (after === undefined ? 'deleted' : 'not-empty'),
+          answerFor: (after) => (exists(after) ? 'not-empty' : 'deleted'),
         }
       },
     )
   }
 
-  /** Resolves with the result of `change` once it is stored, or with undefined if the scope does not exist. */
+  /** Resolves with the result of `change` once it is stored, or with undefined if the scope has no record. */
   changeTenant(
     scope: string,
     change: (before: TenantRecord | undefined) => TenantRecord | undefined,
@@ -235,8 +234,8 @@ export class Scopes {
     })
   }
 
-  #newScope(): ScopeRecord {
-    return { state: { kind: 'creating' }, id: this.#random.bytes(8).toString('hex') }
+  #newScope(before: ScopeRecord | undefined): ScopeRecord {
+    return { ...before, state: { kind: 'creating' }, id: this.#random.bytes(8).toString('hex') }
   }
 
   async #execute(scope: string, record: ScopeRecord): Promise<ScopeRecord | undefined> {
@@ -250,7 +249,7 @@ export class Scopes {
           await this.#segments.createTable(open.table)
         } catch (error) {
           // A new id gives a new table name, which may hash to a healthy container.
-          if (isSegmentError(error, 'data-loss')) return this.#newScope()
+          if (isSegmentError(error, 'data-loss')) return this.#newScope(record)
           throw error
         }
         return { ...record, state: { kind: 'active' } }
@@ -264,6 +263,8 @@ export class Scopes {
           await this.#deleteContent(open)
         }
         if (state.withAll) await this.#deleteRest(scope)
+        return hasQuota(record.tenant) ? { ...record, state: { kind: 'deleted' } } : undefined
+      case 'deleted':
         return undefined
       default:
         return unreachable(state)
@@ -319,6 +320,12 @@ export class Scopes {
       if ((await this.tables.read(open, table)) !== undefined) return false
     return (await this.clientTablesIn(open.scope)).length === 0
   }
+}
+
+function exists(
+  record: ScopeRecord | undefined,
+): record is ScopeRecord & { state: Exclude<ScopeState, { kind: 'deleted' }> } {
+  return record !== undefined && record.state.kind !== 'deleted'
 }
 
 function keyOf(scope: string): RecordKey {

@@ -21,5 +21,11 @@ test(
       (await run(['stream', 'update', 'shop/orders', '--guarantee', '2MB/s'])).stderr,
       /2097152 bytes.*--capacity/,
     )
+
+    await run(['scope', 'delete', 'shop', '--recursive', '--yes'])
+    strictEqual((await run(['scope', 'list', '--deleted'])).stdout, 'shop\n')
+    match((await run(['scope', 'usage', 'shop'])).stdout, /^shop \(deleted\): weight 2/)
+    await quota('--remove')
+    strictEqual((await run(['scope', 'usage', 'shop'])).status, 4)
   }),
 )

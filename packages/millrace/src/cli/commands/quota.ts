@@ -11,6 +11,7 @@ import { addVerb, type VerbOptions } from './verbs.ts'
 const QUOTA_HELP = `
 Settings that you omit are unchanged, and none removes one. A scope above its size, streams or segments is only reported,
 unless it has a grace period: after that, it cannot grow. Rate limits delay clients. Only administrators can set a quota.
+A quota outlives the deletion of its scope, until you remove it.
 
 Examples:
   millrace scope quota shop --size 1TiB --write 50MB/s --grace 1d
@@ -33,6 +34,7 @@ const FLAGS: readonly (readonly [flag: string, field: keyof Quota | 'weight', va
 
 export function addQuotaVerbs(command: Command, terminal: Terminal): void {
   const quota = addVerb(command, 'quota', ['<scope>'], 'set the limits and the weight of a scope')
+    .option('--remove', 'remove all limits and the weight')
     .addHelpText('after', QUOTA_HELP)
     .action((scope: string, options: VerbOptions) => setQuota(terminal, scope, options))
   for (const [flag, , value, read, help] of FLAGS)
@@ -49,9 +51,16 @@ export function addQuotaVerbs(command: Command, terminal: Terminal): void {
   )
 }
 
-async function setQuota(terminal: Terminal, scope: string, options: VerbOptions): Promise<void> {
+async function setQuota(
+  terminal: Terminal,
+  scope: string,
+  options: VerbOptions & { readonly remove?: boolean },
+): Promise<void> {
   const given = FLAGS.flatMap(([flag, field]) => {
-    const value = Reflect.get(options, flag) as number | 'none' | undefined
+    const value = (Reflect.get(options, flag) ?? (options.remove === true ? 'none' : undefined)) as
+      | number
+      | 'none'
+      | undefined
     return value === undefined ? [] : [[field, value === 'none' ? null : value] as const]
   })
   if (given.length === 0)
@@ -85,7 +94,7 @@ function showUsage(usage: ScopeUsage): string {
     ['read', '', limited(quota.readBytesPerSecond, showRate)],
   ]
   const grace = quota.graceMs === 0 ? '0s' : limited(quota.graceMs, showDuration)
-  return `${usage.scope}: weight ${usage.weight}, grace period ${grace}\n${showTable(rows, { indent: '  ' })}`
+  return `${usage.scope}${usage.isDeleted ? ' (deleted)' : ''}: weight ${usage.weight}, grace period ${grace}\n${showTable(rows, { indent: '  ' })}`
 }
 
 function showExcess({ exceeded, quota: { graceMs } }: ScopeUsage, limit: SoftLimit): string {

@@ -15,6 +15,7 @@ import { addVerb, type VerbOptions } from './verbs.ts'
 
 interface Options extends VerbOptions {
   readonly recursive?: boolean
+  readonly deleted?: boolean
 }
 
 export function scopeCommand(terminal: Terminal): Command {
@@ -26,6 +27,7 @@ export function scopeCommand(terminal: Terminal): Command {
     .action((scope: string, options: Options) => create(terminal, scope, options))
   addVerb(command, 'list', [], 'list all scopes')
     .option('--all', 'include internal scopes')
+    .option('--deleted', 'list the deleted scopes that still have a quota')
     .action((options: Options) => list(terminal, options))
   addVerb(command, 'describe', ['<scope>'], 'count the streams, groups and tables of a scope').action(
     (scope: string, options: Options) => describe(terminal, scope, options),
@@ -52,6 +54,8 @@ async function create(terminal: Terminal, scope: string, options: Options): Prom
 
 async function list(terminal: Terminal, options: Options): Promise<void> {
   await withController(options, async (controller) => {
+    if (options.deleted === true)
+      return terminal.names(options, 'scope', (await controller.listDeletedScopes({})).scopes)
     for await (const scopes of scopePages(controller)) {
       const shown = scopes.filter((scope) => options.all === true || !isInternalName(scope))
       await terminal.names(options, 'scope', shown)

@@ -3,7 +3,9 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { Tenants } from '../tenant/tenants.ts'
 
-export function tenantCalls(tenants: Tenants): Pick<ControllerService, 'updateScope' | 'getScopeUsage'> {
+export function tenantCalls(
+  tenants: Tenants,
+): Pick<ControllerService, 'updateScope' | 'getScopeUsage' | 'listDeletedScopes'> {
   return {
     async updateScope({ scope, ...update }) {
       if (scope === SYSTEM_SCOPE)
@@ -12,5 +14,7 @@ export function tenantCalls(tenants: Tenants): Pick<ControllerService, 'updateSc
     },
 
     getScopeUsage: ({ scope }) => tenants.usage(scope),
+
+    listDeletedScopes: async () => ({ scopes: await tenants.deleted() }),
   }
 }

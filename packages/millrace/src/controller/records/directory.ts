@@ -26,7 +26,7 @@ interface Listed {
   readonly state: { readonly kind: string }
 }
 
-/** The scan of the records whose keys have this prefix, without those that are being deleted. */
+/** The scan of the records whose keys have this prefix, without those that are deleted or being deleted. */
 export function scanOf<T extends Listed>(
   records: Pick<Records<T>, 'list'>,
   prefix: string,
@@ -35,7 +35,7 @@ export function scanOf<T extends Listed>(
   return async function* (table) {
     for await (const page of records.list(table, prefix))
       yield page
-        .filter(({ record }) => record.state.kind !== 'deleting')
+        .filter(({ record }) => record.state.kind !== 'deleting' && record.state.kind !== 'deleted')
         .map(({ key, record }) => ({ name: key.slice(prefix.length), tags: tagsOf(record) }))
   }
 }

@@ -8,6 +8,12 @@ export interface TenantRecord extends ScopeSettings {
   readonly exceededSinceMs: { readonly [Limit in SoftLimit]?: number }
 }
 
+/** See `ScopeRecord`. */
+export interface TenantScope {
+  readonly state: { readonly kind: 'creating' | 'active' | 'deleting' | 'deleted' }
+  readonly tenant?: TenantRecord
+}
+
 export const NO_SETTINGS: TenantRecord = { quota: {}, weight: 1, exceededSinceMs: {} }
 
 export const SOFT_LIMITS: readonly SoftLimit[] = ['bytes', 'streams', 'segments']
@@ -39,6 +45,10 @@ export function updated(before: TenantRecord, update: ScopeUpdate): TenantRecord
   const weight = update.weight === undefined ? before.weight : (update.weight ?? NO_SETTINGS.weight)
   if (integer('weight', weight, 1) > WEIGHT_MAX) throw invalid(`weight must be at most ${WEIGHT_MAX}`)
   return { ...before, quota, weight }
+}
+
+export function hasQuota(record: TenantRecord | undefined): boolean {
+  return Object.keys(record?.quota ?? {}).length > 0
 }
 
 /** The most that the scope's guarantees may add up to. A rate above its own write limit could not be kept. */

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
-import { createStore, type Store } from '../../client/store.ts'
+import { contextOf, createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { ScopeUpdate } from '../../protocol/admin/tenants.ts'
 import { problemsOfServer } from '../../server/activity/problems.ts'
@@ -111,6 +111,7 @@ test('quotas: streams and segments only warn without a grace period, and never b
     strictEqual(creations.filter(({ status }) => status === 'fulfilled').length, 2)
 
     await server.controller.deleteScopeRecursive({ scope: 'shop' })
+    await shop.update({ quota: null })
     await a.create()
     deepStrictEqual([(await shop.usage()).quota, server.admission.tenants.isActive], [{}, false])
     await close()
@@ -232,6 +233,36 @@ test('quotas: a cluster counts the bytes of all nodes, shares one rate, and keep
     await rejects(orders.write('more'), OVER_QUOTA)
     await shop.update({ quota: null })
     await orders.write('more')
+    await store.close()
+    for (const name of cluster.servers.keys()) await cluster.stop(name)
+  })
+})
+
+test('quotas: a quota outlives its scope and the controller, until it is removed', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 2 })
+    for (const name of 'ab') await cluster.start(name)
+    const store = cluster.client('client')
+    const { controller } = contextOf(store)
+    const [shop, scope, quota] = [store.scope('shop'), { scope: 'shop' }, { streams: 1, graceMs: 0 }]
+    await controller.createScope(scope)
+    await shop.update({ quota })
+    await controller.deleteScope(scope)
+    cluster.kill(cluster.controllerNode!)
+    await world.sleep(30_000)
+
+    for (const name of ['shop/first', 'shop/second']) {
+      strictEqual((await controller.checkScopeExists(scope)).exists, false)
+      deepStrictEqual((await controller.listScopes({})).scopes, ['_system'])
+      deepStrictEqual((await controller.listDeletedScopes({})).scopes, ['shop'])
+      const usage = await shop.usage()
+      deepStrictEqual([usage.quota, usage.isDeleted, usage.streams], [quota, true, 0])
+      await streamOf(store, name).create()
+      await rejects(streamOf(store, 'shop/more').create(), OVER_QUOTA)
+      await controller.deleteScopeRecursive(scope)
+    }
+    await shop.update({ quota: null })
+    await rejects(shop.usage(), { code: 'not-found' })
     await store.close()
     for (const name of cluster.servers.keys()) await cluster.stop(name)
   })

@@ -2,7 +2,7 @@
  * Decides what each tenant may do, and publishes that as `TenantRules` for the processes to enforce.
  *
  * A tenant is a scope whose record has settings. It gets them with its first quota, weight or guarantee. Other scopes are
- * neither counted nor measured, so a store without tenants does no work here.
+ * neither counted nor measured, so a store without tenants does no work here. A tenant with a quota outlives its scope.
  */
 import type { Clock } from '../../base/host.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
@@ -18,7 +18,7 @@ import type {
 } from '../../protocol/admin/tenants.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
-import { type Counts, countsOf, Ledger } from './ledger.ts'
+import { type Counts, countsOf, Ledger, type StreamRecords } from './ledger.ts'
 import {
   allowanceOf,
   hasGraceEnded,
@@ -27,6 +27,7 @@ import {
   refusalOf,
   SOFT_LIMITS,
   type TenantRecord,
+  type TenantScope,
   updated,
 } from './settings.ts'
 
@@ -56,7 +57,8 @@ export interface TenantOptions extends TenantEnv {
 /** See `Scopes`. */
 interface TenantScopes {
   open(scope: string): Promise<ScopeTable | undefined>
-  everyTenant(): AsyncIterable<ScopeTable & { readonly tenant: TenantRecord }>
+  find(scope: string): Promise<ScopeTable | undefined>
+  everyTenant(): AsyncIterable<readonly [scope: string, record: TenantScope]>
   changeTenant(
     scope: string,
     change: (before?: TenantRecord) => TenantRecord | undefined,
@@ -76,6 +78,7 @@ interface Tenant {
   readonly scope: string
   readonly ledger: Ledger
   record: TenantRecord
+  state: TenantScope['state']['kind']
   bytes: number
   /** The last event of each limit. */
   readonly reported: { [Limit in SoftLimit]?: QuotaEvent['kind'] }
@@ -105,7 +108,7 @@ export class Tenants {
   }
 
   async #load(): Promise<void> {
-    for await (const { tenant, ...open } of this.#parts.scopes.everyTenant()) this.onScope(open, tenant)
+    for await (const [scope, record] of this.#parts.scopes.everyTenant()) this.onScope(scope, record)
     await this.#loadLedgers()
     // In a cluster this may wait for a failed node.
     void this.#publish()
@@ -117,13 +120,14 @@ export class Tenants {
   }
 
   /** Call it after each write of a scope's record. */
-  onScope(open: ScopeTable, record: TenantRecord | undefined): void {
-    const known = this.#tenants.get(open.scope)
-    if (record === undefined) {
-      if (this.#tenants.delete(open.scope)) void this.#publish()
-    } else if (known !== undefined) known.record = record
-    else {
-      this.#tenants.set(open.scope, this.#newTenant(open, record))
+  onScope(scope: string, stored: TenantScope | undefined): void {
+    if (stored?.tenant === undefined) {
+      if (this.#tenants.delete(scope)) void this.#publish()
+    } else {
+      const tenant = this.#tenants.get(scope) ?? this.#newTenant(scope)
+      tenant.record = stored.tenant
+      tenant.state = stored.state.kind
+      this.#tenants.set(scope, tenant)
       if (!this.#isChecking) void this.#keepChecking()
     }
   }
@@ -220,9 +224,9 @@ export class Tenants {
   async usage(scope: string): Promise<ScopeUsage> {
     await this.load()
     const open = await this.#parts.scopes.open(scope)
-    if (open === undefined) throw noScope(scope)
     const known = this.#tenants.get(scope)
-    const tenant = known ?? this.#newTenant(open, NO_SETTINGS)
+    if (open === undefined && known === undefined) throw noScope(scope)
+    const tenant = known ?? this.#newTenant(scope)
     await tenant.ledger.load()
     if (known !== undefined) await this.#checks.run()
     else await this.#measure([tenant])
@@ -234,23 +238,44 @@ export class Tenants {
     return Array.from(this.#tenants.values(), (tenant) => this.#usageOf(tenant))
   }
 
+  /** The deleted scopes that still have a quota, sorted. */
+  async deleted(): Promise<string[]> {
+    await this.load()
+    return [...this.#tenants.values()]
+      .flatMap(({ scope, state }) => (state === 'deleted' ? scope : []))
+      .toSorted()
+  }
+
   async close(): Promise<void> {
     await this.#parts.tasks.close()
     await this.#checks.settle()
   }
 
-  #newTenant(open: ScopeTable, record: TenantRecord): Tenant {
-    const ledger = new Ledger(() => this.#parts.streams.everyRecord(open))
-    return { scope: open.scope, record, ledger, bytes: 0, reported: {} }
+  #newTenant(scope: string): Tenant {
+    const ledger = new Ledger(() => this.#streamsOf(scope))
+    return { scope, record: NO_SETTINGS, state: 'active', ledger, bytes: 0, reported: {} }
   }
 
-  #usageOf({ scope, record, ledger, bytes }: Tenant): ScopeUsage {
+  async *#streamsOf(scope: string): StreamRecords {
+    const open = await this.#parts.scopes.find(scope)
+    if (open !== undefined) yield* this.#parts.streams.everyRecord(open)
+  }
+
+  #usageOf({ scope, record, state, ledger, bytes }: Tenant): ScopeUsage {
     const exceeded = SOFT_LIMITS.flatMap((limit) => {
       const sinceMs = record.exceededSinceMs[limit]
       const isEnforced = hasGraceEnded(record, limit, this.#parts.now())
       return sinceMs === undefined ? [] : [{ limit, sinceMs: Math.round(sinceMs), isEnforced }]
     })
-    return { scope, quota: record.quota, weight: record.weight, bytes, ...ledger.total, exceeded }
+    return {
+      scope,
+      quota: record.quota,
+      weight: record.weight,
+      bytes,
+      ...ledger.total,
+      exceeded,
+      isDeleted: state === 'deleted',
+    }
   }
 
   /** Ends with the last tenant. */
@@ -290,7 +315,8 @@ export class Tenants {
   async #observe(tenant: Tenant): Promise<void> {
     const { scope, ledger, reported } = tenant
     await ledger.load()
-    if (this.#tenants.get(scope) !== tenant) return
+    // A deletion can hold the scope's lock for minutes, and the other tenants must not wait for it.
+    if (this.#tenants.get(scope) !== tenant || tenant.state === 'deleting') return
     const [used, nowMs] = [{ ...ledger.total, bytes: tenant.bytes }, this.#parts.now()]
     if (observed(tenant.record, used, nowMs) !== tenant.record)
       await this.#parts.scopes.changeTenant(scope, (record) => record && observed(record, used, nowMs))

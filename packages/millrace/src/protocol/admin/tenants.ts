@@ -57,6 +57,8 @@ export interface ScopeUsage extends ScopeSettings {
   readonly guaranteedBytesPerSecond: number
   /** Empty while the scope is within its quota. */
   readonly exceeded: readonly ExceededLimit[]
+  /** Whether the scope was deleted. Its quota applies to the next scope of that name. */
+  readonly isDeleted: boolean
 }
 
 /** What one process enforces for a scope. */

@@ -59,6 +59,8 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   mayGroupRead(request: { readonly scope: string; readonly readerGroup: string; readonly stream: string }, call?: CallContext): Promise<{ readonly mayRead: boolean }>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
   getScopeUsage(request: { readonly scope: string }, call?: CallContext): Promise<ScopeUsage>
+  /** The deleted scopes that still have a quota, sorted. */
+  listDeletedScopes(request: object, call?: CallContext): Promise<{ readonly scopes: readonly string[] }>
   /** The epochs and segments from `fromMs` to just before `untilMs`, both in milliseconds since 1970. */
   getEpochSpan(request: StreamName & { readonly fromMs: number; readonly untilMs: number }, call?: CallContext): Promise<EpochSpan>
   /** The oldest 1,000, oldest first. Kafka's transactions are not among them. */

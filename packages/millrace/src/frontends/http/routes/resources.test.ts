@@ -54,6 +54,14 @@ test('quotas over HTTP: only an administrator sets one, and only members of the 
   const create = (json: object) => call('/api/streams/shop/orders', { ...PUT, as: 'owner', json })
   strictEqual((await refusal(create({}), 507)).code, 'quota-exceeded')
   strictEqual((await refusal(create({ guarantee: { bytesPerSecond: 1 } }), 409)).code, 'no-capacity')
+
+  await answer(call('/api/scopes/shop?recursive=true', { ...DELETE, as: 'admin' }))
+  const deleted = (as: string) => call('/api/scopes?deleted=true', { as })
+  deepStrictEqual(await answer(deleted('admin')), { items: [{ scope: 'shop' }] })
+  await refusal(deleted('other'), 403)
+  await refusal(patch('owner', { quota: null }), 403)
+  await answer(patch('admin', { quota: null }))
+  deepStrictEqual(await answer(deleted('admin')), { items: [] })
 })
 
 test("usage: counts the headers of Kafka's records, which are not in the stream", async (t) => {

@@ -34,19 +34,27 @@ const SETTINGS = { scope: TEXT, quota: quotaOf(COUNT), weight: COUNT }
 export function scopeRoutes(app: Router): void {
   const route = routesOf(app, 'scopes')
 
-  route<undefined, Paging>(
+  route<undefined, Paging & { deleted?: boolean }>(
     'GET /api/scopes',
     {
       operationId: 'listScopes',
       summary: 'List scopes',
-      querystring: optional(paging(SCOPE)),
+      querystring: optional({
+        ...paging(SCOPE),
+        deleted: {
+          ...BOOLEAN,
+          description: 'Lists the deleted scopes that still have a quota. For administrators.',
+        },
+      }),
       response: page('Sorted by name', object({ scope: TEXT })),
     },
-    ({ session, query }, reply) =>
-      pageOf(reply, scopesAfter(session.controller, query.after), (scope) => ({
-        json: JSON.stringify({ scope }),
-        cursor: scope,
-      })),
+    async ({ session: { controller }, query: { after = '', deleted } }, reply) => {
+      const scopes =
+        deleted === true
+          ? (await controller.listDeletedScopes({})).scopes.filter((scope) => scope > after)
+          : scopesAfter(controller, after)
+      return pageOf(reply, scopes, (scope) => ({ json: JSON.stringify({ scope }), cursor: scope }))
+    },
   )
 
   route(
@@ -107,6 +115,7 @@ export function scopeRoutes(app: Router): void {
         streams: COUNT,
         segments: COUNT,
         guaranteedBytesPerSecond: COUNT,
+        isDeleted: { ...BOOLEAN, description: 'The scope was deleted, and its quota remains' },
         exceeded: arrayOf(
           object({
             limit: { ...TEXT, enum: ['bytes', 'streams', 'segments'] },
