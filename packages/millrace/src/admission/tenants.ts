@@ -1,17 +1,32 @@
 /**
  * Enforces the rules of tenants in one process, for all protocols. Bytes are charged where they reach the store: in the wire
- * protocol's appends and reads, and in Kafka's partitions. Internal streams are never charged, delayed or refused.
+ * protocol's requests, and in Kafka's partitions.
  */
 import type { Clock } from '../base/host.ts'
 import { untilAborted } from '../base/concurrency/waiting.ts'
-import { isInternalName, primarySegmentName, scopedName, type StreamName } from '../protocol/names.ts'
-import type { ScopeDemand, ScopeRules, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
+import {
+  groupOfStream,
+  isGroupOrMarkStream,
+  primarySegmentName,
+  scopedName,
+  type StreamName,
+  SYSTEM_SCOPE,
+} from '../protocol/names.ts'
+import type {
+  ScopeDemand,
+  ScopeRules,
+  StoredKind,
+  TenantDemand,
+  TenantRules,
+} from '../protocol/admin/tenants.ts'
 import { MClock, Rate, type Write, WriteQueue } from './mclock.ts'
 
 /** A write within its guarantee that takes longer than this to become durable has missed it. */
 const GUARANTEE_LAG_MS = 1000
 /** What is known of an idle scope or segment is dropped after this time. */
 const IDLE_MS = 10 * 60_000
+/** The groups of a scope write their state at this rate without waiting, so that its writers cannot stall its readers. */
+const GROUPS_BYTES_PER_SECOND = 256 * 1024
 
 export type Direction = 'write' | 'read'
 
@@ -43,6 +58,7 @@ class Tenant implements TenantStats {
   readonly queue = new WriteQueue()
   /** By segment. */
   readonly reservations = new Map<string, { readonly rate: Rate; usedMs: number }>()
+  readonly groupsReservation = withRate(undefined, GROUPS_BYTES_PER_SECOND)
   readonly delayedMs = { write: 0, read: 0 }
   rules: ScopeRules | undefined
   readLimit: Rate | undefined
@@ -65,6 +81,7 @@ class Tenant implements TenantStats {
 
   /** Transactions and large events use the reservation of the segment that they will be merged into. */
   reservationOf(stream: string, segment: string, nowMs: number): Rate | undefined {
+    if (groupOfStream(stream) !== undefined) return this.groupsReservation
     const bytesPerSecond = this.rules?.guarantees.get(stream)
     if (bytesPerSecond === undefined) return undefined
     const name = primarySegmentName(segment)
@@ -123,20 +140,26 @@ export class Tenants {
     return demand
   }
 
-  /** Why writes to `scope/stream`, or to a segment of it, are refused with `quota-exceeded`. Undefined if they are not. */
-  refusalOf(name: string): string | undefined {
+  /** Why writes to a scope, or to a segment in it, are refused with `quota-exceeded`. Undefined if they are not. */
+  refusalOf(name: string, kind: StoredKind = 'data'): string | undefined {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
-    return user && this.#rules.get(user.scope)?.refusal
+    return user && this.#rules.get(user.scope)?.refusals?.[kind]
+  }
+
+  /** Whether a scope, or that of a segment, has a limit on its write rate. */
+  limitsWrites(name: string): boolean {
+    const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
+    return user !== undefined && this.#rules.get(user.scope)?.writeBytesPerSecond !== undefined
   }
 
   hasGuarantee(scope: string, stream: string): boolean {
     return this.#rules.get(scope)?.guarantees.has(stream) === true
   }
 
-  /** Writers with different keys should not share a connection. Undefined for a segment whose writes never wait. */
+  /** Writers with different keys should not share a connection. Undefined for a segment that can share any. */
   connectionKeyOf(segment: string): string | undefined {
     const user = this.#scheduled(segment)
-    if (user === undefined) return undefined
+    if (user === undefined || isGroupOrMarkStream(user.stream)) return undefined
     const isGuaranteed = this.hasGuarantee(user.scope, user.stream)
     return isGuaranteed ? scopedName(user.scope, user.stream) : user.scope
   }
@@ -161,7 +184,7 @@ export class Tenants {
     const sinceMs = clock.monotonicMs()
     const tenant = this.#tenantOf(user.scope, sinceMs)
     const reservation = tenant.reservationOf(user.stream, segment, sinceMs)
-    const isGuaranteed = reservation?.delayMs(sinceMs) === 0
+    const isGuaranteed = reservation !== tenant.groupsReservation && reservation?.delayMs(sinceMs) === 0
     const write: Write = {
       queue: tenant.queue,
       reservation,
@@ -201,6 +224,19 @@ export class Tenants {
     }
   }
 
+  /** Charges a write that has not waited for a turn. Returns how long its answer must wait. The delay is counted. */
+  chargeWrite(segment: string, bytes: number, delayMsMax: number): number {
+    if (!this.limitsWrites(segment)) return 0
+    const nowMs = this.#clock.monotonicMs()
+    const tenant = this.#tenantOf(userPartsOf(segment)!.scope, nowMs)
+    const limit = tenant.queue.limit!
+    limit.charge(nowMs, bytes)
+    tenant.bytes.write += bytes
+    const delayMs = Math.min(limit.delayMs(nowMs), delayMsMax)
+    tenant.delayedMs.write += delayMs
+    return delayMs
+  }
+
   /** Charges bytes that were read from `scope/stream`, or from a segment of it. */
   chargeRead(name: string, bytes: number): void {
     const tenant = this.#readLimited(name)
@@ -233,13 +269,16 @@ export class Tenants {
 
   #scheduled(segment: string): StreamName | undefined {
     const user = this.isActive ? userPartsOf(segment) : undefined
+    if (user && groupOfStream(user.stream) !== undefined && !this.limitsWrites(segment)) return undefined
     return user && (this.capacity !== undefined || this.#rules.has(user.scope)) ? user : undefined
   }
 
   #readLimited(name: string): Tenant | undefined {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
     if (user === undefined || this.#rules.get(user.scope)?.readBytesPerSecond === undefined) return undefined
-    return this.#tenantOf(user.scope, this.#clock.monotonicMs())
+    return isGroupOrMarkStream(user.stream)
+      ? undefined
+      : this.#tenantOf(user.scope, this.#clock.monotonicMs())
   }
 
   #tenantOf(scope: string, nowMs: number): Tenant {
@@ -270,8 +309,8 @@ function withRate(rate: Rate | undefined, bytesPerSecond: number | undefined): R
   return kept
 }
 
-/** Undefined for an internal stream. */
+/** Undefined for the server's own scope. */
 function userPartsOf(name: string): StreamName | undefined {
   const [scope = '', stream = ''] = name.split('/', 2)
-  return isInternalName(scope) || isInternalName(stream) ? undefined : { scope, stream }
+  return scope === SYSTEM_SCOPE ? undefined : { scope, stream }
 }

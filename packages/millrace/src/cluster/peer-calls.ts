@@ -6,7 +6,7 @@ import type { CallContext, RpcName } from '../protocol/controller/service.ts'
 import type { TopicCalls } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment/segment-load.ts'
 import type { Arrivals, ArrivalsQuery } from '../protocol/admin/stream-history.ts'
-import type { TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
+import type { StoredBytes, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
 import type { Position } from '../segment-store/shared-log/backend.ts'
 import type { Destination } from './peer-port.ts'
 import type { Roster } from './roster.ts'
@@ -59,7 +59,7 @@ export interface PeerCalls {
   /** See `SegmentStore.bytesOf`. */
   bytesOf(request: {
     scopes: readonly string[]
-  }): Promise<{ containers: number[]; bytes: Map<number, Map<string, number>> }>
+  }): Promise<{ containers: number[]; bytes: Map<number, Map<string, StoredBytes>> }>
 }
 
 export type Caller = Pick<CallContext, 'authorization' | 'peer' | 'remoteAddress' | 'hasCredentials'>

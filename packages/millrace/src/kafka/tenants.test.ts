@@ -81,3 +81,48 @@ test(
     succeeded((await client.request('DeleteTopics', 5, { topicNames: ['t'] })).responses[0]!)
   }),
 )
+
+test(
+  'kafka tenants: the write rate counts the decompressed values',
+  withBroker(async (broker) => {
+    const { client, world } = broker
+    await broker.createTopic('t')
+    await broker.store.scope('default').update({ quota: { writeBytesPerSecond: RATE } })
+    const startMs = world.nowMs
+    for (let nth = 0; nth < 30; nth++) succeeded(await client.produce('t', batchOf([VALUE], { gzip: true })))
+    ok(world.nowMs - startMs > 4000, `600 KB took ${world.nowMs - startMs} ms`)
+  }),
+)
+
+test(
+  'kafka tenants: the values of a transaction count once, from before its commit',
+  withBroker(async (broker) => {
+    const { client } = broker
+    await broker.createTopic('t')
+    const values = async (): Promise<number> =>
+      Math.floor((await broker.store.scope('default').usage()).bytes / VALUE.length)
+    const ends = []
+    for (const transactionalId of ['a', 'b', 'c']) {
+      const { producerId, producerEpoch } = await client.request('InitProducerId', 4, {
+        transactionalId,
+        transactionTimeoutMs: 600_000,
+      })
+      const batch = batchOf([VALUE], {
+        producerId,
+        producerEpoch,
+        baseSequence: 0,
+        isTransactional: true,
+        gzip: true,
+      })
+      succeeded(await client.produce('t', batch, { transactionalId }))
+      ends.push({ transactionalId, producerId, producerEpoch, committed: transactionalId === 'a' })
+    }
+    const counts = [await values()]
+    for (const end of ends) {
+      succeeded(await client.request('EndTxn', 3, end))
+      await broker.world.sleep(1000)
+      counts.push(await values())
+    }
+    deepStrictEqual(counts, [3, 3, 2, 1])
+  }),
+)

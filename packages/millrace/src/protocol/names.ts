@@ -96,6 +96,11 @@ export function isMarkStream(stream: string): boolean {
   return stream.startsWith(MARK_PREFIX)
 }
 
+/** Whether the server keeps a stream of this name for readers. Any other name that begins with `_` is a client's choice. */
+export function isGroupOrMarkStream(stream: string): boolean {
+  return stream.startsWith(GROUP_PREFIX) || isMarkStream(stream)
+}
+
 /** The stream whose watermarks this stream holds; undefined for all other streams. */
 export function streamOfMarks(stream: string): string | undefined {
   return isMarkStream(stream) ? stream.slice(MARK_PREFIX.length) : undefined

@@ -5,6 +5,7 @@
 import { Histogram } from '../base/collections/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
 import { visitInSlices } from '../base/concurrency/slices.ts'
+import type { StoredBytes } from '../protocol/admin/tenants.ts'
 import { within } from '../base/concurrency/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
@@ -14,7 +15,8 @@ import type { Archive } from './archive/archive.ts'
 import { Compaction } from './container/compaction.ts'
 import type { Container } from './container/container.ts'
 import type { SegmentLoads } from './load/segment-loads.ts'
-import type { StateMemory } from './state/state-memory.ts'
+import { storedBytesOf, storedKindOf } from './load/stored-bytes.ts'
+import { scopeOf, type StateMemory } from './state/state-memory.ts'
 import type { StoreTime } from './store-time.ts'
 import { heldIdentity, publicIdOf, type StoreIdentity } from './identity.ts'
 import { SEGMENT_NAME_BYTES_MAX } from './limits.ts'
@@ -308,16 +310,17 @@ export class SegmentStore {
   }
 
   /** The bytes that each scope stores in each container that is here, in the log or in the archive. */
-  async bytesOf(scopes: readonly string[]): Promise<Map<number, Map<string, number>>> {
+  async bytesOf(scopes: readonly string[]): Promise<Map<number, Map<string, StoredBytes>>> {
     const wanted = new Set(scopes)
-    const all = new Map<number, Map<string, number>>()
+    const all = new Map<number, Map<string, StoredBytes>>()
     for (const { id, segments, failure } of this.containers) {
       if (failure?.code === 'moved') continue
-      const bytes = new Map<string, number>()
-      await visitInSlices(this.host.clock, segments, ({ name, table, length, startOffset }) => {
-        const scope = name.slice(0, name.indexOf('/'))
-        if (wanted.has(scope))
-          bytes.set(scope, (bytes.get(scope) ?? 0) + (table?.bytes ?? length - startOffset))
+      const bytes = new Map<string, StoredBytes>()
+      await visitInSlices(this.host.clock, segments, (segment) => {
+        const scope = scopeOf(segment.name)
+        if (!wanted.has(scope)) return
+        if (!bytes.has(scope)) bytes.set(scope, { data: 0, metadata: 0 })
+        bytes.get(scope)![storedKindOf(segment)] += storedBytesOf(segment)
       })
       all.set(id, bytes)
     }

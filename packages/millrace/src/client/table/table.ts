@@ -44,7 +44,8 @@ export interface EntriesOptions extends Wait {
  *
  * Calls have no timeout. Besides the codes listed on each method, they can reject with `invalid-argument`,
  * `unauthorized`, `data-loss`, `unavailable` and `closed`. Reads can reject with `decode`. Writes can reject with
- * `disk-full`, `memory-full`, and with `unknown-outcome` if a reply was lost and the table does not show what happened.
+ * `disk-full`, `memory-full`, `quota-exceeded`, and with `unknown-outcome` if a reply was lost and the
+ * table does not show what happened.
  */
 export interface Table<V = Json> {
   /** The full name, `scope/table`. */

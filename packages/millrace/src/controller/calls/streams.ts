@@ -25,6 +25,7 @@ import { parseRejection } from '../../protocol/controller/rejection.ts'
 import {
   anyNameProblem,
   isReservedStreamName,
+  isGroupOrMarkStream,
   isInternalName,
   splitSegmentId,
   SYSTEM_SCOPE,
@@ -192,8 +193,10 @@ export function streamCalls(
       if (settings.guaranteedBytesPerSecond !== undefined) await tenants.prepareGuarantee(scope)
       try {
         const { SUCCESS, STREAM_EXISTS } = CreateStreamStatus
+        const origin = isGroupOrMarkStream(stream) ? { isOfClient: true } : {}
         return {
-          status: (await streams.create(open, stream, settings)) === 'created' ? SUCCESS : STREAM_EXISTS,
+          status:
+            (await streams.create(open, stream, settings, origin)) === 'created' ? SUCCESS : STREAM_EXISTS,
         }
       } catch (error) {
         if (error instanceof NoTableError) return { status: CreateStreamStatus.SCOPE_NOT_FOUND }

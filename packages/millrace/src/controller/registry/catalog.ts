@@ -117,10 +117,10 @@ export class Catalog {
     await this.#write(SUBJECT + key, isEmpty ? undefined : next)
   }
 
-  /** Rejects if the scope's share of the memory, or the disk, has no room for this many bytes in two replicas. */
+  /** Rejects if the scope's quota, its share of the memory or the disk, has no room for this many bytes in two replicas. */
   grow(bytes: number, work: () => Promise<void>): Promise<void> {
     return this.#with.streams.reserveWhile({ ...this.#open, key: HEAD_KEY }, (reserve) => {
-      reserve(Math.ceil((2 * bytes) / NEW_SEGMENT_BYTES))
+      reserve(Math.ceil((2 * bytes) / NEW_SEGMENT_BYTES), 'data')
       return work()
     })
   }

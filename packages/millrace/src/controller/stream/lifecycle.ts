@@ -122,6 +122,8 @@ export interface StreamRecord extends History {
   readonly settings: StreamSettings
   /** Whether it has a mark stream, which holds its watermarks. Mark streams have none. */
   readonly hasMark: boolean
+  /** A client has created it under the name of a group's state or of watermarks. Quotas count it like any stream. */
+  readonly isOfClient?: boolean
   /** The head of the stream. Undefined if it was never truncated, and during a truncation. */
   readonly truncatedAt: CutMap | undefined
   /** Some segments may still have an earlier tiering policy, `validate` or read-only state. */

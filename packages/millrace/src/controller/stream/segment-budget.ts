@@ -1,5 +1,5 @@
 /**
- * Decides whether a scope has the memory and disk space to grow. All growth is measured in segments: a group, a
+ * Decides whether a scope has the quota, memory and disk space to grow. All growth is measured in segments: a group, a
  * transaction or tags count as an equivalent number.
  *
  * Memory is reserved for segments that are about to be created, and charged to their scope until they exist. Otherwise
@@ -8,6 +8,7 @@
  * The same state also takes disk space. A full disk still accepts the controller's writes, because nothing could be
  * deleted otherwise. This class therefore keeps growth from using up the reserved space.
  */
+import type { StoredKind } from '../../protocol/admin/tenants.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { codedMessage } from '../../protocol/wire/coded-message.ts'
 import { NEW_SEGMENT_BYTES } from '../limits.ts'
@@ -29,7 +30,11 @@ export interface Volume {
   readonly takesSmallChanges: boolean
 }
 
-export type Reserve = (segments: number) => void
+/** `kind` is `metadata` by default. */
+export type Reserve = (segments: number, kind?: StoredKind) => void
+
+/** Throws `quota-exceeded` if the scope may store no more of this kind. */
+export type RequireRoom = (scope: string, kind: StoredKind) => void
 
 /** Upper bound on the bytes written per new segment, including its part of the record (two steps, two replicas). */
 const WRITTEN_PER_SEGMENT = 4096
@@ -40,11 +45,13 @@ const FULL_DISK_SEGMENTS_MAX = 100
 export class SegmentBudget {
   readonly #memory: ScopeMemory
   readonly #volume: Volume
+  readonly #requireRoom: RequireRoom
   #reservedByAll = 0
   /** By stream with segments being created: a function that releases the reservation for one segment. */
   readonly #reserved = new Map<string, () => void>()
 
-  constructor(memory: ScopeMemory, volume: Volume) {
+  constructor(memory: ScopeMemory, volume: Volume, requireRoom: RequireRoom) {
+    this.#requireRoom = requireRoom
     this.#memory = memory
     this.#volume = volume
   }
@@ -83,8 +90,9 @@ export class SegmentBudget {
     }
     const release = (): void => count(Math.max(0, reserved - 1))
     try {
-      return await grow((segments) => {
+      return await grow((segments, kind = 'metadata') => {
         count(0)
+        this.#requireRoom(scope, kind)
         this.#requireMemory(scope)
         this.#requireDiskSpace(segments)
         count(segments)

@@ -50,7 +50,13 @@ import { checkRecord } from './invariants.ts'
 import { refuse, type Refused, rejectionOf } from './refusal.ts'
 import { changesOf, decideChange, type NamedRoles, refusalOf, type Subject } from './rules.ts'
 import type { StreamSegment } from './segment.ts'
-import { type Reserve, type ScopeMemory, SegmentBudget, type Volume } from './segment-budget.ts'
+import {
+  type RequireRoom,
+  type Reserve,
+  type ScopeMemory,
+  SegmentBudget,
+  type Volume,
+} from './segment-budget.ts'
 import { isUnmergeable, segmentSettingsOf, SegmentWorker } from './segment-worker.ts'
 import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
@@ -100,6 +106,7 @@ export interface RetentionHooks {
 
 /** See `Tenants`. */
 export interface TenantHooks {
+  requireRoom: RequireRoom
   admit(name: StreamName, record: StreamRecord | undefined, next: StreamRecord): Promise<void>
   onStream(name: StreamName, record: StreamRecord | undefined): void
   invalidate(name: StreamName): void
@@ -170,7 +177,9 @@ export class Streams {
     this.#subscribers = dependencies.subscribers
     this.#volume = dependencies.volume
     this.#mayHaveCorruption = dependencies.mayHaveCorruption ?? ((): boolean => true)
-    this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
+    this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume, (scope, kind) =>
+      this.#tenants().requireRoom(scope, kind),
+    )
     this.#isNameTaken = dependencies.isNameTaken
     this.#namedRoles = dependencies.namedRoles
     this.#queue = queue

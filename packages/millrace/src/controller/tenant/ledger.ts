@@ -1,5 +1,5 @@
 /** Counts the streams, open segments and guarantees of one scope. It reads all records once, and then follows their writes. */
-import { isInternalName } from '../../protocol/names.ts'
+import { isGroupOrMarkStream } from '../../protocol/names.ts'
 import { currentSegments } from '../stream/history.ts'
 import { isSealed, type StreamRecord } from '../stream/lifecycle.ts'
 
@@ -17,7 +17,9 @@ export type StreamRecords = AsyncIterable<
 const NOTHING: Counts = { streams: 0, segments: 0, guaranteedBytesPerSecond: 0 }
 
 export function countsOf(stream: string, record: StreamRecord | undefined): Counts {
-  if (record === undefined || record.state.kind === 'deleting' || isInternalName(stream)) return NOTHING
+  if (record === undefined || record.state.kind === 'deleting') return NOTHING
+  // The server's own streams are free, unless a client has added segments to them.
+  if (isGroupOrMarkStream(stream) && !record.isOfClient && currentSegments(record).length <= 1) return NOTHING
   const segments = record.state.kind === 'sealing' || isSealed(record) ? 0 : currentSegments(record).length
   const guaranteedBytesPerSecond = segments * Number(record.settings.guaranteedBytesPerSecond ?? 0n)
   return { streams: 1, segments, guaranteedBytesPerSecond }

@@ -1,6 +1,12 @@
 /** A scope's quota and weight: how they change, and what they allow. Pure functions. */
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { Quota, ScopeSettings, ScopeUpdate, SoftLimit } from '../../protocol/admin/tenants.ts'
+import type {
+  Quota,
+  ScopeRules,
+  ScopeSettings,
+  ScopeUpdate,
+  SoftLimit,
+} from '../../protocol/admin/tenants.ts'
 
 /** Part of the scope's record. */
 export interface TenantRecord extends ScopeSettings {
@@ -19,6 +25,9 @@ export const NO_SETTINGS: TenantRecord = { quota: {}, weight: 1, exceededSinceMs
 export const SOFT_LIMITS: readonly SoftLimit[] = ['bytes', 'streams', 'segments']
 
 const WEIGHT_MAX = 1000
+
+/** The metadata that a scope over its quota may have. A group compacts its state at about 0.5 MiB. */
+const METADATA_ALLOWANCE = { bytes: 16 * 1024 * 1024, shareOfQuota: 0.1 }
 
 /** The lowest value of each field. A rate of 0 would delay a client for ever. */
 const QUOTA_MIN: Readonly<Record<keyof Quota, number>> = {
@@ -86,6 +95,18 @@ export function refusalOf(scope: string, quota: Quota, limit: SoftLimit): string
     limit
   ]
   return `The scope ${scope} has used up its quota of ${quota[limit]} ${limit}. ${remedy} streams, or ask an administrator to raise the quota`
+}
+
+/** What a scope may not store once the grace period of its bytes has ended. */
+export function refusalsOf(scope: string, quota: Quota, metadataBytes: number): ScopeRules['refusals'] {
+  const data = refusalOf(scope, quota, 'bytes')
+  const allowed = METADATA_ALLOWANCE.bytes + Math.floor(METADATA_ALLOWANCE.shareOfQuota * quota.bytes!)
+  if (metadataBytes <= allowed) return { data }
+  const problem = `The scope ${scope} has used up its quota of ${quota.bytes} bytes, and its allowance of ${allowed} bytes for metadata`
+  return {
+    data,
+    metadata: `${problem}. Delete groups, tables or streams, or ask an administrator to raise the quota`,
+  }
 }
 
 function integer(name: string, value: unknown, min: number): number {

@@ -3,11 +3,14 @@ import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { contextOf, createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
+import { connectLocalController } from '../../client/wire/local-controller.ts'
 import type { ScopeUpdate } from '../../protocol/admin/tenants.ts'
+import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { problemsOfServer } from '../../server/activity/problems.ts'
 import { Metrics } from '../../server/monitoring/metrics.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
+import { streamConfig } from '../../testing/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 const KILOBYTE = 'x'.repeat(1000)
@@ -26,6 +29,20 @@ async function serve(host: Host, options: Partial<ServerOptions> = {}): Promise<
   const server = await startServer({ host, data: 'data', containers: 2, onEvent, ...options })
   const store = createStore({ host: server.host, controller: server.connectController() })
   return { server, store, events, close: () => store.close().then(() => server.close()) }
+}
+
+/** A client on another host. The server trusts one in its own process. */
+async function serveRemote(host: Host, clientHost: Host): Promise<Pick<Served, 'store' | 'close'>> {
+  const address = { host: 'a', port: 0 }
+  const { server, close } = await serve(host, {
+    containers: 1,
+    listen: { controller: address, segmentStore: address, transport: 'local' },
+  })
+  const store = createStore({
+    host: clientHost,
+    controller: connectLocalController(clientHost, server.controllerAddress!),
+  })
+  return { store, close: () => store.close().then(close) }
 }
 
 const streamOf = (store: Store, name: string): Stream<string> => store.stream<string>(name, { key: null })
@@ -68,7 +85,7 @@ test('quotas: bytes warn first, and are refused after a grace period that a cras
     const metrics = new Metrics(server)
     const page = String(await metrics.page())
     await metrics.close()
-    match(page, /^millrace_scope_used\{.*"bytes".*\} 10\d{3}$/m)
+    match(page, /^millrace_scope_used\{.*"bytes".*\} 11\d{3}$/m)
     match(page, /^millrace_scope_quota_enforced\{.*"bytes".*\} 1$/m)
 
     await orders.truncate('tail')
@@ -215,6 +232,7 @@ test('quotas: a cluster counts the bytes of all nodes, shares one rate, and keep
     await orders.create({ scaling: { segments: 12 } })
     await world.sleep(30_000)
     await shop.update({ quota: { writeBytesPerSecond: 100_000 } })
+    const empty = await shop.usage()
     const startMs = world.nowMs
     await Promise.all(
       Array.from({ length: 20 }, async (_, writer) => {
@@ -223,7 +241,7 @@ test('quotas: a cluster counts the bytes of all nodes, shares one rate, and keep
     )
     const seconds = (world.nowMs - startMs) / 1000
     ok(seconds > 15 && seconds < 28, `2 MB took ${seconds} s`)
-    strictEqual((await shop.usage()).bytes, (await orders.info()).bytes)
+    strictEqual((await shop.usage()).bytes - empty.bytes, (await orders.info()).bytes)
 
     await shop.update({ quota: { bytes: 1_900_000, graceMs: 0 } })
     cluster.kill(cluster.controllerNode!)
@@ -265,5 +283,105 @@ test('quotas: a quota outlives its scope and the controller, until it is removed
     await rejects(shop.usage(), { code: 'not-found' })
     await store.close()
     for (const name of cluster.servers.keys()) await cluster.stop(name)
+  })
+})
+
+const segmentOf = (stream: string): string => `shop/${stream}/0.#epoch.0`
+
+/** Appends one event by the wire protocol, which accepts any name. */
+async function append(store: Store, stream: string, bytes: number): Promise<void> {
+  const { segments } = contextOf(store)
+  const event = Buffer.alloc(bytes)
+  event.writeInt32BE(bytes - 8, 4)
+  const { writeOffset } = await segments.segmentState(segmentOf(stream))
+  await segments.appendAt(segmentOf(stream), { event, expectedOffset: writeOffset })
+}
+
+test('quotas: internal names, tables, merges and schemas count and are refused', async () => {
+  await simulate(1, async (world) => {
+    const { store, close } = await serveRemote(world.node('a').host, world.node('client').host)
+    const { controller, segments } = contextOf(store)
+    const [shop, stock] = [store.scope('shop'), store.table('shop/stock')]
+    await streamOf(store, 'shop/orders').create()
+    await shop.update({ quota: { streams: 3, graceMs: 0 } })
+    for (const name of ['shop/_mine', 'shop/_RGold']) await controller.createStream(streamConfig(name))
+    for (const name of ['shop/_more', 'shop/_RGmore', 'shop/_MARKmore'])
+      await rejects(controller.createStream(streamConfig(name)), OVER_QUOTA.message)
+
+    const register = (name: string) => {
+      const schema = JSON.stringify({ type: 'enum', name, symbols: [KILOBYTE.repeat(50)] })
+      return controller.registerSchema({
+        scope: 'shop',
+        subject: name,
+        schemaType: 'AVRO',
+        schema,
+        references: [],
+      })
+    }
+    await register('first')
+    await shop.update({ quota: { bytes: 50_000 } })
+    await register('first')
+    await rejects(register('second'), OVER_QUOTA.message)
+    for (const name of ['_mine', '_MARKorders']) await rejects(append(store, name, 100), OVER_QUOTA)
+    await append(store, '_RGold', 100)
+    await rejects(
+      segments.mergeAll({ target: segmentOf('orders'), sources: [segmentOf('_RGold')] }),
+      OVER_QUOTA,
+    )
+    await rejects(
+      segments.updateAttribute(segmentOf('orders'), {
+        attributeId: HELD_BYTES,
+        value: -1e9,
+        expected: undefined,
+      }),
+      /Only the server/,
+    )
+    await stock.put('tea', KILOBYTE.repeat(600))
+    await rejects(stock.put('rice', KILOBYTE.repeat(600)), OVER_QUOTA)
+    await close()
+  })
+})
+
+test('quotas: groups have a bounded allowance, which a deletion gives back', async () => {
+  await simulate(1, async (world) => {
+    const { store, close } = await serveRemote(world.node('a').host, world.node('client').host)
+    const [shop, orders] = [store.scope('shop'), streamOf(store, 'shop/orders')]
+    await orders.write('one')
+    await shop.update({ quota: { bytes: 1, graceMs: 0 } })
+    await orders.group('greedy').create()
+    for (let nth = 0; nth < 17; nth++, await shop.usage()) await append(store, '_RGgreedy', 1e6)
+    const overAllowance = { code: 'quota-exceeded', message: /allowance of 16777216 bytes/ }
+    await rejects(append(store, '_RGgreedy', 100), overAllowance)
+    await rejects(orders.group('billing').create(), overAllowance)
+    await rejects(store.table('shop/stock').put('tea', 1), overAllowance)
+    await orders.truncate('tail')
+    await orders.group('greedy').delete()
+    await shop.usage()
+    await orders.group('billing').create()
+    await close()
+  })
+})
+
+test('quotas: the write rate covers internal names and tables, and its debt does not stall a group', async () => {
+  await simulate(1, async (world) => {
+    const { store, close } = await serveRemote(world.node('a').host, world.node('client').host)
+    const orders = streamOf(store, 'shop/orders')
+    await orders.create()
+    for (const name of ['shop/_mine', 'shop/_RGold'])
+      await contextOf(store).controller.createStream(streamConfig(name))
+    await store.scope('shop').update({ quota: { writeBytesPerSecond: 400_000 } })
+    for (const write of [
+      ...['_mine', '_MARKorders', '_RGold'].map((name) => () => append(store, name, 200_000)),
+      () => store.table('shop/stock').put('tea', KILOBYTE.repeat(200)),
+    ]) {
+      const startMs = world.nowMs
+      for (let nth = 0; nth < 10; nth++) await write()
+      ok(world.nowMs - startMs > 3000, `2 MB took ${world.nowMs - startMs} ms`)
+    }
+    await append(store, 'orders', 4e6)
+    const startMs = world.nowMs
+    await append(store, '_RGold', 100)
+    ok(world.nowMs - startMs < 1000)
+    await close()
   })
 })

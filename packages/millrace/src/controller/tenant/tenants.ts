@@ -10,10 +10,13 @@ import type { Tasks } from '../../base/concurrency/tasks.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type {
+  ScopeRules,
   ScopeSettings,
   ScopeUpdate,
   ScopeUsage,
   SoftLimit,
+  StoredBytes,
+  StoredKind,
   TenantRules,
 } from '../../protocol/admin/tenants.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
@@ -25,6 +28,7 @@ import {
   NO_SETTINGS,
   observed,
   refusalOf,
+  refusalsOf,
   SOFT_LIMITS,
   type TenantRecord,
   type TenantScope,
@@ -34,7 +38,7 @@ import {
 /** What differs between one server and a cluster. */
 export interface TenantEnv {
   /** For each container, the bytes that these scopes store in it. */
-  measure(scopes: readonly string[]): Promise<Iterable<ReadonlyMap<string, number>>>
+  measure(scopes: readonly string[]): Promise<Iterable<ReadonlyMap<string, StoredBytes>>>
   /** Resolves when the processes that can be reached have the rules. The rates are those of the whole store. Never rejects. */
   publish(rules: TenantRules): Promise<void>
 }
@@ -80,6 +84,8 @@ interface Tenant {
   record: TenantRecord
   state: TenantScope['state']['kind']
   bytes: number
+  /** Part of `bytes`. */
+  metadataBytes: number
   /** The last event of each limit. */
   readonly reported: { [Limit in SoftLimit]?: QuotaEvent['kind'] }
 }
@@ -182,6 +188,18 @@ export class Tenants {
     tenant.ledger.set(stream, after)
   }
 
+  /** Call it before the controller stores more for a scope. Throws `quota-exceeded`. */
+  requireRoom(scope: string, kind: StoredKind): void {
+    const refusal = this.#refusalsOf(scope)?.[kind]
+    if (refusal !== undefined) throw rejection('quota-exceeded', refusal)
+  }
+
+  #refusalsOf(scope: string): ScopeRules['refusals'] {
+    const tenant = this.#tenants.get(scope)
+    if (tenant === undefined || !hasGraceEnded(tenant.record, 'bytes', this.#parts.now())) return undefined
+    return refusalsOf(scope, tenant.record.quota, tenant.metadataBytes)
+  }
+
   /** Containers move, and one node may come to own all guaranteed segments. So a cluster has the room of one node. */
   #requireCapacity({ scope, stream }: StreamName, counts: Counts): void {
     const { capacity } = this.#parts
@@ -253,7 +271,7 @@ export class Tenants {
 
   #newTenant(scope: string): Tenant {
     const ledger = new Ledger(() => this.#streamsOf(scope))
-    return { scope, record: NO_SETTINGS, state: 'active', ledger, bytes: 0, reported: {} }
+    return { scope, record: NO_SETTINGS, state: 'active', ledger, bytes: 0, metadataBytes: 0, reported: {} }
   }
 
   async *#streamsOf(scope: string): StreamRecords {
@@ -308,8 +326,12 @@ export class Tenants {
 
   async #measure(tenants: readonly Tenant[]): Promise<void> {
     const containers = [...(await this.#parts.measure(tenants.map(({ scope }) => scope)))]
-    for (const tenant of tenants)
-      tenant.bytes = containers.reduce((sum, bytes) => sum + (bytes.get(tenant.scope) ?? 0), 0)
+    for (const tenant of tenants) {
+      const sumOf = (kind: StoredKind): number =>
+        containers.reduce((sum, bytes) => sum + (bytes.get(tenant.scope)?.[kind] ?? 0), 0)
+      tenant.metadataBytes = sumOf('metadata')
+      tenant.bytes = tenant.metadataBytes + sumOf('data')
+    }
   }
 
   async #observe(tenant: Tenant): Promise<void> {
@@ -331,13 +353,12 @@ export class Tenants {
   }
 
   #publish(): Promise<void> {
-    const nowMs = this.#parts.now()
     const rules = Array.from(this.#tenants.values(), ({ scope, record, ledger }) => {
       const { quota, weight } = record
       const { writeBytesPerSecond, readBytesPerSecond } = quota
-      const refusal = hasGraceEnded(record, 'bytes', nowMs) ? refusalOf(scope, quota, 'bytes') : undefined
+      const refusals = this.#refusalsOf(scope)
       const guarantees = new Map(ledger.guarantees)
-      return [scope, { weight, writeBytesPerSecond, readBytesPerSecond, refusal, guarantees }] as const
+      return [scope, { weight, writeBytesPerSecond, readBytesPerSecond, refusals, guarantees }] as const
     })
     return this.#parts.publish(new Map(rules))
   }

@@ -59,7 +59,9 @@ test('quota: writes get 507 or the typed error, and reading and other scopes go 
   const orders = store.stream<number>('shop/orders', { key: null })
   await orders.write(1)
   const transaction = await orders.transaction()
-  server.admission.tenants.setRules(new Map([['shop', { ...RULES, refusal: 'shop is too large' }]]))
+  server.admission.tenants.setRules(
+    new Map([['shop', { ...RULES, refusals: { data: 'shop is too large' } }]]),
+  )
   const expected = { code: 'quota-exceeded', message: /shop is too large/ }
   await rejects(orders.write(2), expected)
   await rejects(

@@ -17,6 +17,7 @@ import {
 } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
+import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
 import { unlessMoving } from '../env.ts'
@@ -97,10 +98,7 @@ export class Partition {
     let turn: Turn | undefined
     this.#requireOneName(header, name)
     const { tenants } = log.env
-    const refusal = tenants.isActive ? tenants.refusalOf(log.entries.segment.name) : undefined
-    // The producer must learn that a batch which it sends again is stored.
-    if (refusal !== undefined && log.state.checkSequence(header) === undefined)
-      throw new KafkaError(Code.POLICY_VIOLATION, refusal)
+    this.#requireQuota(header)
     const validation = validationOf(log.entries.segment)
     if (validation !== undefined && log.state.checkSequence(header) === undefined) {
       for (let obstacle; (obstacle = this.log.memory.decompressed.obstacle(signal)) !== undefined; )
@@ -125,7 +123,8 @@ export class Partition {
         number = hasJoined ? open.number : await orAborted(join(header), signal)
       }
       if (log.limits.hasEvents && !this.follower.isLevel) await this.follower.catchUp('home', signal)
-      if (tenants.isActive) turn = await tenants.turn(log.entries.segment.name, batch.length, signal)
+      if (tenants.isActive)
+        turn = await tenants.turn(log.entries.segment.name, this.#costOf(batch, header), signal)
       for (let obstacle; (obstacle = this.#obstacle(batch.length, header, signal)) !== undefined; )
         await obstacle
       signal.throwIfAborted()
@@ -139,6 +138,7 @@ export class Partition {
           Code.INVALID_TXN_STATE,
           "The batch is not part of the producer's open transaction",
         )
+      this.#requireQuota(header)
       const appended = this.#append(batch, header, number)
       if (producerId >= 0) this.#namesUsed.set(log.state.producers.get(producerId)!, name)
       this.traffic.written(header.count, batch.length)
@@ -251,6 +251,33 @@ export class Partition {
       )
   }
 
+  #requireQuota(header: BatchHeader): void {
+    const { env, entries, state } = this.log
+    const refusal = env.tenants.refusalOf(entries.segment.name)
+    // The producer must learn that a batch which it sends again is stored.
+    if (refusal !== undefined && state.checkSequence(header) === undefined)
+      throw new KafkaError(Code.POLICY_VIOLATION, refusal)
+  }
+
+  /** A compressed or held batch is stored whole, and its values once more. Only a rate limit is worth measuring them. */
+  #costOf(batch: Buffer, { isCompressed, isTransactional }: BatchHeader): number {
+    const { env, entries, limits, state } = this.log
+    const isStoredTwice = limits.hasEvents && (isCompressed || isTransactional || state.copiedTo < state.end)
+    return (
+      batch.length +
+      (isStoredTwice && env.tenants.limitsWrites(entries.segment.name) ? splitBatch(batch).events.length : 0)
+    )
+  }
+
+  /** A commit cannot be refused, so the values that it will copy count towards the quota from the start. */
+  #countHeld(bytes: number): void {
+    const { name, attributes } = this.log.entries.segment
+    const before = Number(attributes.get(HELD_BYTES) ?? 0)
+    const value = Math.max(0, before + bytes)
+    if (value !== before)
+      this.log.container.submit({ kind: 'policy', name, values: [{ id: HELD_BYTES, value }] })
+  }
+
   /** What an append must wait for. Throws if waiting would not help. */
   #obstacle(
     bytes: number,
@@ -307,6 +334,7 @@ export class Partition {
     const fits = ENTRY_HEADER_BYTES + (skeleton ?? batch).length + events.length <= APPEND_BYTES_MAX
     if (header.isTransactional || state.copiedTo < state.end || !fits) {
       const offset = log.append({ ...entry, kind: Kind.held })
+      this.#countHeld(events.length)
       if (state.open.size === 0) this.copyInBackground()
       return { offset, appendTime }
     }
@@ -338,20 +366,31 @@ export class Partition {
   async #copy(): Promise<void> {
     const { log, follower } = this
     const { state } = log
-    if (log.isCopy) return
+    if (log.isCopy) return this.#countHeld(-Infinity)
     await log.durable()
     for (const until = Math.min(log.visible.stable, state.heldTo); state.copiedTo < until; ) {
       const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }
       const { entries, batches, end } = await readBatches(log, range)
       for (const [nth, batch] of batches.entries()) {
         const { kind, offset, count } = entries[nth]!
-        if (kind !== Kind.held || !state.isCommitted(headerOf(batch))) continue
+        const header = headerOf(batch)
+        if (kind !== Kind.held || header.isControl) continue
+        if (!state.isCommitted(header)) {
+          this.#countHeld(-splitBatch(batch).events.length)
+          // Lets other work run between two decompressions.
+          if (header.isCompressed) await sleep(log.env.host.clock, 0, log.signal)
+          continue
+        }
         for (let obstacle; (obstacle = this.#obstacleToCopy(batch)) !== undefined; ) await obstacle
         // The successor carries the rest over.
-        if (follower.isSealed && follower.continuedIn !== undefined) return
-        this.#appendWithEvents({ kind: Kind.copied, mark: offset + count }, splitBatch(batch))
+        if (follower.isSealed && follower.continuedIn !== undefined)
+          return this.#countHeld(state.open.size === 0 ? -Infinity : 0)
+        const split = splitBatch(batch)
+        this.#appendWithEvents({ kind: Kind.copied, mark: offset + count }, split)
+        this.#countHeld(-split.events.length)
       }
       if (state.copiedTo < end) log.append({ kind: Kind.copied, mark: end })
+      if (state.copiedTo >= state.heldTo) this.#countHeld(-Infinity)
       await log.durable()
     }
   }

@@ -47,9 +47,9 @@ export interface ExceededLimit {
 /** What a scope uses, beside its settings. */
 export interface ScopeUsage extends ScopeSettings {
   readonly scope: string
-  /** All stored bytes: events, open transactions, tables, the state of groups and Kafka's order logs. */
+  /** All stored bytes: events, open transactions, tables, the state of groups, Kafka's order logs, schemas and metadata. */
   readonly bytes: number
-  /** Without internal streams. */
+  /** Without the state of groups and the watermarks. */
   readonly streams: number
   /** The open segments of these streams. */
   readonly segments: number
@@ -61,14 +61,22 @@ export interface ScopeUsage extends ScopeSettings {
   readonly isDeleted: boolean
 }
 
+/**
+ * What a write adds to a scope. Consumers must store `metadata` to make progress: the state of groups, Kafka's offsets and the
+ * controller's records. So a scope over its quota has an allowance for it.
+ */
+export type StoredKind = 'data' | 'metadata'
+
+export type StoredBytes = Record<StoredKind, number>
+
 /** What one process enforces for a scope. */
 export interface ScopeRules {
   readonly weight: number
   /** This process's share of the scope's rates. Absent: unlimited. */
   readonly writeBytesPerSecond?: number | undefined
   readonly readBytesPerSecond?: number | undefined
-  /** If present, writes are refused with `quota-exceeded` and this text. */
-  readonly refusal?: string | undefined
+  /** The kinds of writes that are refused with `quota-exceeded`, and the text of each. */
+  readonly refusals?: { readonly [Kind in StoredKind]?: string } | undefined
   /** By stream name, without the scope: the bytes per second that are guaranteed to each of its segments. */
   readonly guarantees: ReadonlyMap<string, number>
 }

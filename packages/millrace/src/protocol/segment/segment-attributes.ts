@@ -40,6 +40,9 @@ export function sourceAttribute(nth: number): string {
 /** The writer id of the events that a mirror has copied. */
 export const COPYING = 'millrace-copying'
 
+/** Millrace's own: the bytes that the held batches of an order log will add to their stream. Quotas count them already. */
+export const HELD_BYTES = 'millrace-heldlen'
+
 export function isOwnAttribute(id: string): boolean {
   return id.startsWith('millrace-')
 }

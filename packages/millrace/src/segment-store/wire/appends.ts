@@ -29,6 +29,7 @@ import {
   wrongHostReply,
 } from './replies.ts'
 import { isFullFor, weightIn } from './disk-full.ts'
+import { isExempt, quotaRefusal } from './quotas.ts'
 import { bytesOfFirst, validationOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
@@ -328,7 +329,8 @@ export class Appends {
   #schedule(session: WriterSession, append: SessionAppend): void {
     const { tenants } = this.#connection
     const { segment, length } = append
-    if (!tenants.isActive || session.hasEnded || segment.sealed) return this.#submit(session, append)
+    if (!tenants.isActive || session.hasEnded || segment.sealed || isExempt(this.#connection, segment.name))
+      return this.#submit(session, append)
     const submit = (own: SessionAppend): void => {
       this.#submit(session, own)
       if (turn !== undefined) session.container.whenDurable({ settle: turn.end })
@@ -438,11 +440,11 @@ type AppendSize = Pick<SessionAppend, 'segment' | 'writerId' | 'length'>
 /** Why there is no room for an append, if there is none. */
 function storageRefusal(
   { store, tenants, isInside }: Pick<ClientConnection, 'store' | 'tenants' | 'isInside'>,
-  { segment, writerId }: AppendSize,
+  { segment, writerId, length }: AppendSize,
   diskSpace: DiskSpace,
 ): WriteRefusal | undefined {
-  const overQuota = tenants.refusalOf(segment.name)
-  if (overQuota !== undefined) return { code: 'quota-exceeded', text: overQuota }
+  const overQuota = quotaRefusal({ tenants, isInside }, segment, length)
+  if (overQuota !== undefined) return overQuota
   // Memory is checked again: thousands of writers may have passed the check at set-up without appending yet.
   const isNew = !isInside && segment.writers.get(writerId) === undefined
   const shortage = isNew ? store.stateMemory.shortage(segment.name) : undefined

@@ -7,6 +7,7 @@ import { readOnlySourceOf } from '../state/read-only.ts'
 import type { Request } from '../state/requests.ts'
 import type { Segment } from '../state/segment.ts'
 import type { ClientConnection } from './client-connection.ts'
+import { quotaRefusal } from './quotas.ts'
 import { codedReply, errorMessage, refusalReply } from './replies.ts'
 
 /** Refuses a client's request that would seal, delete or annotate a mirror's segment. Its truncation is the mirror's own. */
@@ -48,8 +49,9 @@ export function copy(
   if (segment === undefined) return refusalReply({ code: 'no-such-segment', segment: name }, requestId)
   const skips = skippedEvents >= 0 && segment.length < offset
   if (!skips && segment.length !== offset) return { kind: 'segment-copied', requestId, success: false }
-  const overQuota = message.data.length > 0 ? connection.tenants.refusalOf(name) : undefined
-  if (overQuota !== undefined) return codedReply(requestId, name, { code: 'quota-exceeded', text: overQuota })
+  const overQuota =
+    message.data.length > 0 ? quotaRefusal(connection, segment, message.data.length) : undefined
+  if (overQuota !== undefined) return codedReply(requestId, name, overQuota)
   const requests = requestsOf(container, segment, message)
   if (skips) requests.unshift({ kind: 'skip', name, offset, events: skippedEvents })
   for (const request of requests) {

@@ -30,6 +30,7 @@ import type { Authorizer } from './authorizer.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { readOnlyReply } from './copies.ts'
+import { chargeEntries, quotaReply } from './quotas.ts'
 import { Outbox } from './outbox.ts'
 import { type PausedConnections, KEEP_ALIVE_MS } from './paused-connections.ts'
 import { Reads } from './reads.ts'
@@ -547,7 +548,8 @@ export class ServerConnection implements ClientConnection {
       if (final !== undefined) return this.reply(final)
       if (this.refuseIfFailed(container, requestId, segment)) return
       const readOnly = this.isInside ? undefined : readOnlyReply(container, message)
-      if (readOnly !== undefined) return this.reply(readOnly)
+      const refusal = readOnly ?? quotaReply(this, container, message)
+      if (refusal !== undefined) return this.reply(refusal)
       if (isDiskFull(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(this.store, requestId, segment))
       const shortage = addsToMemory(container, message) ? this.memoryShortage(segment) : undefined
@@ -556,7 +558,7 @@ export class ServerConnection implements ClientConnection {
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)
       if (answer !== undefined) {
         this.#authorizer?.auditChange(message, answer)
-        return this.answer(container, answer)
+        return this.answer(container, answer, chargeEntries(this, message, answer))
       }
     }
     this.reply(unsupportedReply(requestId, message.kind))

@@ -1,0 +1,70 @@
+/** Applies the quota of a scope to the requests that store bytes in it. */
+import { isGroupOrMarkStream, primarySegmentName } from '../../protocol/names.ts'
+import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
+import { segmentsOf } from '../../protocol/access/rights.ts'
+import type { AnyMessage } from '../../protocol/wire/commands.ts'
+import type { Container } from '../container/container.ts'
+import { storedKindOf } from '../load/stored-bytes.ts'
+import type { Segment } from '../state/segment.ts'
+import type { ClientConnection } from './client-connection.ts'
+import type { WriteRefusal } from './refused-writers.ts'
+import { codedReply, errorMessage } from './replies.ts'
+
+/** Well below the time after which clients give up a request. The rest of the debt delays the scope's later writes. */
+const TABLE_DELAY_MS_MAX = 5000
+
+type Writer = Pick<ClientConnection, 'tenants' | 'isInside'>
+
+/** The controller bounds what it writes to groups and watermarks, and all scopes share its connections. An embedded client is trusted. */
+export function isExempt({ isInside }: Writer, segment: string): boolean {
+  return isInside && isGroupOrMarkStream(segment.split('/', 2)[1] ?? '')
+}
+
+/** Why the segment may not grow by `bytes`. Undefined if it may. */
+export function quotaRefusal(writer: Writer, segment: Segment, bytes: number): WriteRefusal | undefined {
+  if (!writer.tenants.isActive || isExempt(writer, segment.name)) return undefined
+  const text = writer.tenants.refusalOf(segment.name, storedKindOf(segment, bytes))
+  return text === undefined ? undefined : { code: 'quota-exceeded', text }
+}
+
+/** Refuses a request, other than an append, that would take a scope further over its quota. */
+export function quotaReply(
+  writer: Writer,
+  container: Container,
+  message: AnyMessage,
+): AnyMessage | undefined {
+  if (!('requestId' in message)) return undefined
+  const [name = '', ...sources] = segmentsOf(message)
+  if (setsHeldBytes(message))
+    return errorMessage(message.requestId, name, 'Only the server can set this attribute')
+  const segment = writer.tenants.isActive ? container.find(name) : undefined
+  if (segment === undefined) return undefined
+  // The bytes of a segment's own transactions and large events were admitted when they were appended.
+  const imports =
+    !writer.isInside && sources.some((source) => primarySegmentName(source) !== primarySegmentName(name))
+  const bytes = entryBytesOf(message)
+  const refusal = imports || bytes > 0 ? quotaRefusal(writer, segment, bytes) : undefined
+  return refusal && codedReply(message.requestId, name, refusal)
+}
+
+/**
+ * Charges stored table entries to the write rate, and returns the delay of the answer. The request itself does not wait,
+ * because it shares its connection with the requests of readers and of other scopes.
+ */
+export function chargeEntries({ tenants }: Writer, message: AnyMessage, answer: AnyMessage): number {
+  if (message.kind !== 'update-table-entries' || answer.kind !== 'table-entries-updated') return 0
+  return tenants.chargeWrite(message.segment, entryBytesOf(message), TABLE_DELAY_MS_MAX)
+}
+
+function entryBytesOf(message: AnyMessage): number {
+  if (message.kind !== 'update-table-entries') return 0
+  return message.entries.reduce((sum, { key, value }) => sum + key.length + value.length, 0)
+}
+
+function setsHeldBytes(message: AnyMessage): boolean {
+  if (message.kind === 'update-segment-attribute') return message.attributeId === HELD_BYTES
+  return (
+    message.kind === 'merge-segments' &&
+    message.attributeUpdates.some(({ attributeId }) => attributeId === HELD_BYTES)
+  )
+}
