@@ -6,14 +6,15 @@
  * segment store closes a connection whenever a token in use expires.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
+import { HeapCache } from '../base/collections/lru.ts'
 import type { Host } from '../base/host.ts'
 import { parentOf } from '../protocol/access/identity.ts'
 import type { Claim, TokenCheck } from '../protocol/access/claims.ts'
 import { showPermission } from '../protocol/access/access-list.ts'
 import type { Right } from '../protocol/access/resources.ts'
 
-/** Size of the cache of verified tokens. An entry takes up to 2 KiB. */
-const CHECKED_MAX = 10_000
+/** Size of the cache of verified tokens. */
+const CHECKED_BYTES = 20 * 1024 * 1024
 /** A token is valid for one to two periods. */
 const PERIOD_MS = 10 * 60_000
 /** Key rotation interval. It exceeds a token's lifetime, so only the current and previous keys are needed. */
@@ -72,7 +73,7 @@ export class DelegationTokens implements TokenCheck {
   /** Called after each revocation, so that a cluster can spread it. */
   onRevoked: () => void = () => undefined
   /** Verified tokens, oldest first. The cache is shared, because there can be tens of thousands of connections. */
-  readonly #checked = new Map<string, Claim>()
+  readonly #checked = new HeapCache<Claim>(CHECKED_BYTES)
   readonly #host: Pick<Host, 'clock' | 'random'>
   readonly #areNeeded: () => boolean
   /** Staggers the expiry times of different holders. */
@@ -222,13 +223,13 @@ export class DelegationTokens implements TokenCheck {
   }
 
   check(token: string): Claim | 'ended' | 'refused' {
-    const known = this.#checked.get(token)
+    const known = this.#checked.peek(token)
     if (known?.isGood() === true) return known
     this.#checked.delete(token)
     const claim = this.#verify(token)
     if (typeof claim === 'string') return claim
-    if (this.#checked.size >= CHECKED_MAX) this.#checked.delete(this.#checked.keys().next().value!)
-    this.#checked.set(token, claim)
+    // The claim has functions, and the names that the token has.
+    this.#checked.set(token, claim, 500 + 2 * token.length)
     return claim
   }
 

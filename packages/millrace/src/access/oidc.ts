@@ -1,6 +1,7 @@
 /** Authenticates users by JWTs that an OpenID Connect issuer has signed. */
 import { hash } from 'node:crypto'
 import { decodeJwt, errors, type JWTPayload, jwtVerify } from 'jose'
+import { HeapCache } from '../base/collections/lru.ts'
 import { dateOf } from '../base/date.ts'
 import type { Host } from '../base/host.ts'
 import type { IdentityProvider, TokenRejection, OidcUser } from './identity.ts'
@@ -14,7 +15,7 @@ const TOKEN_LENGTH_MAX = 16 * 1024
 const NAME_LENGTH_MAX = 200
 /** The maximum that OpenID Connect allows. */
 const SUBJECT_LENGTH_MAX = 255
-const CACHED_MAX = 1000
+const CACHE_BYTES = 4 * 1024 * 1024
 /** Bounds the calls that wait for a key refresh. An unauthenticated client can invent any number of key ids. */
 const WAITING_MAX = 1000
 
@@ -35,7 +36,7 @@ export class OidcProvider implements IdentityProvider {
   /** Salts the digests in the cache. */
   readonly #secret: string
   /** LRU cache of verified tokens by digest. It is cleared when the keys change. */
-  readonly #cache = new Map<string, OidcUser>()
+  #cache = new HeapCache<OidcUser>(CACHE_BYTES)
   #cacheKeys: KeySet | undefined
   #waiting = 0
 
@@ -55,7 +56,7 @@ export class OidcProvider implements IdentityProvider {
   async find(token: string): Promise<OidcUser | TokenRejection> {
     if (token.length > TOKEN_LENGTH_MAX) return { reason: 'wrong', detail: 'the token is too long' }
     const keys = this.#keys.known()
-    if (keys !== this.#cacheKeys) this.#cache.clear()
+    if (keys !== this.#cacheKeys) this.#cache = new HeapCache(CACHE_BYTES)
     this.#cacheKeys = keys
     const digest = hash('sha256', this.#secret + token)
     const user = this.#cache.get(digest) ?? (await this.#check(token, keys))
@@ -64,7 +65,6 @@ export class OidcProvider implements IdentityProvider {
     if (this.#nowMs >= user.untilMs) return { reason: 'ended' }
     // The keys may have changed during verification.
     if (this.#cacheKeys === keys) this.#cache.set(digest, user)
-    if (this.#cache.size > CACHED_MAX) this.#cache.delete(this.#cache.keys().next().value!)
     return user
   }
 

@@ -7,7 +7,7 @@ import { Directory, scanOf } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/concurrency/queues.ts'
 import { FirstError } from '../base/concurrency/tasks.ts'
-import { LISTED_NAMES_MAX } from './limits.ts'
+import { LISTING_CACHE_BYTES } from './limits.ts'
 import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
 import { pagesOf, type RecordKey, type Records } from './records/records.ts'
@@ -97,7 +97,7 @@ export class Scopes {
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
     this.#groups = groupsOf(this)
-    this.#directory = new Directory({ scan: scanOf(records, '') }, { namesMax: LISTED_NAMES_MAX })
+    this.#directory = new Directory({ scan: scanOf(records, '') }, { bytesMax: LISTING_CACHE_BYTES })
     this.#workflow = new Workflow(
       { records, queue },
       {

@@ -7,7 +7,7 @@
  * The handle of a directory ends early. A handle grants nothing: the server checks the gateway's rights for every path.
  */
 import { hash } from 'node:crypto'
-import { LruCache } from '../base/collections/lru.ts'
+import { HeapCache } from '../base/collections/lru.ts'
 import { FileError } from './errors.ts'
 import {
   type Entry,
@@ -23,7 +23,7 @@ import {
 const HASH_BYTES = 16
 const PLACE_AT = 1 + 2 * HASH_BYTES
 const LENGTHS = [1, 1 + HASH_BYTES, PLACE_AT, PLACE_AT + 16]
-const NAMES_MAX = 100_000
+const NAMES_BYTES = 24 * 1024 * 1024
 
 function hashOf(text: string): Buffer {
   return hash('sha256', text, 'buffer').subarray(0, HASH_BYTES)
@@ -47,7 +47,7 @@ export function handleOf(path: Path): Buffer {
 export class Handles {
   readonly #tree: Tree
   /** The names of scopes and streams, by their hash. */
-  readonly #names = new LruCache<string, string>(NAMES_MAX)
+  readonly #names = new HeapCache<string>(NAMES_BYTES)
 
   constructor(tree: Tree) {
     this.#tree = tree

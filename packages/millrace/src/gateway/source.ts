@@ -1,5 +1,5 @@
 /** The gateway's calls to the server, with one client's rights. Each has a timeout, and rejects with a `FileError`. */
-import { LruCache } from '../base/collections/lru.ts'
+import type { RecentCalls } from '../base/collections/lru.ts'
 import { Mutex } from '../base/concurrency/mutex.ts'
 import { withDeadline } from '../base/concurrency/waiting.ts'
 import { namesIn, scopesOf } from '../client/metadata/listing.ts'
@@ -21,7 +21,6 @@ import { asFileError, FileError } from './errors.ts'
 
 /** How long lists, lengths and refusals are reused. */
 export const FRESH_MS = 1000
-const FRESH_MAX = 10_000
 /** Below the 60 s after which Linux and Hadoop give up a request. */
 const TIMEOUT_MS = 30_000
 
@@ -36,11 +35,15 @@ export interface Extent {
 export class Source {
   readonly #context: StoreContext
   readonly #pool: StorePool
-  readonly #fresh = new LruCache<string, { atMs: number; result: Promise<unknown> }>(FRESH_MAX)
+  readonly #fresh: RecentCalls
+  readonly #id: number
   /** A search buffers whole events, so only one runs at a time. */
   readonly #searching = new Mutex()
 
-  constructor(store: Store) {
+  /** All sources share `fresh`. Each needs its own `id`, so that it gets only results for its own rights. */
+  constructor(store: Store, fresh: RecentCalls, id: number) {
+    this.#fresh = fresh
+    this.#id = id
     this.#context = contextOf(store)
     this.#pool = openPool(this.#context)
   }
@@ -129,12 +132,7 @@ export class Source {
 
   /** The names of scopes, streams and segments differ in their number of slashes, so they share one cache. */
   #recent<T>(name: string, call: (wait: Wait) => Promise<T>): Promise<T> {
-    const atMs = this.monotonicMs()
-    const known = this.#fresh.get(name)
-    if (known !== undefined && atMs - known.atMs < FRESH_MS) return known.result as Promise<T>
-    const result = this.#call(name, call)
-    this.#fresh.set(name, { atMs, result })
-    return result
+    return this.#fresh.run(this.#context.host.clock, `${this.#id} ${name}`, () => this.#call(name, call))
   }
 
   #call<T>(about: string, call: (wait: Wait) => Promise<T>): Promise<T> {

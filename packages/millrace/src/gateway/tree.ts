@@ -5,7 +5,7 @@
  * A file holds the events that start between two multiples of the file size in one segment. So its name and its bytes
  * depend only on the segment: they are the same after a restart, at every gateway and at every site.
  */
-import { LruCache } from '../base/collections/lru.ts'
+import { HeapCache, RecentCalls } from '../base/collections/lru.ts'
 import type { Store } from '../client/store.ts'
 import { INT32_MAX } from '../protocol/limits.ts'
 import {
@@ -17,12 +17,13 @@ import {
 } from '../protocol/names.ts'
 import { Blocks, type Content } from './blocks.ts'
 import { FileError } from './errors.ts'
-import { type Extent, Source } from './source.ts'
+import { type Extent, FRESH_MS, Source } from './source.ts'
 
 /** No scope has an underscore in its name. */
 export const JSONL = '_jsonl'
 export const FILE_BYTES: number = 64 * 1024 * 1024
-const KNOWN_MAX = 200_000
+const KNOWN_BYTES = 32 * 1024 * 1024
+const FRESH_BYTES = 64 * 1024 * 1024
 const FILE_NAME = /^(\d{10})-(\d{10})-(\d{16})\.(events|jsonl)$/
 
 /** The names from the root to a file or a directory. */
@@ -43,10 +44,16 @@ export class Caches {
   readonly fileBytes: number
   readonly blocks: Blocks = new Blocks()
   /** The boundaries and times of files, which never change. */
-  readonly known: LruCache<string, number> = new LruCache(KNOWN_MAX)
+  readonly known: HeapCache<number> = new HeapCache(KNOWN_BYTES)
+  readonly #fresh = new RecentCalls({ bytesMax: FRESH_BYTES, freshMs: FRESH_MS })
+  #sources = 0
 
   constructor(fileBytes: number = FILE_BYTES) {
     this.fileBytes = fileBytes
+  }
+
+  newSource(store: Store): Source {
+    return new Source(store, this.#fresh, this.#sources++)
   }
 }
 
@@ -63,7 +70,7 @@ export class Tree {
   readonly #caches: Caches
 
   constructor(store: Store, caches: Caches) {
-    this.#source = new Source(store)
+    this.#source = caches.newSource(store)
     this.#caches = caches
   }
 

@@ -1,13 +1,12 @@
 /** A broker's view of topics. The controller has their records, and this keeps them briefly. */
-import { LruCache } from '../base/collections/lru.ts'
+import { HeapCache } from '../base/collections/lru.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import { isGone, type BrokerEnv } from './env.ts'
 
 /** A change that was made through another node or protocol takes effect within this time. */
 export const FRESH_MS = 1000
-/** Counted in partitions. */
-const CACHED_MAX = 100_000
+const CACHE_BYTES = 32 * 1024 * 1024
 
 interface Creator {
   readonly backend: Pick<Backend, 'controller'>
@@ -18,7 +17,7 @@ interface Creator {
 export class Topics {
   readonly #env: BrokerEnv
   readonly #onLearned: (topic: Topic) => void
-  readonly #byName = new LruCache<string, { readonly topic: Topic; readonly atMs: number }>(CACHED_MAX)
+  readonly #byName = new HeapCache<{ readonly topic: Topic; readonly atMs: number }>(CACHE_BYTES)
   /** By scope: the call to the controller that is about to begin. */
   readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
 
@@ -90,7 +89,7 @@ export class Topics {
   /** Call with what the controller has returned for a change. */
   learn(topic: Topic): Topic {
     const atMs = this.#env.host.clock.monotonicMs()
-    this.#byName.set(`${topic.scope}/${topic.name}`, { topic, atMs }, topic.partitions.length)
+    this.#byName.set(`${topic.scope}/${topic.name}`, { topic, atMs })
     this.#onLearned(topic)
     return topic
   }

@@ -2,6 +2,7 @@
  * Checks new events against the versions of their stream's subject. An event names its version as Confluent's serializers
  * do: a 0 and the id in four bytes, or a 1 and the GUID in sixteen. A Kafka record can have that in a header instead.
  */
+import { heapBytesOf } from '../base/collections/heap-bytes.ts'
 import type { Host } from '../base/host.ts'
 import { LruCache } from '../base/collections/lru.ts'
 import { CoalescedRuns } from '../base/concurrency/queues.ts'
@@ -84,8 +85,7 @@ export function createValidator(
       const found = await registry.getStreamSchemas({ scope, stream: name, unlessTag: known?.tag })
       const versions = known?.tag === found.tag ? known : new Versions(found)
       versions.loadedMs = clock.monotonicMs()
-      const texts = (found.versions ?? []).flatMap((one) => [one, ...one.imports])
-      const bytes = texts.reduce((sum, { schema }) => sum + schema.length, 1024)
+      const bytes = 1024 + heapBytesOf(found)
       if (versions !== known) cache.set(stream, versions, Math.min(bytes, CACHE_BYTES / 2))
       return versions
     }

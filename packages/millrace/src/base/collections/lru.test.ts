@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { LruCache } from './lru.ts'
+import { HeapCache, LruCache, RecentCalls } from './lru.ts'
 
 test('lru: evicts the least recently used entry; get and set count as use, peek does not', () => {
   const cache = new LruCache<string, number>(3)
@@ -31,4 +31,26 @@ test('lru: skips a value above half the capacity, and drops the stale value of i
   cache.set('b', 1, 50)
   cache.set('b', 2, 51)
   deepStrictEqual([...cache.keys()], ['a'])
+})
+
+test('lru: a heap cache weighs keys, wide characters and small elements', () => {
+  const cache = new HeapCache<unknown>(10_000)
+  cache.set('narrow', 'a'.repeat(3000))
+  cache.set('k'.repeat(5000), 0)
+  cache.set('wide', '€'.repeat(3000))
+  cache.set('many', new Map([[1, Array<string>(200).fill('')]]))
+  cache.set('view', Buffer.alloc(5000).subarray(0, 1))
+  deepStrictEqual([...cache.keys()], ['narrow'])
+})
+
+test('lru: a call is shared while it is fresh, unless its result is too large', async () => {
+  const calls = new RecentCalls({ bytesMax: 10_000, freshMs: 10 })
+  const made: string[] = []
+  for (const ms of [0, 9, 10])
+    for (const [key, length] of Object.entries({ small: 1, large: 5000 }))
+      await calls.run({ monotonicMs: () => ms }, key, async () => {
+        made.push(`${key} ${ms}`)
+        return 'a'.repeat(length)
+      })
+  deepStrictEqual(made, ['small 0', 'large 0', 'large 9', 'small 10', 'large 10'])
 })

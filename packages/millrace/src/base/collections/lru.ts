@@ -1,3 +1,11 @@
+import type { Clock } from '../host.ts'
+import { heapBytesOf } from './heap-bytes.ts'
+
+/** The heap of a cache's own objects for one entry. */
+const ENTRY_BYTES = 100
+/** The heap of a call in flight, or of its error. */
+const CALL_BYTES = 2000
+
 /**
  * A cache that evicts the least recently used entries when their total weight exceeds its capacity. With the default
  * weight of 1, the capacity is a number of entries.
@@ -46,5 +54,40 @@ export class LruCache<K, V> {
 
   *values(): Iterable<V> {
     for (const { value } of this.#entries.values()) yield value
+  }
+}
+
+/** An `LruCache` whose capacity is bytes of heap. Use it whenever a client controls the size of keys or values. */
+export class HeapCache<V> extends LruCache<string, V> {
+  /** Pass `valueBytes` unless the value is plain data. */
+  override set(key: string, value: V, valueBytes: number = heapBytesOf(value)): void {
+    super.set(key, value, ENTRY_BYTES + heapBytesOf(key) + valueBytes)
+  }
+}
+
+/** Shares the outcome of a call for a short time. Results are plain data. */
+export class RecentCalls {
+  readonly #calls: HeapCache<{ readonly atMs: number; readonly result: Promise<unknown> }>
+  readonly #freshMs: number
+
+  constructor({ bytesMax, freshMs }: { readonly bytesMax: number; readonly freshMs: number }) {
+    this.#calls = new HeapCache(bytesMax)
+    this.#freshMs = freshMs
+  }
+
+  run<T>(clock: Pick<Clock, 'monotonicMs'>, key: string, call: () => Promise<T>): Promise<T> {
+    const atMs = clock.monotonicMs()
+    const known = this.#calls.get(key)
+    if (known !== undefined && atMs - known.atMs < this.#freshMs) return known.result as Promise<T>
+    const entry = { atMs, result: call() }
+    const weigh = (bytes: number): void => {
+      if (this.#calls.peek(key) === entry) this.#calls.set(key, entry, bytes)
+    }
+    this.#calls.set(key, entry, CALL_BYTES)
+    entry.result.then(
+      (result) => weigh(heapBytesOf(entry) + heapBytesOf(result)),
+      (error: unknown) => weigh(CALL_BYTES + heapBytesOf(String(error))),
+    )
+    return entry.result
   }
 }

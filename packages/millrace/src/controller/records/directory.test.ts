@@ -4,7 +4,7 @@ import { deferred } from '../../base/concurrency/deferred.ts'
 import { Directory, type ListedName } from './directory.ts'
 
 /** A table whose pages can be delayed. */
-function openTable(options: { namesMax?: number } = {}): {
+function openTable(options: { bytesMax?: number } = {}): {
   directory: Directory
   names: Map<string, readonly string[]>
   gate: { promise: Promise<void> }
@@ -21,7 +21,12 @@ function openTable(options: { namesMax?: number } = {}): {
       yield found.slice(at, at + 10)
     }
   }
-  return { directory: new Directory({ scan }, { namesMax: options.namesMax ?? 100_000 }), names, gate, scans }
+  return {
+    directory: new Directory({ scan }, { bytesMax: options.bytesMax ?? 10_000_000 }),
+    names,
+    gate,
+    scans,
+  }
 }
 
 test('directory: names are sorted by code units, and cached after the first page', async () => {
@@ -61,7 +66,7 @@ test('directory: after a write whose outcome is unknown the table is read again'
 
 test('directory: a table with too many names for the cache is listed with the same pages', async () => {
   const all = Array.from({ length: 5500 }, (_, i) => `n${(i * 7919) % 5500}`)
-  const small = openTable({ namesMax: 100 })
+  const small = openTable({ bytesMax: 20_000 })
   const large = openTable()
   for (const name of all) {
     small.names.set(name, name.endsWith('7') ? ['seven'] : [])
@@ -79,7 +84,7 @@ test('directory: a table with too many names for the cache is listed with the sa
 })
 
 test('directory: the cache drops the names of the least recently listed table', async () => {
-  const { directory, names, scans } = openTable({ namesMax: 10 })
+  const { directory, names, scans } = openTable({ bytesMax: 3000 })
   for (let i = 0; i < 4; i++) names.set(`n${i}`, [])
   for (const table of ['a', 'b', 'c', 'c', 'b', 'a']) await directory.page(table, { after: '' })
   strictEqual(scans.count, 4)
@@ -91,7 +96,18 @@ test('directory: after a read that failed, the next listing reads the table agai
     yield [{ name: 'a', tags: [] }]
     if (++attempts === 1) throw new Error('no answer')
   }
-  const directory = new Directory({ scan }, { namesMax: 10 })
+  const directory = new Directory({ scan }, { bytesMax: 3000 })
   await rejects(directory.page('t', { after: '' }), /no answer/)
   deepStrictEqual(await directory.page('t', { after: '' }), ['a'])
+})
+
+test('directory: tags count towards the size of the cache, also those of a later write', async () => {
+  const { directory, names, scans } = openTable({ bytesMax: 20_000 })
+  await directory.page('t', { after: '' })
+  names.set('a', Array<string>(128).fill('t'.repeat(256)))
+  directory.update('t', 'a', names.get('a'))
+  for (const count of [3, 4]) {
+    deepStrictEqual(await directory.page('t', { after: '' }), ['a'])
+    strictEqual(scans.count, count)
+  }
 })

@@ -5,6 +5,8 @@
  * The names of recently listed tables are cached and updated on every write. A table that is too large for the cache is
  * scanned in full for each page, holding only a few pages of names in memory.
  */
+import { heapBytesOf } from '../../base/collections/heap-bytes.ts'
+import { HeapCache } from '../../base/collections/lru.ts'
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { PAGE_NAMES } from '../limits.ts'
 import type { Records } from './records.ts'
@@ -42,25 +44,23 @@ export function scanOf<T extends Listed>(
 
 export class Directory {
   readonly #scan: Scan
-  readonly #namesMax: number
-  /** Least recently used first. */
-  readonly #listings = new Map<string, Listing>()
+  readonly #bytesMax: number
+  readonly #listings: HeapCache<Listing>
 
-  constructor(dependencies: { scan: Scan }, options: { namesMax: number }) {
+  constructor(dependencies: { scan: Scan }, options: { bytesMax: number }) {
     this.#scan = dependencies.scan
-    this.#namesMax = options.namesMax
+    this.#bytesMax = options.bytesMax
+    this.#listings = new HeapCache(options.bytesMax)
   }
 
   /** At most `PAGE_NAMES` names, sorted by UTF-16 code units. */
   async page(table: string, request: PageRequest): Promise<readonly string[]> {
-    const listing = this.#listings.get(table) ?? new Listing(this.#scan(table), this.#namesMax)
-    this.#listings.delete(table)
-    this.#listings.set(table, listing)
+    const listing = this.#listings.get(table) ?? new Listing(this.#scan(table), this.#bytesMax / 2)
+    this.#listings.set(table, listing, listing.bytes)
     try {
-      if (await listing.loaded) {
-        this.#evict()
-        return listing.page(request)
-      }
+      const isLoaded = await listing.loaded
+      this.#weigh(table)
+      if (isLoaded) return listing.page(request)
     } catch (error) {
       if (this.#listings.get(table) === listing) this.#listings.delete(table)
       throw error
@@ -70,7 +70,8 @@ export class Directory {
 
   /** Updates the cache after a write. Undefined `tags` means that the name was deleted. */
   update(table: string, name: string, tags: readonly string[] | undefined): void {
-    this.#listings.get(table)?.update(name, tags)
+    this.#listings.peek(table)?.update(name, tags)
+    this.#weigh(table)
   }
 
   /** Invalidates the cached names of a table, for example after a write with an unknown outcome. */
@@ -78,14 +79,9 @@ export class Directory {
     this.#listings.delete(table)
   }
 
-  #evict(): void {
-    let names = 0
-    for (const listing of this.#listings.values()) names += listing.size
-    for (const [table, listing] of this.#listings) {
-      if (names <= this.#namesMax) return
-      names -= listing.size
-      this.#listings.delete(table)
-    }
+  #weigh(table: string): void {
+    const listing = this.#listings.peek(table)
+    if (listing !== undefined) this.#listings.set(table, listing, listing.bytes)
   }
 
   async #readThrough(table: string, request: PageRequest): Promise<readonly string[]> {
@@ -112,13 +108,14 @@ class Listing {
   #pending: Map<string, readonly string[] | undefined> | undefined = new Map()
   #sorted: readonly string[] | undefined
   #isTooLong = false
+  #bytes = 0
 
-  constructor(pages: AsyncIterable<readonly ListedName[]>, namesMax: number) {
-    this.loaded = this.#load(pages, namesMax)
+  constructor(pages: AsyncIterable<readonly ListedName[]>, bytesMax: number) {
+    this.loaded = this.#load(pages, bytesMax)
   }
 
-  get size(): number {
-    return this.#tags.size
+  get bytes(): number {
+    return 500 + this.#bytes
   }
 
   update(name: string, tags: readonly string[] | undefined): void {
@@ -127,7 +124,13 @@ class Listing {
       this.#pending.set(name, tags)
       return
     }
+    this.#set(name, tags)
+  }
+
+  #set(name: string, tags: readonly string[] | undefined): void {
+    const bytesOf = (some: typeof tags): number => (some === undefined ? 0 : heapBytesOf([name, some]))
     const isNew = !this.#tags.has(name)
+    this.#bytes += bytesOf(tags) - bytesOf(this.#tags.get(name))
     if (tags === undefined) this.#tags.delete(name)
     else this.#tags.set(name, tags)
     if (isNew !== (tags === undefined)) this.#sorted = undefined
@@ -145,12 +148,13 @@ class Listing {
     return page
   }
 
-  async #load(pages: AsyncIterable<readonly ListedName[]>, namesMax: number): Promise<boolean> {
+  async #load(pages: AsyncIterable<readonly ListedName[]>, bytesMax: number): Promise<boolean> {
     for await (const page of pages) {
-      for (const { name, tags } of page) this.#tags.set(name, tags)
-      if (this.#tags.size <= namesMax) continue
+      for (const { name, tags } of page) this.#set(name, tags)
+      if (this.bytes <= bytesMax) continue
       this.#isTooLong = true
       this.#tags.clear()
+      this.#bytes = 0
       this.#pending = undefined
       return false
     }

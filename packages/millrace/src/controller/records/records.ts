@@ -7,7 +7,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Random } from '../../base/host.ts'
-import { LruCache } from '../../base/collections/lru.ts'
+import { HeapCache } from '../../base/collections/lru.ts'
 import {
   isSegmentError,
   type SegmentCalls,
@@ -40,7 +40,7 @@ export class Records<T> {
   readonly #segments: SegmentCalls
   readonly #random: Random
   readonly #codec: RecordCodec<T>
-  readonly #cache: LruCache<string, StoredRecord<T> | 'absent'>
+  readonly #cache: HeapCache<StoredRecord<T> | 'absent'>
   readonly #cachesAbsence: (key: RecordKey) => boolean
   /** In-flight reads, shared by all callers. A write removes the read of its key, because the result may be stale. */
   readonly #reads = new Map<string, Promise<StoredRecord<T> | undefined>>()
@@ -57,7 +57,7 @@ export class Records<T> {
     this.#segments = dependencies.segments
     this.#random = dependencies.random
     this.#codec = options.codec
-    this.#cache = new LruCache(options.cacheBytesMax)
+    this.#cache = new HeapCache(options.cacheBytesMax)
     this.#cachesAbsence = options.cachesAbsence ?? ((): boolean => false)
   }
 
@@ -68,7 +68,7 @@ export class Records<T> {
     if (known !== undefined) return known === 'absent' ? undefined : known
     const read = this.#read(key).then((found) => {
       if (this.#reads.get(id) === read && (found !== undefined || this.#cachesAbsence(key)))
-        this.#cache.set(id, found ?? 'absent', found?.bytes ?? id.length)
+        this.#cache.set(id, found ?? 'absent', found?.bytes ?? 0)
       return found
     })
     this.#reads.set(id, read)

@@ -11,7 +11,7 @@
  * applied must not be reported as rejected.
  */
 import type { Random } from '../../base/host.ts'
-import { LruCache } from '../../base/collections/lru.ts'
+import { HeapCache } from '../../base/collections/lru.ts'
 import {
   isSegmentError,
   type SegmentCalls,
@@ -41,8 +41,7 @@ interface Change {
   readonly condition: TableCondition
 }
 
-/** About 150 bytes each. */
-const VERSIONS_MAX = 10_000
+const VERSIONS_BYTES = 3 * 1024 * 1024
 
 /** A segment attribute. The replica with the higher generation leads, and the follower adopts it once in sync. */
 const GENERATION = 'table generation'
@@ -99,7 +98,7 @@ class ReplicatedTables {
   /** Keyed by the table name that callers use. */
   readonly #open = new Map<string, Promise<Replicas>>()
   /** The follower's versions of recently copied entries. */
-  readonly #versions = new LruCache<string, Long>(VERSIONS_MAX)
+  readonly #versions = new HeapCache<Long>(VERSIONS_BYTES)
 
   constructor(segments: SegmentCalls, options: Options) {
     this.#segments = segments

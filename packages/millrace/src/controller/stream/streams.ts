@@ -15,7 +15,7 @@ import {
 } from '../../protocol/names.ts'
 import { Directory, scanOf } from '../records/directory.ts'
 import { type KeyedQueue, inParallel } from '../../base/concurrency/queues.ts'
-import { CALL_CONCURRENCY, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
+import { CALL_CONCURRENCY, LISTING_CACHE_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
   afterWork,
@@ -188,7 +188,7 @@ export class Streams {
     this.#retention = dependencies.retention
     this.#directory = new Directory(
       { scan: scanOf(records, STREAM_PREFIX, ({ settings }) => settings.tags) },
-      { namesMax: LISTED_NAMES_MAX },
+      { bytesMax: LISTING_CACHE_BYTES },
     )
     this.#workflow = new Workflow(
       { records, queue },

@@ -11,7 +11,7 @@ import { type SegmentCalls, type TableEntry, unlessMissing } from '../../client/
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { scopedName, segmentName, type StreamName, tableStreamOf } from '../../protocol/names.ts'
-import { CALL_CONCURRENCY, LISTED_NAMES_MAX } from '../limits.ts'
+import { CALL_CONCURRENCY, LISTING_CACHE_BYTES } from '../limits.ts'
 import { Directory, scanOf } from '../records/directory.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { RecordKey, Records } from '../records/records.ts'
@@ -52,7 +52,7 @@ export class Tables {
     this.#dependencies = dependencies
     this.#directory = new Directory(
       { scan: scanOf(dependencies.records, TABLE_PREFIX) },
-      { namesMax: LISTED_NAMES_MAX },
+      { bytesMax: LISTING_CACHE_BYTES },
     )
     this.#workflow = new Workflow(dependencies, {
       hasWork: (record) => record.state.kind !== 'active',

@@ -9,6 +9,7 @@
  * An idempotency key is taken by the commit decision, not when the transaction begins, so a client that dies holds
  * nothing. The key is in the transaction's record, and moves to idempotency-keys.ts before that record is removed.
  */
+import { HeapCache } from '../../base/collections/lru.ts'
 import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -115,8 +116,9 @@ export class Transactions {
   /** No lease expires before this time. */
   #graceUntilMs = Number.NEGATIVE_INFINITY
   readonly #byStream = new Map<string, StreamTransactions>()
-  /** By stream, only for those that mirrors copy. */
-  readonly #commitCounts = new Map<string, number>()
+  /** By stream, only for those that mirrors copy. An evicted stream gets a new number, as after a commit. */
+  readonly #commitCounts = new HeapCache<number>(4 * 1024 * 1024)
+  #lastCount = 0
   /** Whether all unfinished transactions are in memory. */
   #isLoaded = false
   /** The error from the last failed `load`. */
@@ -181,13 +183,13 @@ export class Transactions {
   /** A number that changes with each commit. Undefined inside one. Call it under the stream's lock. */
   countCommits({ scope, stream }: { scope: string; stream: string }): number | undefined {
     const name = scopedName(scope, stream)
-    if (!this.#commitCounts.has(name)) this.#commitCounts.set(name, 0)
+    if (this.#commitCounts.peek(name) === undefined) this.#commitCounts.set(name, ++this.#lastCount)
     return this.#byStream.get(name)?.isInsideCommit ? undefined : this.#commitCounts.get(name)
   }
 
   noteCommit({ scope, stream }: { scope: string; stream: string }): void {
     const count = this.#commitCounts.get(scopedName(scope, stream))
-    if (count !== undefined) this.#commitCounts.set(scopedName(scope, stream), count + 1)
+    if (count !== undefined) this.#commitCounts.set(scopedName(scope, stream), ++this.#lastCount)
   }
 
   /** Resumes the pending work of the loaded transactions in the background. */

@@ -1,6 +1,6 @@
 /** Finds the topics that a subscription of KIP-848 stands for. */
 import type { Clock } from '../../base/host.ts'
-import { LruCache } from '../../base/collections/lru.ts'
+import { HeapCache, RecentCalls } from '../../base/collections/lru.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Topic } from '../../protocol/kafka/topics.ts'
 import { FRESH_MS, type Topics } from '../topics.ts'
@@ -8,18 +8,27 @@ import type { SubscribedTopic, Subscription } from './consumer.ts'
 
 const REGEX_LENGTH_MAX = 10_000
 const NAMES_MAX = 10_000
-const CACHED_MAX = 100
+/** See `programSizeOf`. */
+const PROGRAM_SIZE_MAX = 20_000
+const MATCHES_BYTES = 8 * 1024 * 1024
+const LISTINGS_BYTES = 32 * 1024 * 1024
 
-interface Pattern {
-  matches(name: string): boolean
+interface Listing {
+  readonly topics: ReadonlyMap<string, SubscribedTopic>
+  /** Listings with the same version have the same names. */
+  readonly version: number
 }
 
 export class Subscriptions {
   readonly #topics: Topics
   readonly #clock: Clock
-  readonly #patterns = new LruCache<string, Pattern>(CACHED_MAX)
+  /** The names that a pattern matches in a listing. No compiled pattern is kept, because matching adds megabytes to it. */
+  readonly #matches = new HeapCache<readonly string[]>(MATCHES_BYTES)
   /** By scope. All members with a regular expression share one listing. */
-  readonly #listings = new LruCache<string, { atMs: number; topics: Promise<Map<string, Topic>> }>(CACHED_MAX)
+  readonly #listings = new RecentCalls({ bytesMax: LISTINGS_BYTES, freshMs: FRESH_MS })
+  /** By scope, the names of its last listing. */
+  readonly #versions = new HeapCache<{ readonly names: string; readonly version: number }>(MATCHES_BYTES)
+  #lastVersion = 0
 
   constructor(topics: Topics, clock: Clock) {
     this.#topics = topics
@@ -34,37 +43,70 @@ export class Subscriptions {
   ): Promise<SubscribedTopic[]> {
     if (names.length > NAMES_MAX)
       throw new KafkaError(Code.INVALID_REQUEST, `A member subscribes to at most ${NAMES_MAX} topics`)
-    const found = new Map<string, Topic | undefined>()
+    const found = new Map<string, SubscribedTopic | undefined>()
     if (regex !== '') {
-      const pattern = this.#patterns.get(regex) ?? (await compile(regex))
-      this.#patterns.set(regex, pattern)
-      for (const [name, topic] of await this.#list(scope)) if (pattern.matches(name)) found.set(name, topic)
+      const { topics, version } = await this.#list(scope)
+      const key = `${version} ${regex}`
+      const matches = this.#matches.get(key) ?? (await match(regex, topics.keys()))
+      this.#matches.set(key, matches)
+      for (const name of matches) found.set(name, topics.get(name))
     }
-    for (const name of names) found.set(name, await this.#topics.find(scope, name))
+    for (const name of names) {
+      const topic = await this.#topics.find(scope, name)
+      found.set(name, topic && subscribed(topic))
+    }
     return [...found.keys()].toSorted().flatMap((name) => {
       const topic = found.get(name)
-      return topic !== undefined && mayRead(name)
-        ? [{ id: topic.id, name, partitions: topic.partitions.length }]
-        : []
+      return topic !== undefined && mayRead(name) ? [topic] : []
     })
   }
 
-  #list(scope: string): Promise<Map<string, Topic>> {
-    const atMs = this.#clock.monotonicMs()
-    const known = this.#listings.get(scope)
-    if (known !== undefined && atMs - known.atMs < FRESH_MS) return known.topics
-    const topics = this.#topics.describe(scope)
-    this.#listings.set(scope, { atMs, topics })
-    return topics
+  #list(scope: string): Promise<Listing> {
+    return this.#listings.run(this.#clock, scope, async () => {
+      const all = await this.#topics.describe(scope)
+      const names = [...all.keys()].join()
+      const last = this.#versions.get(scope)
+      const version = last?.names === names ? last.version : ++this.#lastVersion
+      this.#versions.set(scope, { names, version })
+      return { topics: new Map(Array.from(all, ([name, topic]) => [name, subscribed(topic)])), version }
+    })
   }
 }
 
-/** RE2 is the syntax that KIP-848 prescribes. Unlike `RegExp`, it matches in linear time. */
-async function compile(regex: string): Promise<Pattern> {
+function subscribed({ id, name, partitions }: Topic): SubscribedTopic {
+  return { id, name, partitions: partitions.length }
+}
+
+/**
+ * An upper bound on a pattern's length with its counted repetitions written out. RE2 makes at most three instructions for each
+ * character of that. To need no parser, it assumes that a repeated group begins where the pattern does.
+ */
+export function programSizeOf(regex: string): number {
+  let size = 0
+  for (const { 0: text, 1: min, 2: max, index } of regex.matchAll(/\{(\d+)(?:,(\d*))?\}|\\[pP]|./gs)) {
+    // A Unicode class has hundreds of ranges.
+    if (min === undefined) size += text.length === 1 ? 1 : 100
+    else {
+      const count = Math.max(1, Number(min), Number(max ?? 0))
+      const mayBeGroup = regex.endsWith(')', index) || regex.endsWith('\\E', index)
+      size = (mayBeGroup ? size * count : size + count) + text.length
+    }
+  }
+  return size
+}
+
+/**
+ * RE2 is the syntax that KIP-848 prescribes. Unlike `RegExp`, it matches in linear time, and with 8 MiB of states. Compiling and
+ * matching are one step, so only one compiled pattern exists at a time.
+ */
+async function match(regex: string, names: Iterable<string>): Promise<string[]> {
   const { RE2JS } = await import('re2js')
   try {
     if (regex.length > REGEX_LENGTH_MAX) throw new Error(`It has more than ${REGEX_LENGTH_MAX} characters`)
-    return RE2JS.compile(regex)
+    if (programSizeOf(regex) > PROGRAM_SIZE_MAX)
+      throw new Error('It is too large to compile. Use * or + instead of counts, and fewer Unicode classes')
+    const pattern = RE2JS.compile(regex)
+    return [...names].filter((name) => pattern.matches(name))
   } catch (cause) {
     const problem = (cause as Error).message.slice(0, 500)
     throw new KafkaError(

@@ -1,4 +1,5 @@
 /** The streams and groups of the whole cluster at one time. All viewers share it, and each sees a part. */
+import { HeapCache } from '../../base/collections/lru.ts'
 import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
@@ -17,6 +18,7 @@ import { bySeverity, problemOfGroup } from './problems.ts'
 const RECENT_MAX = 30
 /** For groups, and for mirrors. */
 const PROBLEMS_MAX = 5
+const VIEWS_BYTES = 16 * 1024 * 1024
 const STREAM_KEYS = {
   written: 'writtenEvents',
   read: 'readEvents',
@@ -50,7 +52,7 @@ export class Listing {
   /** The `recent` of all streams without recent writes. */
   #zeros: readonly number[] = []
   /** Lists by viewer and order. A poll then only takes its page. */
-  readonly #views = new Map<string, Promise<readonly unknown[]>>()
+  readonly #views = new HeapCache<Promise<readonly unknown[]>>(VIEWS_BYTES)
 
   /** `before` continues the recent values. */
   static async of(clock: Clock, shares: readonly Lists[], before: Listing | undefined): Promise<Listing> {
@@ -94,13 +96,13 @@ export class Listing {
     const who = JSON.stringify([name, account, variant, viewer?.usersDigest])
     const streams = await this.#view(
       `streams ${sort} ${who}`,
-      this.#streams.values(),
+      this.#streams,
       (row) => maySeeStream(row.name),
       (row) => (sort === 'name' ? 0 : row[STREAM_KEYS[sort]]),
     )
     const groups = await this.#view(
       `groups ${groupSort} ${who}`,
-      this.#groups.values(),
+      this.#groups,
       // A group's lag reveals the traffic of its streams.
       (row) => maySee(row.resource) && row.streams.every(maySeeStream),
       (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))),
@@ -150,20 +152,22 @@ export class Listing {
   /** The visible rows, the highest rank first, and then by name. */
   #view<T extends { name: string }>(
     key: string,
-    rows: Iterable<T>,
+    rows: ReadonlyMap<string, T>,
     isVisible: (row: T) => boolean,
     rankOf: (row: T) => number,
   ): Promise<readonly T[]> {
     const make = async (): Promise<T[]> => {
       const visible: T[] = []
-      await this.#visit(rows, (row) => isVisible(row) && visible.push(row))
+      await this.#visit(rows.values(), (row) => isVisible(row) && visible.push(row))
       const startMs = this.#clock.monotonicMs()
       visible.sort((one, other) => rankOf(other) - rankOf(one) || (one.name < other.name ? -1 : 1))
       this.costMs += this.#clock.monotonicMs() - startMs
       return visible
     }
-    if (!this.#views.has(key)) this.#views.set(key, make())
-    return this.#views.get(key) as Promise<readonly T[]>
+    const view = this.#views.get(key) ?? make()
+    // The rows are shared, so a view has only pointers.
+    this.#views.set(key, view, 200 + 8 * rows.size)
+    return view as Promise<readonly T[]>
   }
 
   #addSizes({ sizes, costMs }: Lists): Promise<void> {
