@@ -2,20 +2,52 @@
  * Groups and transactional ids are kept in tables, as Kafka keeps them in internal topics. An id hashes to one of its scope's
  * tables, and the owner of that table's container is its coordinator.
  */
+import { heapBytesOf } from '../base/collections/heap-bytes.ts'
 import { javaHashCode } from '../protocol/hash.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
 import type { Container } from '../segment-store/container/container.ts'
-import { APPEND_BYTES_MAX } from '../segment-store/limits.ts'
+import { APPEND_BYTES_MAX, TABLE_ENTRY_BYTES } from '../segment-store/limits.ts'
 import type { Segment } from '../segment-store/state/segment.ts'
 import { isServed, type BrokerEnv, untilDurable } from './env.ts'
 
 /** Part of the stored format. */
 const SHARDS = 16
+/** A client can name any number of scopes, and a shard without entries is not charged. */
+const EMPTY_SHARDS_MAX = 1000
+/** What `reserve` allows in one write. The rest is for changes that are never refused. */
+const WRITE_BYTES_MAX = APPEND_BYTES_MAX - 1024 * 1024
+/** The heap that a `Charge` takes, with its place in the map. */
+const CHARGE_BYTES = 200
+
+/** Undefined removes the key. A record is plain data, and is never modified. */
+export type Change = readonly [key: string, record: object | undefined]
+
+/** The heap that a coordinator needs for a record, besides the record itself. */
+type Overhead<R> = (record: R, key: string) => number
+
+interface Size {
+  readonly heap: number
+  /** In the table. Every number counts as one digit, so that a higher offset or epoch is no growth. */
+  readonly table: number
+}
+
+interface Charge {
+  readonly record: object | undefined
+  readonly size: Size
+  /** Of the record in the table, which may be an earlier one. */
+  readonly written: Size
+}
+
+const NO_SIZE: Size = { heap: 0, table: 0 }
+const NO_CHARGE: Charge = { record: undefined, size: NO_SIZE, written: NO_SIZE }
 
 /**
  * One table in a container of this node. A coordinator decides in memory, calls `write`, and answers after `durable`. It must
  * also wait for `durable` before it answers a request that has only read.
+ *
+ * The shard charges all its coordinator's records to `StateMemory`. Only `reserve` refuses, so a coordinator calls it before
+ * every change whose size a client controls.
  */
 export class Shard {
   readonly scope: string
@@ -23,6 +55,8 @@ export class Shard {
   readonly #container: Container
   readonly #name: string
   readonly #closing = new AbortController()
+  readonly #charges = new Map<string, Charge>()
+  #overheadOf: Overhead<never> = () => 0
   #table: Segment | undefined
 
   constructor(env: BrokerEnv, name: string) {
@@ -42,20 +76,61 @@ export class Shard {
     return this.#container.failure !== undefined || this.#table?.deleted === true
   }
 
-  *entries(): Generator<[key: string, value: string]> {
-    for (const { key, value } of this.#table?.table?.from(0) ?? []) yield [key.toString(), value.toString()]
+  get isEmpty(): boolean {
+    return this.#table === undefined && this.#charges.size === 0
   }
 
-  /** Call before a change that a client has asked for. Throws COORDINATOR_NOT_AVAILABLE if disk or memory is exhausted. */
-  requireCapacity({ grows }: { readonly grows: boolean }): void {
+  /** Call once, first. Returns the stored records and charges them, even beyond the limit. */
+  load<R extends object>(overheadOf: Overhead<R>): [key: string, record: R][] {
+    this.#overheadOf = overheadOf
+    return Array.from(this.#table?.table?.from(0) ?? [], (entry) => {
+      const [key, record] = [entry.key.toString(), JSON.parse(entry.value.toString()) as R]
+      this.#chargeWritten(key, record)
+      return [key, record]
+    })
+  }
+
+  /**
+   * Like `hold`, but throws COORDINATOR_NOT_AVAILABLE and charges nothing if the disk is full, or if the changes together add
+   * more than the scope may have.
+   *
+   * @param options.isRunning See `Growth`. By default it is true unless the number of keys grows.
+   * @param options.tooLarge Thrown unless the records fit into one `write`.
+   */
+  reserve(
+    changes: Iterable<Change>,
+    { isRunning, tooLarge }: { readonly isRunning?: boolean; readonly tooLarge?: () => KafkaError } = {},
+  ): void {
     const { store } = this.#env
-    const shortage = grows ? store.stateMemory.shortage(this.#name) : undefined
-    if (shortage !== undefined || !store.takesSmallChanges)
-      throw new KafkaError(Code.COORDINATOR_NOT_AVAILABLE, shortage ?? 'The disk is full')
+    if (!store.takesSmallChanges) throw new KafkaError(Code.COORDINATOR_NOT_AVAILABLE, 'The disk is full')
+    const charges = new Map<string, Charge>()
+    let [bytes, keys, tableBytes] = [0, 0, 0]
+    const requireMemory = (): void => {
+      const shortage = store.stateMemory.shortage(this.#name, { bytes, isRunning: isRunning ?? keys <= 0 })
+      if (shortage !== undefined) throw new KafkaError(Code.COORDINATOR_NOT_AVAILABLE, shortage)
+    }
+    for (const [key, record] of changes) {
+      const before = charges.get(key) ?? this.#charges.get(key) ?? NO_CHARGE
+      const charge = this.#chargeOf(key, record)
+      charges.set(key, charge)
+      bytes += totalOf(charge.size) - totalOf(before.size)
+      keys += Number(record !== undefined) - Number(before.record !== undefined)
+      tableBytes += charge.size.table
+      if (tooLarge !== undefined && tableBytes > WRITE_BYTES_MAX) throw tooLarge()
+      // The keys alone may be far larger than the request.
+      if (bytes > WRITE_BYTES_MAX) requireMemory()
+    }
+    if (bytes > 0) requireMemory()
+    for (const [key, charge] of charges) this.#charge(key, charge)
+  }
+
+  /** Charges records that are only in memory, and the room that they will need in the table. */
+  hold(changes: Iterable<Change>): void {
+    for (const [key, record] of changes) this.#charge(key, this.#chargeOf(key, record))
   }
 
   /** Stores all changes or none, which may have 16 MiB together. Undefined removes a key. It never throws: `durable` does. */
-  write(changes: Iterable<readonly [key: string, value: string | undefined]>): void {
+  write(changes: readonly Change[]): void {
     if (this.isOver || this.signal.aborted) return
     const [container, name] = [this.#container, this.#name]
     if (this.#table === undefined) container.submit({ kind: 'create', name, type: 'table', attributes: [] })
@@ -67,7 +142,7 @@ export class Shard {
     }))
     const keys = all.filter(({ value }) => value === undefined)
     const entries = all.flatMap((one) =>
-      one.value === undefined ? [] : [{ ...one, value: Buffer.from(one.value) }],
+      one.value === undefined ? [] : [{ ...one, value: Buffer.from(JSON.stringify(one.value)) }],
     )
     const bytes =
       all.reduce((sum, { key }) => sum + key.length, 0) +
@@ -78,7 +153,8 @@ export class Shard {
       ...(entries.length > 0 ? [{ kind: 'table-put', name, entries, tableOffset: -1 } as const] : []),
     ])
     // The coordinator's memory is now ahead of the table, so the next request must load it again.
-    if (refusal !== undefined) this.close()
+    if (refusal !== undefined) return this.close()
+    for (const [key, record] of changes) this.#chargeWritten(key, record)
   }
 
   /**
@@ -97,8 +173,43 @@ export class Shard {
   }
 
   close(): void {
+    for (const key of this.#charges.keys()) this.#charge(key, NO_CHARGE)
     this.#closing.abort(notCoordinator())
   }
+
+  #chargeOf(key: string, record: object | undefined): Charge {
+    const known = this.#charges.get(key) ?? NO_CHARGE
+    if (record === known.record) return known
+    if (record === undefined) return { record, size: NO_SIZE, written: known.written }
+    const text = JSON.stringify(record, (_, value: unknown) => (typeof value === 'number' ? 0 : value))
+    const size = {
+      heap: CHARGE_BYTES + heapBytesOf(key) + heapBytesOf(record) + this.#overheadOf(record as never, key),
+      table: TABLE_ENTRY_BYTES + Buffer.byteLength(key) + Buffer.byteLength(text),
+    }
+    return { record, size, written: known.written }
+  }
+
+  #chargeWritten(key: string, record: object | undefined): void {
+    const { size } = this.#chargeOf(key, record)
+    this.#charge(key, { record, size, written: size })
+  }
+
+  #charge(key: string, charge: Charge): void {
+    if (this.signal.aborted) return
+    const added = bytesOf(charge) - bytesOf(this.#charges.get(key) ?? NO_CHARGE)
+    if (added !== 0) this.#env.store.stateMemory.add(this.#name, added)
+    if (bytesOf(charge) === 0) this.#charges.delete(key)
+    else this.#charges.set(key, charge)
+  }
+}
+
+function totalOf({ heap, table }: Size): number {
+  return heap + table
+}
+
+/** The table charges its own bytes. A smaller record frees nothing until it is written, because a restart loads the larger one. */
+function bytesOf({ size, written }: Charge): number {
+  return Math.max(totalOf(size), totalOf(written)) - written.table
 }
 
 /** The coordinators of one kind on this node. Each is made from its table when it is first needed. */
@@ -124,13 +235,14 @@ export class Shards<Coordinator> {
     return this.#open(this.#tableOf(scope, id))
   }
 
-  /** The coordinators on this node that have stored something in the scope, or in any. */
+  /** The coordinators on this node that hold something in the scope, or in any. */
   all(scope?: string): Coordinator[] {
     const { store } = this.#env
     const names = scope === undefined ? [...this.#loaded.keys()] : this.#tablesOf(scope)
     return names.flatMap((name) => {
       const container = store.containerOf(name)
-      return isServed(store, container) && container.find(name) !== undefined ? [this.#open(name)] : []
+      const isUsed = container.find(name) !== undefined || this.#loaded.get(name)?.shard.isEmpty === false
+      return isServed(store, container) && isUsed ? [this.#open(name)] : []
     })
   }
 
@@ -152,6 +264,8 @@ export class Shards<Coordinator> {
 
   /** Call every second. */
   dropEnded(): void {
+    const empty = [...this.#loaded.values()].filter(({ shard }) => shard.isEmpty)
+    for (const { shard } of empty.slice(0, -EMPTY_SHARDS_MAX)) shard.close()
     for (const [name, { shard }] of this.#loaded)
       if (shard.isOver || shard.signal.aborted || this.#isClosed) {
         shard.close()

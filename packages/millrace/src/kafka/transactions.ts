@@ -5,6 +5,7 @@
  * Each transaction has a number, which participants learn when they join. So a late marker cannot end a later transaction.
  */
 import type { Host } from '../base/host.ts'
+import { inParallel } from '../base/concurrency/queues.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
@@ -21,6 +22,8 @@ const MARKER_RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 1.25 }
 /** The marker of the last transaction needs one more. */
 const EPOCH_MAX = 2 ** 15 - 2
 const PARTICIPANTS_MAX = 10_000
+/** The markers of one transaction that are in flight, and the heap that each takes. */
+const MARKERS = { concurrency: 256, bytes: 7000 }
 
 export interface ProducerId {
   readonly producerId: number
@@ -86,7 +89,7 @@ export class TransactionCoordinator {
   constructor(shard: Shard, parts: TransactionParts) {
     this.#shard = shard
     this.#parts = parts
-    for (const [id, value] of shard.entries()) this.#keep(id, JSON.parse(value) as TransactionRecord)
+    for (const [id, record] of shard.load(overheadOf)) this.#keep(id, record)
   }
 
   /** Those of other users are left out. */
@@ -117,7 +120,6 @@ export class TransactionCoordinator {
         `A transaction's timeout is at most ${timeoutMsMax} ms`,
       )
     return this.#change(name, signal, (record) => {
-      this.#shard.requireCapacity({ grows: record === undefined })
       if (record === undefined) {
         const empty = {
           state: 'Empty',
@@ -126,15 +128,17 @@ export class TransactionCoordinator {
           marker: undefined,
           previous: undefined,
         } as const
-        return {
+        return this.#reserved(name.id, {
           ...empty,
           ...newProducerId(this.#parts.host),
           account: name.account,
           principal: name.principal?.name,
           timeoutMs,
           atMs: this.#parts.time.now(),
-        }
+        })
       }
+      // Only a full disk refuses the next epoch, because it ends the open transaction.
+      this.#shard.reserve([])
       const isNew = present.producerId < 0
       if (!isNew && isSame(present, record.previous)) return record
       if (!isNew && !isSame(present, record)) throw fenced()
@@ -164,23 +168,18 @@ export class TransactionCoordinator {
       if (added.length === 0) return record
       if (!mayAdd)
         throw new KafkaError(Code.INVALID_TXN_STATE, 'The producer has not added this to its transaction')
-      if (known.size > PARTICIPANTS_MAX)
-        throw new KafkaError(
-          Code.INVALID_TXN_STATE,
-          `A transaction has at most ${PARTICIPANTS_MAX} partitions and groups`,
-        )
-      this.#shard.requireCapacity({ grows: false })
+      if (known.size > PARTICIPANTS_MAX) throw tooLarge()
       const begun = {
         state: 'Ongoing',
         number: record.number + 1,
         atMs: this.#parts.time.now(),
         previous: undefined,
       } as const
-      return {
+      return this.#reserved(name.id, {
         ...record,
         ...(record.state !== 'Ongoing' && begun),
         participants: [...record.participants, ...added],
-      }
+      })
     })
     return number
   }
@@ -291,8 +290,13 @@ export class TransactionCoordinator {
     }
   }
 
+  #reserved(id: string, record: TransactionRecord): TransactionRecord {
+    this.#shard.reserve([[id, record]], { tooLarge })
+    return record
+  }
+
   #store(id: string, record: TransactionRecord): void {
-    this.#shard.write([[id, JSON.stringify(record)]])
+    this.#shard.write([[id, record]])
     this.#keep(id, record)
   }
 
@@ -318,7 +322,7 @@ export class TransactionCoordinator {
         MARKER_RETRIES,
         () => this.#parts.send(shard.scope, participant, marker, shard.signal).catch(unlessMoving),
       )
-    await Promise.all(record.participants.map(send))
+    await inParallel(record.participants, MARKERS.concurrency, send)
     // Either signal ends the retries before all participants have the marker.
     shard.signal.throwIfAborted()
     tasks.signal.throwIfAborted()
@@ -335,6 +339,18 @@ export class TransactionCoordinator {
       atMs: this.#parts.time.now(),
     })
   }
+}
+
+/** The markers are charged in advance, because all open transactions may time out together. */
+function overheadOf({ participants }: TransactionRecord, id: string): number {
+  return 400 + Math.min(participants.length, MARKERS.concurrency) * (MARKERS.bytes + 2 * id.length)
+}
+
+function tooLarge(): KafkaError {
+  return new KafkaError(
+    Code.INVALID_TXN_STATE,
+    `A transaction has at most ${PARTICIPANTS_MAX} partitions and groups, and fewer if their names are very long`,
+  )
 }
 
 function current(record: TransactionRecord | undefined, producer: ProducerId): TransactionRecord {

@@ -29,8 +29,9 @@ export class FairShare<Owner> {
     return this.#byOwner.get(owner) ?? 0
   }
 
-  mayTakeMore(owner: Owner): boolean {
-    return isWithinFairShare(this.takenBy(owner), this.total - this.#taken)
+  /** With `after`, as if the owner had taken that amount first. */
+  mayTakeMore(owner: Owner, after = 0): boolean {
+    return isWithinFairShare(this.takenBy(owner) + after, this.total - this.#taken - after)
   }
 
   /** A negative amount releases. */

@@ -1,6 +1,9 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { deferred } from './deferred.ts'
 import { orAborted, pause, sleep } from './waiting.ts'
@@ -34,4 +37,21 @@ test('waiting: any number of waits share one listener per signal, which is remov
   stop.abort(new Error('stopped'))
   for (const one of aborted) await rejects(one, /stopped/)
   strictEqual(listeners(), 0)
+})
+
+test('waiting: a pending promise does not keep the reason of an aborted wait', async () => {
+  const pending = deferred<void>()
+  const abandon = async (): Promise<WeakRef<object>> => {
+    const stop = new AbortController()
+    const waiting = orAborted(pending.promise, stop.signal)
+    stop.abort(new Error('closed'))
+    await rejects(waiting)
+    return new WeakRef(stop.signal.reason as Error)
+  }
+  const reason = await abandon()
+  await setImmediate()
+  setFlagsFromString('--expose-gc')
+  ;(runInNewContext('gc') as () => void)()
+  strictEqual(reason.deref(), undefined)
+  pending.resolve()
 })

@@ -91,7 +91,13 @@ export function orAborted<T>(promise: Promise<T>, ...signals: readonly MaybeSign
   // Avoids an unhandled rejection if a signal has already aborted.
   promise.catch(() => undefined)
   return untilAborted<T>((resolve, reject) => {
-    promise.then(resolve, reject)
+    // The promise may stay pending for days. It must not keep the abort's reason, whose stack refers to a whole connection.
+    let waiter: { resolve: typeof resolve; reject: typeof reject } | undefined = { resolve, reject }
+    promise.then(
+      (value) => waiter?.resolve(value),
+      (error: unknown) => waiter?.reject(error),
+    )
+    return () => (waiter = undefined)
   }, signals)
 }
 

@@ -226,7 +226,8 @@ function describe<T>(
 
 function clientOf({ clientId, session }: Call): Client {
   return {
-    clientId: clientId.slice(0, CLIENT_ID_LENGTH_MAX),
+    // A slice would keep the whole string in memory.
+    clientId: Buffer.from(clientId.slice(0, CLIENT_ID_LENGTH_MAX)).toString(),
     clientHost: `/${session.caller.remoteAddress?.host ?? ''}`,
   }
 }

@@ -177,3 +177,16 @@ classic('a new coordinator continues from each state, and heartbeats store nothi
   throws(() => h.beat(b), REBALANCING)
   strictEqual((await h.join({ memberId: b.memberId })).members!.length, 1)
 })
+
+classic('a second sync replaces the first, so that abandoned ones do not pile up', async (h) => {
+  const [a, b] = await Promise.all([h.join(), h.join()])
+  await Promise.all([rejects(h.sync(b), REBALANCING), h.sync(b), h.sync(a)])
+})
+
+classic('a long protocol name is refused, and a huge list of topics is not decoded', async (h) => {
+  throws(() => h.join({ protocols: offering('t', 'p'.repeat(256)) }), { code: Code.INVALID_REQUEST })
+  const metadata = Buffer.alloc(300_000)
+  metadata.writeInt32BE(100_001, 2)
+  await h.join({ protocols: [{ name: 'range', metadata: metadata.toString('base64') }] })
+  strictEqual(h.group.subscribedTopics(), undefined)
+})

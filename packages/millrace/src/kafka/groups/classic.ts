@@ -17,6 +17,7 @@ import {
   findStatic,
   isOutsider,
   MEMBERS_MAX,
+  type MemberChanges,
   type MemberDescription,
   type MemberName,
   type Membership,
@@ -32,8 +33,8 @@ import {
 const SESSION_MS = { min: 6000, max: 30 * 60_000 }
 /** Kafka's `group.initial.rebalance.delay.ms`. Its default of 3 s would slow every test that starts a consumer. */
 export const INITIAL_DELAY_MS = 100
-/** For the metadata of all members in base64, and again for their assignments. One table write holds both. */
-const GROUP_BYTES_MAX = 6 * 1024 * 1024
+/** The group's record repeats these names, and it is stored even when there is no room to grow. */
+const PROTOCOL_LENGTH_MAX = 255
 
 export interface ClassicRecord {
   readonly type: 'classic'
@@ -104,8 +105,8 @@ const NEW_GROUP: ClassicRecord = {
 export class ClassicGroup implements Membership {
   readonly #parts: MembershipParts<ClassicRecord, ClassicMember>
   readonly #members = new Map<string, Member>()
-  /** Ids that were handed out and have not joined yet (KIP-394), oldest first. */
-  readonly #invited = new Set<string>()
+  /** Ids that were handed out and have not joined yet (KIP-394), oldest first, and when they expire. */
+  readonly #invited = new Map<string, number>()
   #record: ClassicRecord
   /** When the current step of the rebalance began. */
   #stepMs: number
@@ -131,17 +132,26 @@ export class ClassicGroup implements Membership {
     this.#checkJoin({ ...asked, protocolType }, known)
     const memberId = asked.memberId || this.#newMemberId(asked.instanceId ?? asked.clientId)
     if (asked.memberId === '' && asked.instanceId === null && version >= 4) {
-      if (this.#invited.add(memberId).size > MEMBERS_MAX)
-        this.#invited.delete(this.#invited.values().next().value!)
+      this.#reserve([], [...this.#invited.keys(), memberId].slice(-MEMBERS_MAX))
+      this.#invited.set(memberId, this.#parts.clock.monotonicMs() + asked.sessionTimeoutMs)
+      if (this.#invited.size > MEMBERS_MAX) this.#invited.delete(this.#invited.keys().next().value!)
       return Promise.resolve({ memberId, errorCode: Code.MEMBER_ID_REQUIRED })
     }
-    this.#invited.delete(memberId)
 
     const before = known?.record
     const { state, leader } = this.#record
     const isSameType = protocolType === this.#record.protocolType
     const instanceId = before?.instanceId ?? asked.instanceId
     const record = { ...asked, memberId, instanceId, assignment: before?.assignment ?? '' }
+    const invited = [...this.#invited.keys()].filter((id) => id !== memberId)
+    this.#reserve(
+      [
+        [before?.memberId ?? memberId, undefined],
+        [memberId, record],
+      ],
+      invited,
+    )
+    this.#invited.delete(memberId)
     const member: Member = { record, seenMs: this.#parts.clock.monotonicMs() }
     if (known !== undefined) this.#refuseWaiting(known, isNew ? fencedInstance() : rebalancing())
     this.#members.set(memberId, member)
@@ -184,11 +194,12 @@ export class ClassicGroup implements Membership {
       throw new KafkaError(Code.INCONSISTENT_GROUP_PROTOCOL, `The group uses the protocol ${group.protocol}`)
     if (group.state === 'PreparingRebalance') throw rebalancing()
     if (group.state === 'Stable') return Promise.resolve(this.#synced(member))
-    const given = new Map(assignments.map((one) => [one.memberId, one.assignment.toString('base64')]))
-    checkBytes(given.values(), 'assignments')
-    const { promise } = (member.syncing ??= deferred())
-    if (claim.memberId !== group.leader) return promise
-    for (const [id, one] of this.#members) one.record = { ...one.record, assignment: given.get(id) ?? '' }
+    const isLeader = claim.memberId === group.leader
+    if (isLeader) this.#assign(assignments)
+    // A member has given up its earlier request.
+    member.syncing?.reject(rebalancing())
+    const { promise } = (member.syncing = deferred())
+    if (!isLeader) return promise
     this.#save({ state: 'Stable' }, [...this.#members.keys()])
     for (const one of this.#members.values()) {
       one.syncing?.resolve(this.#synced(one))
@@ -204,7 +215,8 @@ export class ClassicGroup implements Membership {
   }
 
   leave(name: MemberName): void {
-    if (!this.#invited.delete(name.memberId)) this.#rebalance([requireLeaving(this.#members, name)])
+    if (this.#invited.delete(name.memberId)) this.#parts.keepInvited([...this.#invited.keys()])
+    else this.#rebalance([requireLeaving(this.#members, name)])
   }
 
   checkCommit(claim: Claim, { isTransactional }: { readonly isTransactional: boolean }): void {
@@ -217,6 +229,9 @@ export class ClassicGroup implements Membership {
 
   expire(): void {
     const nowMs = this.#parts.clock.monotonicMs()
+    const { size } = this.#invited
+    for (const [id, untilMs] of this.#invited) if (nowMs > untilMs) this.#invited.delete(id)
+    if (this.#invited.size < size) this.#parts.keepInvited([...this.#invited.keys()])
     const { state } = this.#record
     const isLate = state !== 'Stable' && this.#isStepOver()
     const gone = [...this.#members.values()].filter(({ record, seenMs, joining, syncing }) => {
@@ -256,8 +271,13 @@ export class ClassicGroup implements Membership {
   }
 
   subscribedTopics(): ReadonlySet<string> | undefined {
-    const lists = Array.from(this.#members.values(), ({ record }) => this.#topicsOf(record))
-    return lists.includes(undefined) ? undefined : new Set(lists.flatMap((topics) => topics!))
+    const all = new Set<string>()
+    for (const { record } of this.#members.values()) {
+      const topics = this.#topicsOf(record)
+      if (topics === undefined) return undefined
+      for (const topic of topics) all.add(topic)
+    }
+    return all
   }
 
   #checkJoin(asked: Omit<Join, 'version'>, known: Member | undefined): void {
@@ -269,11 +289,28 @@ export class ClassicGroup implements Membership {
       others.length === 0 ? asked.protocolType !== '' : asked.protocolType === this.#record.protocolType
     if (!fitsType || !asked.protocols.some(({ name }) => others.every((one) => supports(one, name))))
       throw new KafkaError(Code.INCONSISTENT_GROUP_PROTOCOL, 'The members have no protocol in common')
-    const protocols = [asked, ...others].flatMap((one) => one.protocols)
-    checkBytes(
-      protocols.flatMap(({ name, metadata }) => [name, metadata]),
-      'subscriptions',
+    const names = [asked.protocolType, ...asked.protocols.map(({ name }) => name)]
+    if (names.some(({ length }) => length > PROTOCOL_LENGTH_MAX))
+      throw new KafkaError(
+        Code.INVALID_REQUEST,
+        `A protocol's name has at most ${PROTOCOL_LENGTH_MAX} characters`,
+      )
+  }
+
+  /** The last change of a member counts. */
+  #reserve(changes: MemberChanges<ClassicMember>, invited = [...this.#invited.keys()]): void {
+    const present = Array.from(this.#members, ([id, { record }]) => [id, record] as const)
+    this.#parts.reserve([...new Map([...present, ...changes])], invited)
+  }
+
+  #assign(assignments: Sync['assignments']): void {
+    const given = new Map(assignments.map(({ memberId, assignment }) => [memberId, assignment]))
+    const changes = Array.from(
+      this.#members,
+      ([id, { record }]) => [id, { ...record, assignment: given.get(id)?.toString('base64') ?? '' }] as const,
     )
+    this.#reserve(changes)
+    for (const [id, record] of changes) this.#members.get(id)!.record = record
   }
 
   /** Counts as a sign of life. */
@@ -401,11 +438,6 @@ export class ClassicGroup implements Membership {
 
 function supports({ protocols }: ClassicMember, protocol: string): boolean {
   return protocols.some(({ name }) => name === protocol)
-}
-
-function checkBytes(texts: Iterable<string>, what: string): void {
-  if ([...texts].reduce((sum, { length }) => sum + length, 0) > GROUP_BYTES_MAX)
-    throw new KafkaError(Code.GROUP_MAX_SIZE_REACHED, `The ${what} of the group are too large`)
 }
 
 function rebalancing(): KafkaError {

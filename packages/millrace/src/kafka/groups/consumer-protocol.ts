@@ -4,6 +4,9 @@
  */
 import type { TopicPartitions } from './membership.ts'
 
+/** A longer list counts as malformed. An item of two bytes takes fifty times as much heap. */
+const ITEMS_MAX = 100_000
+
 /** Undefined if the bytes are malformed. */
 export function topicsOfSubscription(bytes: Buffer): string[] | undefined {
   return readTopics(bytes, { hasPartitions: false })?.map(({ topic }) => topic)
@@ -21,9 +24,9 @@ function readTopics(
   let at = 2
   const int = (width: number): number => bytes.readUIntBE((at += width) - width, width)
   const list = <T>(read: () => T): T[] => {
-    const items = []
-    for (let left = int(4); left > 0; left--) items.push(read())
-    return items
+    const length = int(4)
+    if (length > ITEMS_MAX) throw new RangeError('The list is too long')
+    return Array.from({ length }, read)
   }
   try {
     const topics = list(() => {

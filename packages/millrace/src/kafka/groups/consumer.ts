@@ -10,7 +10,9 @@ import {
   type Client,
   checkNewMember,
   findStatic,
+  groupTooLarge,
   isOutsider,
+  type MemberChanges,
   type MemberDescription,
   type MemberName,
   type Membership,
@@ -28,6 +30,8 @@ const HEARTBEAT_MS = { settled: 2000, waiting: 200 }
 /** The member epochs that have a special meaning. A static member that is `away` keeps its partitions until its session ends. */
 export const EPOCH = { join: 0, leave: -1, away: -2 } as const
 const DEFAULT_ASSIGNOR = 'uniform'
+/** Bounds what an assignor allocates. Little more would fit into one table write. */
+const PARTITIONS_MAX = 250_000
 
 export interface ConsumerRecord {
   readonly type: 'consumer'
@@ -91,8 +95,8 @@ interface Member {
 export class ConsumerGroup implements Membership {
   readonly #parts: MembershipParts<ConsumerRecord, ConsumerMember>
   readonly #members = new Map<string, Member>()
-  /** The members that have changed since the last save. */
-  readonly #changed = new Set<string>()
+  /** The members that have changed since the last save, as they were then. */
+  readonly #changed = new Map<string, Member | undefined>()
   #record: ConsumerRecord
 
   constructor(
@@ -109,9 +113,28 @@ export class ConsumerGroup implements Membership {
     return this.#members.get(memberId)?.record
   }
 
+  /** A refused heartbeat changes nothing, but one that only lacks room counts as a sign of life. */
   heartbeat(request: Heartbeat): Beat {
+    if (request.epoch < EPOCH.join) return this.#depart(request)
+    const record = this.#record
+    try {
+      const beat = this.#beat(request)
+      if (this.#changed.size > 0)
+        this.#parts.reserve(this.#recordsOf(new Set([...this.#changed.keys(), ...this.#members.keys()])))
+      this.#save()
+      return beat
+    } catch (error) {
+      this.#record = record
+      for (const [id, before] of this.#changed)
+        if (before === undefined) this.#members.delete(id)
+        else this.#members.set(id, before)
+      this.#changed.clear()
+      throw error
+    }
+  }
+
+  #beat(request: Heartbeat): Beat {
     const { epoch, assignor } = request
-    if (epoch < EPOCH.join) return this.#depart(request)
     if (assignor !== null && !ASSIGNORS.has(assignor))
       throw new KafkaError(
         Code.UNSUPPORTED_ASSIGNOR,
@@ -143,7 +166,6 @@ export class ConsumerGroup implements Membership {
     )
       this.#assign()
     this.#reconcile(member, owned)
-    this.#save()
 
     const { memberId, epoch: memberEpoch, assigned } = member.record
     // After a lost response, a client sends all its fields again.
@@ -234,10 +256,10 @@ export class ConsumerGroup implements Membership {
     const known = holder ?? this.#members.get(memberId)?.record
     checkNewMember(known === undefined ? this.#members : new Map(), asked)
     if (known !== undefined) {
+      this.#willChange(known.memberId)
       this.#members.delete(known.memberId)
-      this.#changed.add(known.memberId)
     }
-    this.#changed.add(memberId)
+    this.#willChange(memberId)
     return this.#add({
       ...(known ?? { ...asked, target: [], assigned: [] }),
       memberId,
@@ -294,6 +316,7 @@ export class ConsumerGroup implements Membership {
     const counts = new Map<string, number>()
     for (const { id, partitions } of members.flatMap(({ record }) => record.topics))
       counts.set(id, Math.max(partitions, counts.get(id) ?? 0))
+    if ([...counts.values()].reduce((sum, count) => sum + count, 0) > PARTITIONS_MAX) throw groupTooLarge()
     const targets = ASSIGNORS.get(assignor)!(
       members.map(({ record }) => ({
         topicIds: new Set(record.topics.map(({ id }) => id)),
@@ -345,8 +368,8 @@ export class ConsumerGroup implements Membership {
 
   #remove(gone: readonly Member[]): void {
     for (const { record } of gone) {
+      this.#willChange(record.memberId)
       this.#members.delete(record.memberId)
-      this.#changed.add(record.memberId)
     }
     this.#assign()
     this.#save()
@@ -358,16 +381,22 @@ export class ConsumerGroup implements Membership {
       Object.entries(changes).every(([field, value]) => isSame(value, record[field as keyof ConsumerMember]))
     )
       return
+    this.#willChange(record.memberId)
     member.record = { ...record, ...changes }
-    this.#changed.add(record.memberId)
+  }
+
+  #willChange(id: string): void {
+    const member = this.#members.get(id)
+    if (!this.#changed.has(id)) this.#changed.set(id, member && { ...member })
+  }
+
+  #recordsOf(ids: Iterable<string>): MemberChanges<ConsumerMember> {
+    return Array.from(ids, (id) => [id, this.#members.get(id)?.record])
   }
 
   #save(): void {
     if (this.#changed.size === 0) return
-    this.#parts.save(
-      this.#record,
-      Array.from(this.#changed, (id) => [id, this.#members.get(id)?.record]),
-    )
+    this.#parts.save(this.#record, this.#recordsOf(this.#changed.keys()))
     this.#changed.clear()
   }
 }

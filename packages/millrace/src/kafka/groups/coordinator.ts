@@ -8,7 +8,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { GroupOffsets } from '../../protocol/kafka/mirrors.ts'
 import type { StoreTime } from '../../segment-store/store-time.ts'
 import type { Marker } from '../partition/partition.ts'
-import type { Shard } from '../shards.ts'
+import type { Change, Shard } from '../shards.ts'
 import type { Topics } from '../topics.ts'
 import {
   ClassicGroup,
@@ -28,6 +28,7 @@ import {
 } from './consumer.ts'
 import {
   type Claim,
+  groupTooLarge,
   isOutsider,
   type MemberName,
   type Membership,
@@ -36,7 +37,14 @@ import {
   unknownMember,
 } from './membership.ts'
 import { checkGroupId } from './names.ts'
-import { type Commit, type OffsetRecord, Offsets, type SourceCommit, type Transaction } from './offsets.ts'
+import {
+  type Commit,
+  type OffsetParts,
+  type OffsetRecord,
+  Offsets,
+  type SourceCommit,
+  type Transaction,
+} from './offsets.ts'
 
 /** Kafka's `offsets.retention.minutes`. */
 export const RETENTION_MS: number = 7 * 24 * 3_600_000
@@ -46,6 +54,8 @@ const UNUSED_MS = 10 * 60_000
 const RENEW_MS = 3_600_000
 /** So many fit into one table write, also with the longest ids and metadata. */
 const OFFSETS_PER_WRITE = 400
+/** The heap of the objects around the records, measured with Node 24. A member may be waiting for a response. */
+const OVERHEAD_BYTES = { group: 2000, member: 1500, invited: 100, other: 100 }
 
 export interface GroupSummary extends MembershipSummary {
   readonly id: string
@@ -59,7 +69,8 @@ export interface GroupParts {
 
 /** `atMs` is the store time of the last change. For an empty group, that is when its last member left. */
 type GroupRecord = (ClassicRecord | ConsumerRecord) & { readonly atMs: number; readonly joinedMs?: number }
-type Kind = 'group' | 'member' | 'offset'
+/** Every group is charged for one entry of the kind `memory`, which is never written. */
+type Kind = 'group' | 'member' | 'offset' | 'memory'
 type Protocol<M> = new (parts: MembershipParts<object, object>) => M
 
 interface Group {
@@ -83,9 +94,9 @@ export class GroupCoordinator {
     this.scope = shard.scope
     this.#shard = shard
     this.#parts = parts
-    const entries = Array.from(shard.entries(), ([key, value]) => {
+    const entries = shard.load(overheadOf).map(([key, record]) => {
       const [id, kind] = JSON.parse(key) as [string, Kind]
-      return { id, kind, record: JSON.parse(value) as never }
+      return { id, kind, record: record as never }
     })
     for (const [id, own] of Map.groupBy(entries, (entry) => entry.id)) {
       const recordsOf = (kind: Kind): never[] =>
@@ -95,6 +106,7 @@ export class GroupCoordinator {
         record?.type === 'consumer'
           ? new ConsumerGroup(this.#partsOf(id), record, recordsOf('member'))
           : new ClassicGroup(this.#partsOf(id), record, recordsOf('member'))
+      shard.hold([memoryOf(id)])
       this.#groups.set(id, {
         membership,
         offsets: this.#offsetsOf(id, recordsOf('offset')),
@@ -163,9 +175,8 @@ export class GroupCoordinator {
         throw new KafkaError(Code.ILLEGAL_GENERATION, `There is no group ${id}. Join it again`)
       const group = this.#groups.get(id) ?? this.#newGroup(id)
       group.membership.checkCommit(claim, { isTransactional: transaction !== undefined })
-      this.#shard.requireCapacity({ grows: !commits.every((commit) => group.offsets.has(commit)) })
-      this.#groups.set(id, group)
       group.offsets.commit(commits, this.#parts.time.now(), transaction)
+      this.#groups.set(id, group)
     })
   }
 
@@ -211,9 +222,8 @@ export class GroupCoordinator {
         .filter((commit) => isNewer(commit, group.offsets.find(commit)))
         .map(({ ageMs: _ageMs, ...commit }) => ({ ...commit, isCopy: true }))
       if (changed.length === 0) return
-      this.#shard.requireCapacity({ grows: !changed.every((commit) => group.offsets.has(commit)) })
-      this.#groups.set(id, group)
       group.offsets.commit(changed, this.#parts.time.now())
+      this.#groups.set(id, group)
     })
   }
 
@@ -313,7 +323,6 @@ export class GroupCoordinator {
 
   /** Lets a member join. If it succeeds, that creates the group, or changes the protocol of an empty one. */
   #enter<M extends Membership, T>(id: string, protocol: Protocol<M>, join: (membership: M) => T): T {
-    this.#shard.requireCapacity({ grows: !this.#groups.has(id) })
     const group = this.#groups.get(id) ?? this.#newGroup(id)
     const { type, memberCount } = group.membership.summary()
     if (!(group.membership instanceof protocol) && memberCount > 0)
@@ -323,8 +332,8 @@ export class GroupCoordinator {
       )
     const membership =
       group.membership instanceof protocol ? group.membership : new protocol(this.#partsOf(id))
-    group.joinedMs ||= this.#parts.host.clock.now()
     const joined = join(membership)
+    group.joinedMs ||= this.#parts.host.clock.now()
     group.membership = membership
     this.#groups.set(id, group)
     return joined
@@ -355,6 +364,7 @@ export class GroupCoordinator {
   #delete(id: string): void {
     this.#existing(id).offsets.remove(() => true)
     this.#groups.delete(id)
+    this.#shard.hold([entryOf(id, 'memory', '', undefined)])
     this.#shard.write([entryOf(id, 'group', '', undefined)])
   }
 
@@ -373,34 +383,69 @@ export class GroupCoordinator {
     const save: MembershipParts<object, object>['save'] = (record, members) => {
       const atMs = time.now()
       if (this.#groups.has(id)) this.#existing(id).atMs = atMs
-      const joinedMs = this.#groups.get(id)?.joinedMs ?? host.clock.now()
+      const joinedMs = this.#groups.get(id)?.joinedMs || host.clock.now()
       this.#shard.write([
         entryOf(id, 'group', '', { ...record, atMs, joinedMs }),
         ...members.map(([memberId, member]) => entryOf(id, 'member', memberId, member)),
       ])
     }
-    return { clock: host.clock, random: host.random, save }
+    return {
+      clock: host.clock,
+      random: host.random,
+      save,
+      // When a member leaves, one write may change all the others.
+      reserve: (members, invited) =>
+        this.#shard.reserve(
+          [
+            memoryOf(id, invited),
+            ...members.map(([memberId, member]) => entryOf(id, 'member', memberId, member)),
+          ],
+          { tooLarge: groupTooLarge },
+        ),
+      keepInvited: (invited) => this.#shard.hold([memoryOf(id, invited)]),
+    }
   }
 
   #offsetsOf(id: string, records: readonly OffsetRecord[]): Offsets {
-    return new Offsets((changes) => {
+    const reserve: OffsetParts['reserve'] = (changes) => {
+      const isRunning = this.#groups.has(id)
+      function* entries(): Generator<Change> {
+        if (!isRunning) yield memoryOf(id)
+        for (const [key, record] of changes) yield entryOf(id, 'offset', key, record)
+      }
+      this.#shard.reserve(entries(), { isRunning })
+    }
+    const save: OffsetParts['save'] = (changes) => {
       for (let at = 0; at < changes.length; at += OFFSETS_PER_WRITE)
         this.#shard.write(
           changes
             .slice(at, at + OFFSETS_PER_WRITE)
             .map(([key, record]) => entryOf(id, 'offset', key, record)),
         )
-    }, records)
+    }
+    return new Offsets({ reserve, save }, records)
   }
 }
 
-function entryOf(
-  id: string,
-  kind: Kind,
-  name: string,
-  record: object | undefined,
-): [string, string | undefined] {
-  return [JSON.stringify([id, kind, name]), record && JSON.stringify(record)]
+function entryOf(id: string, kind: Kind, name: string, record: object | undefined): Change {
+  return [JSON.stringify([id, kind, name]), record]
+}
+
+function memoryOf(id: string, invited: readonly string[] = []): Change {
+  return entryOf(id, 'memory', '', { id, invited })
+}
+
+function overheadOf({
+  invited,
+  memberId,
+  topic = '',
+}: {
+  invited?: string[]
+  memberId?: string
+  topic?: string
+}): number {
+  if (invited !== undefined) return OVERHEAD_BYTES.group + invited.length * OVERHEAD_BYTES.invited
+  return memberId === undefined ? OVERHEAD_BYTES.other + topic.length : OVERHEAD_BYTES.member
 }
 
 function notEmpty(id: string): KafkaError {

@@ -30,9 +30,19 @@ export interface TopicPartitions {
   readonly partitions: readonly number[]
 }
 
+/** Undefined removes a member. */
+export type MemberChanges<Member> = readonly (readonly [memberId: string, record: Member | undefined])[]
+
 export interface MembershipParts<Group, Member> extends Pick<Host, 'clock' | 'random'> {
-  /** Stores the group's record and these members atomically. Undefined removes a member. */
-  save(group: Group, members: readonly (readonly [memberId: string, record: Member | undefined])[]): void
+  /**
+   * Call before a change whose size a client controls, with all members and invited ids as they will be. Throws `KafkaError` if
+   * there is no room for them.
+   */
+  reserve(members: MemberChanges<Member>, invited?: readonly string[]): void
+  /** Frees the room of all other invited ids. */
+  keepInvited(invited: readonly string[]): void
+  /** Stores the group's record and these members atomically. */
+  save(group: Group, members: MemberChanges<Member>): void
 }
 
 export interface MembershipSummary {
@@ -103,6 +113,13 @@ export function isOutsider({ generation, memberId, instanceId }: Claim): boolean
 /** The most frequent name. The first wins a tie. */
 export function mostVoted(votes: readonly string[]): string | undefined {
   return [...Map.groupBy(votes, (name) => name).values()].toSorted((a, b) => b.length - a.length)[0]?.[0]
+}
+
+export function groupTooLarge(): KafkaError {
+  return new KafkaError(
+    Code.GROUP_MAX_SIZE_REACHED,
+    'The subscriptions and assignments of the group are too large. Divide its topics among several groups',
+  )
 }
 
 export function unknownMember(): KafkaError {

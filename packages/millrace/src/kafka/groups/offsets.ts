@@ -27,19 +27,24 @@ export interface OffsetRecord extends Commit {
   readonly transaction?: Transaction | undefined
 }
 
-/** Undefined removes the key. The changes are stored in their order. */
-export type SaveOffsets = (
-  changes: readonly (readonly [key: string, record: OffsetRecord | undefined])[],
-) => void
+/** Undefined removes the key. */
+type OffsetChanges = readonly (readonly [key: string, record: OffsetRecord | undefined])[]
+
+export interface OffsetParts {
+  /** Throws `KafkaError` if there is no room for the changes. */
+  reserve(changes: OffsetChanges): void
+  /** Stores the changes in their order. */
+  save(changes: OffsetChanges): void
+}
 
 export class Offsets {
-  readonly #save: SaveOffsets
+  readonly #parts: OffsetParts
   readonly #committed = new Map<string, OffsetRecord>()
   readonly #pending = new Map<string, OffsetRecord>()
   #order = 0
 
-  constructor(save: SaveOffsets, records: readonly OffsetRecord[]) {
-    this.#save = save
+  constructor(parts: OffsetParts, records: readonly OffsetRecord[]) {
+    this.#parts = parts
     for (const record of records) {
       this.#mapOf(record).set(keyOf(record), record)
       this.#order = Math.max(this.#order, record.order)
@@ -51,10 +56,6 @@ export class Offsets {
     return [...this.#committed.values(), ...this.#pending.values()]
   }
 
-  has(commit: Commit): boolean {
-    return this.#committed.has(keyOf(commit))
-  }
-
   /** The committed offset that this commit would replace. */
   find(commit: Commit): OffsetRecord | undefined {
     const record = this.#committed.get(keyOf(commit))
@@ -63,10 +64,24 @@ export class Offsets {
 
   commit(commits: readonly Commit[], atMs: number, transaction?: Transaction): void {
     const order = ++this.#order
-    this.#change(
-      commits.map((commit) => ({ ...commit, atMs, order, transaction })),
-      [],
-    )
+    const records = new Map<string, OffsetRecord>()
+    for (const { topic, topicId, partition, offset, leaderEpoch, metadata, isCopy } of commits) {
+      const record = {
+        topic,
+        topicId,
+        partition,
+        offset,
+        leaderEpoch,
+        metadata,
+        isCopy,
+        atMs,
+        order,
+        transaction,
+      }
+      records.set(keyOf(record), record)
+    }
+    this.#parts.reserve([...records])
+    this.#change([...records.values()], [])
   }
 
   /** Idempotent. */
@@ -88,7 +103,7 @@ export class Offsets {
   #change(added: readonly OffsetRecord[], removed: readonly OffsetRecord[]): void {
     for (const record of added) this.#mapOf(record).set(keyOf(record), record)
     for (const record of removed) this.#mapOf(record).delete(keyOf(record))
-    this.#save([
+    this.#parts.save([
       ...added.map((record) => [keyOf(record), record] as const),
       ...removed.map((record) => [keyOf(record), undefined] as const),
     ])

@@ -102,6 +102,7 @@ export class OrderLog {
       await log.durable()
     }
     Object.assign(log.visible, { end: state.end, stable: state.stable })
+    log.chargeProducers()
     return log
   }
 

@@ -312,7 +312,11 @@ export class Partition {
     const { log } = this
     const { state, limits, env } = log
     const isNew = header.producerId >= 0 && !state.producers.has(header.producerId)
-    const shortage = isNew ? env.store.stateMemory.shortage(log.entries.segment.name) : undefined
+    // A transaction that aborts is remembered for as long as its records are kept.
+    const grows = isNew || (header.isTransactional && !state.open.has(header.producerId))
+    const shortage = grows
+      ? env.store.stateMemory.shortage(log.entries.segment.name, { isRunning: !isNew })
+      : undefined
     if (shortage !== undefined) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, shortage)
     const nowMs = env.host.clock.now()
     const appendTime = limits.usesAppendTime ? Math.floor(nowMs) : -1

@@ -8,6 +8,15 @@
 import { FairShare } from '../../base/concurrency/fair-share.ts'
 import { SUBSCRIBERS_SUFFIX, SYSTEM_SCOPE } from '../../protocol/names.ts'
 
+/** The part of the limit by which running work may pass it. */
+const OVERDRAFT = 1 / 32
+
+export interface Growth {
+  readonly bytes?: number
+  /** Set for work that was admitted earlier, and whose size varies: a group that rebalances, or a producer's next transaction. */
+  readonly isRunning?: boolean
+}
+
 export class StateMemory {
   readonly #scopes: FairShare<string>
   readonly #whole: StateMemory | undefined
@@ -58,10 +67,11 @@ export class StateMemory {
   }
 
   /** Why a segment's scope may not grow; undefined if it may. */
-  shortage(segment: string): string | undefined {
+  shortage(segment: string, { bytes = 0, isRunning = false }: Growth = {}): string | undefined {
     const scope = scopeOf(segment)
+    const after = bytes - (isRunning ? OVERDRAFT * this.bytesMax : 0)
     // Operations that free memory also write to the system tables.
-    if (scope === SYSTEM_SCOPE || this.#scopes.mayTakeMore(scope)) return undefined
+    if (scope === SYSTEM_SCOPE || this.#scopes.mayTakeMore(scope, after)) return undefined
     return `scope ${scope} has ${show(this.#scopes.takenBy(scope))} of streams, writers and table entries in memory and has reached its limit; delete some, or give the server's process a larger heap`
   }
 }

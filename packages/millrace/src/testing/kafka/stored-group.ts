@@ -22,7 +22,8 @@ export class StoredGroup<M extends Membership, G, R> {
         else members.set(id, structuredClone(member))
     }
     this.#world = world
-    this.#load = () => new protocol({ clock, random, save }, record, [...members.values()])
+    const parts = { clock, random, save, reserve: () => undefined, keepInvited: () => undefined }
+    this.#load = () => new protocol(parts, record, [...members.values()])
     this.group = this.#load()
   }
 
