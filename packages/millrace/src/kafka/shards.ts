@@ -106,7 +106,9 @@ export class Shard {
     const charges = new Map<string, Charge>()
     let [bytes, keys, tableBytes] = [0, 0, 0]
     const requireMemory = (): void => {
-      const shortage = store.stateMemory.shortage(this.#name, { bytes, isRunning: isRunning ?? keys <= 0 })
+      const shortage =
+        this.#env.tenants.refusalOf(this.scope, 'metadata') ??
+        store.stateMemory.shortage(this.#name, { bytes, isRunning: isRunning ?? keys <= 0 })
       if (shortage !== undefined) throw new KafkaError(Code.COORDINATOR_NOT_AVAILABLE, shortage)
     }
     for (const [key, record] of changes) {

@@ -126,3 +126,24 @@ test(
     deepStrictEqual(counts, [3, 3, 2, 1])
   }),
 )
+
+test(
+  'kafka tenants: beyond the allowance for metadata, offsets move but take no more room',
+  withBroker(async (broker) => {
+    const { client, store } = broker
+    await broker.createTopic('t')
+    const commit = async (groupId: string, committedOffset: number): Promise<number> => {
+      const topics = [{ name: 't', partitions: [{ committedOffset }] }]
+      return (await client.request('OffsetCommit', 9, { groupId, topics })).topics[0]!.partitions[0]!
+        .errorCode
+    }
+    await commit('old', 1)
+    for (let nth = 0; nth < 17; nth++) await store.table(`default/t${nth}`).put('k', VALUE.repeat(50))
+    await store.scope('default').update({ quota: { bytes: 1, graceMs: 0 } })
+    deepStrictEqual(
+      [await commit('old', 2), await commit('new', 2)],
+      [Code.NONE, Code.COORDINATOR_NOT_AVAILABLE],
+    )
+    succeeded((await client.request('DeleteGroups', 2, { groupsNames: ['old'] })).results[0]!)
+  }),
+)
