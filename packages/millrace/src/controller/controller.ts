@@ -232,6 +232,7 @@ export function createController(options: ControllerOptions): Controller {
     ...mirrors.calls,
     ...streamCalls(scopes, streams, {
       aliases,
+      sets,
       tenants,
       transactions,
       clock: host.clock,

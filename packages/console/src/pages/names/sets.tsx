@@ -80,8 +80,7 @@ function SetPage({ name }: { name: string }) {
                   Prefix: prefix ?? 'Any',
                   Tags: tagLines(tags).join(', ') || 'Any',
                   Retention: policy ? describePolicy(policy).retention : 'Each member has its own',
-                  'Size limit per member':
-                    bytesMax === undefined ? 'No limit' : `Up to ${format.bytes(bytesMax)}`,
+                  'Total size': bytesMax === undefined ? 'No limit' : `Up to ${format.bytes(bytesMax)}`,
                   'Writes go to': writesTo ? (
                     <StreamLink name={`${scopeOf(name)}/${writesTo}`} />
                   ) : (
@@ -216,7 +215,7 @@ function Settings({ method, name, initial, onClose, children }: SettingsProps) {
         />
       </div>
       <Amount
-        label="Size limit per member"
+        label="Total size"
         blank="No limit"
         units={SIZES}
         value={bytesMax ?? undefined}

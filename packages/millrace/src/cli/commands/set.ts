@@ -147,7 +147,7 @@ function rowsOf({ prefix, tags = {}, policy, bytesMax, writesTo, streams }: SetI
     ['prefix', prefix ?? 'any'],
     ['tags', shownTags.join(', ') || 'any'],
     ['retention', policy ? showRetention(policy.retention) : 'as each member has it'],
-    ['size per member', bytesMax === undefined ? 'unlimited' : showBytes(bytesMax)],
+    ['size', bytesMax === undefined ? 'unlimited' : showBytes(bytesMax)],
     ['writes to', writesTo ?? 'none'],
     ['members', String(streams.length)],
   ]

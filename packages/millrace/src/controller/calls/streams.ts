@@ -37,6 +37,7 @@ import { NoTableError } from '../records/records.ts'
 import { cutFromJson, orInvalid, settingsOf } from '../requests.ts'
 import { configOfRecord, patchedSettings, replacedRetention, replacedSettings } from './stream-settings.ts'
 import type { Scopes } from '../scopes.ts'
+import type { Sets } from '../sets/sets.ts'
 import { rangeOf } from './segments.ts'
 import {
   changeStream,
@@ -79,6 +80,7 @@ export function streamCalls(
   streams: Streams,
   parts: {
     aliases: Aliases
+    sets: Pick<Sets, 'tagCheck'>
     transactions: Transactions
     tenants: Tenants
     clock: Clock
@@ -87,7 +89,7 @@ export function streamCalls(
     isCluster: boolean
   },
 ): StreamCalls {
-  const { aliases, tenants, transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
+  const { aliases, sets, tenants, transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
 
   function supportedSettingsOf(config: StreamConfig): ReturnType<typeof settingsOf> {
     if (isCluster && config.tiering?.archiveAfterMs === BigInt(NEVER))
@@ -115,11 +117,12 @@ export function streamCalls(
     call: CallContext | undefined,
     patchOf: (record: StreamRecord) => SettingsPatch | Refused,
   ): Promise<UpdateStreamStatus> {
+    const checkTags = await sets.tagCheck(name, call)
     const to = (record: StreamRecord): StreamChange => {
       const settings = patchOf(record)
-      return 'refused' in settings
-        ? settings
-        : changeStream(record, { kind: 'configure', settings, nowMs: clock.now() })
+      if ('refused' in settings) return settings
+      if (settings.tags !== undefined) checkTags?.(record.settings.tags, settings.tags)
+      return changeStream(record, { kind: 'configure', settings, nowMs: clock.now() })
     }
     const outcome = await change(name, call, (open, stream, which) =>
       streams.apply(open, stream, { ...which, kind: 'change', as: 'configure', to }),
@@ -174,7 +177,7 @@ export function streamCalls(
   }
 
   return {
-    async createStream(config) {
+    async createStream(config, call) {
       const { scope, stream } = config.streamInfo
       const asked = supportedSettingsOf(config)
       const isOwn =
@@ -190,6 +193,8 @@ export function streamCalls(
         return { status: CreateStreamStatus.INVALID_STREAM_NAME }
       const open = await scopes.open(scope)
       if (open === undefined) return { status: CreateStreamStatus.SCOPE_NOT_FOUND }
+      const checkTags = settings.tags.length > 0 ? await sets.tagCheck(config.streamInfo, call) : undefined
+      checkTags?.((await streams.peek(open, stream))?.settings.tags ?? [], settings.tags)
       if (settings.guaranteedBytesPerSecond !== undefined) await tenants.prepareGuarantee(scope)
       try {
         const { SUCCESS, STREAM_EXISTS } = CreateStreamStatus

@@ -52,11 +52,8 @@ export interface EnforcementResult {
 export interface RetainableStreams {
   /** Deletes what the stream's policy does not retain. Undefined if it has no enforceable policy, or is sealed and empty. */
   enforce(name: StreamName, growth: { readonly bytesPerMs: number }): Promise<EnforcementResult | undefined>
-  /**
-   * Deletes the oldest events of a scope until it holds about `bytes`. With `members`, the limit is that of a set, and holds for
-   * each of them alone. Under a shared limit, a user who may only write to one member could delete the events of the others.
-   */
-  enforceScope(scope: string, bytes: number, members?: Selection): Promise<EnforcementResult>
+  /** Deletes the oldest events of a scope, or of `only` some of its streams, until they hold about `bytes`. */
+  enforceScope(scope: string, bytes: number, only?: Selection): Promise<EnforcementResult>
   /**
    * Calls `forget` if the stream has no enforceable policy. Holds the stream's lock, so it cannot get one meanwhile.
    */
@@ -106,7 +103,7 @@ export function retainableStreams(
         truncated: byTime.truncated || bySize.truncated,
       }
     },
-    async enforceScope(scope, bytes, members) {
+    async enforceScope(scope, bytes, only = () => true) {
       const open = await scopes.open(scope)
       const found: RetainedStream[] = []
       if (open !== undefined)
@@ -115,11 +112,11 @@ export function retainableStreams(
             if (
               !isInternalName(stream) &&
               !record.settings.tags.includes(STATE_TAG) &&
-              members?.(stream, record.settings.tags) !== false &&
+              only(stream, record.settings.tags) &&
               losesOldEvents(record)
             )
               found.push(new RetainedStream(controlled, { open, stream, record }))
-      return shrink(members === undefined ? [found] : found.map((one) => [one]), bytes)
+      return shrinkTogether(found, bytes)
     },
     async unlessRetained({ scope, stream }, forget) {
       const open = await scopes.open(scope)
@@ -161,7 +158,7 @@ export function losesOldEvents(record: StreamRecord): boolean {
   return isDeleting(record.topic?.configs ?? {}) && record.state.kind !== 'deleting'
 }
 
-/** About how many bytes of the streams are beyond their policies, or beyond `bytesMax` each. */
+/** About how many bytes of the streams are beyond their policies, or beyond a total of `bytesMax`. */
 export async function bytesBeyond(
   controlled: Controlled,
   streams: readonly { open: ScopeTable; stream: string; record: StreamRecord }[],
@@ -176,29 +173,20 @@ export async function bytesBeyond(
     const cut = time && (await cutSince(measured, { head, since: { about: 'younger', value: time.min } }))
     const [all, young] = await Promise.all([measured.bytesAfter(head), measured.bytesAfter(cut ?? head)])
     stored += all
-    kept += Math.min(young, size?.min ?? Infinity, bytesMax)
+    kept += Math.min(young, size?.min ?? Infinity)
   })
-  return stored - kept
+  return stored - Math.min(kept, bytesMax)
 }
 
-/** The streams of each group share one `limit`. */
-async function shrink(
-  groups: readonly (readonly RetainedStream[])[],
-  limit: number,
-): Promise<EnforcementResult> {
-  let [bytes, truncated] = [0, false]
+async function shrinkTogether(streams: readonly RetainedStream[], limit: number): Promise<EnforcementResult> {
+  const measured = await mapInParallel(streams, CALL_CONCURRENCY, (stream) => stream.measure())
+  const { cuts, bytes } = await cutsKeeping(measured, limit)
+  let truncated = false
   // A failure on one stream must not stop the truncation of the others.
   const failures: unknown[] = []
-  await inParallel(groups, CALL_CONCURRENCY, async (streams) => {
-    const measured = await mapInParallel(streams, CALL_CONCURRENCY, (stream) => stream.measure())
-    const kept = await cutsKeeping(measured, limit)
-    bytes = Math.max(bytes, kept.bytes)
-    await inParallel([...streams.entries()], CALL_CONCURRENCY, async ([index, stream]) => {
-      const outcome = await stream
-        .truncateAt(kept.cuts[index]!)
-        .catch((error: unknown) => failures.push(error))
-      if (outcome === 'done') truncated = true
-    })
+  await inParallel([...streams.entries()], CALL_CONCURRENCY, async ([index, stream]) => {
+    const outcome = await stream.truncateAt(cuts[index]!).catch((error: unknown) => failures.push(error))
+    if (outcome === 'done') truncated = true
   })
   const result = resultBySize({ by: 'size', min: limit, max: limit }, { ...NO_SUBSCRIBERS, bytes, truncated })
   return failures.length === 0 ? result : { ...result, next: { inMs: AGAIN_MS }, failure: failures[0] }

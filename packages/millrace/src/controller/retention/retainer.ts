@@ -41,7 +41,7 @@ export type Retained =
   | StreamName
   | { readonly scope: string; readonly stream?: undefined; readonly set?: string }
 
-/** The size limit of each member of a set. */
+/** The size limit of a set. */
 export interface SetSize {
   readonly bytes: number
   readonly selects: Selection

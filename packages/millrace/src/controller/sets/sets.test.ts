@@ -129,7 +129,7 @@ test('sets: the policy reaches present and later members, and a dry run says wha
     for (const name of ['created', 'tagged']) deepStrictEqual(await retentionOf(store, name), short)
   }))
 
-test('sets: bytesMax limits each member alone, also after a restart', async () => {
+test('sets: bytesMax deletes the oldest events of all members, also after a restart', async () => {
   await simulate('size', async (world) => {
     let { store, close } = await embeddedStore(world.node('a').host)
     const names = ['eu-old', 'eu-new', 'us']
@@ -139,20 +139,19 @@ test('sets: bytesMax limits each member alone, also after a restart', async () =
     }
     const counts = (): Promise<number[]> =>
       Promise.all(names.map(async (name) => (await streamOf(store, name).info()).events))
-    for (const name of ['eu-old', ...names, 'us']) await fill(name)
+    for (const name of names) await fill(name)
     const { deletesBytes } = await store.set('shop/eu').create({ prefix: 'eu-', bytesMax: 150_000 })
     strictEqual(deletesBytes, 50_000)
     await world.sleep(MINUTE)
-    deepStrictEqual(await counts(), [150, 100, 200])
+    deepStrictEqual(await counts(), [50, 100, 100])
     await close()
     ;({ store, close } = await embeddedStore(world.node('a').host))
     await world.sleep(MINUTE)
     await fill('eu-new')
-    await fill('eu-joined')
-    deepStrictEqual(await counts(), [150, 150, 200])
+    deepStrictEqual(await counts(), [0, 150, 100])
     await store.set('shop/eu').delete()
     await fill('eu-new')
-    deepStrictEqual(await counts(), [150, 250, 200])
+    deepStrictEqual(await counts(), [0, 250, 100])
     await close()
   })
 })

@@ -7,7 +7,8 @@
 import type { Host } from '../../base/host.ts'
 import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
 import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
-import { includes, streamResource } from '../../protocol/access/resources.ts'
+import { setChange } from '../../protocol/access/call-rights.ts'
+import { EVERYTHING, includes, streamResource } from '../../protocol/access/resources.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import {
@@ -15,7 +16,13 @@ import {
   ControllerError,
   type ControllerService,
 } from '../../protocol/controller/service.ts'
-import { isInternalName, markStreamOf, scopedName, userNameProblem } from '../../protocol/names.ts'
+import {
+  isInternalName,
+  markStreamOf,
+  scopedName,
+  type StreamName,
+  userNameProblem,
+} from '../../protocol/names.ts'
 import type { SetChange, SetName, SetSettings } from '../../protocol/admin/sets.ts'
 import type { Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
@@ -36,13 +43,16 @@ type SetCalls = Pick<
   'createSet' | 'updateSet' | 'deleteSet' | 'describeSet' | 'listSets' | 'mayGroupRead'
 >
 
+/** Throws `permission-denied`. */
+type TagCheck = (before: readonly string[], after: readonly string[]) => void
+
 interface Parts extends SetGroupParts {
   readonly host: Host
   readonly transactions: Transactions
   readonly closing: AbortSignal
   /** Stops when `closing` aborts. The rest is left to the next controller. */
   readonly tasks: Tasks
-  /** Has retention check the sizes of the set's members. */
+  /** Has retention check the set's total size. */
   watchSize(name: SetName): void
 }
 
@@ -112,6 +122,37 @@ export class Sets {
   async withPolicy(open: ScopeTable, stream: string, record: StreamRecord): Promise<StreamRecord> {
     const found = governing(await setsOf(this.#with.names, open), { open, stream, record })
     return found === undefined ? record : withRetention(record, found.set)
+  }
+
+  /**
+   * Returns a check for a caller's change of a stream's tags. The members of a set with `bytesMax` displace each other's events, so
+   * joining by a tag needs the rights to change the set. Names need no check, because an administrator grants them.
+   */
+  async tagCheck(
+    { scope, stream }: StreamName,
+    call: CallContext | undefined,
+  ): Promise<TagCheck | undefined> {
+    const { scopes, names, streams } = this.#with
+    const identity = call?.identity
+    const open = identity && (await scopes.open(scope))
+    if (identity === undefined || open === undefined) return undefined
+    const mayUpdate = (resource: string): boolean => includes(identity.permissionOn(resource), 'update')
+    const mayChange = async (set: SetSettings): Promise<boolean> =>
+      setChange({ scope }).every(({ resource }) => mayUpdate(resource)) &&
+      (await membersOf(streams, open, set)).every((member) =>
+        mayUpdate(streamResource(scope, member.stream)!),
+      )
+    const closed: SetSettings[] = []
+    if (!mayUpdate(EVERYTHING))
+      for (const set of (await setsOf(names, open)).values())
+        if (set.bytesMax !== undefined && set.tags !== undefined && !(await mayChange(set))) closed.push(set)
+    return (before, after) => {
+      if (closed.some((set) => selects(set, stream, after) && !selects(set, stream, before)))
+        throw new ControllerError(
+          'permission-denied',
+          `Permission denied: these tags would add ${scope}/${stream} to a set with a total size. For that, user "${identity.name}" needs \`update\` on the scope and on all its streams`,
+        )
+    }
   }
 
   async rolesOf(open: ScopeTable, stream: string, record: StreamRecord): Promise<NamedRoles> {

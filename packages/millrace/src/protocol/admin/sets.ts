@@ -18,7 +18,7 @@ export interface SetSettings {
   readonly tags?: Readonly<Record<string, string>> | undefined
   /** Replaces the retention of every member, also of later ones. A stream can be in only one set with a policy. */
   readonly policy?: SetPolicy | undefined
-  /** The size limit of each member, in bytes. Beyond it the member's oldest events are deleted, read or not. */
+  /** The total size of the members, in bytes. Beyond it their oldest events are deleted, read or not. */
   readonly bytesMax?: number | undefined
   /** The member that gets the events written to the set's name, without its scope. By default such writes fail. */
   readonly writesTo?: string | undefined

@@ -30,3 +30,24 @@ test('sets over HTTP: create, preview, update, list, seal and delete', async (t)
   await answer(call(PATH, { method: 'DELETE' }))
   for (const method of ['GET', 'DELETE']) await refusal(call(PATH, { method }), 404)
 })
+
+test('sets over HTTP: tagging a stream into a set with a total size needs rights on all members', async (t) => {
+  const owner = 'prn::/scope:shop,READ_UPDATE;prn::/scope:shop/*,READ_UPDATE'
+  const users = {
+    owner,
+    intern: 'prn::/scope:shop/stream:scratch,READ_UPDATE',
+    denied: `prn::/scope:shop/stream:payroll,NONE;${owner}`,
+  }
+  const { call, store } = await serveHttp(t, { users })
+  const tags = { team: 'finance' }
+  const send = (as: string, method: string, stream: string, own: object = tags): Promise<Response> =>
+    call(`/api/streams/shop/${stream}`, { as, method, json: { tags: own } })
+  await answer(send('owner', 'PUT', 'scratch', {}), 201)
+  await store.set('shop/finance').create({ tags, bytesMax: 1000 })
+  await refusal(send('intern', 'PATCH', 'scratch'), 403)
+  await answer(send('owner', 'PUT', 'payroll'), 201)
+  await refusal(send('denied', 'PATCH', 'scratch'), 403)
+  await refusal(send('denied', 'PUT', 'other'), 403)
+  await answer(send('owner', 'PATCH', 'scratch'))
+  await answer(send('intern', 'PATCH', 'scratch', { ...tags, more: 'yes' }))
+})

@@ -35,7 +35,7 @@ const settingsOf = (tag: Schema, limit: Schema): Readonly<Record<keyof SetSettin
     }),
     description: 'Replaces the retention of every member',
   },
-  bytesMax: { ...POSITIVE, description: 'The size beyond which a member loses its oldest events' },
+  bytesMax: { ...POSITIVE, description: 'The total size beyond which the oldest events are deleted' },
   writesTo: { ...NAME, description: 'The member that gets the events written to the name of the set' },
 })
 const SETTINGS = settingsOf(TEXT, POSITIVE)

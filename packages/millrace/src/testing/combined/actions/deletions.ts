@@ -67,8 +67,16 @@ export const DELETIONS: Actions = {
       // A topic that is only compacted is exempt. The others keep the set's retention.
       const members = run.feeds.filter((one) => !one.isAlias && one.deletes)
       for (const member of members) await changeLimits(run, site, member, { ageMs, bytes: undefined })
+      const over = beyond(
+        { bytes },
+        members.flatMap(({ records }) => [...records.values()]),
+        run.world.nowMs,
+      )
       for (const member of members)
-        member.release(site.name, beyond({ bytes }, [...member.records.values()], run.world.nowMs))
+        member.release(
+          site.name,
+          over.filter(({ id }) => member.records.has(id)),
+        )
     },
   },
 
