@@ -7,6 +7,8 @@ import { untilAborted } from '../base/concurrency/waiting.ts'
 import { RecentKeys } from './recent-keys.ts'
 
 const QUEUED_MAX = 1000
+/** As many calls as a gRPC client may send before it has logged in. */
+const QUEUED_PER_CONNECTION_MAX = 100
 /** After a throttled hash, throttled addresses wait this many times its duration. */
 const PAUSE_FACTOR = 9
 
@@ -16,8 +18,8 @@ export type Outcome = 'right' | 'wrong' | 'busy'
 export interface Attempt {
   /** The client's address prefix. */
   readonly prefix: string
-  /** Attempts with the same `session` may queue only one password at a time. */
-  readonly session: string
+  /** A connection may wait for only one hash at a time, so it delays other logins by no more than that. */
+  readonly connection: string
   /** Identifies the credentials. Queued attempts with the same digest share one hash. */
   readonly digest: string
   verify(): Promise<boolean>
@@ -41,8 +43,9 @@ export class HashQueue {
 
   /** If `signal` aborts, the attempt leaves the queue and the promise rejects. */
   async check(attempt: Attempt, signal?: AbortSignal): Promise<Outcome> {
-    const { session, digest } = attempt
-    if (this.#queue.some((other) => other.session === session && other.digest !== digest)) return 'busy'
+    const own = this.#queue.filter((other) => other.connection === attempt.connection)
+    if (own.length >= QUEUED_PER_CONNECTION_MAX || own.some(({ digest }) => digest !== attempt.digest))
+      return 'busy'
     return untilAborted<Outcome | Promise<Outcome>>(
       (resolve) => {
         const queued = { ...attempt, resolve }

@@ -121,6 +121,26 @@ scenario('one guessing connection does not lock out a user at the same address',
   equal(scene.hashes, 2)
 })
 
+scenario(
+  'one connection cannot fill the queue, with many names or with one password',
+  async (scene, world) => {
+    for (let n = 0; n < 2000; n++) scene.setPassword(`user${n}`, 'secret')
+    await scene.login('user0:guess', 'shared:1')
+    for (const [user, names] of [
+      ['alice', 2000],
+      ['bob', 1],
+    ] as const) {
+      const startMs = world.nowMs
+      const guesses = Array.from({ length: 2000 }, (_, n) =>
+        scene.login(`user${n % names}:guess`, 'shared:1'),
+      )
+      equal(await scene.login(`${user}:secret`, 'shared:2'), user)
+      ok(world.nowMs - startMs < 25 * HASH_MS)
+      await Promise.all(guesses)
+    }
+  },
+)
+
 scenario('does not hash for a cancelled call', async (scene, world) => {
   const first = scene.login('alice:secret', 'home:1')
   equal(await scene.probe('bob:secret', 'home:2'), 'cancelled')

@@ -60,14 +60,15 @@ export class PasswordChecks {
     const digest = hash('sha256', `${this.#salt}${stored.text}:${name}:${password}`)
     const prefix = addressPrefix(from)
     const source = `${prefix} ${name}`
-    const session = `${from?.host} ${from?.port} ${name}`
+    const connection = `${from?.host} ${from?.port}`
+    const session = `${connection} ${name}`
     const usesCache = this.#sessions.has(session) || !(this.#misses.has(source) || this.#misses.isFull)
     if (!usesCache || this.#verified.get(cacheKey) !== digest) {
       // Record the miss before hashing, because a guesser can cancel the call.
       if (stored !== NO_PASSWORD) this.#misses.add(source)
       this.#sessions.delete(session)
       const verify = (): Promise<boolean> => stored.matches(password)
-      const outcome = await this.#queue.check({ prefix, session, digest, verify }, signal)
+      const outcome = await this.#queue.check({ prefix, connection, digest, verify }, signal)
       if (outcome !== 'right') return outcome
       this.#verified.set(cacheKey, digest)
       this.#misses.delete(source)

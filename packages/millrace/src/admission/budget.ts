@@ -49,6 +49,8 @@ export const OVERDRAFT_BYTES: number = 16 * MIB
 /** What all anonymous flows together may hold of the `session` and `inFlight` pools. */
 export const ANONYMOUS_SESSION_BYTES_MAX: number = 16 * MIB
 export const ANONYMOUS_IN_FLIGHT_BYTES_MAX: number = 4 * MIB
+/** One anonymous flow's share of each. Above it, the flow stops reading, or is the first to be evicted. */
+export const ANONYMOUS_FLOW_BYTES: number = MIB
 
 /** Memory for traffic when all pools are full at once. The last request admitted to a pool may exceed it by its own size. */
 export function totalBytesOf(budget: Budget): number {

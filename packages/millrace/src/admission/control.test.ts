@@ -249,6 +249,16 @@ test('anonymous: flows hold little memory, reserve none, and evict no user', () 
     strictEqual(evictedOf(anonymous).at(-1), 83)
   }))
 
+test('anonymous: one greedy flow neither blocks nor evicts the others', () =>
+  withControl(async ({ connect }) => {
+    const [older, greedy] = [connect(), connect()]
+    older.flow.charge('session', 1024)
+    while (!greedy.flow.isBlocked) greedy.flow.charge('inFlight', 1024)
+    ok(!older.flow.isBlocked)
+    greedy.flow.charge('session', 16 * MIB)
+    deepStrictEqual(evictedOf([older, greedy]), [1])
+  }))
+
 test('anonymous: charges move to the principal with the flow', () =>
   withControl(async ({ connect }) => {
     const [ann, other] = [connect(), connect()]

@@ -1,6 +1,7 @@
 /** Accounts for connections and memory by principal, and decides who is over its share. */
 import { isWithinFairShare } from '../base/concurrency/fair-share.ts'
 import {
+  ANONYMOUS_FLOW_BYTES,
   ANONYMOUS_IN_FLIGHT_BYTES_MAX,
   ANONYMOUS_SESSION_BYTES_MAX,
   type Budget,
@@ -103,7 +104,7 @@ export class Pools {
   /** Whether a flow may start another request. */
   admits(principal: Principal, flow: Holder): boolean {
     const held = flow.bytes.inFlight
-    if (held >= FLOW_IN_FLIGHT_BYTES_MAX) return false
+    if (held >= (principal === this.anonymous ? ANONYMOUS_FLOW_BYTES : FLOW_IN_FLIGHT_BYTES_MAX)) return false
     if (principal === this.system) return true
     if (principal === this.anonymous && principal.bytes.inFlight >= ANONYMOUS_IN_FLIGHT_BYTES_MAX)
       return false
@@ -122,9 +123,12 @@ export class Pools {
   /** Evicts flows if the `session` pool is overfull. Backpressure cannot help: only its clients can release it. */
   shed(): void {
     const { anonymous, budget } = this
-    // Honest clients authenticate within moments, so the oldest anonymous flows go first.
-    if (anonymous.bytes.session > ANONYMOUS_SESSION_BYTES_MAX)
-      evict(anonymous, [...anonymous.flows], ANONYMOUS_SESSION_BYTES_MAX)
+    if (anonymous.bytes.session > ANONYMOUS_SESSION_BYTES_MAX) {
+      // Honest clients hold little and authenticate within moments, so large flows go first, and then the oldest.
+      const excessOf = ({ bytes }: Holder): number => Math.max(0, bytes.session - ANONYMOUS_FLOW_BYTES)
+      const ranked = [...anonymous.flows].toSorted((a, b) => excessOf(b) - excessOf(a))
+      evict(anonymous, ranked, ANONYMOUS_SESSION_BYTES_MAX)
+    }
     if (this.used.session <= budget.session) return
     let largest = anonymous
     for (const principal of this.#authenticated.values())
