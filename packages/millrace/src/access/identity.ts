@@ -45,7 +45,7 @@ export interface Login {
 
 export interface Refusal {
   readonly kind: 'refused'
-  /** The name that the client claimed, if it could be parsed. Untrusted: it can contain any character. */
+  /** The user or token that the client claimed to be, if the server knows that name. */
   readonly user: string | undefined
   readonly from: Address | undefined
   /**

@@ -66,10 +66,11 @@ test('logins: all invalid credentials get the same error, and are reported witho
   await logins.identify(right, FROM)
   const headers: readonly (readonly [header: string, user: string | undefined])[] = [
     [basic('alice', 'wrong'), 'alice'],
-    [basic('Alice', 'right'), 'Alice'],
+    [basic('Alice', 'right'), undefined],
+    [basic('right', 'alice'), undefined],
     [basic('alice', 'right '), 'alice'],
     [basic('alice', ''), 'alice'],
-    [basic('', 'right'), ''],
+    [basic('', 'right'), undefined],
     [`${right}!`, undefined],
     [right.replace('Basic', 'Digest'), undefined],
     [right.slice(6), undefined],

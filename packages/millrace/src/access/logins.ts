@@ -121,7 +121,9 @@ class FileLogins implements OpenLogins {
     const claim = parseBasic(authorization)
     const user = claim === undefined ? 'wrong' : await this.#checks.userOf(claim, from, signal)
     if (typeof user === 'object') return identityOf(user)
-    return this.refuse({ user: claim?.name, from, reason: user })
+    // Any other name may be a password or a token in the wrong field.
+    const isKnown = [this.#users.byName, this.#tokensByName].some((names) => names.has(claim?.name ?? ''))
+    return this.refuse({ user: isKnown ? claim?.name : undefined, from, reason: user })
   }
 
   find(name: string): Login | undefined {

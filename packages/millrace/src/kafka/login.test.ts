@@ -190,7 +190,7 @@ test('kafka login: SCRAM proves the password both ways, and does not reveal who 
       ...FAILED,
       message: /Invalid user name, password or token/,
     })
-  deepStrictEqual(refusals, ['alice wrong', 'bob wrong', 'nobody wrong'])
+  deepStrictEqual(refusals, ['alice wrong', 'bob wrong', 'undefined wrong'])
 
   const saltOf = async (user: string): Promise<string> =>
     (await challengeOf(await connect(), 'SCRAM-SHA-512', user)).replace(/^r=\w+,/, '')

@@ -98,8 +98,11 @@ export class Login implements Sasl {
   /** Resolves with the milliseconds until the client must have authenticated again, or 0 for never. */
   async #verify({ authorization, scope = this.#session.settings.scope }: Claim): Promise<number> {
     const session = this.#session
-    const problem = userNameProblem('scope', scope)
-    if (problem !== undefined) throw refused(problem)
+    // Not quoted: it may be a password in the wrong field, and the refusal is logged.
+    if (userNameProblem('scope', scope) !== undefined)
+      throw refused(
+        "Invalid scope in the login. Log in as USER or SCOPE:USER, with only letters, digits, '.' and '-' in SCOPE",
+      )
     const identity = await this.#identify(authorization)
     if (identity === undefined && session.backend.requiresLogin()) throw refused('Authentication required')
     const isSame = accountOf(identity) === accountOf(session.caller.identity) && scope === session.scope
