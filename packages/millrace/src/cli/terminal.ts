@@ -2,6 +2,7 @@
 import { createInterface } from 'node:readline/promises'
 import { type Readable, Writable } from 'node:stream'
 import type { ReadStream, WriteStream } from 'node:tty'
+import { redact } from '../base/parsing/redact.ts'
 import { CommandError, codeOf, Exit } from './exit.ts'
 import { showSafely } from './show.ts'
 
@@ -103,9 +104,10 @@ export class Terminal {
     )
   }
 
+  /** Prints to stderr, without credentials, because that often goes to a log. */
   note(text: string): void {
     this.endProgress()
-    this.#streams.stderr.write(`${showSafely(text)}\n`)
+    this.#streams.stderr.write(`${showSafely(redact(text))}\n`)
   }
 
   /** Shows a line that the next one replaces. Does nothing unless stderr is a terminal. */

@@ -3,6 +3,7 @@
  * Pravega's schema registry, for example, follow none of these rules.
  */
 import { assert } from '../base/assert.ts'
+import { redact } from '../base/parsing/redact.ts'
 import { INT32_MAX } from './limits.ts'
 import { ProtocolError } from './protocol-error.ts'
 import { uuidHex, uuidOfHex } from './uuid.ts'
@@ -57,8 +58,9 @@ function nameProblem(name: {
   if (name.name.length > name.lengthMax)
     return `The name of a ${name.thing} has ${name.name.length} characters, at most ${name.lengthMax} are allowed`
   if (/^[A-Za-z0-9.-]+$/.test(name.characters)) return undefined
-  const problem = `Invalid ${name.thing} name '${name.name}': use only letters, digits, '.' and '-'`
-  const isSnakeCase = /^[A-Za-z0-9.-][\w.-]*$/.test(name.name)
+  const shown = redact(name.name)
+  const problem = `Invalid ${name.thing} name '${shown}': use only letters, digits, '.' and '-'`
+  const isSnakeCase = /^[A-Za-z0-9.-][\w.-]*$/.test(shown)
   if (!isSnakeCase) return problem
   const topic =
     name.thing === 'stream'

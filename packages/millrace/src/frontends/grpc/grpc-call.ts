@@ -7,6 +7,7 @@ import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { gunzipSync, inflateSync } from 'node:zlib'
 import type { Flow } from '../../admission/flow.ts'
 import type { Address } from '../../base/host.ts'
+import { redact } from '../../base/parsing/redact.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { CALLS, isForAnybody } from '../../protocol/controller/calls.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
@@ -301,7 +302,7 @@ function tooLong(): ControllerError {
 
 /** Truncation can leave half a surrogate pair, which `encodeURI` rejects. The round trip through a buffer replaces it. */
 function headerText(message: string): string {
-  return encodeURI(Buffer.from(message.slice(0, MESSAGE_LENGTH_MAX)).toString())
+  return encodeURI(Buffer.from(redact(message.slice(0, MESSAGE_LENGTH_MAX))).toString())
 }
 
 /** Blocks for about 10 ms at most. */

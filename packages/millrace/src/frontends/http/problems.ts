@@ -1,4 +1,5 @@
 /** Turns errors into statuses and problem details (RFC 9457). */
+import { redact } from '../../base/parsing/redact.ts'
 import { asMillraceError, type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 
@@ -101,5 +102,5 @@ export function rawProblem(status: number, detail: string): string {
 }
 
 function problem(status: number, detail: string, code: ErrorCode): Problem {
-  return { type: 'about:blank', title: STATUS_CODES[status] ?? '', status, detail, code }
+  return { type: 'about:blank', title: STATUS_CODES[status] ?? '', status, detail: redact(detail), code }
 }

@@ -1,11 +1,12 @@
 /** Failures of background work, as nodes and clients exchange them. */
 import type { TaskFailure } from '../../base/concurrency/tasks.ts'
+import { redact } from '../../base/parsing/redact.ts'
 import { parseRejection } from '../controller/rejection.ts'
 import type { FailingTask } from './activity.ts'
 
 export function failingTaskOf({ name, subject, sinceMs, error }: TaskFailure): FailingTask {
   const text = parseRejection(error)?.text ?? (error instanceof Error ? error.message : String(error))
-  return { name, subject, sinceMs, reason: text.replace(/\.$/, '') }
+  return { name, subject, sinceMs, reason: redact(text).replace(/\.$/, '') }
 }
 
 /** Keeps the oldest failure of each name and subject. Fences come first, because two sites accept writes meanwhile. */

@@ -4,6 +4,7 @@ import type { Clock } from '../../base/host.ts'
 import { useReservedDescriptor } from '../../base/node/descriptors.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
 import { dateOf } from '../../base/date.ts'
+import { redact } from '../../base/parsing/redact.ts'
 import type { AuditEvent } from '../../access/guarded-calls.ts'
 import { parentOf } from '../../protocol/access/identity.ts'
 import { LogLimiter } from '../logging/log-limiter.ts'
@@ -96,7 +97,7 @@ export class AuditLog {
       ...(account === undefined || account === parentOf(who ?? '') ? {} : { account }),
       ...(from === undefined ? {} : { from: from.host }),
       call,
-      resource,
+      resource: redact(resource),
       outcome,
     }
   }

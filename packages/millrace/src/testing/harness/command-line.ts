@@ -135,6 +135,7 @@ export interface ReadyLine {
   readonly controller: string
   readonly segmentStore: string
   readonly http?: string
+  readonly kafka?: string
   readonly data: string
   readonly readyMs: number
 }

@@ -3,6 +3,7 @@ import { chmod, mkdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
+import { nodeHost } from '../../../base/node/host.ts'
 import {
   CommandProcess,
   millrace,
@@ -10,7 +11,8 @@ import {
   serveProcess,
 } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
-import { userLine } from '../../../testing/harness/users.ts'
+import { basic, userLine } from '../../../testing/harness/users.ts'
+import { KafkaClient } from '../../../testing/kafka/client.ts'
 import { slowTest } from '../../../testing/size.ts'
 
 const OUTSIDE = ['--host', '0.0.0.0']
@@ -97,6 +99,41 @@ slowTest(
       strictEqual((await millrace(write, { input: '2\n' })).status, 1)
     }),
 )
+
+test('serve: a credential in the wrong place reaches neither a log nor an error message', () =>
+  inDirectory(async (directory) => {
+    const [users, audit] = [join(directory, 'users'), join(directory, 'audit')]
+    const [password, token] = ['open Sesame', `millrace_${'Sesame'.padEnd(43, 'x')}`]
+    const webToken = 'eyJhbGciOiJub25lIn0.eyJleHAiOjF9.Sesame'
+    await writeFile(users, userLine('ann', password, 'prn::/scope:shop,READ'))
+    const flags = '--http-port 0 --kafka-port 0 --oidc-audience a --oidc-issuer http://ann:Sesame@127.0.0.1:1'
+    const args = [...flags.split(' '), '--users', users, '--audit-log', audit]
+    const { server, ready } = await serveProcess(join(directory, 'data'), args)
+    await using _ = server
+    const texts: string[] = []
+    const get = async (path: string, authorization = basic('ann', password)): Promise<void> =>
+      void texts.push(await (await fetch(ready.http! + path, { headers: { authorization } })).text())
+    for (const secret of [token, webToken]) {
+      for (const path of ['/', '/api/scopes/', '/api/scopes?access_token=']) await get(path + secret)
+      const uri = ready.controller.replace('//', `//ann:${password}@`)
+      texts.push((await millrace(['scope', 'create', secret, '--server', uri])).stderr)
+    }
+    for (const secret of [token, password]) {
+      await get('/api/scopes', basic(secret, ''))
+      const port = Number(ready.kafka!.split(':').at(-1))
+      const kafka = await KafkaClient.connect(nodeHost(), { host: '127.0.0.1', port })
+      await kafka.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
+      const authBytes = Buffer.from(`\0${secret}:ann\0x`)
+      texts.push((await kafka.request('SaslAuthenticate', 1, { authBytes })).errorMessage!)
+    }
+    texts.push((await millrace(['serve', '--report', 'otlp=ftp://ann:Sesame@collector'])).stderr)
+    while (!/connection dropped/.test(server.stderr)) await setTimeout(20)
+    await server.end('SIGTERM')
+    const audited = await readFile(audit, 'utf8')
+    match(audited, /scope:\[redacted\].*"login"/s)
+    match(server.stderr, /cannot fetch the signing keys/)
+    doesNotMatch([...texts, audited, server.stdout, server.stderr].join('\n'), /Sesame/)
+  }))
 
 const HOOK = `import { registerHooks } from 'node:module'
   registerHooks({ load: (url, context, next) => (console.error('loads', url), next(url, context)) })`
