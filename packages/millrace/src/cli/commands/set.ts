@@ -80,7 +80,7 @@ function addSettings(verb: Command): Command {
   return addRetentionOptions(verb)
     .option(
       '--size <size>',
-      'delete the oldest events of a member beyond this size, such as 50GiB; none removes the limit',
+      'delete the oldest events of all members beyond this total, such as 50GiB; none removes the limit',
       orNone(parseSize),
     )
     .option('--writes-to <stream>', 'the member that gets the events written to the name of the set')
