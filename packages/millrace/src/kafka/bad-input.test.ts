@@ -295,3 +295,28 @@ test(
     await requireNothingHeld(broker)
   }),
 )
+
+test(
+  'kafka memory: wide requests take turns, create few topics each, and let other clients pass',
+  withBroker(async (broker) => {
+    const { client, server, world } = broker
+    await broker.createTopic('orders')
+    await client.produce('orders', ['first'])
+    const ended: string[] = []
+    const topics = Array.from({ length: 20_000 }, (_, nth) => ({ name: `new-${nth % 101}` }))
+    const [one, other] = [await broker.connect(), await broker.connect()]
+    const creating = one.request('Metadata', 12, { topics }).finally(() => ended.push('wide'))
+    while (server.admission.stats().inFlight < MIB) await world.sleep(1)
+    const asking = {
+      topics: Array.from({ length: 3000 }, () => ({ name: 'new-99' })),
+      allowAutoTopicCreation: false,
+    }
+    const [next] = await Promise.all([
+      other.request('Metadata', 12, asking),
+      client.produce('orders', ['second']).then(() => ended.push('small')),
+    ])
+    equal((await creating).topics.at(-1)!.errorCode, Code.LEADER_NOT_AVAILABLE)
+    equal(ended.join(), 'small,wide')
+    equal(next.topics[0]!.errorCode, Code.NONE)
+  }),
+)

@@ -19,7 +19,7 @@ import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
 import { Shards } from './shards.ts'
-import { isServed, type BrokerEnv, unlessMoving, withTimeout } from './env.ts'
+import { isServed, type BrokerEnv, type Changes, unlessMoving, withTimeout } from './env.ts'
 import type { Topics } from './topics.ts'
 import { PortTraffic } from './traffic.ts'
 import {
@@ -91,6 +91,8 @@ export class Broker {
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
   readonly traffic: PortTraffic = new PortTraffic()
+  /** Set while a request with very many elements runs, and notified when it ends. See `Charges`. */
+  wideRequest: Changes | undefined
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
 

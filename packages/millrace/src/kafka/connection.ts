@@ -26,7 +26,11 @@ import { Charges } from './apis/charges.ts'
 import { Login } from './login.ts'
 
 /** Before login, the longest request is one with an OIDC token. */
-const REQUEST_BYTES = { min: 10, max: 32 * 1024 * 1024, anonymous: 16 * 1024 }
+export const REQUEST_BYTES: Readonly<Record<'min' | 'max' | 'anonymous', number>> = {
+  min: 10,
+  max: 32 * 1024 * 1024,
+  anonymous: 16 * 1024,
+}
 /** Behind a request that waits, the connection reads on this far, so that it notices when the client leaves. */
 const READ_AHEAD_BYTES = 4096
 const NO_INPUT: Buffer = Buffer.alloc(0)
@@ -205,7 +209,7 @@ export class KafkaConnection {
   }
 
   async #serve(frame: Buffer): Promise<void> {
-    const charges = new Charges(this.session.flow, frame)
+    const charges = new Charges(this.session, frame)
     const fail = (error: unknown): undefined => this.#fail(error)
     this.#isBusy = true
     const pieces = await this.#handle(frame, charges).catch(fail)
@@ -237,9 +241,10 @@ export class KafkaConnection {
         charges,
       )
     }
-    const { request, elements, ...header } = decodeRequest(frame)
+    const { request, elements, textBytes, ...header } = decodeRequest(frame)
     const handler = this.#handlerOf(header)
-    charges.decoded(elements)
+    const turn = charges.decoded(elements, textBytes)
+    if (turn !== undefined) await turn
     if (PARKED.has(header.name)) charges.park()
     mergeRepeats(header.name, request)
     const reply = await handler(request as never, new Call(session, header, charges))

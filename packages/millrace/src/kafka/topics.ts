@@ -20,6 +20,8 @@ export class Topics {
   readonly #byName = new HeapCache<{ readonly topic: Topic; readonly atMs: number }>(CACHE_BYTES)
   /** By scope: the call to the controller that is about to begin. */
   readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
+  /** The calls of `current` that have not ended, with their scopes. */
+  readonly #lookups = new Map<Promise<unknown>, string>()
 
   constructor(env: BrokerEnv, onLearned: (topic: Topic) => void) {
     this.#env = env
@@ -54,10 +56,17 @@ export class Topics {
         return this.describe(scope, [...names])
       })
       this.#describing.set(scope, { names, found })
+      const forget = (): boolean => this.#lookups.delete(found)
+      this.#lookups.set(found, scope)
+      found.then(forget, forget)
     }
     const { names, found } = this.#describing.get(scope)!
     names.add(name)
     return (await found).get(name)
+  }
+
+  lookupsIn(scope: string): Promise<unknown>[] {
+    return [...this.#lookups].flatMap(([lookup, own]) => (own === scope ? [lookup] : []))
   }
 
   /** The stream whose rights apply to a name. For an alias, that is right only after `resolve`, `find` or `describe`. */

@@ -1,27 +1,54 @@
 /** What one request holds of its connection's flow. The listener releases it, however the request ends. */
 import type { Flow } from '../../admission/flow.ts'
+import type { Broker } from '../broker.ts'
+import { Changes } from '../env.ts'
 
 /** The memory of a request besides its bytes. */
 const OVERHEAD_BYTES = 1024
 /** The memory of each partition or name that a request lists: while it is opened or refused, and afterwards. */
 const ELEMENT_BYTES = { working: 6144, waiting: 768 }
+/** A decoded string can take two bytes for each of the frame's, and so can an error message that repeats it. */
+const TEXT_FACTOR = 4
+/**
+ * The work on more elements could fill `inFlight` alone, and stop every other client until it ends. So a broker runs such
+ * requests one at a time, and charges them only for this many.
+ */
+const WIDE_ELEMENTS = 2500
+/** No handler gives up on an element sooner. */
+const TIMEOUT_MS_MIN = 900
+
+interface Connection {
+  readonly broker: Broker
+  readonly flow: Flow
+  readonly signal: AbortSignal
+  readonly scope: string
+}
 
 export class Charges {
+  readonly #connection: Connection
   readonly #flow: Flow
-  readonly #frameBytes: number
+  readonly #startMs: number
+  #frameBytes: number
   #elements = 0
+  #workBytes = 0
+  /** Set while this is the wide request that runs. */
+  #endTurn: (() => void) | undefined
   #request = { inFlight: 0, session: 0 }
   #response = { reply: 0, session: 0 }
 
-  constructor(flow: Flow, frame: Buffer) {
-    this.#flow = flow
+  constructor(connection: Connection, frame: Buffer) {
+    this.#connection = connection
+    this.#flow = connection.flow
+    this.#startMs = connection.broker.env.host.clock.monotonicMs()
     this.#frameBytes = frame.length + OVERHEAD_BYTES
-    this.decoded(0)
+    this.#setRequest(this.#frameBytes, 0)
   }
 
-  decoded(elements: number): void {
+  /** Returns a promise if the request has to wait for its turn. That rejects if the connection closes first. */
+  decoded(elements: number, textBytes: number): Promise<void> | undefined {
+    this.#frameBytes += TEXT_FACTOR * textBytes
     this.#elements = elements
-    this.#setRequest(this.#frameBytes + elements * ELEMENT_BYTES.working, 0)
+    return this.#begin()
   }
 
   /** The request only waits for the log. */
@@ -31,7 +58,7 @@ export class Charges {
 
   /** The request waits for other clients, so it must hold nothing that they need. It still works on `working` elements. */
   park(working = 0): void {
-    this.#setRequest(working * ELEMENT_BYTES.working, this.#waitingBytes)
+    this.#setRequest(0, this.#waitingBytes, working)
   }
 
   /** Nothing can refuse bytes that exist. So those beyond the share of `reply` go to the pool that evicts slow consumers. */
@@ -54,7 +81,44 @@ export class Charges {
     return this.#frameBytes + this.#elements * ELEMENT_BYTES.waiting
   }
 
-  #setRequest(inFlight: number, session: number): void {
+  #begin(): Promise<void> | undefined {
+    const { broker, signal } = this.#connection
+    if (this.#elements > WIDE_ELEMENTS) {
+      const running = broker.wideRequest
+      if (running !== undefined) {
+        this.park()
+        return running.next(signal).then(() => this.#begin())
+      }
+      const ended = (broker.wideRequest = new Changes())
+      this.#endTurn = () => {
+        broker.wideRequest = undefined
+        ended.notify()
+      }
+    }
+    this.#setRequest(this.#frameBytes, 0, this.#elements)
+    return undefined
+  }
+
+  #setWork(elements: number): void {
+    const more = Math.min(elements, WIDE_ELEMENTS) * ELEMENT_BYTES.working - this.#workBytes
+    this.#workBytes += more
+    if (more >= 0) return this.#flow.charge('inFlight', more)
+    const { broker, scope } = this.#connection
+    const [flow, endTurn] = [this.#flow, this.#endTurn]
+    this.#endTurn = undefined
+    const release = (): void => {
+      flow.charge('inFlight', more)
+      endTurn?.()
+    }
+    // After a timeout, the lookups of the request's topics go on, and keep its elements in memory.
+    const mayHaveTimedOut = broker.env.host.clock.monotonicMs() - this.#startMs >= TIMEOUT_MS_MIN
+    const lookups = mayHaveTimedOut ? broker.topics.lookupsIn(scope) : []
+    if (lookups.length === 0) release()
+    else void Promise.allSettled(lookups).then(release)
+  }
+
+  #setRequest(inFlight: number, session: number, working = 0): void {
+    this.#setWork(working)
     const before = this.#request
     this.#request = { inFlight, session }
     this.#flow.charge('inFlight', inFlight - before.inFlight)

@@ -9,6 +9,8 @@ import type { Call, Handlers, Reply } from './call.ts'
 
 /** By FindCoordinator's key type. */
 const COORDINATORS = ['groups', 'transactions'] as const
+/** One Metadata request creates at most so many topics. The client asks again for the others, as it always must in Kafka. */
+const CREATED_MAX = 100
 
 type TopicReply = NonNullable<Reply<'Metadata'>['topics']>[number]
 
@@ -23,13 +25,15 @@ export const METADATA_APIS: Handlers = {
     const found = await broker.topics.describe(scope, names)
     const visible = [...found.values()].filter(({ name }) => call.may('topic', name))
     const mayCreate = allowAutoTopicCreation && session.settings.createsTopics
+    let creations = 0
     const describe = async (name: string): Promise<Topic> => {
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
-      await call.requireOnTopic(name)
       const topic = found.get(name)
+      call.requireOnStream(name, topic?.stream)
       if (topic !== undefined) return topic
       if (!mayCreate || !call.may('newTopic')) throw unknownTopic(name)
+      if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
       const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
     }

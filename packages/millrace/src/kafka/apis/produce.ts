@@ -3,6 +3,7 @@ import { orAborted } from '../../base/concurrency/waiting.ts'
 import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, InvalidRecordsError, KafkaError } from '../../protocol/kafka/errors.ts'
+import { topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { NO_BYTES } from '../partition/entries.ts'
 import type { Appended, Partition } from '../partition/partition.ts'
 import type { View } from '../partition/view.ts'
@@ -114,6 +115,7 @@ function noteFailure(
   const isRetried = !(error instanceof KafkaError) || RETRIED.has(codeOf(call, error.code))
   if (
     isRetried &&
+    topicNameProblem(topic) === undefined &&
     batch.length >= BATCH_HEADER_BYTES &&
     !failedBatches.has(key) &&
     failedBatches.size < FAILED_BATCHES_MAX

@@ -79,3 +79,9 @@ test('kafka codec: a corrupt or truncated request is decoded or refused, and not
     RUNS,
   )
 })
+
+test('kafka codec: limits the strings of a request together', () => {
+  const groups = Array<string>(200).fill('x'.repeat(30_000))
+  const frame = frameOf({ name: 'DescribeGroups', version: 5, message: { groups } as never })
+  throws(() => decodeRequest(frame), { message: /strings of a Kafka request/ })
+})

@@ -31,7 +31,9 @@ export interface RequestHeader {
 export const NO_UUID = 'AAAAAAAAAAAAAAAAAAAAAA'
 
 /** An element can take one byte on the wire, and kilobytes while its request is served. A topic has at most 10,000 partitions. */
-const ELEMENTS_MAX = 25_000
+export const ELEMENTS_MAX = 25_000
+/** All strings of a request together. Unlike bytes, each is copied several times: into keys, error messages and the response. */
+export const TEXT_BYTES_MAX: number = 4 * 1024 * 1024
 /** A Fetch can return one event of 64 MiB. librdkafka accepts no longer response by default. */
 const MESSAGE_BYTES_MAX = 100_000_000
 /** Longer bytes are sent as pieces of their own. */
@@ -46,7 +48,7 @@ export function includesVersion([min, max]: Versions, version: number): boolean 
 /** `frame` follows the length. Throws `ProtocolError` if it is malformed, or its API or version is not served. */
 export function decodeRequest(
   frame: Buffer,
-): RequestHeader & { readonly request: unknown; readonly elements: number } {
+): RequestHeader & { readonly request: unknown; readonly elements: number; readonly textBytes: number } {
   return decoding(frame, (reader) => {
     const [key, version, correlationId] = [reader.int(2), reader.int(2), reader.int(4)]
     const name = NAMES.get(key)
@@ -54,8 +56,17 @@ export function decodeRequest(
       throw new ProtocolError('malformed', `Version ${version} of Kafka's API ${name ?? key} is not served`)
     const clientId = reader.bytes(Math.max(0, reader.int(2))).toString()
     if (version >= APIS[name].flexibleFrom) reader.tags()
+    reader.textBytesLeft = TEXT_BYTES_MAX
     const request = codecOf(name, 'request', version).read(reader)
-    return { name, version, correlationId, clientId, request, elements: reader.elements }
+    return {
+      name,
+      version,
+      correlationId,
+      clientId,
+      request,
+      elements: reader.elements,
+      textBytes: TEXT_BYTES_MAX - reader.textBytesLeft,
+    }
   })
 }
 
@@ -115,6 +126,7 @@ class Reader {
   #tags = 0
   /** Of all arrays so far. */
   elements = 0
+  textBytesLeft = Infinity
 
   constructor(input: Buffer) {
     this.#input = input
@@ -338,11 +350,16 @@ function fieldCodec({ name, type, isArray, nullable }: FieldSchema, format: Form
 
 type Begin = (writer: Writer, length: number) => void
 
-const STRING_BYTES_MAX = 2 ** 15 - 1
+export const STRING_BYTES_MAX: number = 2 ** 15 - 1
 
 const TEXT = {
   read(reader: Reader, length: number): string {
     if (length > STRING_BYTES_MAX) throw new ProtocolError('malformed', `A string has ${length} bytes`)
+    if ((reader.textBytesLeft -= length) < 0)
+      throw new ProtocolError(
+        'malformed',
+        `The strings of a Kafka request have more than ${TEXT_BYTES_MAX} bytes. Send less at a time`,
+      )
     return reader.bytes(length).toString()
   },
   write(writer: Writer, text: string, begin: Begin): void {

@@ -76,7 +76,11 @@ export class KafkaError extends Error {
   readonly code: Code
 
   constructor(code: Code, message: string, options?: { cause?: unknown }) {
+    // One request can get 25,000 of these. A stack trace costs time, and keeps the objects of its frames in memory.
+    const { stackTraceLimit } = Error
+    Error.stackTraceLimit = 0
     super(message, options)
+    Error.stackTraceLimit = stackTraceLimit
     this.code = code
   }
 }

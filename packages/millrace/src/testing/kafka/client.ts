@@ -76,6 +76,15 @@ export class KafkaClient {
     return decodeResponse(name, version, await frame.promise)
   }
 
+  /** Like `request`, for an encoded request with its length. It does not decode the response. */
+  async exchange(request: Buffer): Promise<Buffer> {
+    if (this.#failure !== undefined) throw this.#failure
+    const frame = deferred<Buffer>()
+    this.#waiting.set(request.readInt32BE(8), frame)
+    this.socket.write(request)
+    return frame.promise
+  }
+
   /** For a request that gets no response. Returns its correlation id. */
   send<N extends ApiName>(name: N, version: number, draft: Draft<RequestOf<N>>): number {
     const correlationId = ++this.#correlationId
@@ -169,7 +178,12 @@ export class KafkaClient {
 /** Returns the response, or throws its error code as `KafkaError`. */
 export function succeeded<T extends { readonly errorCode: number }>(response: T): T {
   if (response.errorCode === 0) return response
-  throw new KafkaError(response.errorCode as Code, `The broker has answered ${JSON.stringify(response)}`)
+  const error = new KafkaError(
+    response.errorCode as Code,
+    `The broker has answered ${JSON.stringify(response)}`,
+  )
+  Error.captureStackTrace(error)
+  throw error
 }
 
 function partitionOf(where: Where): Exclude<Where, string> {
