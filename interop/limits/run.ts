@@ -4,6 +4,7 @@
  */
 import { endOnSignals } from '../child.ts'
 import { type Case, choose, runSuite } from '../suite.ts'
+import { httpCases } from './http.ts'
 import { withTarget } from './target.ts'
 
 const baseline: Case = {
@@ -12,6 +13,6 @@ const baseline: Case = {
 }
 
 endOnSignals()
-await runSuite(choose([baseline]))
+await runSuite(choose([baseline, ...httpCases]))
 // After a failure, clients may still be retrying.
 process.exit()

@@ -247,6 +247,8 @@ export interface StoreParts {
   readonly engineStats?: (() => EngineStats | undefined) | undefined
   /** Replaces the keep-alive interval of all connections. */
   readonly keepAliveMs?: number | undefined
+  /** Lets many clients in one process share these, which keep megabytes while they are idle. */
+  readonly caches?: Pick<StoreContext, 'slabs' | 'keyHashes'> | undefined
   /** Called last when the store closes. */
   readonly onClose?: (() => Promise<void>) | undefined
 }
@@ -317,8 +319,8 @@ class StoreHandle implements Store {
       keepAliveMs,
       reachability,
       tokens,
-      slabs: new SlabPool(),
-      keyHashes: new KeyHashes(),
+      slabs: parts.caches?.slabs ?? new SlabPool(),
+      keyHashes: parts.caches?.keyHashes ?? new KeyHashes(),
       report,
       writes: new Meter(),
       reads: new Meter(),

@@ -25,7 +25,7 @@ import type { ScaleTo } from './scaling/plan.ts'
 import { scaleStream } from './scaling/scaling.ts'
 import type { StandardSchemaV1 } from './schema.ts'
 import { unlessMissing, type Wait } from './wire/segment-calls.ts'
-import type { ConnectionParts } from './wire/segment-connection.ts'
+import type { ConnectionParts, OnHeld } from './wire/segment-connection.ts'
 import { Meter } from './stats.ts'
 import { openPool, type StoreContext } from './store-context.ts'
 import { describeStream, type StreamInfo } from './metadata/info.ts'
@@ -499,9 +499,13 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   /** For front ends, which pass whole batches on without decoding each event. Not part of the public API. */
-  source(options: ReadOptions & { readonly signal: AbortSignal }, bytesMax: number): Promise<StreamSource> {
+  source(
+    options: ReadOptions & { readonly signal: AbortSignal },
+    bytesMax: number,
+    onHeld?: OnHeld,
+  ): Promise<StreamSource> {
     const askedMs = this.#context.host.clock.monotonicMs()
-    return this.#call(() => this.#open(options, { signal: options.signal, askedMs, bytesMax }))
+    return this.#call(() => this.#open(options, { signal: options.signal, askedMs, bytesMax, onHeld }))
   }
 
   /** For front ends. Not part of the public API. */
@@ -739,7 +743,14 @@ export class StreamHandle<T> implements Stream<T> {
       askedMs,
       bytesMax,
       meter,
-    }: { signal: AbortSignal; askedMs: number; bytesMax?: number; meter?: Meter },
+      onHeld,
+    }: {
+      signal: AbortSignal
+      askedMs: number
+      bytesMax?: number
+      meter?: Meter
+      onHeld?: OnHeld | undefined
+    },
   ): Promise<StreamSource> {
     const from = await this.#orCreateIfAsked(() => this.#seek(options.from ?? 'head', { signal, askedMs }), {
       signal,
@@ -749,7 +760,7 @@ export class StreamHandle<T> implements Stream<T> {
         ? undefined
         : await this.#seek(options.until, { signal, breaks: new Map(), askedMs })
     const kind = await this.#metadata.kindOf([...from.keys()], { signal })
-    return new StreamSource(this.#connections(meter), this.#metadata, {
+    return new StreamSource({ ...this.#connections(meter), onHeld }, this.#metadata, {
       kind,
       from,
       until,

@@ -3,13 +3,18 @@
  * the table of rights are the same as for any other client. Callers with the same rights share one client.
  */
 import type { Timer } from '../base/host.ts'
-import { createStore, type Store } from '../client/store.ts'
+import { createStore, type Store, contextOf, type StoreParts } from '../client/store.ts'
+import { KeyHashes } from '../client/write/key-hashes.ts'
+import { SlabPool } from '../client/write/slabs.ts'
 import { callByName, type ControllerService, serviceOf } from '../protocol/controller/service.ts'
 import type { Backend, Caller } from './backend.ts'
 
 /** Long, because each new client is a new writer, which the segment store remembers for weeks. */
 const IDLE_MS = 10 * 60_000
-const IDLE_SESSIONS_MAX = 1000
+/** Estimates: a client with its connections, and what it keeps for a stream or a segment that it has used. */
+const SESSION_BYTES = 64 * 1024
+const SEGMENT_BYTES = 4096
+const IDLE_BYTES_MAX = 1000 * SESSION_BYTES
 
 export class Session {
   readonly store: Store
@@ -19,7 +24,12 @@ export class Session {
   #caller: Caller
   #holds = 0
 
-  constructor(backend: Backend, caller: Caller, onUse: (isUsed: boolean) => void) {
+  constructor(
+    backend: Backend,
+    caller: Caller,
+    caches: StoreParts['caches'],
+    onUse: (isUsed: boolean) => void,
+  ) {
     this.#caller = caller
     this.#onUse = onUse
     this.controller = serviceOf(async (rpc, request, { signal, metadata }) => {
@@ -32,6 +42,7 @@ export class Session {
     this.store = createStore({
       host: backend.host,
       controller: { ...this.controller, close: async () => undefined },
+      caches,
       hasCredentials: caller.identity !== undefined,
     })
   }
@@ -56,7 +67,9 @@ export class Sessions {
   readonly #backend: Backend
   readonly #all = new Map<string, Session>()
   /** When each unused session was released, oldest first. */
-  readonly #idle = new Map<string, number>()
+  readonly #idle = new Map<string, { readonly sinceMs: number; readonly bytes: number }>()
+  #idleBytes = 0
+  readonly #caches = { slabs: new SlabPool(), keyHashes: new KeyHashes() }
   readonly #closing = new Set<Promise<void>>()
   #timer: Timer | undefined
 
@@ -69,8 +82,8 @@ export class Sessions {
     const key = keyOf(caller)
     let session = this.#all.get(key)
     if (session === undefined) {
-      session = new Session(this.#backend, caller, (isUsed) => {
-        if (isUsed) this.#idle.delete(key)
+      session = new Session(this.#backend, caller, this.#caches, (isUsed) => {
+        if (isUsed) this.#endIdle(key)
         else this.#onIdle(key)
       })
       this.#all.set(key, session)
@@ -88,18 +101,27 @@ export class Sessions {
   }
 
   #onIdle(key: string): void {
-    if (!this.#all.has(key)) return
-    this.#idle.set(key, this.#backend.host.clock.monotonicMs())
-    if (this.#timer === undefined || this.#idle.size > IDLE_SESSIONS_MAX) this.#closeIdle()
+    const session = this.#all.get(key)
+    if (session === undefined) return
+    const { locations, sinks } = contextOf(session.store)
+    const bytes = SESSION_BYTES + (locations.size + sinks.size) * SEGMENT_BYTES
+    this.#idle.set(key, { sinceMs: this.#backend.host.clock.monotonicMs(), bytes })
+    this.#idleBytes += bytes
+    if (this.#timer === undefined || this.#idleBytes > IDLE_BYTES_MAX) this.#closeIdle()
+  }
+
+  #endIdle(key: string): void {
+    this.#idleBytes -= this.#idle.get(key)?.bytes ?? 0
+    this.#idle.delete(key)
   }
 
   #closeIdle(): void {
     const { clock } = this.#backend.host
     this.#timer?.cancel()
     this.#timer = undefined
-    for (const [key, sinceMs] of this.#idle) {
+    for (const [key, { sinceMs }] of this.#idle) {
       const leftMs = sinceMs + IDLE_MS - clock.monotonicMs()
-      if (leftMs > 0 && this.#idle.size <= IDLE_SESSIONS_MAX) {
+      if (leftMs > 0 && this.#idleBytes <= IDLE_BYTES_MAX) {
         this.#timer = clock.setTimer(leftMs, () => this.#closeIdle(), { weak: true })
         return
       }
@@ -110,7 +132,7 @@ export class Sessions {
   #close(key: string): void {
     const closing = this.#all.get(key)!.store.close()
     this.#all.delete(key)
-    this.#idle.delete(key)
+    this.#endIdle(key)
     this.#closing.add(closing)
     void closing.finally(() => this.#closing.delete(closing))
   }

@@ -20,6 +20,10 @@ export class LruCache<K, V> {
     this.#capacity = capacity
   }
 
+  get size(): number {
+    return this.#entries.size
+  }
+
   /** Marks the entry as most recently used. */
   get(key: K): V | undefined {
     const entry = this.#entries.get(key)

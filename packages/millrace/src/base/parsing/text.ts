@@ -1,5 +1,6 @@
 /** Text from other programs. Notepad, PowerShell 5 and .NET begin their files with a byte order mark. */
 import { isUtf8 } from 'node:buffer'
+import { scanJson, SHORT_JSON_LENGTH } from './json-scan.ts'
 
 /** The length of the UTF-8 byte order mark at the start of `bytes`: 3, or 0 if there is none. */
 export function byteOrderMarkBytes(bytes: Uint8Array): number {
@@ -33,7 +34,8 @@ export function utf8Of(data: Buffer, start: number, end: number): string {
 /** JSON on one line, or undefined for other text. It is not parsed and written again, so large numbers keep their digits. */
 export function oneLineJson(text: string): string | undefined {
   try {
-    JSON.parse(withoutByteOrderMark(text))
+    if (text.length <= SHORT_JSON_LENGTH) JSON.parse(withoutByteOrderMark(text))
+    else if (scanJson(withoutByteOrderMark(text)).invalidAt !== undefined) return undefined
   } catch {
     return undefined
   }

@@ -22,6 +22,7 @@ import {
 } from '../read/reader.ts'
 import { type Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { resolve, unlessNotFound } from '../metadata/resolve.ts'
+import type { OnHeld } from '../wire/segment-connection.ts'
 import { namesOf, streamsInState } from './state/streams.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { checkStreams, configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
@@ -198,8 +199,9 @@ export class GroupHandle<T> implements Group<T> {
     })
   }
 
-  reader(options: GroupReadOptions = {}): GroupReader<T> {
-    return this.#reader(this.#parts.form, options)
+  /** `onHeld` is not part of the public API. */
+  reader(options: GroupReadOptions = {}, onHeld?: OnHeld): GroupReader<T> {
+    return this.#reader(this.#parts.form, options, onHeld)
   }
 
   consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
@@ -207,7 +209,7 @@ export class GroupHandle<T> implements Group<T> {
     return consume({ identity, form, writeTo, read: (...call) => this.#reader(...call) }, handler, options)
   }
 
-  #reader<V>(form: EventForm<V>, options: GroupReadOptions): GroupReader<V> {
+  #reader<V>(form: EventForm<V>, options: GroupReadOptions, onHeld?: OnHeld): GroupReader<V> {
     const { context } = this.#identity
     context.closing.throwIfAborted()
     checkOptions('reader()', options, {
@@ -223,7 +225,7 @@ export class GroupHandle<T> implements Group<T> {
       throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
     const id = this.#checkedId(options)
     const open = (signal: AbortSignal, meter: Meter): Promise<EventSource> =>
-      this.#open(id, { ...options, meter }, signal)
+      this.#open(id, { ...options, meter, onHeld }, signal)
     return new GroupEventReader({ context, form, options, open })
   }
 
@@ -322,7 +324,7 @@ export class GroupHandle<T> implements Group<T> {
 
   async #open(
     reader: string,
-    options: GroupReadOptions & Pick<GroupSourceParts, 'whole' | 'meter'>,
+    options: GroupReadOptions & Pick<GroupSourceParts, 'whole' | 'meter' | 'onHeld'>,
     signal: AbortSignal,
   ): Promise<GroupSource> {
     const { metadata } = this.#identity
@@ -358,6 +360,7 @@ export class GroupHandle<T> implements Group<T> {
     const run = this.#identity.context.host.processes.begin()
     return new GroupSource({
       meter: options.meter,
+      onHeld: options.onHeld,
       identity: this.#identity,
       group,
       reader: markedReader(reader, run.name),

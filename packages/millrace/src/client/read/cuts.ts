@@ -39,10 +39,18 @@ export function cutOfAnother(cuts: Cuts, name: string): MillraceError {
   return invalidArgument(`The cut belongs to ${[...cuts.keys()].join(', ')}, not to ${name}`)
 }
 
+/** Cuts are compressed, so a short text can name millions of segments. */
+const CUT_SEGMENTS_MAX = 100_000
+
 /** Throws `invalid-argument` unless the text is one or more cuts. */
 export function parseCuts(text: StreamCut): Cuts {
   try {
-    const cuts = text.split(',').map(parseStreamCut)
+    let segments = 0
+    const cuts = text.split(',').map((one) => {
+      const cut = parseStreamCut(one)
+      if ((segments += cut.positions.size) <= CUT_SEGMENTS_MAX) return cut
+      throw new ProtocolError('too-large', `it has more than ${CUT_SEGMENTS_MAX} segments`)
+    })
     return new Map(cuts.map(({ scope, stream, positions }) => [scopedName(scope, stream), positions]))
   } catch (error) {
     if (!(error instanceof ProtocolError)) throw error

@@ -22,6 +22,8 @@ import { eventAfterCorruption, eventBytesAt } from './corruption.ts'
 import { Credit } from './credit.ts'
 
 const REPLIES_MAX = 2
+/** The memory of an idle reader, with its parked read at the store. */
+const READER_BYTES = 4096
 /** A larger reply is not copied just to complete the event that the previous one began. */
 const JOIN_BYTES_MAX = 64 * 1024
 
@@ -90,6 +92,7 @@ export class SegmentReader {
   readonly #chunks: Chunk[] = []
   readonly #credit: Credit
   #waitsForCredit = false
+  #heldBytes = 0
   /** Where the next read begins. */
   #offset: number
   /** Where the first event begins that is not in any chunk yet. */
@@ -134,6 +137,7 @@ export class SegmentReader {
 
   /** Call this once. */
   start(): void {
+    this.#reportHeld()
     void this.#run()
   }
 
@@ -153,6 +157,17 @@ export class SegmentReader {
     this.#stopped.abort()
     this.#endSession('over')
     for (const chunk of this.#chunks.splice(0)) this.#free(chunk)
+    this.#reportHeld()
+  }
+
+  #reportHeld(): void {
+    const { onHeld } = this.#parts
+    if (onHeld === undefined) return
+    let bytes = READER_BYTES + this.#offset - this.#eventOffset + this.#missingBytes()
+    for (const chunk of this.#chunks) if (chunk.kind === 'events') bytes += chunk.data.length
+    const before = this.#heldBytes
+    this.#heldBytes = this.#stopped.signal.aborted ? 0 : bytes
+    onHeld(this.#heldBytes - before)
   }
 
   #free(chunk: Chunk): void {
@@ -278,6 +293,7 @@ export class SegmentReader {
 
   /** Starts the next read, unless one is in flight, enough chunks are waiting, or there is no credit. */
   #readOn(): void {
+    this.#reportHeld()
     if (this.#session === undefined || this.#requestId !== undefined || this.#waitsForCredit) return
     if (this.#eventOffset >= this.#endOffset) return this.#end({ kind: 'limit' })
     // A session that began here has checked the end already.
@@ -328,6 +344,7 @@ export class SegmentReader {
     const { signal } = this.#stopped
     this.#waitsForCredit = true
     this.#skipTo(this.#eventOffset)
+    this.#reportHeld()
     try {
       await this.#credit.waitFor(bytes, signal)
     } catch {

@@ -45,6 +45,11 @@ export class Locations {
     this.#locate = locate
   }
 
+  /** The number of segments whose address is known. */
+  get size(): number {
+    return this.#known.size
+  }
+
   async find(segment: string, options: Wait = {}): Promise<Location> {
     const locate = this.#locate
     if (typeof locate !== 'function') return locate

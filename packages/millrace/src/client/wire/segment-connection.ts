@@ -13,7 +13,11 @@ export interface ConnectionParts {
   readonly pool: StorePool
   /** Only for the application's readers. */
   readonly meter?: Meter | undefined
+  readonly onHeld?: OnHeld | undefined
 }
+
+/** For front ends: gets each change in the memory of a read. A large event counts in full before it is fetched. */
+export type OnHeld = (bytes: number) => void
 
 /** Rejects like `StorePool.connect`, but with `wrong-store` instead of `WrongStoreError`. */
 export async function connectTo(

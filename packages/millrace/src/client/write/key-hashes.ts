@@ -5,6 +5,8 @@
 import { routingKeyHash } from '../../protocol/hash.ts'
 
 const KEYS_MAX = 4096
+/** Longer keys are not kept, which bounds the cache at 2 MiB. */
+const KEY_LENGTH_MAX = 256
 /** How many keys bypass the cache after a period with few hits. */
 const PAUSE_KEYS = 64 * KEYS_MAX
 
@@ -24,6 +26,7 @@ export class KeyHashes {
       return known
     }
     const hash = routingKeyHash(key)
+    if (key.length > KEY_LENGTH_MAX) return hash
     if (this.#known.size === KEYS_MAX) this.#forget()
     this.#known.set(ownCopy(key), hash)
     return hash

@@ -2,12 +2,18 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Ajv } from 'ajv'
 import formats from 'ajv-formats'
-import fastify, { type FastifyInstance, type FastifyReply, type FastifySchemaCompiler } from 'fastify'
+import fastify, {
+  type FastifyInstance,
+  type FastifyReply,
+  type FastifyRequest,
+  type FastifySchemaCompiler,
+} from 'fastify'
 import { storeClosed } from '../../client/errors.ts'
 import { Sessions } from '../sessions.ts'
 import { addAccessHooks, cookieNameOf } from './access.ts'
-import { parseJson, readBody } from './bodies.ts'
-import { DISCONNECTED, type HttpOptions, type RouteContext, transportOf } from './context.ts'
+import { readJson } from './bodies.ts'
+import { DISCONNECTED, type HttpOptions, type RouteContext } from './context.ts'
+import { addMemoryHooks } from './memory.ts'
 import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
@@ -84,7 +90,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
     rewriteUrl: ({ url }) => withoutTrailingSlash(url!),
     frameworkErrors: (error, _request, reply) => void sendProblem(error, reply),
   })
-  app.decorateRequest('caller').decorateRequest('session').decorateRequest('bodyBytes', 0)
+  app.decorateRequest('caller').decorateRequest('session')
   app.setValidatorCompiler(validatorCompiler())
   // Response schemas only document. Compiling them would delay the first request.
   app.setSerializerCompiler(() => JSON.stringify)
@@ -100,12 +106,8 @@ export async function createApp(options: HttpOptions): Promise<App> {
     throw new HttpError(405, `${path} does not support ${method}. Use ${allowed.join(' or ')}`)
   })
   app.removeAllContentTypeParsers()
-  app.addContentTypeParser(
-    ['application/json', 'application/merge-patch+json'],
-    async (request: Parameters<typeof readBody>[0]) => {
-      const body = await readBody(request)
-      return body.length === 0 ? undefined : parseJson(body, 'The body')
-    },
+  app.addContentTypeParser(['application/json', 'application/merge-patch+json'], (request: FastifyRequest) =>
+    readJson(request),
   )
   app.addHook('preParsing', (request, reply, payload, done) => {
     const { expect, 'content-length': length = 0 } = request.headers
@@ -118,9 +120,10 @@ export async function createApp(options: HttpOptions): Promise<App> {
     done(null, payload)
   })
   countRequests(app, options)
+  addMemoryHooks(app, backend)
   addAccessHooks(app, options)
   addRightsHooks(app, backend)
-  chargeRequests(app, sessions)
+  wrapHandlers(app, sessions)
   // Otherwise a client would keep its connection to a draining node, and lose a request when the port closes.
   app.addHook('onSend', (_request, reply, payload, done) => {
     if (options.monitoring.unreadiness() !== undefined) reply.header('connection', 'close')
@@ -156,36 +159,21 @@ function countRequests(app: FastifyInstance, { monitoring }: HttpOptions): void 
   })
 }
 
-/** Gives each handler its session, and charges its body, its time and its response to the connection. */
-function chargeRequests(app: FastifyInstance, sessions: Sessions): void {
+/** Gives each handler its session, and runs it under admission control. */
+function wrapHandlers(app: FastifyInstance, sessions: Sessions): void {
   app.addHook('onRoute', (route) => {
     if (route.config?.isPublic === true) return
     const { handler } = route
     route.handler = async function (request, reply) {
-      const { flow } = transportOf(request)
-      const { bodyBytes } = request
-      const startMs = performance.now()
       request.session = sessions.hold(request.caller)
-      // Until the work has ended, even if the client leaves.
-      flow.charge('inFlight', bodyBytes)
       try {
-        const result: unknown = handler.call(this, request, reply)
-        flow.spend(performance.now() - startMs)
-        return await result
+        return await request.memory.run(() => handler.call(this, request, reply))
       } finally {
-        flow.charge('inFlight', -bodyBytes)
         request.session.release()
       }
     }
   })
-  app.addHook('onSend', (request, reply, payload, done) => {
-    const bytes = typeof payload === 'string' || Buffer.isBuffer(payload) ? payload.length : 0
-    // Smaller responses are covered by the charge for every request.
-    if (bytes > 4096) {
-      const { flow } = transportOf(request)
-      flow.charge('session', bytes)
-      reply.raw.once('close', () => flow.charge('session', -bytes))
-    }
+  app.addHook('onSend', (_request, reply, payload, done) => {
     reply.header('cache-control', 'no-store').header('x-content-type-options', 'nosniff')
     done(null, payload)
   })

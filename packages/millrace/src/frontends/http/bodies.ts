@@ -2,14 +2,21 @@
 import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
+import { scanJson, SHORT_JSON_LENGTH } from '../../base/parsing/json-scan.ts'
 import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { DISCONNECTED, transportOf } from './context.ts'
+import { VALUES_MAX } from './memory.ts'
 import { HttpError } from './problems.ts'
 
 /** How long a sender may stay silent in the middle of a body. */
 const SILENT_MS_MAX = 30_000
 /** A body of unknown length reserves memory in steps of this size. */
 const RESERVATION_BYTES = 1024 * 1024
+
+/** The strings of a JSON body are copied on their way to the store, as text and as bytes. */
+const JSON_COPIES = 4
+
+type Parse<T = unknown> = (text: string) => T
 
 /** Rejects if the connection closes first. */
 export function whenUnblocked(transport: FlowSocket): Promise<void> {
@@ -25,8 +32,35 @@ export function whenUnblocked(transport: FlowSocket): Promise<void> {
   })
 }
 
-/** Reads the whole body, up to the route's `bodyLimit`. Rejects with an `HttpError`. */
-export function readBody(request: FastifyRequest): Promise<Buffer> {
+/** Reads the whole body, up to the route's `bodyLimit`, and waits for the memory to parse it. Rejects with an `HttpError`. */
+export async function readBody(request: FastifyRequest): Promise<Buffer> {
+  const transport = transportOf(request)
+  try {
+    const body = await receive(request)
+    // All connections that wait are woken together, and the first may take the room.
+    while (transport.flow.isBlocked) await whenUnblocked(transport)
+    request.memory.holdBody(body.length)
+    return body
+  } finally {
+    transport.flow.expect(0)
+  }
+}
+
+/** Undefined for an empty body. Rejects like `readBody` and `parseJson`. */
+export async function readJson(request: FastifyRequest, parse: Parse = JSON.parse): Promise<unknown> {
+  const body = await readBody(request)
+  if (body.length === 0) return undefined
+  const startMs = performance.now()
+  try {
+    const text = textOf(body, 'The body')
+    request.memory.holdBody(JSON_COPIES * body.length, countValues(text, 'The body'))
+    return parseText(text, 'The body', parse)
+  } finally {
+    transportOf(request).flow.spend(performance.now() - startMs)
+  }
+}
+
+function receive(request: FastifyRequest): Promise<Buffer> {
   const { raw, headers } = request
   const { bodyLimit } = request.routeOptions
   const transport = transportOf(request)
@@ -42,7 +76,8 @@ export function readBody(request: FastifyRequest): Promise<Buffer> {
     if ((headers['content-encoding'] ?? 'identity') !== 'identity')
       throw new HttpError(415, 'Compressed bodies are not supported. Send the body without Content-Encoding')
     if ((declared ?? 0) > bodyLimit) throw tooLarge()
-    const pieces: Buffer[] = []
+    // Not a list of the pieces, each of which may have one byte and take hundreds.
+    let body: Buffer = Buffer.alloc(0)
     let length = 0
     const timer = setTimeout(() => {
       if (raw.isPaused()) timer.refresh()
@@ -56,9 +91,14 @@ export function readBody(request: FastifyRequest): Promise<Buffer> {
       else raw.resume()
     }
     const onData = (piece: Buffer): void => {
-      length += piece.length
-      if (length > bodyLimit) return finish(tooLarge())
-      pieces.push(piece)
+      const end = length + piece.length
+      if (end > bodyLimit) return finish(tooLarge())
+      if (end > body.length) {
+        const larger = Buffer.allocUnsafe(declared ?? Math.min(2 * end, bodyLimit))
+        body.copy(larger, 0, 0, length)
+        body = larger
+      }
+      length += piece.copy(body, length)
       timer.refresh()
       // The parser does little for the bytes of a body, so they need not be sliced.
       transport.bulkBytes = declared === undefined ? 0 : declared - length
@@ -69,10 +109,8 @@ export function readBody(request: FastifyRequest): Promise<Buffer> {
       clearTimeout(timer)
       transport.off('unblocked', regulate).off('close', onClose)
       raw.off('data', onData).off('end', finish).resume()
-      flow.expect(0)
-      if (error !== undefined) return reject(error)
-      request.bodyBytes = length
-      resolve(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces, length))
+      if (error === undefined) resolve(body.subarray(0, length))
+      else reject(error)
     }
     if (transport.destroyed) return onClose()
     transport.on('unblocked', regulate).on('close', onClose)
@@ -81,12 +119,42 @@ export function readBody(request: FastifyRequest): Promise<Buffer> {
   })
 }
 
-/** Throws an `HttpError` that begins with `subject`. */
-export function parseJson(bytes: Buffer, subject: string): unknown {
+/** Throws an `HttpError` that begins with `subject`, also if the JSON has too many values. */
+export function parseJson<T = unknown>(bytes: Buffer, subject: string, parse: Parse<T> = JSON.parse): T {
+  const text = textOf(bytes, subject)
+  if (text.length > SHORT_JSON_LENGTH) countValues(text, subject)
+  return parseText(text, subject, parse)
+}
+
+/** For JSON that is stored as it is, which may have any number of values. Throws like `parseJson`. */
+export function checkJson(bytes: Buffer, subject: string): void {
+  const text = textOf(bytes, subject)
+  if (text.length <= SHORT_JSON_LENGTH) return void parseText(text, subject, JSON.parse)
+  const { invalidAt } = scanJson(text)
+  if (invalidAt !== undefined)
+    throw new HttpError(400, `${subject} is not valid JSON near position ${invalidAt}`)
+}
+
+function textOf(bytes: Buffer, subject: string): string {
   if (!isUtf8(bytes)) throw new HttpError(400, `${subject} is not valid UTF-8`)
+  return withoutByteOrderMark(bytes.toString())
+}
+
+function countValues(text: string, subject: string): number {
+  const { values } = scanJson(text)
+  if (values <= VALUES_MAX) return values
+  throw new HttpError(
+    413,
+    `${subject} has more than ${VALUES_MAX} JSON values. Send less at a time`,
+    'event-too-large',
+  )
+}
+
+function parseText<T>(text: string, subject: string, parse: Parse<T>): T {
   try {
-    return JSON.parse(withoutByteOrderMark(bytes.toString()))
+    return parse(text)
   } catch (error) {
+    if (error instanceof RangeError) throw new HttpError(400, `${subject} is nested too deeply`)
     throw new HttpError(400, `${subject} is not valid JSON: ${(error as Error).message}`)
   }
 }

@@ -60,8 +60,6 @@ declare module 'fastify' {
     caller: Caller
     /** Acts with the caller's rights. It is held until the handler settles. Absent on public routes. */
     session: Session
-    /** The length of the body. */
-    bodyBytes: number
   }
   interface FastifyContextConfig {
     /** The key in the table of rights. Absent if no route matches the request. */

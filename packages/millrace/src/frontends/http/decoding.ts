@@ -1,4 +1,5 @@
 /** `?decode=true`: shows events that name a registered schema as JSON. */
+import { LruCache } from '../../base/collections/lru.ts'
 import { idOf, payloadOf } from '../../client/registry/schema-cache.ts'
 import type { SchemaDetails } from '../../protocol/controller/registry.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -10,6 +11,8 @@ import { object, type Schema } from './openapi.ts'
 
 /** Other binary events can look like ids, and each id costs a call. */
 const SCHEMAS_MAX = 32
+/** Every follower has its own cache. A larger schema costs a call for each batch. */
+const KNOWN_BYTES_MAX = 64 * 1024
 const HEADER = Buffer.from('__value_schema_id')
 
 export const DECODE_QUERY: Schema = {
@@ -30,7 +33,7 @@ export class Decoder {
   readonly #session: Session
   readonly #scope: string
   readonly #bytesMax: number
-  readonly #known = new Map<number | string, SchemaDetails>()
+  readonly #known = new LruCache<number | string, SchemaDetails>(KNOWN_BYTES_MAX)
 
   constructor(
     { host }: Backend,
@@ -68,9 +71,10 @@ export class Decoder {
 
   async #find(name: number | string, signal: AbortSignal): Promise<SchemaDetails> {
     const query = { scope: this.#scope, ...(typeof name === 'number' ? { id: name } : { guid: name }) }
-    const found = this.#known.get(name) ?? (await this.#session.controller.getSchema(query, { signal }))
-    if (this.#known.size > SCHEMAS_MAX) this.#known.clear()
-    this.#known.set(name, found)
+    const known = this.#known.get(name)
+    if (known !== undefined) return known
+    const found = await this.#session.controller.getSchema(query, { signal })
+    this.#known.set(name, found, JSON.stringify(found).length)
     return found
   }
 }

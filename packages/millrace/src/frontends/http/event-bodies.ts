@@ -6,7 +6,7 @@ import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
 import type { StreamOptions } from '../../client/stream.ts'
 import type { Codec } from '../../client/values.ts'
 import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
-import { parseJson, readBody } from './bodies.ts'
+import { parseJson, readBody, checkJson } from './bodies.ts'
 import { EXPECTED, object, response, type Schema } from './openapi.ts'
 import { HttpError } from './problems.ts'
 import type { Router } from './rights.ts'
@@ -78,9 +78,15 @@ export function acceptEvents(app: Router): void {
 
 /** Throws an `HttpError` if any event is invalid or lacks its key. */
 export function eventsOf(request: FastifyRequest): readonly RawEvent[] {
-  const { body, headers } = request
+  const { body } = request
   if (!Buffer.isBuffer(body)) throw new HttpError(400, 'The request has no body. Send an event, or NDJSON')
-  const { key: pointer, encoding } = request.query as { readonly key?: string; readonly encoding?: string }
+  const events = eventsIn(body, request)
+  request.memory.holdBody(body.length, events.length)
+  return events
+}
+
+function eventsIn(body: Buffer, { headers, query }: FastifyRequest): readonly RawEvent[] {
+  const { key: pointer, encoding } = query as { readonly key?: string; readonly encoding?: string }
   const header = headers['millrace-key'] as string | undefined
   if (pointer !== undefined && header !== undefined)
     throw new HttpError(400, 'Give the routing key either as the header Millrace-Key or as ?key=, not both')
@@ -91,6 +97,7 @@ export function eventsOf(request: FastifyRequest): readonly RawEvent[] {
   const type = headers['content-type']?.split(';')[0]!.trim().toLowerCase() ?? ''
   const isBatch = /^application\/(x-)?(ndjson|jsonl|jsonlines)$/.test(type)
   const isJson = isBatch || tokens !== undefined || /[/+]json$/.test(type)
+  const keyIn = (json: string): ReturnType<typeof textAt> => textAt(json, tokens!)
   const eventOf = (bytes: Buffer, subject: string): RawEvent => {
     const decoded = encoding === undefined ? undefined : decodeEvent(bytes, subject)
     if ((decoded?.bytes ?? bytes).length > EVENT_BYTES_MAX)
@@ -100,9 +107,9 @@ export function eventsOf(request: FastifyRequest): readonly RawEvent[] {
         'event-too-large',
       )
     if (decoded !== undefined) return decoded
-    if (isJson && (tokens === undefined || !isUtf8(bytes))) parseJson(bytes, subject)
+    if (isJson && tokens === undefined) checkJson(bytes, subject)
     if (tokens === undefined) return { bytes, key }
-    const found = textAt(bytes.toString(), tokens)
+    const found = parseJson(bytes, subject, keyIn)
     if ('problem' in found) throw new HttpError(400, `${subject} ${found.problem}`)
     return { bytes, key: found.text }
   }

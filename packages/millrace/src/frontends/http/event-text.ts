@@ -81,12 +81,20 @@ export class EventText {
   #at = 0
   /** The member `decoded` of each of the batch's next events, last first. */
   #decoded: string[] = []
+  /** The memory of the read, the part of it in `#batch` and `#decoded`, and the response that is charged for it. */
+  #heldBytes = 0
+  #batchBytes = 0
+  #payer: Sender | undefined
 
   /** Resolves both ends of the range. Nothing is read before the first call of `next`. */
   static async open(store: Store, range: Range, signal: AbortSignal): Promise<EventText> {
     const { from, until } = range
     const stream = store.stream(range.stream, { key: null }) as StreamHandle<never>
-    return new EventText(range, stream, await stream.source({ from, until, signal }, READ_AHEAD_BYTES))
+    const source = await stream.source({ from, until, signal }, READ_AHEAD_BYTES, (bytes) =>
+      text.#hold(bytes),
+    )
+    const text: EventText = new EventText(range, stream, source)
+    return text
   }
 
   private constructor(range: Range, stream: StreamHandle<never>, source: StreamSource) {
@@ -97,32 +105,52 @@ export class EventText {
     this.position = showPosition(range.stream, source.position)
   }
 
-  /** An estimate of the events in memory: the current batch, and two like it that were read ahead. */
-  get heldBytes(): number {
-    return 3 * (this.#batch?.data.length ?? 0)
+  /** A shared read outlives its first follower. */
+  chargeTo(sender: Sender | undefined): void {
+    if (sender === this.#payer) return
+    this.#payer?.charge(-this.#heldBytes)
+    this.#payer = sender
+    sender?.charge(this.#heldBytes)
   }
 
   /** Returns the text of the next events, or undefined after the last one. */
-  async next(signal: AbortSignal, sender: Pick<Sender, 'spend'>): Promise<Buffer | undefined> {
+  async next(signal: AbortSignal, sender: Sender): Promise<Buffer | undefined> {
+    this.chargeTo(sender)
     if (this.#eventsLeft === 0) return undefined
-    while (this.#at === (this.#batch?.data.length ?? 0)) {
-      this.#at = 0
+    while (!this.#batch?.data.length) {
       this.#batch = await this.#source.next(signal).catch((error: unknown) => {
         throw asMillraceError(error, this.range.stream)
       })
       if (this.#batch === undefined) return undefined
+      this.#holdBatch()
     }
-    const arrival = this.range.details === true ? await this.#arrival(this.#batch!, signal) : undefined
+    const arrival = this.range.details === true ? await this.#arrival(this.#batch, signal) : undefined
     if (this.range.decoder !== undefined && this.#decoded.length === 0)
-      this.#decoded = (await this.range.decoder.decode(this.#upcoming(this.#batch!), signal)).toReversed()
+      this.#decoded = (await this.range.decoder.decode(this.#upcoming(this.#batch), signal)).toReversed()
+    this.#holdBatch()
+    signal.throwIfAborted()
     const startMs = performance.now()
-    const slice = this.#slice(this.#batch!, arrival)
+    const slice = this.#slice(this.#batch, arrival)
     sender.spend(performance.now() - startMs)
+    if (this.#at === this.#batch.data.length) [this.#batch, this.#at] = [undefined, 0]
+    this.#holdBatch()
     return slice
   }
 
   close(): Promise<void> {
+    this.chargeTo(undefined)
     return this.#source.close()
+  }
+
+  #hold(bytes: number): void {
+    this.#heldBytes += bytes
+    this.#payer?.charge(bytes)
+  }
+
+  #holdBatch(): void {
+    const before = this.#batchBytes
+    this.#batchBytes = this.#decoded.reduce((sum, { length }) => sum + length, this.#batch?.data.length ?? 0)
+    this.#hold(this.#batchBytes - before)
   }
 
   /** When the next event had arrived, and the offset up to which the segment's index says the same. */
@@ -240,22 +268,25 @@ export class Sender {
     this.#response.write(text, () => this.#transport.end())
   }
 
+  /** A negative number releases. The largest holders are disconnected when memory is full. */
+  charge(bytes: number): void {
+    this.#transport.flow.charge('session', bytes)
+  }
+
   spend(ms: number): void {
     this.#transport.flow.spend(ms)
   }
 
   /** Resolves when the client has taken what was written, and other clients have had their turn. */
-  async ready(signal: AbortSignal, text?: EventText): Promise<void> {
-    const { flow } = this.#transport
-    const heldBytes = this.unsentBytes + (text?.heldBytes ?? 0)
-    await nextLoopIteration(nodeClock)
-    if (!this.#response.writableNeedDrain && !flow.isBlocked) return
-    flow.charge('session', heldBytes)
+  async ready(signal: AbortSignal): Promise<void> {
+    const { unsentBytes } = this
+    this.charge(unsentBytes)
     try {
+      await nextLoopIteration(nodeClock)
       if (this.#response.writableNeedDrain) await this.#drained(signal)
-      await orAborted(whenUnblocked(this.#transport), signal)
+      if (this.#transport.flow.isBlocked) await orAborted(whenUnblocked(this.#transport), signal)
     } finally {
-      flow.charge('session', -heldBytes)
+      this.charge(-unsentBytes)
     }
   }
 

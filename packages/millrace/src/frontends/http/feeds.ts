@@ -93,7 +93,8 @@ async function run(
         if (slice === undefined) follower.leave(undefined)
         else follower.sender.write(slice)
       const [only] = followers
-      if (followers.size === 1) await only!.sender.ready(unused.signal, text)
+      if (only !== undefined) text.chargeTo(only.sender)
+      if (followers.size === 1) await only!.sender.ready(unused.signal)
       else {
         await nextLoopIteration(nodeClock)
         for (const follower of followers)

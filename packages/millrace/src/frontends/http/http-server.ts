@@ -15,6 +15,8 @@ const { createServer } = process.getBuiltinModule('node:http')
 const HEADER_BYTES_MAX = 32 * 1024
 /** The memory of a request and its response. Charging it bounds the requests that a client can pipeline. */
 const REQUEST_BYTES = 16 * 1024
+/** Such a body arrives without a reservation, so it is charged with its request. */
+const SMALL_BODY_BYTES = 64 * 1024
 /** How long the responses in flight may take after the routes have closed. */
 const GRACE_MS = 1000
 /** Loading the routes blocks the event loop. A browser gets this long to fetch the console's files first. */
@@ -40,8 +42,13 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     if (!isClosing) (loading ??= load()).catch(() => (loading = undefined))
   }
   const serve = (request: IncomingMessage, response: ServerResponse): void => {
-    if (isClosing) return void request.socket.destroy()
-    connections.get(request.socket)?.track(response)
+    connections.get(request.socket)?.track(request, response)
+    // A pipelined request waits for the response before it, so a connection has one body and one response at a time.
+    if (response.socket === null) response.once('socket', () => setImmediate(start, request, response))
+    else start(request, response)
+  }
+  const start = (request: IncomingMessage, response: ServerResponse): void => {
+    if (isClosing || request.socket.destroyed) return void request.socket.destroy()
     if (serveConsole(options, request, response)) {
       if (loading === undefined) setTimeout(preload, LOAD_DELAY_MS).unref()
       return
@@ -107,10 +114,13 @@ class Connection {
     return this.#requests === 0
   }
 
-  track(response: ServerResponse): void {
+  track({ headers }: IncomingMessage, response: ServerResponse): void {
+    const length =
+      headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : SMALL_BODY_BYTES
+    const bytes = REQUEST_BYTES + (length <= SMALL_BODY_BYTES ? length : 0)
     this.#requests++
-    this.#transport.flow.charge('session', REQUEST_BYTES)
-    response.on('close', this.#onResponded)
+    this.#transport.flow.charge('session', bytes)
+    response.on('close', () => this.#onResponded(bytes))
   }
 
   close(): void {
@@ -118,9 +128,9 @@ class Connection {
     if (this.isIdle) this.#transport.destroy()
   }
 
-  readonly #onResponded = (): void => {
+  #onResponded(bytes: number): void {
     this.#requests--
-    this.#transport.flow.charge('session', -REQUEST_BYTES)
+    this.#transport.flow.charge('session', -bytes)
     this.#timer.refresh()
     if (this.#isClosing) this.close()
   }

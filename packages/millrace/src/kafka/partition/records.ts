@@ -93,7 +93,10 @@ export function recordCalls(broker: Broker): RecordCalls {
           await withTimeout(log.env.host.clock, { ...READY, ms: request.waitMs }, (over) =>
             log.changes.next(over),
           ).catch((error: unknown) => isKafkaError(error, READY.code) || Promise.reject(error as Error))
-        const { batches, next } = await readStable(broker, view, { from, bytesMax: request.bytesMax })
+        const { batches, next } =
+          request.bytesMax === 0
+            ? { batches: [], next: from }
+            : await readStable(broker, view, { from, bytesMax: request.bytesMax })
         return {
           batches,
           from,

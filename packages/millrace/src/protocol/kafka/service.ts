@@ -59,7 +59,7 @@ export interface TopicService {
   abortTransaction(name: TopicName & { id: string }): Promise<boolean>
   /** Resolves when the records are durable. The records of each partition are stored together or not at all. */
   append(name: TopicName, records: readonly NewRecord[]): Promise<{ partition: number; offset: number }[]>
-  /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. Rejects with `conflict` until the partitions are fixed. */
+  /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. With 0 bytes, it only waits. Rejects with `conflict` until the partitions are fixed. */
   read(
     request: TopicName & { partition: number; from: From; bytesMax: number; waitMs: number },
   ): Promise<Records>

@@ -23,7 +23,11 @@ export async function servedRoutes(): Promise<Map<string, RouteOptions>> {
       if (route.method !== 'HEAD') routes.set(`${String(route.method)} ${route.url}`, route)
     })
   // Declaring the routes needs no server.
-  const options = { backend: { storeId: '', admission: {} }, address: { host: '127.0.0.1' }, origins: [] }
+  const options = {
+    backend: { storeId: '', admission: { budget: {} } },
+    address: { host: '127.0.0.1' },
+    origins: [],
+  }
   subscribe('fastify.initialization', watch)
   try {
     await (await createApp(options as unknown as HttpOptions)).close()

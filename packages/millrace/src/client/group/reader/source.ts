@@ -25,6 +25,7 @@ import { SegmentReaders } from '../../read/segment-readers.ts'
 import type { Gap } from '../../read/stream-source.ts'
 import { openPool } from '../../store-context.ts'
 import { isSegmentError, type Wait } from '../../wire/segment-calls.ts'
+import type { OnHeld } from '../../wire/segment-connection.ts'
 import type { StorePool } from '../../wire/store-pool.ts'
 import { type GroupIdentity, mayRead } from '../state/access.ts'
 import { Alarm } from './alarm.ts'
@@ -64,6 +65,7 @@ export interface GroupSourceParts {
   readonly skipCorrupt: boolean
   readonly bytesMax?: number | undefined
   readonly meter?: Meter | undefined
+  readonly onHeld?: OnHeld | undefined
   /** Set for `group.segments()`, whose segments are read elsewhere. */
   readonly whole?: WholeSegments | undefined
   /** Called after each round of the background loop. `reported` says whether the reader has reported for a checkpoint. */
@@ -125,11 +127,11 @@ export class GroupSource implements EventSource {
     this.#host = host
     this.#pool = openPool(context)
     const onReady = (): void => this.#wakeConsumer?.()
-    const { skipCorrupt, bytesMax, whole, meter } = parts
+    const { skipCorrupt, bytesMax, whole, meter, onHeld } = parts
     this.#readers =
       whole?.start(onReady) ??
       new SegmentReaders<Assignment>(
-        { host, locations, pool: this.#pool, meter },
+        { host, locations, pool: this.#pool, meter, onHeld },
         { skipCorrupt, bytesMax, onReady },
       )
     this.#timers = firstTimers(host.clock.monotonicMs())

@@ -16,6 +16,7 @@ import { signalOf } from '../context.ts'
 import { arrayOf, INTEGER, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
+import { asJson } from '../routes/resources.ts'
 import {
   controllerFailed,
   IN_SCOPE,
@@ -119,16 +120,20 @@ export function streamRoutes(app: Router): void {
       const signal = signalOf(reply)
       const tag = query.filter_type === 'tag' ? query.filter_value : undefined
       const wantsInternal = query.filter_type === 'showInternalStreams'
-      const streams: object[] = []
+      const streams: string[] = []
+      let length = 0
       for (const stream of await streamNames(controller, { scope, tag, signal })) {
         if (tag === undefined && isInternalName(stream) !== wantsInternal) continue
         const reading = controller.getStreamConfiguration({ scope, stream }, { signal })
         // As in `store.streams()`, one deleted or corrupt stream does not hide the others.
         const config = await unless(['not-found', 'data-loss'], reading)
+        if (config === undefined) continue
+        const json = JSON.stringify(show(config))
+        reply.request.memory.holdResponse((length += json.length))
         // The controller answers from its cache without returning to the event loop.
-        if (config !== undefined && streams.push(show(config)) % STREAMS_PER_TURN === 0) await setImmediate()
+        if (streams.push(json) % STREAMS_PER_TURN === 0) await setImmediate()
       }
-      return { streams }
+      return asJson(reply, `{"streams":[${streams.join(',')}]}`)
     },
   )
 

@@ -30,6 +30,8 @@ const POINTER = /^(.+)\/([^/]+):(\d{1,15})-(\d{1,10})$/
 const SSE = 'text/event-stream'
 /** Proxies close a connection that is silent for a minute, and clients notice a dead one by the silence. */
 const HEARTBEAT_MS = 15_000
+/** The search for `last` reads events, up to the largest. */
+const SEARCH_BYTES = 8 * 1024 * 1024
 
 interface Write {
   Params: StreamParams
@@ -141,6 +143,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     if (query.last !== undefined && (query.from ?? query.until) !== undefined)
       throw new HttpError(400, 'last cannot be combined with from or until')
     const resumed = headers['last-event-id']
+    if (query.last !== undefined) await request.memory.reserve(SEARCH_BYTES)
     const last =
       query.last === undefined || resumed
         ? undefined
@@ -209,6 +212,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const signal = anyOf(signalOf(reply), context.closing)
     const sender = new Sender(reply)
     const text = await EventText.open(request.session.store, range, signal)
+    request.memory.unreserve()
     try {
       const start = text.position
       // Read before the status is sent, so that most failures get their own.
@@ -234,6 +238,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const signal = anyOf(signalOf(reply), context.closing, refused.signal)
     const sender = new Sender(reply)
     const text = await EventText.open(session.store, range, signal)
+    request.memory.unreserve()
     sender.beginUnframed({ 'content-type': SSE, 'millrace-position': text.position })
     // With this id, a client that reconnects before the first event misses nothing.
     sender.write(`id: ${text.position}\n\n`)
@@ -275,7 +280,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
 
 async function copy(text: EventText, sender: Sender, signal: AbortSignal): Promise<void> {
   for (;;) {
-    await sender.ready(signal, text)
+    await sender.ready(signal)
     const slice = await text.next(signal, sender)
     if (slice === undefined) return
     sender.write(slice)

@@ -6,7 +6,7 @@ import { EVERYONE, type Flow } from '../../../admission/flow.ts'
 import type { Timer } from '../../../base/host.ts'
 import { orAborted } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
-import type { Group } from '../../../client/group/group.ts'
+import type { GroupHandle } from '../../../client/group/group.ts'
 import type { Event } from '../../../client/read/events.ts'
 import type { GroupReader } from '../../../client/read/reader.ts'
 import { accountOf } from '../../../protocol/access/identity.ts'
@@ -41,7 +41,7 @@ export interface PolledReaderParts {
   readonly caller: Caller
   /** Held until the reader has left the group. */
   readonly session: Session
-  readonly group: Group<Uint8Array>
+  readonly group: GroupHandle<Uint8Array>
   /** Identifies the configuration of the group that the reader joins. */
   readonly version: string
   readonly id: string
@@ -77,7 +77,7 @@ export class PolledReader {
     const { backend, caller, session, group, id } = parts
     this.parts = parts
     this.#nonce = backend.host.random.bytes(8).toString('hex')
-    this.#reader = group.reader({ id, bytesMax: AHEAD_BYTES })
+    this.#reader = group.reader({ id, bytesMax: AHEAD_BYTES }, (bytes) => this.#flow.charge('session', bytes))
     this.#batches = this.#reader.batches()[Symbol.asyncIterator]()
     session.hold()
     this.#flow = backend.admission.open({

@@ -271,7 +271,7 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       backend,
       caller,
       session,
-      group: streamOf(request, streamNameOf(config)).group(params.group),
+      group: handleOf(request, config),
       version: versionOf(config),
       id: params.reader,
       onClose: () => readers.delete(key),
@@ -310,9 +310,13 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       const { body } = request
       const signal = signalOf(reply)
       const config = await readable(request)
+      // A poll may wait for a minute, and must hold nothing that writers need.
+      request.memory.holdBody(0, 0)
+      request.memory.unreserve()
       if (body.receipt) await acknowledge(find(request, config), body.receipt, signal)
       const reader = find(request, config) ?? join(request, config)
       const { events, ...rest } = await reader.poll(body, signal)
+      await request.memory.reserve(events.reduce((sum, { value }) => sum + value.length, 0))
       // The group may have been reset during the wait, or the caller may have lost a right.
       if (events.length > 0 && find(request, await readable(request)) !== reader)
         return { events: [], ended: false }

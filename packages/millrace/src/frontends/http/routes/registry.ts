@@ -16,7 +16,7 @@ import {
 import { parseRegistryError, registryError } from '../../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../../protocol/controller/service.ts'
 import type { SchemaVersion } from '../../../protocol/admin/schemas.ts'
-import { parseJson, readBody } from '../bodies.ts'
+import { readJson } from '../bodies.ts'
 import { DISCONNECTED, type RouteContext } from '../context.ts'
 import { HttpError, problemOf } from '../problems.ts'
 import { addRoute, type Router } from '../rights.ts'
@@ -144,10 +144,7 @@ const ROUTES: Readonly<Partial<Record<Relative, Handler>>> = {
 export function registryRoutes(app: Router, { backend }: RouteContext): void {
   app.addContentTypeParser(
     [MEDIA_TYPE, 'application/vnd.schemaregistry+json', 'application/octet-stream'],
-    async (request: FastifyRequest) => {
-      const body = await readBody(request)
-      return body.length === 0 ? undefined : parseJson(body, 'The body')
-    },
+    (request: FastifyRequest) => readJson(request),
   )
   app.setErrorHandler((error, { method, routeOptions }, reply) => {
     const problem = problemOf(error)

@@ -4,7 +4,7 @@ import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { EntriesOptions, Entry, Table } from '../../../client/table/table.ts'
 import { scopedName } from '../../../protocol/names.ts'
-import { parseJson, readBody } from '../bodies.ts'
+import { readBody, checkJson } from '../bodies.ts'
 import { signalOf } from '../context.ts'
 import { contentOf, ENCODING } from '../event-bodies.ts'
 import { BOOLEAN, object, response, TEXT } from '../openapi.ts'
@@ -52,7 +52,7 @@ export function tableRoutes(app: Router): void {
   app.addContentTypeParser('application/octet-stream', (request: FastifyRequest) => readBody(request))
   app.addContentTypeParser('application/json', async (request: FastifyRequest) => {
     const body = await readBody(request)
-    if (request.method === 'PUT') parseJson(body, 'The value')
+    if (request.method === 'PUT') checkJson(body, 'The value')
     return body
   })
 
@@ -139,6 +139,7 @@ export function tableRoutes(app: Router): void {
       } = request
       if (body === undefined)
         throw new HttpError(415, 'Send the value as application/json or application/octet-stream')
+      request.memory.holdBody(body.length, 1)
       const [table, signal] = [tableOf(request), signalOf(reply)]
       const version = await conditionally(request, signal, (ifVersion) =>
         table.put(key, body, { ifVersion, signal }),

@@ -1,10 +1,10 @@
 /** `/api/topics`: a stream as Kafka has it, with whole records and offsets. `/api/kafka-groups`: Kafka's groups. */
 import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
-import { oneLineJson, withoutByteOrderMark } from '../../../base/parsing/text.ts'
+import { oneLineJson } from '../../../base/parsing/text.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { From, NewRecord } from '../../../protocol/kafka/service.ts'
-import { parseJson, readBody } from '../bodies.ts'
+import { readJson } from '../bodies.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import { EVENT_BYTES_MAX_QUERY } from '../event-text.ts'
@@ -94,9 +94,11 @@ export function topicRoutes(app: Router, context: RouteContext): void {
   const { backend, topics, closing } = context
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('application/json', async (request: FastifyRequest) =>
-    parseExactly(await readBody(request)),
+    readJson(request, parseExactly),
   )
-  app.addHook('onRoute', (added) => void (added.bodyLimit = BODY_BYTES_MAX))
+  app.addHook('onRoute', (added) => {
+    if (added.schema?.operationId === 'writeRecords') added.bodyLimit = BODY_BYTES_MAX
+  })
   addGroups(route, context)
 
   route(
@@ -227,18 +229,11 @@ export function topicRoutes(app: Router, context: RouteContext): void {
       const { clock } = backend.host
       const signal = signalOf(reply)
       const untilMs = clock.monotonicMs() + query.waitMs
+      const name = { scope, topic, partition: Number(partition) }
       for (let [from, identity] = [fromOf(query.from), caller.identity]; ; ) {
-        const waitMs = Math.min(untilMs - clock.monotonicMs(), WAIT_STEP_MS)
         const bytesMax = flow.hasCapacity('session') ? READ_BYTES.max : READ_BYTES.short
         const service = await topics({ ...caller, identity })
-        const { records, next, stable } = await service.read({
-          scope,
-          topic,
-          partition: Number(partition),
-          from,
-          bytesMax,
-          waitMs,
-        })
+        const { records, next, stable } = await service.read({ ...name, from, bytesMax, waitMs: 0 })
         const startMs = clock.monotonicMs()
         const { shown, texts, rest = next() } = showRecords(records, { ...query, bytesMax })
         flow.spend(clock.monotonicMs() - startMs)
@@ -251,6 +246,10 @@ export function topicRoutes(app: Router, context: RouteContext): void {
           return asJson(reply, `{"records":[${texts.join(',')}],"next":${rest},"stable":${stable}}`)
         signal.throwIfAborted()
         from = rest
+        const waitMs = Math.min(untilMs - clock.monotonicMs(), WAIT_STEP_MS)
+        request.memory.unreserve()
+        await service.read({ ...name, from, bytesMax: 0, waitMs })
+        await request.memory.reserve()
         identity = await backend.identify(caller.authorization, caller.remoteAddress, caller.peer)
       }
     },
@@ -375,14 +374,12 @@ function fromOf(text: string): From {
 }
 
 /** Numbers with more digits than a double holds keep them. The reviver is slow, so most bodies go without it. */
-function parseExactly(body: Buffer): unknown {
-  const parsed = parseJson(body, 'The body')
-  const text = withoutByteOrderMark(body.toString())
-  if (!/\d{16}/.test(text)) return parsed
+function parseExactly(text: string): unknown {
+  if (!/\d{16}/.test(text)) return JSON.parse(text)
   const { rawJSON } = JSON as unknown as { rawJSON: (source: string) => unknown }
   const exact = (_key: string, value: unknown, context?: { source: string }): unknown =>
     typeof value === 'number' && /\d{16}/.test(context!.source) ? rawJSON(context!.source) : value
-  return unlessTooDeep(() => JSON.parse(text, exact))
+  return JSON.parse(text, exact)
 }
 
 function unlessTooDeep<T>(convert: () => T): T {

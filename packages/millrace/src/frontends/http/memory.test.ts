@@ -1,0 +1,89 @@
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { connect } from 'node:net'
+import { test } from 'node:test'
+import { showStreamCut } from '../../protocol/stream-cut.ts'
+import { answer, refusal, serveHttp, until } from '../../testing/harness/http.ts'
+import { VALUES_MAX } from './memory.ts'
+
+const MIB = 1024 * 1024
+const STREAM = '/api/streams/shop/orders'
+const EVENTS = `${STREAM}/events`
+
+test('http memory: JSON with too many values is never parsed, but can be an event', async (t) => {
+  const { call } = await serveHttp(t)
+  const json = Array.from({ length: VALUES_MAX }, () => ({}))
+  const parse = t.mock.method(JSON, 'parse')
+  for (const path of [
+    '/api/topics/shop/orders/records',
+    '/registry/shop/subjects/a',
+    `${STREAM}/scale`,
+    `${EVENTS}?key=/0`,
+    `${EVENTS}?encoding=base64`,
+  ])
+    strictEqual((await call(path, { json })).status, 413, path)
+  await answer(call(EVENTS, { json }))
+  ok((await (await call(EVENTS)).text()).startsWith(`{"value":${JSON.stringify(json)},`))
+  await refusal(call(EVENTS, { json, body: `${JSON.stringify(json)}]` }), 400)
+  ok(parse.mock.calls.every(({ arguments: [text] }) => text.length < VALUES_MAX))
+})
+
+test('http memory: a position cannot name more than 100,000 segments', async (t) => {
+  const { call, store } = await serveHttp(t)
+  await store.stream('shop/orders', { key: null }).create()
+  const positions = new Map(Array.from({ length: 10_000 }, (_, nth) => [BigInt(nth), 0]))
+  const cut = showStreamCut({ scope: 'shop', stream: 'orders', positions })
+  const json = { before: Array.from({ length: 11 }, () => cut).join(',') }
+  match((await refusal(call(`${STREAM}/truncate`, { json }), 400)).detail, /more than 100000 segments/)
+})
+
+test('http memory: tiny events count by their number, and their senders wait', async (t) => {
+  const { call, server } = await serveHttp(t, { memoryBytes: 16 * MIB })
+  const batch = {
+    method: 'POST',
+    headers: { 'content-type': 'application/x-ndjson' },
+    body: '1\n'.repeat(30_000),
+  }
+  let heldMax = 0
+  const sampler = setInterval(() => (heldMax = Math.max(heldMax, server.admission.stats().inFlight)), 1)
+  await Promise.all(Array.from({ length: 8 }, () => answer(call(EVENTS, batch)))).finally(() =>
+    clearInterval(sampler),
+  )
+  ok(heldMax > 4 * MIB && heldMax < 26 * MIB, `${heldMax} bytes were in flight`)
+  // A body that is refused before its handler runs is released too.
+  await refusal(call(`${STREAM}/scale`, { json: [] }), 400)
+  await until(() => server.admission.stats().inFlight === 0)
+})
+
+test('http memory: requests that wait for events keep no other request waiting', async (t) => {
+  const { call, server } = await serveHttp(t, { memoryBytes: 16 * MIB })
+  const write = (): Promise<unknown> =>
+    answer(call('/api/topics/shop/orders/records', { json: { records: [{ value: 1 }] } }))
+  await write()
+  await answer(call('/api/groups/shop/all', { method: 'PUT', json: { stream: 'orders', from: 'tail' } }), 201)
+  const [records, poll] = [
+    '/api/topics/shop/orders/partitions/0/records',
+    '/api/groups/shop/all/readers/one/poll',
+  ]
+  const waiting = [1, 2, 3].flatMap(() => [
+    call(`${records}?from=1&waitMs=60000`),
+    call(poll, { json: { waitMs: 60_000 } }),
+    call(`${EVENTS}?from=tail&limit=1`, { headers: { accept: 'text/event-stream' } }),
+  ])
+  await Promise.all(waiting.filter((_, nth) => nth % 3 === 2))
+  await answer(call(records))
+  await answer(call(poll, { json: { waitMs: 0 } }))
+  await until(() => server.admission.stats().reply + server.admission.stats().inFlight === 0)
+  await write()
+  for (const response of waiting) match(await (await response).text(), /"value":1/)
+})
+
+test('http memory: pipelined requests and chunked bodies are served in order', async (t) => {
+  const { port } = await serveHttp(t)
+  const head = (method: string, more: string): string =>
+    `${method} ${EVENTS} HTTP/1.1\r\nHost: localhost\r\n${more}\r\n\r\n`
+  const post = (digit: number): string =>
+    `${head('POST', 'Transfer-Encoding: chunked')}${`1\r\n${digit}\r\n`.repeat(9)}0\r\n\r\n`
+  const socket = connect(port, '127.0.0.1')
+  socket.write(post(1) + post(2) + head('GET', 'Connection: close'))
+  deepStrictEqual((await socket.toArray()).join('').match(/(?<="value":)\d+/g), ['111111111', '222222222'])
+})
