@@ -1,5 +1,5 @@
 /** Adjusts V8 and Node to a process that has a small heap, creates much garbage, and is busy from its start. */
-import { setFlagsFromString } from 'node:v8'
+import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
 /**
@@ -48,7 +48,31 @@ const QUIET_SHARE_MAX = 0.25
  * 25 ms, so a busy process skips it: clients would wait, and the memory would be needed again immediately.
  */
 export function releaseStartupMemory({ utilization }: { readonly utilization: number }): void {
-  if (utilization > QUIET_SHARE_MAX) return
+  if (utilization <= QUIET_SHARE_MAX) collectAndRelease()
+}
+
+/** The heap must have shrunk by this much, and must be small enough for a short pause. */
+const RELEASE = { checkMs: 250, shrunkBytes: 96 * 2 ** 20, usedBytesMax: 160 * 2 ** 20 }
+
+/**
+ * After a burst of small objects, V8 keeps their pages while the process is busy. Buffers and long strings cannot use
+ * them, so the peaks of different requests add up. This releases the pages once the process has outgrown the limit of
+ * its heap, which is a sign that the limit of its container is near.
+ */
+export function releaseMemoryAfterBursts(): void {
+  let peakBytes = 0
+  setInterval(() => {
+    const { total_heap_size: total, used_heap_size: used, heap_size_limit: limit } = getHeapStatistics()
+    peakBytes = Math.max(peakBytes, total)
+    if (peakBytes - total < RELEASE.shrunkBytes || used > RELEASE.usedBytesMax) return
+    // In KiB. Unlike `memoryUsage`, it needs no file descriptor.
+    if (process.resourceUsage().maxRSS * 1024 < limit) return
+    collectAndRelease()
+    peakBytes = 0
+  }, RELEASE.checkMs).unref()
+}
+
+function collectAndRelease(): void {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as (options: { type: 'major'; flavor: 'last-resort' }) => void
   collect({ type: 'major', flavor: 'last-resort' })

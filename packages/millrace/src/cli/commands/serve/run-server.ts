@@ -12,7 +12,12 @@ import { type Server, type ServerEvent, type ServerOptions, startServer } from '
 import type { TlsEvent, TlsFiles } from '../../../server/security/tls-files.ts'
 import { showVolume, VolumeWatch } from '../../../server/monitoring/volume-watch.ts'
 import { CommandError, Exit } from '../../exit.ts'
-import { releaseStartupMemory, shrinkBufferPool, tuneCompilers } from '../../v8-settings.ts'
+import {
+  releaseStartupMemory,
+  shrinkBufferPool,
+  tuneCompilers,
+  releaseMemoryAfterBursts,
+} from '../../v8-settings.ts'
 import { LogLimiter } from '../../../server/logging/log-limiter.ts'
 import { announce, type Recovery } from './announce.ts'
 import { logCluster } from './cluster-log.ts'
@@ -100,6 +105,7 @@ export async function serve(
     // Node saves compiled code only at a normal exit. Saving it now speeds up the next start even after a kill.
     flushCompileCache()
     tuneCompilers()
+    releaseMemoryAfterBursts()
     const atStart = performance.eventLoopUtilization()
     setTimeout(() => releaseStartupMemory(performance.eventLoopUtilization(atStart)), TRIM_AFTER_MS).unref()
     const end = stopping.aborted ? undefined : await Promise.race([once(stopping, 'abort'), failure])
