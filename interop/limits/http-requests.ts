@@ -95,7 +95,7 @@ function largest(grow: Growing, bytesMax: number, valuesMax = Infinity): string 
   return grow(
     Math.min(
       fitting((text) => Buffer.byteLength(text), bytesMax),
-      fitting((text) => scanJson(text).values, valuesMax),
+      fitting((text) => scanJson(Buffer.from(text)).values, valuesMax),
     ),
   )
 }

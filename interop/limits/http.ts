@@ -10,7 +10,8 @@ import { bodiesOf, type Body, type Examples, queriesOf, type Schema } from './ht
 import { SCOPE, type Target, withTarget } from './target.ts'
 
 const MIB = 1024 * 1024
-const AT_ONCE = 24
+/** The largest bodies of so many requests exceed the pools `receive` and `inFlight` together. */
+const AT_ONCE = 16
 const SLOW_READERS = 200
 
 const TEXT = { type: 'string' }
@@ -212,6 +213,7 @@ async function fill(
       ...positions,
       scope,
       schema,
+      uri: 'tcp://127.0.0.1:1',
       key: '',
       target: 'v2',
       streamName: 'new',

@@ -1,7 +1,9 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { scanJson } from './json-scan.ts'
+import { type JsonScan, scanJson } from './json-scan.ts'
+
+const scan = (text: string): JsonScan => scanJson(Buffer.from(text))
 
 function parses(text: string): boolean {
   try {
@@ -21,14 +23,15 @@ test('json scan: accepts exactly what JSON.parse accepts', () => {
         const at = place % (text.length + 1)
         text = text.slice(0, at) + added + text.slice(at + removed)
       }
-      strictEqual(scanJson(text).invalidAt === undefined, parses(text), text)
+      strictEqual(scan(text).invalidAt === undefined, parses(text), text)
     }),
     { numRuns: 5000 },
   )
 })
 
-test('json scan: counts values at any depth, and takes long strings', () => {
-  deepStrictEqual(scanJson('{"a":[1,"[,]",{}],"b":null}'), { values: 6 })
-  deepStrictEqual(scanJson(`${'[{"a":'.repeat(50_000)}1${'}]'.repeat(50_000)}`), { values: 100_001 })
-  for (const part of ['€€', '\\n']) deepStrictEqual(scanJson(`"${part.repeat(4_000_000)}"`), { values: 1 })
+test('json scan: counts values at any depth, and checks escapes', () => {
+  deepStrictEqual(scan('{"a":[1,"[,]",{}],"b":null}'), { values: 6 })
+  deepStrictEqual(scan(`${'[{"a":'.repeat(50_000)}1${'}]'.repeat(50_000)}`), { values: 100_001 })
+  for (const text of ['"\\u20aC\\n"', '"\\u20a"', '"\\u20ag"', '"\\x"'])
+    strictEqual(scan(text).invalidAt === undefined, parses(text), text)
 })

@@ -1,21 +1,23 @@
 /** Checks JSON (RFC 8259) without building its values. `JSON.parse` takes up to 40 bytes of heap for a byte of text. */
 
 /** Shorter text is cheap enough to check with `JSON.parse`, which is faster. */
-export const SHORT_JSON_LENGTH: number = 64 * 1024
+export const SHORT_JSON_BYTES: number = 64 * 1024
 
-const SCALAR = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y
-const ESCAPE = /\\(?:["\\/bfnrt]|u[\da-fA-F]{4})/y
-const UNESCAPED = /[ !#-[\]-\uffff]*/y
+const LITERALS = ['true', 'false', 'null'].map((word) => Array.from(word))
+const ESCAPED = Array.from('"\\/bfnrt')
+const HEX_DIGITS = Array.from('0123456789abcdefABCDEF')
+const [QUOTE, BACKSLASH] = [34, 92]
 
 export interface JsonScan {
   /** How many objects, arrays, strings, numbers and literals `JSON.parse` would build. Names of members do not count. */
   readonly values: number
-  /** The position near which the text stops being JSON. Absent if it is valid. */
+  /** The offset near which the text stops being JSON. Absent if it is valid. */
   readonly invalidAt?: number
 }
 
-export function scanJson(text: string): JsonScan {
-  const tokens = new Tokens(text)
+/** It does not check that strings are UTF-8. */
+export function scanJson(bytes: Uint8Array): JsonScan {
+  const tokens = new Tokens(bytes)
   // For each open container, 1 if it is an object.
   let open = new Uint8Array(64)
   let [depth, values] = [0, 0]
@@ -29,7 +31,7 @@ export function scanJson(text: string): JsonScan {
         open[depth++] = Number(isObject)
         continue
       }
-    } else if (!(tokens.take('"') ? tokens.restOfString() : tokens.match(SCALAR))) break
+    } else if (!(tokens.take('"') ? tokens.restOfString() : tokens.scalar())) break
     while (depth > 0 && (isInObject() ? tokens.take('}') : tokens.take(']'))) depth--
     if (depth === 0 && tokens.peek() < 0) return { values }
     if (depth === 0 || !tokens.take(',')) break
@@ -38,20 +40,19 @@ export function scanJson(text: string): JsonScan {
 }
 
 class Tokens {
-  readonly #text: string
+  readonly #bytes: Uint8Array
   at = 0
 
-  constructor(text: string) {
-    this.#text = text
+  constructor(bytes: Uint8Array) {
+    this.#bytes = bytes
   }
 
-  /** Skips white space, and returns the code of the next character, or -1 at the end. */
+  /** Skips white space, and returns the next byte, or -1 at the end. */
   peek(): number {
-    for (; this.at < this.#text.length; this.at++) {
-      const code = this.#text.charCodeAt(this.at)
-      if (code > 32 || (code !== 32 && code !== 10 && code !== 13 && code !== 9)) return code
+    for (; ; this.at++) {
+      const byte = this.#next()
+      if (byte > 32 || (byte !== 32 && byte !== 10 && byte !== 13 && byte !== 9)) return byte
     }
-    return -1
   }
 
   take(character: string): boolean {
@@ -60,17 +61,49 @@ class Tokens {
     return true
   }
 
-  match(pattern: RegExp): boolean {
-    pattern.lastIndex = this.at
-    if (!pattern.test(this.#text)) return false
-    this.at = pattern.lastIndex
+  /** A number or a literal. */
+  scalar(): boolean {
+    for (const word of LITERALS)
+      if (this.#next() === word[0]!.charCodeAt(0)) return word.every((one) => this.#skip(one))
+    this.#skip('-')
+    if (!this.#skip('0') && !this.#digits()) return false
+    if (this.#skip('.') && !this.#digits()) return false
+    if (!this.#skip('e') && !this.#skip('E')) return true
+    if (!this.#skip('+')) this.#skip('-')
+    return this.#digits()
+  }
+
+  restOfString(): boolean {
+    const bytes = this.#bytes
+    for (;;) {
+      let { at } = this
+      while (at < bytes.length && bytes[at]! >= 32 && bytes[at] !== QUOTE && bytes[at] !== BACKSLASH) at++
+      this.at = at
+      if (!this.#skip('\\')) return this.#skip('"')
+      if (!this.#restOfEscape()) return false
+    }
+  }
+
+  #restOfEscape(): boolean {
+    if (!this.#skip('u')) return ESCAPED.some((one) => this.#skip(one))
+    for (let nth = 0; nth < 4; nth++) if (!HEX_DIGITS.some((one) => this.#skip(one))) return false
     return true
   }
 
-  /** One pattern for the whole string would overflow the stack with millions of escapes. */
-  restOfString(): boolean {
-    do this.match(UNESCAPED)
-    while (this.#text[this.at] === '\\' && this.match(ESCAPE))
-    return this.#text[this.at++] === '"'
+  #digits(): boolean {
+    const start = this.at
+    while (this.#next() >= 48 && this.#next() <= 57) this.at++
+    return this.at > start
+  }
+
+  /** Like `take`, inside a token. */
+  #skip(character: string): boolean {
+    if (this.#next() !== character.charCodeAt(0)) return false
+    this.at++
+    return true
+  }
+
+  #next(): number {
+    return this.at < this.#bytes.length ? this.#bytes[this.at]! : -1
   }
 }

@@ -1,10 +1,14 @@
 /** Text from other programs. Notepad, PowerShell 5 and .NET begin their files with a byte order mark. */
 import { isUtf8 } from 'node:buffer'
-import { scanJson, SHORT_JSON_LENGTH } from './json-scan.ts'
+import { scanJson, SHORT_JSON_BYTES } from './json-scan.ts'
 
 /** The length of the UTF-8 byte order mark at the start of `bytes`: 3, or 0 if there is none. */
 export function byteOrderMarkBytes(bytes: Uint8Array): number {
   return bytes[0] === 0xef && bytes[1] === 0xbb && bytes[2] === 0xbf ? 3 : 0
+}
+
+export function afterByteOrderMark(bytes: Buffer): Buffer {
+  return byteOrderMarkBytes(bytes) === 0 ? bytes : bytes.subarray(3)
 }
 
 /** `JSON.parse` rejects a byte order mark, which RFC 8259, section 8.1, lets a parser ignore. */
@@ -32,13 +36,16 @@ export function utf8Of(data: Buffer, start: number, end: number): string {
 }
 
 /** JSON on one line, or undefined for other text. It is not parsed and written again, so large numbers keep their digits. */
-export function oneLineJson(text: string): string | undefined {
+export function oneLineJson(bytes: Buffer): string | undefined {
+  const json = afterByteOrderMark(bytes)
+  const isShort = json.length <= SHORT_JSON_BYTES
+  if (!isShort && scanJson(json).invalidAt !== undefined) return undefined
+  const text = json.toString()
   try {
-    if (text.length <= SHORT_JSON_LENGTH) JSON.parse(withoutByteOrderMark(text))
-    else if (scanJson(withoutByteOrderMark(text)).invalidAt !== undefined) return undefined
+    if (isShort) JSON.parse(text)
   } catch {
     return undefined
   }
-  // JSON has raw line breaks only between tokens. `trim` also removes a byte order mark.
+  // JSON has raw line breaks only between tokens.
   return text.trim().replaceAll(/[\r\n]+/g, ' ')
 }

@@ -13,7 +13,6 @@ export function handle(store: Store, name: string): Stream<Uint8Array> {
 /** The member of a JSON object that shows these bytes: `value`, `text` or `base64`. */
 export function contentOf(bytes: Buffer): string {
   if (!isUtf8(bytes)) return `"base64":"${bytes.toString('base64')}"`
-  const text = bytes.toString()
-  const json = oneLineJson(text)
-  return json === undefined ? `"text":${JSON.stringify(text)}` : `"value":${json}`
+  const json = oneLineJson(bytes)
+  return json === undefined ? `"text":${JSON.stringify(bytes.toString())}` : `"value":${json}`
 }

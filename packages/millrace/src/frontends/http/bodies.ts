@@ -2,8 +2,8 @@
 import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
-import { scanJson, SHORT_JSON_LENGTH } from '../../base/parsing/json-scan.ts'
-import { withoutByteOrderMark } from '../../base/parsing/text.ts'
+import { scanJson, SHORT_JSON_BYTES } from '../../base/parsing/json-scan.ts'
+import { afterByteOrderMark } from '../../base/parsing/text.ts'
 import { DISCONNECTED, transportOf } from './context.ts'
 import { VALUES_MAX } from './memory.ts'
 import { HttpError } from './problems.ts'
@@ -13,8 +13,8 @@ const SILENT_MS_MAX = 30_000
 /** A body of unknown length reserves memory in steps of this size. */
 const RESERVATION_BYTES = 1024 * 1024
 
-/** The strings of a JSON body are copied on their way to the store, as text and as bytes. */
-const JSON_COPIES = 4
+/** The strings of a JSON body are copied on their way to the store, as UTF-16 and as bytes. */
+const JSON_COPIES = 8
 
 type Parse<T = unknown> = (text: string) => T
 
@@ -122,25 +122,24 @@ function receive(request: FastifyRequest): Promise<Buffer> {
 /** Throws an `HttpError` that begins with `subject`, also if the JSON has too many values. */
 export function parseJson<T = unknown>(bytes: Buffer, subject: string, parse: Parse<T> = JSON.parse): T {
   const text = textOf(bytes, subject)
-  if (text.length > SHORT_JSON_LENGTH) countValues(text, subject)
+  if (text.length > SHORT_JSON_BYTES) countValues(text, subject)
   return parseText(text, subject, parse)
 }
 
 /** For JSON that is stored as it is, which may have any number of values. Throws like `parseJson`. */
 export function checkJson(bytes: Buffer, subject: string): void {
   const text = textOf(bytes, subject)
-  if (text.length <= SHORT_JSON_LENGTH) return void parseText(text, subject, JSON.parse)
+  if (text.length <= SHORT_JSON_BYTES) return void parseText(text, subject, JSON.parse)
   const { invalidAt } = scanJson(text)
-  if (invalidAt !== undefined)
-    throw new HttpError(400, `${subject} is not valid JSON near position ${invalidAt}`)
+  if (invalidAt !== undefined) throw new HttpError(400, `${subject} is not valid JSON near byte ${invalidAt}`)
 }
 
-function textOf(bytes: Buffer, subject: string): string {
+function textOf(bytes: Buffer, subject: string): Buffer {
   if (!isUtf8(bytes)) throw new HttpError(400, `${subject} is not valid UTF-8`)
-  return withoutByteOrderMark(bytes.toString())
+  return afterByteOrderMark(bytes)
 }
 
-function countValues(text: string, subject: string): number {
+function countValues(text: Buffer, subject: string): number {
   const { values } = scanJson(text)
   if (values <= VALUES_MAX) return values
   throw new HttpError(
@@ -150,9 +149,9 @@ function countValues(text: string, subject: string): number {
   )
 }
 
-function parseText<T>(text: string, subject: string, parse: Parse<T>): T {
+function parseText<T>(text: Buffer, subject: string, parse: Parse<T>): T {
   try {
-    return parse(text)
+    return parse(text.toString())
   } catch (error) {
     if (error instanceof RangeError) throw new HttpError(400, `${subject} is nested too deeply`)
     throw new HttpError(400, `${subject} is not valid JSON: ${(error as Error).message}`)

@@ -81,7 +81,8 @@ export function eventsOf(request: FastifyRequest): readonly RawEvent[] {
   const { body } = request
   if (!Buffer.isBuffer(body)) throw new HttpError(400, 'The request has no body. Send an event, or NDJSON')
   const events = eventsIn(body, request)
-  request.memory.holdBody(body.length, events.length)
+  // The client copies the events into its batches.
+  request.memory.holdBody(2 * body.length, events.length)
   return events
 }
 
@@ -155,6 +156,6 @@ export const EVENT_CONTENT: Readonly<Record<string, Schema>> = {
 
 /** The member of a JSON object that shows an event: `"value":...` or `"base64":"..."`. */
 export function contentOf(bytes: Buffer, encoding?: 'base64'): string {
-  const json = encoding === undefined && isUtf8(bytes) ? oneLineJson(bytes.toString()) : undefined
+  const json = encoding === undefined && isUtf8(bytes) ? oneLineJson(bytes) : undefined
   return json === undefined ? `"base64":"${bytes.toString('base64')}"` : `"value":${json}`
 }

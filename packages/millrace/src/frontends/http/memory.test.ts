@@ -41,7 +41,7 @@ test('http memory: tiny events count by their number, and their senders wait', a
   const batch = {
     method: 'POST',
     headers: { 'content-type': 'application/x-ndjson' },
-    body: '1\n'.repeat(30_000),
+    body: '1\n'.repeat(15_000),
   }
   let heldMax = 0
   const sampler = setInterval(() => (heldMax = Math.max(heldMax, server.admission.stats().inFlight)), 1)

@@ -17,8 +17,8 @@ import { HttpError } from './problems.ts'
 const MIB = 1024 * 1024
 /** The most JSON values that a body is parsed into. Events that are only checked may have more. */
 export const VALUES_MAX = 250_000
-/** The memory of a parsed value, or of an event besides its bytes. */
-const VALUE_BYTES = 160
+/** The memory of a parsed value, or of an event besides its bytes, with the objects that are made of it. */
+const VALUE_BYTES = 320
 /** Smaller responses are covered by the charge for every request. */
 const SMALL_RESPONSE_BYTES = 4096
 

@@ -437,7 +437,7 @@ function showRecord(record: KafkaRecord, wanted: Encoding, bytesMax: number): st
     !isCut &&
     wanted !== 'base64' &&
     [key, value, ...headers.map((one) => one.value)].every((field) => field === null || isUtf8(field))
-  const json = isText && wanted === 'json' && value !== null ? oneLineJson(value.toString()) : undefined
+  const json = isText && wanted === 'json' && value !== null ? oneLineJson(value) : undefined
   // The JSON `null` would look like a tombstone.
   const isJson = isText && wanted === 'json' && (value === null || (json ?? 'null') !== 'null')
   const encoding = isJson ? 'json' : isText ? 'text' : 'base64'
