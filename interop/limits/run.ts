@@ -5,6 +5,7 @@
 import { endOnSignals } from '../child.ts'
 import { type Case, choose, runSuite } from '../suite.ts'
 import { httpCases } from './http.ts'
+import { kafkaCases } from './kafka.ts'
 import { withTarget } from './target.ts'
 
 const baseline: Case = {
@@ -13,6 +14,6 @@ const baseline: Case = {
 }
 
 endOnSignals()
-await runSuite(choose([baseline, ...httpCases]))
+await runSuite(choose([baseline, ...httpCases, ...kafkaCases]))
 // After a failure, clients may still be retrying.
 process.exit()

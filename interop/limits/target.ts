@@ -1,5 +1,6 @@
 /** The server under test: a process with users and a small heap, and a bystander whose requests must keep working. */
 import assert from 'node:assert/strict'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'millrace'
@@ -11,7 +12,7 @@ import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
 
 const HEAP_MIB = 512
 const RESIDENT_MIB_MAX = 1024
-const STEP_MS_MAX = 180_000
+const STEP_MS_MAX = 300_000
 /** Slowing others down is outside the threat model, so the timeout only tells a delay from a deadlock. */
 const BYSTANDER = { pauseMs: 100, timeoutMs: 60_000 }
 
@@ -72,7 +73,18 @@ export function withTarget(
   })
 }
 
+/** The command line takes seconds for this, so all cases share the result. */
+let users: { readonly file: Buffer; readonly tokens: Record<User, string> } | undefined
+
 function addUsers(data: string): Record<User, string> {
+  const path = join(data, 'users')
+  users ??= { tokens: createUsers(data), file: readFileSync(path) }
+  mkdirSync(data, { recursive: true, mode: 0o700 })
+  writeFileSync(path, users.file, { mode: 0o600 })
+  return users.tokens
+}
+
+function createUsers(data: string): Record<User, string> {
   const run = (...args: string[]): string => runMillrace([...args, '--data', data])
   const tokens = Object.entries(GRANTS).map(([name, resource]) => {
     run('user', 'add', name, '--generate')
