@@ -30,6 +30,7 @@ const PARTS = [
   'mirrors',
   'http',
   'kafka',
+  'ports',
   'connectors',
   'console',
   'start',
@@ -42,8 +43,8 @@ const PARTS = [
 ] as const
 export type Part = (typeof PARTS)[number]
 
-/** The parts that run our client against our server and measure the same in any commit. */
-const COMPARABLE: readonly Part[] = PARTS.slice(0, PARTS.indexOf('P11'))
+/** The parts that measure the same in any commit. */
+const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'ports']
 /** The parts that Kafka's own load generator can run. */
 const WITH_KAFKA: readonly Part[] = ['P2', 'P4', 'P5']
 

@@ -27,10 +27,7 @@ export async function measureHttp(results: Results, options: Options): Promise<v
   add('single events', '/s', singleRate)
   add('rate of single events to an empty fastify route', '', singleRate / emptyRate)
 
-  const lines = Array.from({ length: BATCH_EVENTS }, (_, key) => `${eventOf(key)}\n`).join('')
-  const batches = { connections: 8, type: 'application/x-ndjson', body: lines }
-  const batchRate =
-    BATCH_EVENTS * (await withStream(options, 16, (url) => post(`${url}?key=/key`, batches, options)))
+  const batchRate = await ndjsonRate(options)
   await runWorkloads(results, ['P4'], { ...options, targets: ['millrace'], clients: ['ts'], pairs: 1 })
   add('events in NDJSON', '/s', batchRate)
   add(
@@ -42,6 +39,13 @@ export async function measureHttp(results: Results, options: Options): Promise<v
   const { p99Ms, bytesEach } = await withStream(options, 1, (...where) => follow(...where, options))
   add('written to read p99 with 2,000 followers', 'ms', p99Ms)
   add('resident for each follower', 'KB', bytesEach / 1000)
+}
+
+/** In events per second. */
+export async function ndjsonRate(options: Options): Promise<number> {
+  const lines = Array.from({ length: BATCH_EVENTS }, (_, key) => `${eventOf(key)}\n`).join('')
+  const batches = { connections: 8, type: 'application/x-ndjson', body: lines }
+  return BATCH_EVENTS * (await withStream(options, 16, (url) => post(`${url}?key=/key`, batches, options)))
 }
 
 /** 1 KiB of JSON. */

@@ -81,20 +81,12 @@ async function measure(
 
   const tool = (name: string, topic: string, ...args: string[]): Promise<string> =>
     output(kafkaTool(name, ['--bootstrap-server', uri, '--topic', topic, ...args]))
-  const produce = async (stream: string, partitions: number, eventBytes: number) => {
-    await tool('TopicCommand', stream, '--create', '--partitions', `${partitions}`)
-    const spec = { uri, stream, eventBytes, writers: 1, warmupMs, measureMs }
-    const load = kafkaLoad(spec, { isKeyed: eventBytes === 100, isTuned: false })
-    await using child = new Child({ name: "Kafka's load generator", ...load })
-    const { events, megabytesPerSecond } = await child.event('result', TOOL_MS_MAX)
-    return { events: Number(events), rate: Number(megabytesPerSecond) }
-  }
-  const large = await produce('large', 16, 1024)
+  const large = await produce({ uri, stream: 'large', eventBytes: 1024, warmupMs, measureMs }, 16)
   const records = Math.min(large.events, BACKLOG_RECORDS_MAX)
   const consumed = await tool('ConsumerPerformance', 'large', '--num-records', `${records}`, '--hide-header')
   // Its columns end with the MiB and the records per second, without the time to join the group.
   const [, mibPerSecond] = /, ([\d.]+), [\d.]+$/m.exec(consumed)!
-  const small = await produce('small', 64, 100)
+  const small = await produce({ uri, stream: 'small', eventBytes: 100, warmupMs, measureMs }, 64)
   const latency = await tool(
     'EndToEndLatency',
     'first',
@@ -115,6 +107,26 @@ async function measure(
     // The tool rounds down to milliseconds, and a ratio cannot use 0.
     'end-to-end p99': Number(/ 99th = (\d+)/.exec(latency)![1]) + 0.5,
   }
+}
+
+/** In MB/s, with 1 KiB records over 16 partitions. */
+export async function producerRate({ checkout, warmupMs, measureMs }: Options): Promise<number> {
+  await buildJava(KAFKA_PROJECT)
+  await using server = await MillraceServer.start({ checkout, flags: ['--kafka-port', '0'] })
+  return (await produce({ uri: server.kafka!, stream: 'large', eventBytes: 1024, warmupMs, measureMs }, 16))
+    .rate
+}
+
+async function produce(
+  spec: Omit<Parameters<typeof kafkaLoad>[0], 'writers'>,
+  partitions: number,
+): Promise<{ events: number; rate: number }> {
+  const topic = ['--bootstrap-server', spec.uri, '--topic', spec.stream]
+  await output(kafkaTool('TopicCommand', [...topic, '--create', '--partitions', `${partitions}`]))
+  const load = kafkaLoad({ ...spec, writers: 1 }, { isKeyed: spec.eventBytes === 100, isTuned: false })
+  await using child = new Child({ name: "Kafka's load generator", ...load })
+  const { events, megabytesPerSecond } = await child.event('result', TOOL_MS_MAX)
+  return { events: Number(events), rate: Number(megabytesPerSecond) }
 }
 
 async function output(command: { command: string; args: readonly string[] }): Promise<string> {

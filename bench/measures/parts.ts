@@ -12,9 +12,9 @@ import { measureCrash } from './crash.ts'
 import { measureElasticity } from './elastic.ts'
 import { measureGateway } from './gateway.ts'
 import { measureGroups } from './groups.ts'
-import { measureHttp } from './http.ts'
+import { measureHttp, ndjsonRate } from './http.ts'
 import { measureIdle } from './idle.ts'
-import { measureKafka } from './kafka.ts'
+import { measureKafka, producerRate } from './kafka.ts'
 import { measureMemory } from './memory.ts'
 import { measureMirrors } from './mirrors.ts'
 import { measureOpening } from './opening.ts'
@@ -51,6 +51,11 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   mirrors: measureMirrors,
   http: measureHttp,
   kafka: measureKafka,
+  async ports(results, options) {
+    const add = results.figuresOf('ports')
+    add("Kafka's producer", 'MB/s', await producerRate(options))
+    add('events in NDJSON', '/s', await ndjsonRate(options))
+  },
   connectors: measureConnectors,
   console: measureConsole,
   crash: measureCrash,
