@@ -1,5 +1,5 @@
 import { deepStrictEqual, equal, ok, rejects, throws } from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import fc from 'fast-check'
 import { type ApiName, decodeResponse, encodeResponse } from '../protocol/kafka/codec.ts'
 import { Code } from '../protocol/kafka/errors.ts'
@@ -221,6 +221,83 @@ test(
       equal((await client.produce('orders', ['more'])).errorCode, Code.NONE)
     },
     { memoryBytes: 16 * MIB },
+  ),
+)
+
+test(
+  'kafka memory: consumers of a slow archive delay no local read',
+  withBroker(
+    async (broker) => {
+      const { world } = broker
+      const old = broker.store.stream('default/old', { key: null })
+      await old.create({ tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
+      for (let nth = 0; nth < 12; nth++) await old.write('x'.repeat(100_000))
+      await world.sleep(600_000)
+      await (await broker.connect()).offsetAt('old', -1)
+      await broker.restart()
+      await broker.createTopic('live')
+      await broker.client.produce('live', ['one'])
+      await broker.client.offsetAt('old', -1)
+      world.bucket('s3://archive').conditions.delayMs = 40_000
+      const { source } = (
+        await (await broker.server.broker()).partitions.open({ scope: 'default', topic: 'old', partition: 0 })
+      ).log
+      const reads = mock.method(source, 'read')
+      for (let nth = 0; nth < 24; nth++) (await broker.connect()).fetch('old', 0).catch(() => undefined)
+      await world.sleep(200)
+      const startMs = world.nowMs
+      deepStrictEqual(await broker.client.values('live'), ['one'])
+      ok(world.nowMs - startMs < 1000)
+      equal(reads.mock.callCount(), 17, 'Each read reserves 2 MB of 32 MiB')
+    },
+    { archive: { url: 's3://archive' } },
+  ),
+)
+
+test(
+  'kafka memory: no request begins while the pool is full, and a waiting JoinGroup holds none of it',
+  withBroker(async ({ client, server, world }) => {
+    await client.request('ApiVersions', 3, {})
+    const other = server.admission.open({ resume: () => undefined, evict: () => undefined })
+    other.charge('inFlight', 100 * MIB)
+    const asking = client.request('ApiVersions', 3, {})
+    equal(await Promise.race([asking, world.sleep(1000)]), undefined)
+    other.charge('inFlight', -100 * MIB)
+    await asking
+    const join = {
+      groupId: 'g',
+      sessionTimeoutMs: 30_000,
+      protocolType: 'consumer',
+      protocols: [{ name: 'range' }],
+    }
+    await client.request('JoinGroup', 3, join)
+    const second = client.request('JoinGroup', 3, join)
+    equal(await Promise.race([second, world.sleep(1000)]), undefined)
+    equal(server.admission.stats().inFlight, 0)
+    await second
+  }),
+)
+
+test(
+  'kafka memory: open transactions with many partitions take little state memory',
+  withBroker(
+    async (broker) => {
+      await broker.createTopic('orders', 128)
+      for (let nth = 0; nth < 30; nth++) {
+        const transactionalId = `task-${nth}`
+        const { producerId } = await broker.client.request('InitProducerId', 4, {
+          transactionalId,
+          transactionTimeoutMs: 600_000,
+        })
+        const added = await broker.client.request('AddPartitionsToTxn', 3, {
+          v3AndBelowTransactionalId: transactionalId,
+          v3AndBelowProducerId: producerId,
+          v3AndBelowTopics: [{ name: 'orders', partitions: [...Array(128).keys()] }],
+        })
+        equal(added.resultsByTopicV3AndBelow[0]!.resultsByPartition[0]!.partitionErrorCode, Code.NONE)
+      }
+    },
+    { stateBytesMax: 16 * MIB },
   ),
 )
 

@@ -2,6 +2,7 @@
  * The Kafka broker of one node, without its port: the partitions that it leads, and the groups and transactions that it
  * coordinates. Nothing here checks rights.
  */
+import { ByteBudget } from '../base/concurrency/byte-budget.ts'
 import { mapInParallel } from '../base/concurrency/queues.ts'
 import { FirstError } from '../base/concurrency/tasks.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
@@ -31,6 +32,7 @@ import {
 
 export { groupResource } from './groups/names.ts'
 
+const MARKERS_BYTES_MAX = 32 * 1024 * 1024
 const TICK_MS = 1000
 /** Kafka's `log.cleaner.backoff.ms`. */
 const CLEAN_MS = 15_000
@@ -105,6 +107,7 @@ export class Broker {
     this.groups = new Shards(env, 'groups', (shard) => new GroupCoordinator(shard, parts))
     this.subscriptions = new Subscriptions(this.topics, host.clock)
     const send = this.#sendMarker.bind(this)
+    const markers = new ByteBudget({ bytesMax: MARKERS_BYTES_MAX })
     this.transactions = new Shards(
       env,
       'transactions',
@@ -115,6 +118,7 @@ export class Broker {
           timeoutMsMax: env.transactionMsMax,
           tasks,
           send,
+          markers,
         }),
     )
     this.#tick()

@@ -144,6 +144,30 @@ test(
       [await commit('old', 2), await commit('new', 2)],
       [Code.NONE, Code.COORDINATOR_NOT_AVAILABLE],
     )
+    await store.table('default/t0').put('k', 'shorter')
     succeeded((await client.request('DeleteGroups', 2, { groupsNames: ['old'] })).results[0]!)
+  }),
+)
+
+test(
+  'kafka tenants: batches that wait for the write rate delay no other request, and meet the quota afterwards',
+  withBroker(async (broker) => {
+    const { client, server, store, world } = broker
+    await broker.createTopic('t')
+    await store.scope('default').update({ quota: { writeBytesPerSecond: 30_000, bytes: 50_000, graceMs: 0 } })
+    const partitionData = Array.from({ length: 2600 }, () => ({ records: batchOf(['x'.repeat(100)]) }))
+    const producing = client.request('Produce', 12, {
+      acks: -1,
+      timeoutMs: 30_000,
+      topicData: [{ name: 't', partitionData }],
+    })
+    await world.sleep(1000)
+    ok(server.admission.stats().inFlight < 1_000_000)
+    const startMs = world.nowMs
+    await (await broker.connect()).request('Metadata', 12, {
+      topics: partitionData.map(() => ({ name: 't' })),
+    })
+    ok(world.nowMs - startMs < 1000)
+    equal((await producing).responses[0]!.partitionResponses.at(-1)!.errorCode, Code.POLICY_VIOLATION)
   }),
 )

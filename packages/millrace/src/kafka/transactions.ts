@@ -5,6 +5,7 @@
  * Each transaction has a number, which participants learn when they join. So a late marker cannot end a later transaction.
  */
 import type { Host } from '../base/host.ts'
+import type { ByteBudget } from '../base/concurrency/byte-budget.ts'
 import { inParallel } from '../base/concurrency/queues.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
@@ -22,8 +23,8 @@ const MARKER_RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 1.25 }
 /** The marker of the last transaction needs one more. */
 const EPOCH_MAX = 2 ** 15 - 2
 const PARTICIPANTS_MAX = 10_000
-/** The markers of one transaction that are in flight, and the heap that each takes. */
-const MARKERS = { concurrency: 256, bytes: 7000 }
+/** The markers in flight: those that each transaction is charged for, and more while the broker has room. `bytes` is the heap of one. */
+const MARKERS = { own: 4, max: 256, bytes: 9000 }
 
 export interface ProducerId {
   readonly producerId: number
@@ -64,6 +65,8 @@ export interface TransactionRecord extends ProducerId {
 }
 
 export interface TransactionParts {
+  /** For the markers in flight. All coordinators of a broker share it. */
+  readonly markers: ByteBudget
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
   readonly timeoutMsMax: number
@@ -322,7 +325,11 @@ export class TransactionCoordinator {
         MARKER_RETRIES,
         () => this.#parts.send(shard.scope, participant, marker, shard.signal).catch(unlessMoving),
       )
-    await inParallel(record.participants, MARKERS.concurrency, send)
+    const { markers } = this.#parts
+    const bytes = Math.min(record.participants.length, MARKERS.max) * MARKERS.bytes
+    if (markers.tryAcquire(bytes))
+      await inParallel(record.participants, MARKERS.max, send).finally(() => markers.release(bytes))
+    else await inParallel(record.participants, MARKERS.own, send)
     // Either signal ends the retries before all participants have the marker.
     shard.signal.throwIfAborted()
     tasks.signal.throwIfAborted()
@@ -342,8 +349,8 @@ export class TransactionCoordinator {
 }
 
 /** The markers are charged in advance, because all open transactions may time out together. */
-function overheadOf({ participants }: TransactionRecord, id: string): number {
-  return 400 + Math.min(participants.length, MARKERS.concurrency) * (MARKERS.bytes + 2 * id.length)
+function overheadOf({ participants }: TransactionRecord): number {
+  return 400 + Math.min(participants.length, MARKERS.own) * MARKERS.bytes
 }
 
 function tooLarge(): KafkaError {

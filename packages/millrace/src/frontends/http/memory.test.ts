@@ -1,9 +1,10 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { showStreamCut } from '../../protocol/stream-cut.ts'
 import { answer, refusal, serveHttp, until } from '../../testing/harness/http.ts'
-import { VALUES_MAX } from './memory.ts'
+import { RequestMemory, VALUES_MAX } from './memory.ts'
 
 const MIB = 1024 * 1024
 const STREAM = '/api/streams/shop/orders'
@@ -86,4 +87,20 @@ test('http memory: pipelined requests and chunked bodies are served in order', a
   const socket = connect(port, '127.0.0.1')
   socket.write(post(1) + post(2) + head('GET', 'Connection: close'))
   deepStrictEqual((await socket.toArray()).join('').match(/(?<="value":)\d+/g), ['111111111', '222222222'])
+})
+
+test('http memory: handlers wait for room to build their responses, which have a limit', async (t) => {
+  const { call } = await serveHttp(t, { memoryBytes: 16 * MIB })
+  const { run } = RequestMemory.prototype
+  let [running, runningMax] = [0, 0]
+  t.mock.method(RequestMemory.prototype, 'run', function (this: RequestMemory) {
+    return run.call(this, async () => {
+      runningMax = Math.max(runningMax, ++running)
+      await sleep(100)
+      running--
+      this.holdResponse(65 * MIB)
+    })
+  })
+  await Promise.all(Array.from({ length: 6 }, () => refusal(call('/api/scopes'), 413)))
+  ok(runningMax <= 2, `${runningMax} handlers ran at once`)
 })

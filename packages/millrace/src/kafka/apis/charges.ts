@@ -56,6 +56,11 @@ export class Charges {
     this.#setRequest(this.#waitingBytes, 0)
   }
 
+  /** The request waits for the rate limit of its scope, which must not delay other scopes. */
+  limited(): void {
+    this.#setRequest(this.#frameBytes, this.#elements * ELEMENT_BYTES.working)
+  }
+
   /** The request waits for other clients, so it must hold nothing that they need. It still works on `working` elements. */
   park(working = 0): void {
     this.#setRequest(0, this.#waitingBytes, working)

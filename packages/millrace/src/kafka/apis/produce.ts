@@ -96,7 +96,12 @@ async function append(
           signal,
         )
       }
-      const options = { signal, name: topic, join: transactionalId === null ? undefined : join }
+      const options = {
+        signal,
+        name: topic,
+        onLimited: () => call.charges.limited(),
+        join: transactionalId === null ? undefined : join,
+      }
       return { topic, index, batch, view, appended: await partition.append(batch, options) }
     })
   } catch (error) {

@@ -216,8 +216,8 @@ export class EntryLog {
     }
   }
 
-  readsAt(position: number): Reads {
-    return position < this.segment.localFrom ? this.#memory.archiveReads : this.#memory.localReads
+  readsAt(position: number, local: Reads = this.#memory.localReads): Reads {
+    return position < this.segment.localFrom ? this.#memory.remoteReads : local
   }
 
   /** The entries that about `bytes` hold, and at least one. The position must be below the durable length. */

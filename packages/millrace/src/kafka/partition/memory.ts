@@ -9,11 +9,19 @@ const BYTES_MAX = 32 * 1024 * 1024
 export interface BatchMemory {
   readonly decompressed: Decompressed
   readonly localReads: Reads
-  readonly archiveReads: Reads
+  /** From the archive or from another node. */
+  readonly remoteReads: Reads
+  /** Of local batches whose transaction has ended. Producers wait for these. */
+  readonly commitReads: Reads
 }
 
 export function batchMemory(clock: Clock): BatchMemory {
-  return { decompressed: new Decompressed(), localReads: new Reads(clock), archiveReads: new Reads(clock) }
+  return {
+    decompressed: new Decompressed(),
+    localReads: new Reads(clock),
+    remoteReads: new Reads(clock),
+    commitReads: new Reads(clock),
+  }
 }
 
 /**

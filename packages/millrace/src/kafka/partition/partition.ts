@@ -48,6 +48,8 @@ export interface AppendOptions {
   readonly signal: AbortSignal
   /** The topic or alias that the producer has named. */
   readonly name?: string | undefined
+  /** Called before the batch waits for a rate limit. */
+  readonly onLimited?: (() => void) | undefined
   /** Makes the partition part of the producer's transaction, and resolves with the transaction's number. */
   readonly join?: ((header: BatchHeader) => Promise<number>) | undefined
 }
@@ -123,6 +125,7 @@ export class Partition {
         number = hasJoined ? open.number : await orAborted(join(header), signal)
       }
       if (log.limits.hasEvents && !this.follower.isLevel) await this.follower.catchUp('home', signal)
+      if (tenants.limitsWrites(log.entries.segment.name)) options.onLimited?.()
       if (tenants.isActive)
         turn = await tenants.turn(log.entries.segment.name, this.#costOf(batch, header), signal)
       for (let obstacle; (obstacle = this.#obstacle(batch.length, header, signal)) !== undefined; )
@@ -374,7 +377,7 @@ export class Partition {
     await log.durable()
     for (const until = Math.min(log.visible.stable, state.heldTo); state.copiedTo < until; ) {
       const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }
-      const { entries, batches, end } = await readBatches(log, range)
+      const { entries, batches, end } = await readBatches(log, range, log.memory.commitReads)
       for (const [nth, batch] of batches.entries()) {
         const { kind, offset, count } = entries[nth]!
         const header = headerOf(batch)

@@ -10,7 +10,7 @@ import {
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { batchBytesOf, type Entry, type EntryLog, Kind, type StoredEntry, TruncatedError } from './entries.ts'
-import type { Reserve } from './memory.ts'
+import type { Reads, Reserve } from './memory.ts'
 import type { OrderLog } from './order-log.ts'
 
 /** Pravega's large events may have a gigabyte, but Kafka's clients accept responses of about 100 MB. */
@@ -36,13 +36,22 @@ export interface Read {
 export async function readBatches(
   log: OrderLog,
   range: { from: number; until: number; bytesMax: number; atLeastOne: boolean },
+  local?: Reads,
 ): Promise<Read> {
   for (let attempts = 1; ; attempts++)
     try {
       const stored = entriesAt(log, range.from)
-      const { entries, batches, isTruncated } = await stored
-        .readsAt(stored.positionOf(range.from))
-        .run(async (reserve) => batchesOf(log, await select(log, range, reserve), reserve))
+      const { remoteReads } = log.memory
+      const readIn = (reads: Reads) =>
+        reads.run(async (reserve) => {
+          const selected = await select(log, range, reserve)
+          // Only the entries tell where their events are. The read then begins again, so that it holds nothing while it waits.
+          return reads !== remoteReads && hasRemoteEvents(log, selected)
+            ? undefined
+            : batchesOf(log, selected, reserve)
+        })
+      const { entries, batches, isTruncated } =
+        (await readIn(stored.readsAt(stored.positionOf(range.from), local))) ?? (await readIn(remoteReads))!
       const last = entries.at(-1)
       const end = last === undefined ? range.from : last.offset + last.count
       return {
@@ -57,6 +66,13 @@ export async function readBatches(
       // The cleaner has replaced or removed the entries meanwhile.
       if (!(error instanceof TruncatedError) || attempts === ATTEMPTS_MAX) throw error
     }
+}
+
+function hasRemoteEvents({ source }: OrderLog, entries: readonly Entry[]): boolean {
+  const joined = entries.filter(({ kind }) => kind === Kind.run || kind === Kind.split)
+  return joined.some(
+    ({ segment, from }, nth) => segment !== joined[nth - 1]?.segment && source.isRemote(segment, from),
+  )
 }
 
 function entriesAt(log: OrderLog, offset: number): EntryLog {

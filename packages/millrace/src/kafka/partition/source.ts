@@ -26,6 +26,12 @@ export class Source {
     return segmentNameOfId(this.#stream.scope, this.#stream.stream, id)
   }
 
+  /** Whether a read at this offset may wait for the archive or for another node. */
+  isRemote(id: bigint, offset: number): boolean {
+    const { name, container } = this.#locate(id)
+    return container === undefined || offset < (container.find(name)?.localFrom ?? 0)
+  }
+
   /** What is durable. Undefined if the segment is deleted. */
   async state(id: bigint): Promise<SegmentState | undefined> {
     const { name, container } = this.#locate(id)

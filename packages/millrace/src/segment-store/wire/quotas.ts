@@ -42,7 +42,7 @@ export function quotaReply(
   // The bytes of a segment's own transactions and large events were admitted when they were appended.
   const imports =
     !writer.isInside && sources.some((source) => primarySegmentName(source) !== primarySegmentName(name))
-  const bytes = entryBytesOf(message)
+  const bytes = growthOf(segment, message)
   const refusal = imports || bytes > 0 ? quotaRefusal(writer, segment, bytes) : undefined
   return refusal && codedReply(message.requestId, name, refusal)
 }
@@ -54,6 +54,15 @@ export function quotaReply(
 export function chargeEntries({ tenants }: Writer, message: AnyMessage, answer: AnyMessage): number {
   if (message.kind !== 'update-table-entries' || answer.kind !== 'table-entries-updated') return 0
   return tenants.chargeWrite(message.segment, entryBytesOf(message), TABLE_DELAY_MS_MAX)
+}
+
+/** A shorter value takes no more room. It gives none to the other entries, because a request may repeat its key. */
+function growthOf({ table }: Segment, message: AnyMessage): number {
+  if (message.kind !== 'update-table-entries') return 0
+  return message.entries.reduce(
+    (sum, { key, value }) => sum + Math.max(0, value.length - (table?.get(key)?.value.length ?? -key.length)),
+    0,
+  )
 }
 
 function entryBytesOf(message: AnyMessage): number {
