@@ -146,6 +146,10 @@ export class Tenants {
     return user && this.#rules.get(user.scope)?.refusals?.[kind]
   }
 
+  limitsReads(scope: string): boolean {
+    return this.#rules.get(scope)?.readBytesPerSecond !== undefined
+  }
+
   /** Whether a scope, or that of a segment, has a limit on its write rate. */
   limitsWrites(name: string): boolean {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)

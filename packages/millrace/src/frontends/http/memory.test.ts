@@ -104,3 +104,20 @@ test('http memory: handlers wait for room to build their responses, which have a
   await Promise.all(Array.from({ length: 6 }, () => refusal(call('/api/scopes'), 413)))
   ok(runningMax <= 2, `${runningMax} handlers ran at once`)
 })
+
+test('http memory: reads that wait for a rate limit delay no other scope', async (t) => {
+  const { call, store, server } = await serveHttp(t)
+  await store.stream('slow/orders', { key: null }).writeAll([1, 2, 3])
+  await answer(call(EVENTS, { json: 1 }))
+  await store.scope('slow').update({ quota: { readBytesPerSecond: 1000 } })
+  t.mock.method(server.admission.tenants, 'throttleRead', (name: string) =>
+    name.startsWith('slow') ? { delayMs: 20_000, bytesMax: MIB } : undefined,
+  )
+  const leaving = new AbortController()
+  const follow = { headers: { accept: 'text/event-stream' }, signal: leaving.signal }
+  const waiting = Array.from({ length: 10 }, () => call('/api/streams/slow/orders/events?last=1', follow))
+  await until(() => server.admission.stats().reply >= 8 * MIB)
+  await sleep(100)
+  const first = await Promise.race([...waiting, call(`${EVENTS}?last=1`)]).finally(() => leaving.abort())
+  match(first.url, /shop/)
+})

@@ -8,6 +8,7 @@
 import type { ServerResponse } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
+import type { Tenants } from '../../admission/tenants.ts'
 import { accountOf } from '../../protocol/access/identity.ts'
 import type { Route } from '../../protocol/access/route-rights.ts'
 import type { Backend } from '../backend.ts'
@@ -49,6 +50,7 @@ interface Queue {
 }
 
 interface Shared {
+  readonly tenants: Tenants
   readonly queues: Map<string, Queue>
   readonly responseBytesMax: number
 }
@@ -62,6 +64,7 @@ declare module 'fastify' {
 /** Call it before any hook that can refuse a request. */
 export function addMemoryHooks(app: FastifyInstance, { admission }: Backend): void {
   const shared = {
+    tenants: admission.tenants,
     queues: new Map<string, Queue>(),
     responseBytesMax: Math.max(64 * MIB, admission.budget.session / 4),
   }
@@ -142,9 +145,13 @@ export class RequestMemory {
     const route = routeOptions.config.route!
     const bytes = wanted ?? RESERVED_BYTES[route] ?? RESERVED_BYTES_DEFAULT
     if (bytes === 0) return undefined
-    const [transport, { queues }] = [this.#transport, this.#shared]
+    const [transport, { queues, tenants }] = [this.#transport, this.#shared]
     if (transport.destroyed) return Promise.reject(DISCONNECTED)
-    const key = `${route} ${accountOf(caller.identity)}`
+    const { scope = '' } = this.#request.params as { scope?: string }
+    // A handler may wait for its scope's read limit. Other scopes must not wait behind it, or for its memory.
+    const isLimited = tenants.limitsReads(scope)
+    const runningMax = isLimited ? (8 * MIB) / bytes : Infinity
+    const key = `${route} ${isLimited ? scope : ''} ${accountOf(caller.identity)}`
     const queue = queues.get(key) ?? { running: 0, waiting: new Set() }
     queues.set(key, queue)
     const advance = (): void => {
@@ -157,7 +164,8 @@ export class RequestMemory {
         reject(DISCONNECTED)
       }
       const start = (): boolean => {
-        if (queue.running > 0 && !transport.flow.hasCapacity('reply')) return false
+        if (queue.running > 0 && (queue.running >= runningMax || !transport.flow.hasCapacity('reply')))
+          return false
         transport.off('close', onClose)
         queue.waiting.delete(start)
         queue.running++

@@ -36,11 +36,13 @@ test(
     await broker.createTopic('b')
     await broker.world.sleep(FRESH_MS)
     deepStrictEqual(await matches(usual), ['a', 'b'])
+    deepStrictEqual(await matches(String.raw`(\w|-){1,64}\.([a-z]|-){1,64}`), [])
     const group = `(${'a.'.repeat(20)})`
     for (const regex of [
       `${group}{1000}`,
       `${group}\\Q\\E{1,1000}`,
       `(${group}{30}){30}`,
+      ...['(?i)', '[(])', '\\()'].map((end) => `(${group}${end}{1000}`),
       '.{1000}'.repeat(30),
       '\\pL'.repeat(300),
     ])

@@ -79,17 +79,21 @@ function subscribed({ id, name, partitions }: Topic): SubscribedTopic {
 
 /**
  * An upper bound on a pattern's length with its counted repetitions written out. RE2 makes at most three instructions for each
- * character of that. To need no parser, it assumes that a repeated group begins where the pattern does.
+ * character of that. If a parenthesis may be anything but a group's, it assumes that each group begins where the pattern does.
  */
 export function programSizeOf(regex: string): number {
-  let size = 0
+  const isPlain = !/\\[Q()[]|\(\?[^:]|\[(?!\^?(?:\\?[\w.-])+\])/.test(regex)
+  const starts: number[] = []
+  let [size, start] = [0, 0]
   for (const { 0: text, 1: min, 2: max, index } of regex.matchAll(/\{(\d+)(?:,(\d*))?\}|\\[pP]|./gs)) {
+    if (isPlain && text === '(') starts.push(size)
+    if (text === ')') start = starts.pop() ?? 0
     // A Unicode class has hundreds of ranges.
     if (min === undefined) size += text.length === 1 ? 1 : 100
     else {
       const count = Math.max(1, Number(min), Number(max ?? 0))
       const mayBeGroup = regex.endsWith(')', index) || regex.endsWith('\\E', index)
-      size = (mayBeGroup ? size * count : size + count) + text.length
+      size = (mayBeGroup ? start + (size - start) * count : size + count) + text.length
     }
   }
   return size

@@ -142,7 +142,7 @@ export class Partitions {
     if (ifFixed !== true || topic.isFixed) return topic
     throw new KafkaError(
       Code.OFFSET_NOT_AVAILABLE,
-      'The stream has no offsets yet, because its partitions are not fixed. Read its events instead, or fix the partitions: write a record, or read it with a Kafka client',
+      'The stream has no offsets yet. Read its events instead. It gets partitions and offsets when you write a record, or read it with a Kafka client',
     )
   }
 
