@@ -1,0 +1,147 @@
+/** An envelope is an event's payload that holds a key, a time and headers before the value. See docs/formats/envelopes.md. */
+import { ProtocolError } from '../protocol-error.ts'
+
+/** No UTF-8 text, Java object or value with a schema id begins with 0xFF. The last byte is the version. */
+const MAGIC = { first: 0xff4d5245, last: 0xfe01 }
+const AT = { flags: 6, time: 7, keyBytes: 15, headersBytes: 19 }
+const TOMBSTONE = 1
+const ABSENT = -1
+
+/** The size of an envelope without its key, headers and value. */
+export const ENVELOPE_BYTES = 23
+/** The limit for the key and the encoded headers of one event together. */
+export const METADATA_BYTES_MAX: number = 64 * 1024
+
+export interface Header {
+  readonly key: Buffer
+  readonly value: Buffer | null
+}
+
+/** The fields are those of a Kafka record. */
+export interface Envelope {
+  readonly key: Buffer | null
+  /** In milliseconds since 1970, or -1. */
+  readonly timestamp: number
+  readonly headers: readonly Header[]
+  /** Null for a tombstone. */
+  readonly value: Buffer | null
+}
+
+/** Whether the payload between the two positions begins with the magic number. It may still be malformed. */
+export function isEnvelope(data: Buffer, start: number, end: number): boolean {
+  return (
+    end - start >= AT.flags &&
+    data.readUInt32BE(start) === MAGIC.first &&
+    data.readUInt16BE(start + 4) === MAGIC.last
+  )
+}
+
+/** Checks the whole envelope without allocating. Returns where its value begins, or -1 if it is malformed. */
+export function valueStartOf(data: Buffer, start: number, end: number): number {
+  if (end - start < ENVELOPE_BYTES || data[start + AT.flags]! > TOMBSTONE) return -1
+  const keyBytes = keyBytesOf(data, start)
+  let at = start + ENVELOPE_BYTES + Math.max(0, keyBytes)
+  const valueStart = at + data.readUInt32BE(start + AT.headersBytes)
+  if (keyBytes < ABSENT || valueStart > end || !Number.isInteger(timestampOf(data, start))) return -1
+  while (at + 8 <= valueStart) {
+    const valueBytes = data.readInt32BE(at + 4)
+    if (valueBytes < ABSENT) return -1
+    at += 8 + data.readUInt32BE(at) + Math.max(0, valueBytes)
+  }
+  return at !== valueStart || (isTombstone(data, start) && at < end) ? -1 : at
+}
+
+export function isTombstone(data: Buffer, start: number): boolean {
+  return data[start + AT.flags] === TOMBSTONE
+}
+
+export function timestampOf(data: Buffer, start: number): number {
+  return data.readDoubleBE(start + AT.time)
+}
+
+/** The key begins at `start + ENVELOPE_BYTES`. -1 if there is none. */
+export function keyBytesOf(data: Buffer, start: number): number {
+  return data.readInt32BE(start + AT.keyBytes)
+}
+
+/** The result has views of `data`. A payload that is no envelope is all value. Throws `ProtocolError` for a malformed one. */
+export function unpack(data: Buffer, start = 0, end: number = data.length): Envelope {
+  if (!isEnvelope(data, start, end))
+    return { key: null, timestamp: ABSENT, headers: [], value: data.subarray(start, end) }
+  const valueStart = valueStartOf(data, start, end)
+  if (valueStart < 0)
+    throw new ProtocolError('malformed', 'The envelope with its key and headers is malformed')
+  let at = start + ENVELOPE_BYTES
+  const take = (bytes: number): Buffer | null => (bytes === ABSENT ? null : data.subarray(at, (at += bytes)))
+  const key = take(keyBytesOf(data, start))
+  const headers: Header[] = []
+  while (at < valueStart) {
+    const [nameBytes, valueBytes] = [data.readUInt32BE(at), data.readInt32BE(at + 4)]
+    at += 8
+    headers.push({ key: take(nameBytes)!, value: take(valueBytes) })
+  }
+  const value = isTombstone(data, start) ? null : data.subarray(at, end)
+  return { key, timestamp: timestampOf(data, start), headers, value }
+}
+
+export function headersBytesOf(headers: readonly Header[]): number {
+  let bytes = 0
+  for (const { key, value } of headers) bytes += 8 + key.length + (value?.length ?? 0)
+  return bytes
+}
+
+export function packedBytesOf({ key, headers, value }: Envelope): number {
+  return ENVELOPE_BYTES + (key?.length ?? 0) + headersBytesOf(headers) + (value?.length ?? 0)
+}
+
+export interface EnvelopeHead {
+  readonly timestamp: number
+  /** -1 without a key. */
+  readonly keyBytes: number
+  readonly headersBytes: number
+  readonly isTombstone: boolean
+}
+
+/** Writes the first `ENVELOPE_BYTES`, for a caller that writes the rest in place. */
+export function writeEnvelopeHead(target: Buffer, start: number, head: EnvelopeHead): void {
+  target.writeUInt32BE(MAGIC.first, start)
+  target.writeUInt16BE(MAGIC.last, start + 4)
+  target[start + AT.flags] = head.isTombstone ? TOMBSTONE : 0
+  target.writeDoubleBE(head.timestamp, start + AT.time)
+  target.writeInt32BE(head.keyBytes, start + AT.keyBytes)
+  target.writeUInt32BE(head.headersBytes, start + AT.headersBytes)
+}
+
+/** Returns the position after them. */
+export function writeHeaders(target: Buffer, start: number, headers: readonly Header[]): number {
+  let at = start
+  for (const { key, value } of headers) {
+    at = target.writeInt32BE(value?.length ?? ABSENT, target.writeUInt32BE(key.length, at))
+    at += key.copy(target, at)
+    at += value?.copy(target, at) ?? 0
+  }
+  return at
+}
+
+/** Writes `packedBytesOf(envelope)` bytes, and returns the position after them. */
+export function packInto(
+  target: Buffer,
+  start: number,
+  { key, timestamp, headers, value }: Envelope,
+): number {
+  writeEnvelopeHead(target, start, {
+    timestamp,
+    keyBytes: key?.length ?? ABSENT,
+    headersBytes: headersBytesOf(headers),
+    isTombstone: value === null,
+  })
+  const keyStart = start + ENVELOPE_BYTES
+  const at = writeHeaders(target, keyStart + (key?.copy(target, keyStart) ?? 0), headers)
+  return at + (value?.copy(target, at) ?? 0)
+}
+
+export function pack(envelope: Envelope): Buffer {
+  const packed = Buffer.allocUnsafe(packedBytesOf(envelope))
+  packInto(packed, 0, envelope)
+  return packed
+}
