@@ -128,13 +128,17 @@ async function refuseInvalid(uri: string): Promise<void> {
 }
 
 /** Writes until our client gets the typed error. */
+/** The store frees some space soon after its first refusal, so a full disk is one that refuses for a while. */
 async function fill(store: Store, { code }: Cause): Promise<void> {
   const event = Buffer.alloc(BYTES)
-  for (const signal = AbortSignal.timeout(120_000); ; await sleep(code === 'disk-full' ? 0 : 100))
+  const signal = AbortSignal.timeout(120_000)
+  const isDisk = code === 'disk-full'
+  for (let refusals = 0; refusals < (isDisk ? 30 : 1); await sleep(isDisk && refusals === 0 ? 0 : 100))
     try {
       await ballastOf(store).write(event, { signal })
+      refusals = 0
     } catch (error) {
-      if (isMillraceError(error) && error.code === code) return
-      throw error
+      if (!isMillraceError(error) || error.code !== code) throw error
+      refusals++
     }
 }
