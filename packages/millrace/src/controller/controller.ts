@@ -491,6 +491,7 @@ function assemble(
   const tombstones = new Tombstones({ ...stored, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
   const streams: Streams = new Streams({
+    containers,
     segments,
     clock,
     queue,

@@ -14,6 +14,8 @@ import {
 } from '../protocol/controller/messages.ts'
 import { FIXED_KEY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEGMENTS_MAX } from '../protocol/limits.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
+import { isInternalName } from '../protocol/names.ts'
+import { STATE_TAG } from '../protocol/serialization/state-changes.ts'
 import { NEVER, VALIDATIONS } from '../protocol/segment/segment-attributes.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from './limits.ts'
@@ -43,6 +45,17 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     `\`validate\` is off, id or full, not ${validate.slice(0, 32)}`,
   )
   const tags = config.tags?.tag ?? []
+  const { kind, compact } = config
+  check(
+    [undefined, 'metadata', 'topic'].includes(kind),
+    `There is no stream of the kind ${kind?.slice(0, 32)}`,
+  )
+  check(
+    kind === undefined || !(isInternalName(config.streamInfo.stream) || tags.includes(STATE_TAG)),
+    'An internal stream or a shared state cannot have metadata or partitions',
+  )
+  check(kind === 'topic' || compact !== true, 'Only a topic can be compacted')
+  check(kind !== 'topic' || scaleType === ScaleType.FIXED_NUM_SEGMENTS, 'A topic does not scale by its rate')
   check(tags.length <= TAGS_MAX, `A stream has at most ${TAGS_MAX} tags, not ${tags.length}`)
   for (const tag of tags)
     check(
@@ -58,6 +71,8 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     ...tieringOf(config.tiering),
     ...(guarantee > 0n && { guaranteedBytesPerSecond: guarantee }),
     ...((validate === 'id' || validate === 'full') && { validate }),
+    ...((kind === 'metadata' || kind === 'topic') && { kind }),
+    ...(compact === true && { wasCompacted: true }),
   }
 }
 

@@ -198,7 +198,12 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         if (count <= layout.partitions.length) return { record }
         const added = halves(bordersOf(layout), count)
         const borders = [...bordersOf(layout), ...added.map(({ low }) => low)].toSorted((a, b) => a - b)
-        const scaled = rescaled(record, added, borders)
+        // All homes of a topic are replaced, so that every writer routes its keys again.
+        const scaled = rescaled(
+          record,
+          record.settings.kind === 'topic' ? [{ low: 0, high: 1 }] : added,
+          borders,
+        )
         if ('refused' in scaled) return scaled
         const [open, sinceEpoch] = [currentSegments(scaled.record), currentEpoch(scaled.record)]
         const numbers = new Map(open.map(({ low, number }) => [low, number]))
@@ -367,6 +372,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     stream,
     name: record.topic?.name ?? stream,
     id: idOf({ scope, stream }, record),
+    ...(record.settings.kind && { kind: record.settings.kind }),
     isUsed: record.topic !== undefined,
     isFixed: record.topic?.layout !== undefined,
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),

@@ -24,7 +24,8 @@ import {
  * Changes to single values of a {@link StreamPolicy}, as in JSON Merge Patch (RFC 7396). An omitted value stays as it
  * is, and `null` removes it.
  */
-export interface PolicyPatch extends Pick<StreamPolicy, 'guarantee' | 'validate'> {
+export interface PolicyPatch
+  extends Pick<StreamPolicy, 'guarantee' | 'validate' | 'metadata' | 'partitions' | 'compact'> {
   /** A new target rate keeps `segmentsMin`, and `segmentsMin` alone keeps the rate. */
   readonly scaling?: Scaling | { readonly segmentsMin: number } | undefined
   /** Removing a limit also removes its maximum. */

@@ -10,7 +10,14 @@ import {
   type TieringPolicy,
 } from '../../protocol/controller/messages.ts'
 import { joinRetention } from '../../protocol/controller/retention-limits.ts'
-import type { Guarantee, Retention, Scaling, StreamPolicy, Tiering } from '../../protocol/admin/policy.ts'
+import type {
+  Guarantee,
+  Retention,
+  Scaling,
+  StreamKind,
+  StreamPolicy,
+  Tiering,
+} from '../../protocol/admin/policy.ts'
 import { NEVER, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
@@ -28,7 +35,13 @@ export function checkPolicy(
     tiering: true,
     guarantee: true,
     validate: true,
+    metadata: true,
+    partitions: true,
+    compact: true,
   })
+  for (const name of ['metadata', 'compact'] as const)
+    if (policy[name] !== undefined && typeof policy[name] !== 'boolean')
+      throw invalidArgument(`\`${name}\` must be true or false, not ${shown(policy[name])}`)
   if (policy.validate !== undefined && !VALIDATIONS.includes(policy.validate))
     throw invalidArgument(`\`validate\` must be 'off', 'id' or 'full', not ${String(policy.validate)}`)
 }
@@ -52,12 +65,19 @@ export function configOf(
   streamInfo: StreamConfig['streamInfo'],
   present?: StreamConfig,
 ): StreamConfig {
+  const kind = present === undefined ? kindOf(policy) : present.kind
+  const problem = kindProblem(policy, kind)
+  if (problem !== undefined)
+    throw invalidArgument(`Invalid policy for ${streamInfo.scope}/${streamInfo.stream}: ${problem}`)
+  const scaling = kind === 'topic' ? scalingOfTopic(policy, present) : policy.scaling
   return {
     streamInfo,
+    ...(kind !== undefined && { kind }),
+    ...(kind === 'topic' && { compact: policy.compact ?? present?.compact ?? false }),
     scalingPolicy:
-      policy.scaling === undefined && present !== undefined
+      scaling === undefined && present !== undefined
         ? present.scalingPolicy
-        : scalingPolicyOf(policy.scaling === undefined ? DEFAULT_SCALING : policy.scaling),
+        : scalingPolicyOf(scaling === undefined ? DEFAULT_SCALING : scaling),
     retentionPolicy:
       policy.retention === undefined ? present?.retentionPolicy : retentionPolicyOf(policy.retention),
     tags: policy.tags === undefined ? present?.tags : { tag: tagsOf(policy.tags) },
@@ -67,6 +87,35 @@ export function configOf(
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond: guaranteedRateOf(policy.guarantee) }),
     ...(policy.validate !== undefined && { validate: policy.validate }),
   }
+}
+
+type KindFields = Pick<StreamPolicy, 'metadata' | 'partitions' | 'compact'>
+
+/** The kind of stream that the policy creates. Undefined for a plain one. */
+export function kindOf({ metadata, partitions, compact }: KindFields): StreamKind | undefined {
+  if (partitions !== undefined || compact === true) return 'topic'
+  return metadata === true ? 'metadata' : undefined
+}
+
+/** Says what the policy asks for that a stream of this kind cannot have. */
+export function kindProblem(policy: KindFields, kind: string | undefined): string | undefined {
+  const advice = 'and that is fixed at creation. Create a new stream with this policy'
+  if (kindOf(policy) === 'topic' && kind !== 'topic')
+    return `\`partitions\` and \`compact\` need a topic. The stream is not one, ${advice}`
+  if (policy.metadata === undefined || policy.metadata === (kind !== undefined)) return undefined
+  if (kind === 'topic') return 'a topic always has metadata. Omit `metadata`'
+  return `the stream has ${kind === undefined ? 'no ' : ''}\`metadata\`, ${advice}`
+}
+
+/** `scaling` may repeat what `policyOf` shows, so that a policy that was read can be passed back. */
+function scalingOfTopic({ partitions, scaling }: StreamPolicy, present: StreamConfig | undefined): Scaling {
+  const before = present?.scalingPolicy.minNumSegments
+  const segments = partitions === undefined ? (before ?? 1) : checkedInt('partitions', partitions)
+  if (scaling === undefined) return { segments }
+  const { scaleType, minNumSegments } = scalingPolicyOf(scaling)
+  if (scaleType === ScaleType.FIXED_NUM_SEGMENTS && [segments, before].includes(minNumSegments))
+    return { segments }
+  throw invalidArgument('A topic has one segment for each partition. Set `partitions` instead of `scaling`')
 }
 
 function guaranteedRateOf(guarantee: Guarantee | null): bigint {
@@ -95,6 +144,11 @@ export function policyOf(config: StreamConfig): StreamPolicy {
     ...(hasTiering({ tiering }) && { tiering: tieringOf(tiering) }),
     ...(guaranteedBytesPerSecond > 0n && { guarantee: { bytesPerSecond: Number(guaranteedBytesPerSecond) } }),
     ...((validate === 'id' || validate === 'full') && { validate }),
+    ...(config.kind !== undefined && { metadata: true }),
+    ...(config.kind === 'topic' && {
+      partitions: scalingPolicy.minNumSegments,
+      compact: config.compact === true,
+    }),
   }
 }
 

@@ -2,6 +2,7 @@
 import type { PolicyUpdate } from '../../client/metadata/policy-patch.ts'
 import type { RetentionPolicy, StreamConfig, StreamInfo } from '../../protocol/controller/messages.ts'
 import { joinRetention, splitRetention } from '../../protocol/controller/retention-limits.ts'
+import { isCompacted } from '../../protocol/kafka/topics.ts'
 import {
   isSameRetention,
   retentionInForce,
@@ -11,8 +12,15 @@ import {
 } from '../stream/lifecycle.ts'
 
 export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): StreamConfig {
-  const { tags, hasDefaultAge: _, ...rest } = record.settings
-  return { ...rest, retentionPolicy: retentionInForce(record), streamInfo, tags: { tag: tags } }
+  const { tags, hasDefaultAge: _, wasCompacted: _was, ...rest } = record.settings
+  const config = { ...rest, retentionPolicy: retentionInForce(record), streamInfo, tags: { tag: tags } }
+  if (rest.kind !== 'topic') return config
+  const { configs, layout } = record.topic!
+  return {
+    ...config,
+    compact: isCompacted(configs),
+    partitions: { low: layout!.partitions.map(({ low }) => low) },
+  }
 }
 
 /** For `patchStream`: those of the resulting settings that the update names. */
@@ -33,7 +41,15 @@ export function patchedSettings({ policy, merge }: PolicyUpdate, settings: Strea
 
 /** For `updateStream`, without the retention: all that Pravega knows, and those of our additions that the request has. */
 export function replacedSettings(config: StreamConfig, settings: StreamSettings): SettingsPatch {
-  const { retentionPolicy: _, tiering, guaranteedBytesPerSecond, validate, ...known } = settings
+  const {
+    retentionPolicy: _,
+    kind: _kind,
+    wasCompacted: _was,
+    tiering,
+    guaranteedBytesPerSecond,
+    validate,
+    ...known
+  } = settings
   return {
     ...known,
     ...(config.tiering !== undefined && { tiering }),

@@ -198,7 +198,11 @@ export function streamCalls(
       if (settings.guaranteedBytesPerSecond !== undefined) await tenants.prepareGuarantee(scope)
       try {
         const { SUCCESS, STREAM_EXISTS } = CreateStreamStatus
-        const origin = isGroupOrMarkStream(stream) ? { isOfClient: true } : {}
+        const cleanup = asked.retentionPolicy === undefined ? 'compact' : 'compact,delete'
+        const origin = {
+          ...(isGroupOrMarkStream(stream) && { isOfClient: true }),
+          ...(config.compact && { topic: { configs: { 'cleanup.policy': cleanup } } }),
+        }
         return {
           status:
             (await streams.create(open, stream, settings, origin)) === 'created' ? SUCCESS : STREAM_EXISTS,

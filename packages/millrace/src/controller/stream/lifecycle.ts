@@ -29,10 +29,11 @@ import type {
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
+import type { StreamKind } from '../../protocol/admin/policy.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isDeleting } from '../../protocol/kafka/topics.ts'
-import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
+import { bordersOf, cutAt, type Layout, numbering, splitWithin, type TopicRecord } from './partitions.ts'
 import type { MirrorRecord, StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
@@ -81,6 +82,10 @@ export interface StreamSettings {
   readonly guaranteedBytesPerSecond?: bigint
   /** Absent for `off`. It reaches the segments together with the tiering policy. */
   readonly validate?: 'id' | 'full'
+  /** Fixed at creation. Absent for a plain stream. */
+  readonly kind?: StreamKind
+  /** Set once a topic has `compact`, and never removed, because its homes may have gaps from then on. */
+  readonly wasCompacted?: true
 }
 
 export type StreamState =
@@ -128,7 +133,7 @@ export interface StreamRecord extends History {
   readonly truncatedAt: CutMap | undefined
   /** Some segments may still have an earlier tiering policy, `validate` or read-only state. */
   readonly hasPendingAttributes?: true
-  /** Absent unless Kafka's clients have used the stream. */
+  /** Present for the kind `topic`, and for another stream once Kafka's clients have used it. */
   readonly topic?: TopicRecord
   /** Set when the switch of an alias seals the stream. */
   readonly continuedIn?: Continuation
@@ -217,8 +222,10 @@ export interface Scale extends ScaleRequest {
 export type StreamChange = { readonly record: StreamRecord } | Refused
 
 export type SegmentWork =
+  /** For a home of a topic, it also creates the order log with the number `orderLog`. */
+  | { readonly kind: 'create-segment'; readonly id: bigint; readonly orderLog?: number }
   | {
-      readonly kind: 'create-segment' | 'set-tiering' | 'seal-segment' | 'delete-segment'
+      readonly kind: 'set-tiering' | 'seal-segment' | 'delete-segment'
       readonly id: bigint
     }
   | { readonly kind: 'truncate-segment'; readonly id: bigint; readonly offset: number }
@@ -259,6 +266,16 @@ export function newStream(options: {
     ...firstEpoch({ number: firstNumber, count, startedAtMs: nowMs }),
     truncatedAt: undefined,
   }
+}
+
+/** Makes each segment of a new topic the home of a partition. A mirror has the partitions of its source. */
+export function withFirstLayout(
+  record: StreamRecord,
+  place: Omit<Layout, 'partitions'> | undefined,
+): StreamRecord {
+  if (record.settings.kind !== 'topic' || record.mirror !== undefined || place === undefined) return record
+  const partitions = currentSegments(record).map(({ low, number }) => ({ low, home: number, sinceEpoch: 0 }))
+  return { ...record, topic: { configs: {}, ...record.topic, layout: { ...place, partitions } } }
 }
 
 export function matchesIncarnation(
@@ -337,7 +354,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
       return []
     case 'creating':
       return [
-        each('create-segment', currentSegments(record)),
+        eachCreation(record, currentSegments(record)),
         record.hasMark ? [{ kind: 'create-mark' }, { kind: 'attach-subscribers' }] : [],
       ]
     case 'truncating':
@@ -354,7 +371,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
     case 'scaling': {
       const epoch = currentEpoch(record)
       const created = currentSegments(record).filter((segment) => segment.epoch === epoch)
-      return [each('create-segment', created), each('seal-segment', sealedBy(record, epoch))]
+      return [eachCreation(record, created), each('seal-segment', sealedBy(record, epoch))]
     }
     case 'rolling': {
       const { again, current } = rolledSegments(record, state.epoch)
@@ -367,7 +384,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
           transactions: state.transactions,
         } as const
       })
-      return [each('create-segment', [...again, ...current]), merges, each('seal-segment', again)]
+      return [eachCreation(record, [...again, ...current]), merges, each('seal-segment', again)]
     }
     case 'rolled':
       return [each('seal-segment', sealedBy(record, currentEpoch(record) - 1))]
@@ -402,6 +419,8 @@ export function renumbered(record: StreamRecord, blocked: readonly SegmentWork[]
   if (record.state.kind !== 'creating' && record.state.kind !== 'scaling') return undefined
   // The ids of a mirror are its source's.
   if (record.mirror !== undefined) return undefined
+  // A later home must stay in the container of its order log.
+  if (record.settings.kind === 'topic' && record.state.kind === 'scaling') return undefined
   const ids = new Set(blocked.flatMap(({ kind, id }) => (kind === 'create-segment' ? [id] : [])))
   if (ids.size === 0) return undefined
   let number = nextSegmentNumber(record)
@@ -410,7 +429,7 @@ export function renumbered(record: StreamRecord, blocked: readonly SegmentWork[]
   )
   // Preserve the first number. It names the subscriber table, and was chosen to put that in a healthy container.
   const forgotten = record.forgotten ?? { before: 0, firstNumber: firstNumber(record) }
-  return { ...record, forgotten, segments }
+  return withFirstLayout({ ...record, forgotten, segments }, record.topic?.layout)
 }
 
 /** The record once the work of its state is done; undefined if the stream is deleted. */
@@ -447,11 +466,22 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
 }
 
 /** A stream that rejoins its source continues as an empty mirror with the same settings. */
-function restarted({ mirror, settings, hasMark, createdAtMs }: StreamRecord): StreamRecord | undefined {
+function restarted({
+  mirror,
+  settings,
+  hasMark,
+  createdAtMs,
+  topic,
+}: StreamRecord): StreamRecord | undefined {
   if (mirror?.restart === undefined) return undefined
   const { site, groups } = mirror
   const empty = newStream({ settings, hasMark, firstNumber: 0, nowMs: createdAtMs })
-  return { ...empty, ...mirror.restart, mirror: { site, groups, isComplete: false } }
+  return {
+    ...empty,
+    ...(settings.kind === 'topic' && topic && { topic }),
+    ...mirror.restart,
+    mirror: { site, groups, isComplete: false },
+  }
 }
 
 /** Use this for a record that may have pending work, because a sealed stream can be in the middle of a truncation. */
@@ -478,10 +508,23 @@ export function retainedSegments(record: StreamRecord): readonly StreamSegment[]
 }
 
 function each(
-  kind: 'create-segment' | 'set-tiering' | 'seal-segment' | 'delete-segment',
+  kind: 'set-tiering' | 'seal-segment' | 'delete-segment',
   segments: readonly StreamSegment[],
 ): readonly StreamWork[] {
   return segments.map(({ id }) => ({ kind, id }))
+}
+
+function eachCreation(
+  { settings, topic }: StreamRecord,
+  segments: readonly StreamSegment[],
+): readonly StreamWork[] {
+  if (settings.kind !== 'topic') return segments.map(({ id }) => ({ kind: 'create-segment', id }))
+  const orderLogs = new Map(topic?.layout?.partitions.map(({ low, home }) => [low, home]))
+  return segments.map(({ id, low }) => {
+    const orderLog = orderLogs.get(low)
+    assert(orderLog !== undefined, 'Every segment of a topic is the home of a partition')
+    return { kind: 'create-segment', id, orderLog }
+  })
 }
 
 function eachStaging({ id, parts }: StagedRound): readonly StreamWork[] {
@@ -510,7 +553,15 @@ export function withAttributesPending(record: StreamRecord): StreamRecord {
 /** Changes the settings, and checks nothing. */
 export function withSettings(record: StreamRecord, patch: SettingsPatch): StreamRecord {
   const before = record.settings
-  const { hasDefaultAge, tiering, guaranteedBytesPerSecond, validate, ...required } = { ...before, ...patch }
+  const {
+    hasDefaultAge,
+    tiering,
+    guaranteedBytesPerSecond,
+    validate,
+    kind: _,
+    wasCompacted,
+    ...required
+  } = { ...before, ...patch }
   const settings = {
     ...required,
     // Without its tag, the size limit of a scope or set would truncate the history of a `store.state()`.
@@ -519,8 +570,11 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     ...(tiering && { tiering }),
     ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
     ...(validate && { validate }),
+    ...(before.kind && { kind: before.kind }),
+    ...(wasCompacted && { wasCompacted }),
   }
-  const changesSegments = 'tiering' in patch || validate !== before.validate
+  const changesSegments =
+    'tiering' in patch || validate !== before.validate || wasCompacted !== before.wasCompacted
   return { ...(changesSegments ? withAttributesPending(record) : record), settings }
 }
 

@@ -54,7 +54,7 @@ export class PostponedWork {
     work: SegmentWork,
   ): Promise<void> {
     const key = keyOf({ scope, stream }, work)
-    const { rolloverSizeBytes, tiering, validate, readOnly } = settings
+    const { rolloverSizeBytes, tiering, validate, readOnly, kind, wasCompacted } = settings
     const atMs = this.#clock.now()
     const postponed = {
       stream: { scope, stream },
@@ -63,6 +63,8 @@ export class PostponedWork {
         ...(tiering && { tiering }),
         ...(validate && { validate }),
         ...(readOnly && { readOnly }),
+        ...(kind && { kind }),
+        ...(wasCompacted && { wasCompacted }),
       },
       work,
       atMs,

@@ -10,16 +10,18 @@ import {
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
-import { CREATION_TIME } from '../../protocol/segment/segment-attributes.ts'
+import { CREATION_TIME, Form, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
-import { VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long, type WireTiering } from '../../protocol/wire/commands.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { Merge, SegmentWork, StreamRecord, StreamSettings } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
 
-export type SegmentSettings = Pick<StreamSettings, 'rolloverSizeBytes' | 'tiering' | 'validate'> & {
+export type SegmentSettings = Pick<
+  StreamSettings,
+  'rolloverSizeBytes' | 'tiering' | 'validate' | 'kind' | 'wasCompacted'
+> & {
   /** The site that the stream is a mirror of. */
   readonly readOnly?: string
 }
@@ -39,15 +41,20 @@ export class SegmentWorker {
     const name = segmentNameOfId(stream.scope, stream.stream, work.id)
     switch (work.kind) {
       case 'create-segment':
+        if (work.orderLog !== undefined)
+          await this.#segments.createSegment(partitionSegmentName(stream, work.orderLog, 'log'), {
+            tiering: firstAttributesOf(settings),
+          })
         // The segment has its attributes from the start, so no byte is archived against them, or stored unchecked.
         await this.#segments.createSegment(name, {
           ...segmentOptions(settings),
-          tiering: firstAttributesOf(settings),
+          tiering:
+            settings.kind === undefined ? firstAttributesOf(settings) : withForm(settings, work.orderLog),
         })
         return
       // A deleted segment need not be changed.
       case 'set-tiering':
-        return unlessMissing(this.#segments.setTiering(name, attributesOf(settings)))
+        return unlessMissing(this.#segments.setTiering(name, withForm(settings)))
       case 'truncate-segment':
         return unlessMissing(this.#truncate(name, work.offset))
       case 'seal-segment':
@@ -190,7 +197,30 @@ function attributesOf({ tiering, validate, readOnly }: SegmentSettings): WireTie
   }
 }
 
-/** Undefined if a new segment needs none. */
+/** The attributes of one of the stream's own segments. */
+function withForm(settings: SegmentSettings, orderLog?: number): WireTiering {
+  const ofTopic = settings.wasCompacted ? Form.compacted : Form.records
+  return {
+    ...attributesOf(settings),
+    ...(settings.kind && { form: settings.kind === 'topic' ? ofTopic : Form.envelopes }),
+    ...(orderLog !== undefined && { orderLog }),
+  }
+}
+
+/** A transaction's segment has its own attributes, because a truncation may delete its parent. */
+export function transactionAttributesOf({
+  rolloverSizeBytes,
+  validate,
+  kind,
+}: StreamSettings): WireTiering | undefined {
+  if ((validate ?? kind) === undefined) return undefined
+  return {
+    ...attributesOf({ rolloverSizeBytes, ...(validate && { validate }) }),
+    ...(kind && { form: Form.envelopes }),
+  }
+}
+
+/** For a segment without a form, such as an order log. Undefined if it needs none. */
 export function firstAttributesOf(settings: SegmentSettings): WireTiering | undefined {
   return (settings.tiering ?? settings.validate ?? settings.readOnly) === undefined
     ? undefined

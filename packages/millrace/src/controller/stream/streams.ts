@@ -40,6 +40,7 @@ import {
   type StreamRecord,
   type StreamSettings,
   type StreamWork,
+  withFirstLayout,
   workOf,
 } from './lifecycle.ts'
 import type { PostponedWork } from './postponed-work.ts'
@@ -128,6 +129,7 @@ const STREAM_PREFIX = 's/'
 export class Streams {
   readonly #segments: SegmentWorker
   readonly #clock: Clock
+  readonly #containers: number
   readonly #records: StreamRecords
   readonly #tombstones: Tombstones
   readonly #postponed: PostponedWork
@@ -148,6 +150,7 @@ export class Streams {
 
   constructor(dependencies: {
     segments: SegmentCalls
+    containers: number
     clock: Clock
     queue: KeyedQueue
     records: StreamRecords
@@ -171,6 +174,7 @@ export class Streams {
     const { segments, clock, queue, records, tombstones } = dependencies
     this.#segments = new SegmentWorker(segments)
     this.#clock = clock
+    this.#containers = dependencies.containers
     this.#records = records
     this.#tombstones = tombstones
     this.#postponed = dependencies.postponed
@@ -304,7 +308,11 @@ export class Streams {
         hasMark: !isMarkStream(stream),
         nowMs: this.#clock.now(),
       })
-      const next = await this.#withPolicy(scope, stream, { record: { ...made, ...more }, before: undefined })
+      const place = { stream: scopedName(scope.scope, stream), containers: this.#containers }
+      const next = await this.#withPolicy(scope, stream, {
+        record: withFirstLayout({ ...made, ...more }, place),
+        before: undefined,
+      })
       if (retentionInForce(next) !== undefined)
         await this.#retention?.remember({ scope: scope.scope, stream })
       return { next, answerFor: () => 'created' }

@@ -7,6 +7,7 @@ import { NO_MAXIMUM } from '../../client/metadata/policy.ts'
 import { joinRetention, splitRetention } from '../../protocol/controller/retention-limits.ts'
 import {
   type ConfigChange,
+  isCompacted,
   RETENTION_CONFIG,
   type Topic,
   VALIDATION_CONFIG,
@@ -56,6 +57,7 @@ export function withConfigs(
   return withSettings(
     { ...record, topic: { ...record.topic, configs } },
     {
+      ...(record.settings.kind === 'topic' && isCompacted(configs) && { wasCompacted: true }),
       ...(typeof ms === 'string' && {
         retentionPolicy: joinRetention({ age: ageOf(ms, age), size }),
         hasDefaultAge: undefined,

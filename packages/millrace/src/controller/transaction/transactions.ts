@@ -37,7 +37,7 @@ import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream
 import { currentEpoch, currentSegments, findSegment, firstNumber, isInEpoch } from '../stream/history.ts'
 import type { StreamSegment } from '../stream/segment.ts'
 import { readOnlyReason } from '../stream/mirror.ts'
-import { firstAttributesOf, segmentOptions } from '../stream/segment-worker.ts'
+import { transactionAttributesOf, segmentOptions } from '../stream/segment-worker.ts'
 import type { ScopeMemory } from '../stream/segment-budget.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import {
@@ -300,9 +300,7 @@ export class Transactions {
     const isFirst = found.writtenTo?.has(parent.id) === false
     found.writtenTo?.add(parent.id)
     try {
-      // Its events must still be validated after a truncation has deleted the parent.
-      const { rolloverSizeBytes, validate } = record.settings
-      const tiering = validate && firstAttributesOf({ rolloverSizeBytes, validate })
+      const tiering = transactionAttributesOf(record.settings)
       await this.#with.segments.createSegment(segment, { ...segmentOptions(record.settings), tiering })
     } catch (error) {
       // The corrupt container holds at most an empty segment, which must not block the commit.

@@ -1,4 +1,5 @@
 /** What a mirror asks its source. A round tells the mirror how far to copy. All of it is plain JSON. */
+import type { StreamKind } from './policy.ts'
 import type { CallContext } from '../controller/call-context.ts'
 import type { GroupOffsets, TopicRound } from '../kafka/mirrors.ts'
 import type { KeyRange } from '../key-range.ts'
@@ -81,6 +82,10 @@ export interface Round {
     }
     readonly tags: readonly string[]
     readonly validate?: 'id' | 'full' | undefined
+    readonly kind?: StreamKind | undefined
+    readonly wasCompacted?: true | undefined
+    /** Of the kind `topic`, whose homes cannot be created without them. */
+    readonly partitions?: TopicRound['partitions'] | undefined
   }
 }
 

@@ -39,7 +39,28 @@ export interface StreamPolicy {
    * rejected with `invalid-value`. The default is `off`. A Pravega server rejects it with `unsupported`.
    */
   readonly validate?: Validation | undefined
+  /**
+   * Pravega's own readers need Millrace's `Serializer` to read a stream that is created with this. The stream stores the
+   * key, the headers and the time of each event, and still splits and merges. It is fixed at creation, and the default
+   * is false. A topic always has metadata, and needs no `Serializer`. A Pravega server rejects it with `unsupported`.
+   */
+  readonly metadata?: boolean | undefined
+  /**
+   * Creates a topic with this many partitions, in place of `scaling`. A topic routes keys as Kafka's Java client does, and
+   * never splits or merges. An update can add partitions, which moves keys between them. It cannot turn a stream into a
+   * topic. A Pravega server rejects it with `unsupported`.
+   */
+  readonly partitions?: number | undefined
+  /**
+   * Creates a topic that keeps the last event of each key, and removes earlier ones in the background. Every event needs
+   * a key. Pass `retention` together with it to also delete old keys. An update can change it on a topic, but Pravega's
+   * readers can never read a topic that has had it. A Pravega server rejects it with `unsupported`.
+   */
+  readonly compact?: boolean | undefined
 }
+
+/** How a stream stores keys, headers and times: in an envelope around each event, or in Kafka's batches. A plain stream has no kind. */
+export type StreamKind = 'metadata' | 'topic'
 
 /** What a stream checks of each new event: nothing, that it names a version of the subject, or also that it fits. */
 export type Validation = 'off' | 'id' | 'full'

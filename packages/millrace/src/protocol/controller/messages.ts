@@ -142,6 +142,12 @@ export interface StreamConfig {
   readonly guaranteedBytesPerSecond?: bigint | undefined
   /** A `Validation`. An update without it keeps the stream's setting. Responses omit `off`. */
   readonly validate?: string | undefined
+  /** A `StreamKind`. Absent for a plain stream. `updateStream` ignores it. */
+  readonly kind?: string | undefined
+  /** Only for a topic. `updateStream` ignores it. */
+  readonly compact?: boolean | undefined
+  /** Only in responses about a topic: the lowest key of each partition, by the partition's index. */
+  readonly partitions?: { readonly low: readonly number[] } | undefined
 }
 
 export const CreateStreamStatus = {

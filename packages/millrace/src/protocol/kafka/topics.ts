@@ -1,4 +1,5 @@
 /** A topic is a stream. These are the names that connect the two, and what a broker asks the controller about topics. */
+import type { StreamKind } from '../admin/policy.ts'
 import type { KeyRange } from '../key-range.ts'
 import type { StreamName } from '../names.ts'
 
@@ -52,6 +53,8 @@ export interface Topic extends StreamName {
   readonly name: string
   /** Differs from that of every earlier stream of the name. */
   readonly id: string
+  /** Absent for a plain stream. */
+  readonly kind?: StreamKind
   /** False for a stream that nothing has used as a topic yet. */
   readonly isUsed: boolean
   /** False until a partition is first opened. */

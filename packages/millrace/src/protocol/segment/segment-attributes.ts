@@ -43,6 +43,22 @@ export const COPYING = 'millrace-copying'
 /** Millrace's own: the bytes that the held batches of an order log will add to their stream. Quotas count them already. */
 export const HELD_BYTES = 'millrace-heldlen'
 
+/** Millrace's own: what the segment's events are, as a `Form`. Absent for `plain`. */
+export const FORM = 'millrace-evtform'
+export const Form = {
+  plain: 0,
+  /** The segments of a stream with metadata, and the transaction segments of such a stream or of a topic. */
+  envelopes: 1,
+  /** The homes of a topic. They store no bytes. */
+  records: 2,
+  /** The homes of a topic that is or was compacted. */
+  compacted: 3,
+} as const
+export type Form = (typeof Form)[keyof typeof Form]
+
+/** Millrace's own, on each home of a topic: the number in the name of its order log. */
+export const ORDER_LOG = 'millrace-orderlg'
+
 export function isOwnAttribute(id: string): boolean {
   return id.startsWith('millrace-')
 }

@@ -209,6 +209,7 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
 
 function tieringSize(tiering: WireTiering | undefined): number {
   if (tiering === undefined) return 0
+  if (tiering.form !== undefined) return TIERING_BYTES + 8 + stringSize(tiering.readOnly ?? '') + 16
   if (tiering.readOnly !== undefined) return TIERING_BYTES + 8 + stringSize(tiering.readOnly)
   return TIERING_BYTES + (tiering.validate === undefined ? 0 : 8)
 }
@@ -217,6 +218,11 @@ function writeTiering(target: Buffer, position: number, tiering: WireTiering | u
   if (tiering === undefined) return position
   const afterTag = writeId64(target, position, TIERING_TAG)
   const end = writeLong(target, writeLong(target, afterTag, tiering.archiveAfter), tiering.keepLocal)
+  if (tiering.form !== undefined) {
+    const { validate = LONG_MIN, readOnly = '', form, orderLog = LONG_MIN } = tiering
+    const afterSite = writeString(target, writeLong(target, end, validate), readOnly)
+    return writeLong(target, writeLong(target, afterSite, form), orderLog)
+  }
   if (tiering.readOnly !== undefined)
     return writeString(target, writeLong(target, end, tiering.validate ?? LONG_MIN), tiering.readOnly)
   return tiering.validate === undefined ? end : writeLong(target, end, tiering.validate)
@@ -228,7 +234,11 @@ function readTiering(reader: ByteReader): WireTiering | undefined {
   if (reader.left < 8) return tiering
   const validate = reader.long()
   if (reader.left === 0) return { ...tiering, validate }
-  return { ...tiering, ...(validate !== LONG_MIN && { validate }), readOnly: reader.string() }
+  const known = { ...tiering, ...(validate !== LONG_MIN && { validate }) }
+  const readOnly = reader.string()
+  if (reader.left < 16) return { ...known, readOnly }
+  const [form, orderLog] = [reader.long(), reader.long()]
+  return { ...known, ...(readOnly !== '' && { readOnly }), form, ...(orderLog !== LONG_MIN && { orderLog }) }
 }
 
 /**

@@ -77,6 +77,9 @@ export interface WireTiering {
   readonly validate?: Long
   /** Makes the segment read-only, as a copy from the site with this name. Without a value it is writable. */
   readonly readOnly?: string
+  /** The attributes `FORM` and `ORDER_LOG`. Without a value each stays as it is. `orderLog` needs `form`. */
+  readonly form?: Long
+  readonly orderLog?: Long
 }
 
 /** The value that a field of each type has in a message. */

@@ -1,7 +1,7 @@
 /** The in-memory state of a segment. `Extents` tracks where its bytes are. */
 import { FIXED_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
-import { EVENT_COUNT, KEY_LENGTH } from '../../protocol/segment/segment-attributes.ts'
+import { EVENT_COUNT, FORM, Form, KEY_LENGTH } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
 import type { Attributes } from './attributes.ts'
@@ -143,6 +143,15 @@ export function encodedBytesOf({
 /** Pravega stores a writer's last event number as an attribute, keyed by the writer id. */
 export function attributeOf({ writers, attributes }: Segment, id: string): Long | undefined {
   return writers.get(id) ?? attributes.get(id)
+}
+
+export function formOf({ attributes }: Pick<Segment, 'attributes'>): Form {
+  return (attributes.get(FORM) ?? Form.plain) as Form
+}
+
+/** Whether the segment is a home of a topic, whose bytes are computed from its order log. */
+export function isComputed(segment: Pick<Segment, 'attributes'>): boolean {
+  return formOf(segment) >= Form.records
 }
 
 /** The length of every key of a table, or 0 if keys may have any length. */

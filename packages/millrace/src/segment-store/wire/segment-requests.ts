@@ -7,7 +7,9 @@ import {
   ARCHIVE_AFTER,
   CREATION_TIME,
   EVENT_COUNT,
+  FORM,
   KEEP_LOCAL,
+  ORDER_LOG,
   ROLLOVER_BYTES,
   SCALE_RATE,
   SCALE_TYPE,
@@ -191,6 +193,8 @@ function policyOf(message: Message<'create-segment' | 'update-segment-policy'>):
           { id: KEEP_LOCAL, value: tiering.keepLocal },
           { id: VALIDATE, value: tiering.validate ?? LONG_MIN },
           ...readOnlyValues(tiering.readOnly),
+          ...(tiering.form === undefined ? [] : [{ id: FORM, value: tiering.form }]),
+          ...(tiering.orderLog === undefined ? [] : [{ id: ORDER_LOG, value: tiering.orderLog }]),
         ]),
   ]
 }

@@ -99,7 +99,7 @@ export class Copiers {
               : `Cannot copy ${name} from site ${site}: ${text}`,
           )
         })
-        const { scalingPolicy, tags, validate } = round.settings
+        const { scalingPolicy, tags, validate, kind, wasCompacted, partitions } = round.settings
         // After a switch, this site's policy for the alias goes on in the new stream.
         const before = round.continues && (await streams.peek(open, round.continues.stream))
         const own = before?.mirror && before.settings
@@ -110,9 +110,16 @@ export class Copiers {
           timestampAggregationTimeout: 0n,
           rolloverSizeBytes: 0n,
           ...(validate && { validate }),
+          ...(kind && { kind }),
+          ...(wasCompacted && { wasCompacted }),
           ...(own?.tiering && { tiering: own.tiering }),
         }
-        const fields = { ...beginningOf(round), mirror: { site, groups, tags, isComplete: false } }
+        const layout = partitions && { stream: name, containers: this.#with.containers, partitions }
+        const fields = {
+          ...beginningOf(round),
+          ...(layout && { topic: { configs: {}, layout } }),
+          mirror: { site, groups, tags, isComplete: false },
+        }
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
         return 'created'
       } finally {

@@ -77,6 +77,16 @@ const policyOf = (amount: Schema, segments: Schema, removable = (one: Schema): S
       enum: ['off', 'id', 'full'],
       description: "Whether new events must name a version of the stream's schema, or also fit it",
     },
+    metadata: {
+      type: 'boolean',
+      description:
+        "Pravega's own readers then need Millrace's Serializer. Stores each event's key, headers and time. Fixed at creation",
+    },
+    partitions: {
+      ...SEGMENTS,
+      description: 'Creates a topic with this many partitions. An update can add more',
+    },
+    compact: { type: 'boolean', description: 'Creates a topic that keeps the last event of each key' },
   })
 const POLICY = policyOf(POSITIVE, SEGMENTS)
 /** Pravega's clients and its REST API can store values that our own API refuses, such as 0. */

@@ -565,6 +565,27 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool hasUnlimitedRetention = 1006;
    */
   hasUnlimitedRetention?: boolean | undefined;
+
+  /**
+   * Ours: metadata or topic. Absent for a plain stream. Updates ignore it.
+   *
+   * @generated from field: optional string kind = 1007;
+   */
+  kind?: string | undefined;
+
+  /**
+   * Ours, only for a topic. Updates ignore it.
+   *
+   * @generated from field: optional bool compact = 1008;
+   */
+  compact?: boolean | undefined;
+
+  /**
+   * Ours, only in responses about a topic.
+   *
+   * @generated from field: io.pravega.controller.stream.api.grpc.v1.Partitions partitions = 1009;
+   */
+  partitions?: Partitions | undefined;
 };
 
 /**
@@ -572,6 +593,24 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
  * Use `create(StreamConfigSchema)` to create a new message.
  */
 export declare const StreamConfigSchema: GenMessage<StreamConfig>;
+
+/**
+ * @generated from message io.pravega.controller.stream.api.grpc.v1.Partitions
+ */
+export declare type Partitions = Message<"io.pravega.controller.stream.api.grpc.v1.Partitions"> & {
+  /**
+   * The lowest key of each partition, by the partition's index.
+   *
+   * @generated from field: repeated double low = 1;
+   */
+  low: number[];
+};
+
+/**
+ * Describes the message io.pravega.controller.stream.api.grpc.v1.Partitions.
+ * Use `create(PartitionsSchema)` to create a new message.
+ */
+export declare const PartitionsSchema: GenMessage<Partitions>;
 
 /**
  * @generated from message io.pravega.controller.stream.api.grpc.v1.CreateStreamStatus
