@@ -1,7 +1,7 @@
 /** Parsers for the arguments of options. */
 import { InvalidArgumentError } from 'commander'
 import { readRate, readSize, readSpan } from '../base/parsing/units.ts'
-import { looksLikeStreamCut } from '../protocol/stream-cut.ts'
+import { looksLikePosition } from '../protocol/position.ts'
 import type { Position } from '../client/read/positions.ts'
 
 /** In milliseconds. */
@@ -19,7 +19,8 @@ export function parseBytesPerSecond(text: string): number {
 }
 
 /** Help text for options that take a position. */
-export const POSITIONS = 'head, tail, a time (10m for ten minutes ago, or 2026-12-17T12:00) or a stream cut'
+export const POSITIONS =
+  'head, tail, a time (10m for ten minutes ago, or 2026-12-17T12:00) or a saved position'
 
 const DATE = /^\d{4}-\d\d-\d\d$/
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
@@ -37,7 +38,7 @@ export function parsePosition(text: string): Position {
   if (!Number.isNaN(agoMs)) return { agoMs }
   const ms = readTime(text)
   if (!Number.isNaN(ms)) return new Date(ms)
-  if (['head', 'tail'].includes(text) || looksLikeStreamCut(text)) return text
+  if (['head', 'tail'].includes(text) || looksLikePosition(text)) return text
   throw new InvalidArgumentError(`It must be ${POSITIONS}.`)
 }
 

@@ -4,7 +4,7 @@ import { inspect } from 'node:util'
 import { promiseHooks } from 'node:v8'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { segmentIdOf } from '../protocol/names.ts'
-import { parseStreamCut } from '../protocol/stream-cut.ts'
+import { offsetsOf } from '../protocol/position.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { cutOf } from '../testing/harness/controller.ts'
 import { sorted } from '../testing/harness/group.ts'
@@ -230,7 +230,7 @@ test(
     )
     await rejects(
       valuesOf(store.stream('shop/other', { key: null }).read({ from: middle })),
-      failsWith('invalid-argument', /belongs to shop\/orders, not to shop\/other/),
+      failsWith('invalid-argument', /does not belong to shop\/other/),
     )
     await rejects(valuesOf(orders.read({ from: 'no cut' })), failsWith('invalid-argument'))
   }),
@@ -266,7 +266,7 @@ test(
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { scaling: { segments: 2 } } })
     await orders.writeAll([1, 2, 3, 4, 5, 6, 7].map((id) => order(id)))
-    const tail = parseStreamCut(await orders.cut('tail'))
+    const tail = { scope: 'shop', stream: 'orders', positions: offsetsOf(await orders.cut('tail')) }
     const cutAt = (...ends: readonly number[]): string => {
       const positions = [...tail.positions].map(([id, end], i) => [id, Math.min(end, ends[i]!)] as const)
       return showCut(tail, new Map(positions))
@@ -598,7 +598,7 @@ test(
     await orders.create({ scaling: { segments: 2 } })
     const numbers = (from: number): number[] => Array.from({ length: 100 }, (_, index) => from + index)
     await orders.writeAll(numbers(0))
-    const ends = parseStreamCut(await orders.cut('tail')).positions
+    const ends = offsetsOf(await orders.cut('tail'))
     await orders.scale({
       seal: ['0.#epoch.0', '1.#epoch.0'],
       into: [
@@ -607,9 +607,7 @@ test(
       ],
     })
     await orders.writeAll(numbers(100))
-    const lowEnd = parseStreamCut(await orders.cut('tail')).positions.get(
-      segmentIdOf({ number: 2, epoch: 1 }),
-    )!
+    const lowEnd = offsetsOf(await orders.cut('tail')).get(segmentIdOf({ number: 2, epoch: 1 }))!
     // Segment 0 and one of its two successors have been read to their ends. The other successor waits for segment 1.
     const cutAt = (end: number): StreamCut =>
       showCut({ scope: 'shop', stream: 'merged' }, cutOf({ 0: end, 1: 0, '1.2': lowEnd }))
@@ -655,7 +653,7 @@ for (const [what, cutAt] of [
       await orders.scale(2)
       const numbers = (from: number): number[] => Array.from({ length: 100 }, (_, index) => from + index)
       await orders.writeAll(numbers(0))
-      const { positions } = parseStreamCut(await orders.cut('tail'))
+      const positions = offsetsOf(await orders.cut('tail'))
       await orders.writeAll(numbers(100))
       await orders.scale(1)
       await orders.writeAll(numbers(200))

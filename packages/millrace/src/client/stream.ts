@@ -4,7 +4,7 @@ import { type StreamName, streamOfSegment } from '../protocol/names.ts'
 import type { IndexQuery } from '../protocol/segment/segment-index.ts'
 import { StreamChanges } from './metadata/changes.ts'
 import { Completion } from './write/completion.ts'
-import { showCut, showCuts, type StreamCut } from './read/cuts.ts'
+import { showCut, showCuts, showPravegaCuts, type StreamCut } from './read/cuts.ts'
 import { type Position, writtenPosition } from './read/positions.ts'
 import { seek, type SeekOptions } from './read/seek.ts'
 import { asMillraceError, invalidArgument, isMillraceError, MillraceError, partlyWritten } from './errors.ts'
@@ -209,11 +209,13 @@ export interface Stream<T = Json> {
   /** Returns the status of a transaction. It may be `'unknown'` once the transaction has been over for 24 hours. */
   transactionStatus(id: string, options?: Wait): Promise<TransactionStatus>
   /**
-   * Resolves a position, such as `'tail'` or a time, to a stream cut that you can store.
+   * Resolves a position, such as `'tail'` or a time, to an exact one that you can store.
    *
+   * @param options With `format: 'pravega'`, the result is the text of a stream cut, for Pravega's clients and our
+   *   connectors.
    * @throws `unsupported` for a time on a Pravega server, which does not record arrival times.
    */
-  cut(at: Position, options?: Wait): Promise<StreamCut>
+  cut(at: Position, options?: Wait & { readonly format?: 'pravega' | undefined }): Promise<StreamCut>
   /**
    * Splits and merges segments while the stream stays in use, preserving per-key order. Resolves with the new topology.
    *
@@ -585,10 +587,13 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => transactionCalls(this.#transactions.calls, id).status(options))
   }
 
-  cut(at: Position, options: Wait = {}): Promise<StreamCut> {
+  cut(at: Position, options: Parameters<Stream<T>['cut']>[1] = {}): Promise<StreamCut> {
     return this.#call(async () => {
-      const { signal } = options
-      return showCuts(await this.#orCreateIfAsked(() => this.#seek(at, { signal }), options))
+      const { signal, format } = options
+      if (format !== undefined && format !== 'pravega')
+        throw invalidArgument(`format must be 'pravega' or omitted, not '${String(format)}'`)
+      const show = format === undefined ? showCuts : showPravegaCuts
+      return show(await this.#orCreateIfAsked(() => this.#seek(at, { signal }), options))
     })
   }
 

@@ -99,7 +99,10 @@ test('group: creates and resets either kind in a directory, and says which optio
     await using _owner = (await openDirectory(data, {})).store
     await run('create shop/a/b_c shop/refunds --kafka')
     match(await run('reset shop/a/b_c --to tail --topic orders --yes'), /TO\n +orders +0 +- +2\n$/)
-    match(await run(`reset shop/billing --to ${tail} --yes`, 2), /stream cut applies only to reader groups/)
+    match(
+      await run(`reset shop/billing --to ${tail} --yes`, 2),
+      /saved position applies only to reader groups/,
+    )
     match(await run('create shop/other shop/orders --kafka --keeps unread', 2), /only to reader groups/)
     match(await run('create shop/other shop/none --kafka', 4), /none/)
 

@@ -20,7 +20,7 @@ export function kafkaPosition(position: Position, nowMs: number): From {
   if (at === 'head' || at === 'tail') return at
   throw new CommandError(
     Exit.usage,
-    'A stream cut applies only to reader groups. For a Kafka group, use head, tail or a time',
+    'A saved position applies only to reader groups. For a Kafka group, use head, tail or a time',
   )
 }
 

@@ -7,7 +7,7 @@ import type { Position } from '../../client/read/positions.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
-import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import { offsetsOf } from '../../protocol/position.ts'
 import type { FailingTask } from '../../protocol/admin/activity.ts'
 import { showEpochs } from './epochs.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
@@ -76,12 +76,17 @@ Example:
   millrace stream scale shop/orders 4`
 
 const TRUNCATE_HELP = `
-Readers that are behind this position skip the deleted events. You can get a stream cut from the head and tail in
-\`millrace stream describe\`, or from a reader group checkpoint.
+Readers that are behind this position skip the deleted events. You can get a position from \`millrace stream cut\`,
+from \`millrace read --json\`, or from a reader group checkpoint.
 
 Examples:
   millrace stream truncate shop/orders --before tail
   millrace stream truncate shop/orders --before 30d`
+
+interface CutOptions extends VerbOptions {
+  readonly at?: Position
+  readonly pravega?: boolean
+}
 
 interface TruncateOptions extends VerbOptions {
   readonly before: Position
@@ -123,6 +128,10 @@ export function streamCommand(terminal: Terminal): Command {
   addVerb(command, 'watch', [STREAM], 'print the segments now, and again whenever the stream scales').action(
     (name: string, options: Options) => watch(terminal, name, options),
   )
+  addVerb(command, 'cut', [STREAM], 'print an exact position, which you can save')
+    .option('--at <position>', `${POSITIONS} (default: tail)`, parsePosition)
+    .option('--pravega', "print it as a stream cut, for Pravega's clients and the connectors")
+    .action((name: string, options: CutOptions) => printCut(terminal, name, options))
   addVerb(command, 'truncate', [STREAM], 'delete the events before a position')
     .requiredOption('--before <position>', POSITIONS, parsePosition)
     .option('--yes', 'skip the confirmation prompt')
@@ -310,8 +319,8 @@ function nextDeletion({ policy: { retention }, oldest, bytes }: StreamInfo, nowM
 
 function segmentRows({ topology, head, tail }: StreamInfo): string {
   if (topology.segments.length === 0) return ''
-  const starts = offsetsOf(head)
-  const ends = offsetsOf(tail)
+  const starts = offsetsById(head)
+  const ends = offsetsById(tail)
   const rows = topology.segments.map(({ id, range }) => {
     const bytes = (ends.get(id) ?? 0) - (starts.get(id) ?? 0)
     return [id, showKeyBound(range.low), showKeyBound(range.high), showNumber(Math.max(bytes, 0))]
@@ -324,9 +333,8 @@ function showKeyBound(bound: number): string {
   return String(Number(bound.toFixed(6)))
 }
 
-function offsetsOf(cut: string): ReadonlyMap<string, number> {
-  const { positions } = parseStreamCut(cut)
-  return new Map([...positions].map(([id, offset]) => [showSegmentId(id), offset] as const))
+function offsetsById(cut: string): ReadonlyMap<string, number> {
+  return new Map([...offsetsOf(cut)].map(([id, offset]) => [showSegmentId(id), offset] as const))
 }
 
 async function watch(terminal: Terminal, name: string, options: Options): Promise<void> {
@@ -344,6 +352,15 @@ async function watch(terminal: Terminal, name: string, options: Options): Promis
       if (!signal.aborted) throw error
     }
   })
+}
+
+async function printCut(terminal: Terminal, name: string, options: CutOptions): Promise<void> {
+  const stream = fullName(name)
+  const format = options.pravega === true ? 'pravega' : undefined
+  const position = await withStore(options, (store) =>
+    handle(store, stream).cut(options.at ?? 'tail', { format }),
+  )
+  await terminal.result(options, { stream, position }, position)
 }
 
 async function truncate(terminal: Terminal, name: string, options: TruncateOptions): Promise<void> {

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import { offsetsOf } from '../../protocol/position.ts'
 import {
   type ReaderGroupConfiguration,
   type StreamCut,
@@ -30,7 +30,7 @@ import type { Stream } from '../stream.ts'
 
 /** How many bytes lie before the cut. */
 function sizeOf(cut: string): number {
-  return [...parseStreamCut(cut).positions.values()].reduce((sum, offset) => sum + offset, 0)
+  return [...offsetsOf(cut).values()].reduce((sum, offset) => sum + offset, 0)
 }
 
 /** Another client, each of whose calls of the controller is made by `intercept`. */
@@ -617,7 +617,7 @@ test(
     const { cut, checkpointAfter } = await leaveMidMerge(orders, world)
     await checkpointAfter(400)
     await orders.truncate(cut)
-    const offsets = [...parseStreamCut(await checkpointAfter(600)).positions.values()]
+    const offsets = [...offsetsOf(await checkpointAfter(600)).values()]
     ok(offsets.includes(-1) && !offsets.includes(0), `The checkpoint has the offsets ${offsets.join()}`)
   }),
 )

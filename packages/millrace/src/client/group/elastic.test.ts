@@ -2,7 +2,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { segmentNameOfId } from '../../protocol/names.ts'
-import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import { offsetsOf } from '../../protocol/position.ts'
 import {
   type GroupHarness,
   groupHarness,
@@ -95,7 +95,7 @@ test(
     await orders.writeAll(numbered(0, 50))
     await world.sleep(10_000)
     const before = await billing.checkpoint()
-    deepStrictEqual(parseStreamCut(before.cuts['shop/orders']!).positions.size, 2)
+    deepStrictEqual(offsetsOf(before.cuts['shop/orders']!).size, 2)
     await orders.writeAll(numbered(50, 100))
     await orders.scale(5)
     await orders.writeAll(numbered(100, 150))
@@ -133,7 +133,7 @@ test(
     })
     await orders.writeAll(numbered(30, 60))
     const cut = await orders.cut('tail')
-    const epochs = new Set([...parseStreamCut(cut).positions.keys()].map((id) => id >> 32n))
+    const epochs = new Set([...offsetsOf(cut).keys()].map((id) => id >> 32n))
     strictEqual(epochs.size, 2)
     await orders.scale(1)
     await orders.writeAll(numbered(60, 90))
@@ -191,7 +191,7 @@ test(
     await orders.scale(1)
     await orders.writeAll(numbered(30, 50))
     // Java omits the first segment, because it was read to its end.
-    const [, second] = parseStreamCut(cut).positions
+    const [, second] = offsetsOf(cut)
     const during = showCut({ scope: 'shop', stream: 'orders' }, new Map([second!]))
     const billing = orders.group('billing', { from: during })
     deepStrictEqual(perCustomer(await idsOf(billing.reader({ until: 'tail' }))), perCustomer(idRange(30, 50)))
@@ -232,7 +232,7 @@ test(
     const checkpoint = await orders.group('billing').checkpoint()
     const before = [...reading.seen]
     ok(before.some((id) => id >= 120))
-    const whole = parseStreamCut(checkpoint.cuts['shop/orders']!).positions
+    const whole = offsetsOf(checkpoint.cuts['shop/orders']!)
     const { state } = await stateOf('shop/billing')
     const held = [...whole].filter(([id]) =>
       state

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import { offsetsOf } from '../../protocol/position.ts'
 import { sharesOf } from '../../testing/models/group-player.ts'
 import { failsWith } from '../../testing/harness/client.ts'
 import {
@@ -112,7 +112,7 @@ test(
   'group: readers finish at the cut that Java configured as the end of their group',
   groupHarness(2, async ({ orders, connectController }) => {
     await orders.writeAll(numbered(0, 20))
-    const { positions } = parseStreamCut(await orders.cut('tail'))
+    const positions = offsetsOf(await orders.cut('tail'))
     await orders.writeAll(numbered(20, 30))
     const streamInfo = { scope: 'shop', stream: 'orders' }
     await connectController().createReaderGroup({

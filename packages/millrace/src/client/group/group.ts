@@ -4,7 +4,7 @@ import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
-import { looksLikeStreamCut } from '../../protocol/stream-cut.ts'
+import { looksLikePosition } from '../../protocol/position.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import type { Assignment, ResetPreview } from '../../protocol/admin/resource-views.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
@@ -339,7 +339,7 @@ export class GroupHandle<T> implements Group<T> {
     const findBounds = async (position: Position): Promise<ReadingBounds> => {
       const { state } = group
       // The group may be on a stream that its alias no longer names, or that has left its set.
-      const isCut = typeof position === 'string' && looksLikeStreamCut(position)
+      const isCut = typeof position === 'string' && looksLikePosition(position)
       const names = await (isCut
         ? namesOf(metadata, state.config, { signal })
         : streamsInState(metadata, state, { signal }))

@@ -88,7 +88,7 @@ test('reset: a cut that the stream never had is rejected before it can harm a gr
   for (const [shown, position] of Object.entries(wrong))
     await rejects(group.reset(position as never), {
       code: 'invalid-argument',
-      message: `Invalid position ${shown}. Expected 'head', 'tail', a stream cut, a Date or { agoMs }`,
+      message: `Invalid position ${shown}. Expected 'head', 'tail', a saved position, a Date or { agoMs }`,
     })
   for (const cut of [partlyKnown, await later!.cut('tail')]) {
     await rejects(group.reset(cut), { code: 'invalid-argument' })

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import { offsetsOf } from '../../protocol/position.ts'
 import { readAll } from '../../testing/harness/values.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { idRange } from '../../testing/harness/group.ts'
@@ -217,8 +217,7 @@ async function chainedMerges(store: TestStore) {
   /** Nearly the same position, where -1 stands for the end of segment 5. */
   const asReaderHasIt = async (from: string): Promise<string> => {
     const reader = stream.read({ from, until: 'tail' })
-    for await (const _ of reader)
-      if (parseStreamCut(reader.cut()).positions.get((2n << 32n) + 5n) === -1) break
+    for await (const _ of reader) if (offsetsOf(reader.cut()).get((2n << 32n) + 5n) === -1) break
     return reader.cut()
   }
   const leftOfAll = async (): Promise<number> => {

@@ -1,7 +1,7 @@
 /** Groups that read a stream while it scales, with fakes that scale it at exactly the moment a test asks for. */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseStreamCut } from '../../protocol/stream-cut.ts'
+import { offsetsOf } from '../../protocol/position.ts'
 import { FakeController } from '../../testing/fakes/controller.ts'
 import { withGroups } from '../../testing/fakes/groups.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
@@ -119,7 +119,7 @@ test(
     scale([0n, 1n], 1)
     const billing = other('two').group('billing')
     const cut = await billing.checkpoint()
-    const positions = parseStreamCut(cut.cuts['shop/orders']!).positions
+    const positions = offsetsOf(cut.cuts['shop/orders']!)
     deepStrictEqual([...positions.keys()], [0n, 1n])
     await orders.writeAll(numbered(40, 60))
     deepStrictEqual(perCustomer(await idsOf(billing.reader({ until: 'tail' }))), perCustomer(idRange(40, 60)))
@@ -147,7 +147,7 @@ test(
     ok(seen.every((id) => id < 70) && merged !== undefined)
     const checkpoint = await orders.group('billing').checkpoint()
     const before = [...seen]
-    const { positions } = parseStreamCut(checkpoint.cuts['shop/orders']!)
+    const positions = offsetsOf(checkpoint.cuts['shop/orders']!)
     deepStrictEqual(
       [...positions.keys()].toSorted((one, two) => Number(one - two)),
       [0n, 1n],

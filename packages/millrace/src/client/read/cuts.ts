@@ -1,7 +1,14 @@
-/** Stream cuts as text, in the format that Java's `StreamCut` uses. */
-import { parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
+/** Cuts: their text, and those at the ends of a stream. */
+import {
+  parseScopedName,
+  scopedName,
+  segmentIdOfName,
+  type StreamName,
+  streamOfSegment,
+} from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
-import { looksLikeStreamCut, parseStreamCut, showStreamCut } from '../../protocol/stream-cut.ts'
+import { looksLikePosition, parsePosition, tagOf, textAround } from '../../protocol/position.ts'
+import { showStreamCut } from '../../protocol/stream-cut.ts'
 import { invalidArgument, type MillraceError } from '../errors.ts'
 import {
   isSegmentError,
@@ -14,51 +21,59 @@ import {
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 
 /**
- * An exact position in a stream: an opaque string that encodes one offset per segment. You can store it and pass it
- * wherever a `Position` is accepted. The format is that of `StreamCut.asText()` in Pravega's Java client, so
- * `StreamCut.from` reads it too. A position in a set has one such cut for each member, separated by commas.
+ * An exact position in a stream, an alias or a set: opaque text that is safe in URLs. You can store it, and pass it
+ * wherever this client, `millrace/web`, HTTP, the command line or the console takes a position. They all also accept
+ * the text of `StreamCut.asText()` from Pravega's Java client.
  */
 export type StreamCut = string
 
-/** Canonical: equal cuts give equal strings, whatever the order of their segments. */
 export function showCut({ scope, stream }: StreamName, cut: Cut): StreamCut {
-  const positions = new Map([...cut].toSorted(([one], [other]) => (one < other ? -1 : 1)))
-  return showStreamCut({ scope, stream, positions })
+  return showCuts(new Map([[scopedName(scope, stream), cut]]))
 }
 
 /** A set without members has no cuts, and every stream that joins it is read from its head. */
 export function showCuts(cuts: Cuts): StreamCut {
+  return textAround(cuts).join('') || 'head'
+}
+
+/** Returns a function that shows the cuts with one segment at another offset. It is fast enough for every event. */
+export function positionsIn(cuts: Cuts, segment: string): (offset: number) => StreamCut {
+  const [before, after] = textAround(cuts, { stream: streamOfSegment(segment), id: segmentIdOfName(segment) })
+  return (offset) => before + offset.toString(36) + after
+}
+
+/** The text that Java's `StreamCut.from` reads. Commas separate the members of a set. */
+export function showPravegaCuts(cuts: Cuts): string {
   const shown = [...cuts.keys()].toSorted().map((name) => {
     const { scope, name: stream } = parseScopedName(name)
-    return showCut({ scope, stream }, cuts.get(name)!)
+    const positions = new Map([...cuts.get(name)!].toSorted(([one], [other]) => (one < other ? -1 : 1)))
+    return showStreamCut({ scope, stream, positions })
   })
-  return shown.length === 0 ? 'head' : shown.join(',')
+  return shown.join(',') || 'head'
 }
 
-export function cutOfAnother(cuts: Cuts, name: string): MillraceError {
-  return invalidArgument(`The cut belongs to ${[...cuts.keys()].join(', ')}, not to ${name}`)
+export function cutOfAnother(name: string): MillraceError {
+  return invalidArgument(`The position does not belong to ${name}. Pass it to the stream that it came from`)
 }
 
-/** Cuts are compressed, so a short text can name millions of segments. */
-const CUT_SEGMENTS_MAX = 100_000
+/** The cuts of a position. Its text identifies streams, but does not name them. */
+export interface ParsedCuts {
+  readonly size: number
+  of(stream: string): Cut | undefined
+}
 
 /** Throws `invalid-argument` unless the text is one or more cuts. */
-export function parseCuts(text: StreamCut): Cuts {
+export function parseCuts(text: StreamCut): ParsedCuts {
   try {
-    let segments = 0
-    const cuts = text.split(',').map((one) => {
-      const cut = parseStreamCut(one)
-      if ((segments += cut.positions.size) <= CUT_SEGMENTS_MAX) return cut
-      throw new ProtocolError('too-large', `it has more than ${CUT_SEGMENTS_MAX} segments`)
-    })
-    return new Map(cuts.map(({ scope, stream, positions }) => [scopedName(scope, stream), positions]))
+    const cuts = parsePosition(text)
+    return { size: cuts.size, of: (stream) => cuts.get(tagOf(stream)) }
   } catch (error) {
     if (!(error instanceof ProtocolError)) throw error
     const shown = text.length > 40 ? `${text.slice(0, 40)}...` : text
     // The parser's detail helps only if the string was meant to be a cut.
-    const why = looksLikeStreamCut(text) ? `: ${error.message}` : ''
+    const why = looksLikePosition(text) ? `: ${error.message}` : ''
     throw invalidArgument(
-      `Invalid position '${shown}'${why}. Expected 'head', 'tail', a stream cut or a time such as 2026-12-17T12:00:00Z`,
+      `Invalid position '${shown}'${why}. Expected 'head', 'tail', a saved position or a time such as 2026-12-17T12:00:00Z`,
       error,
     )
   }
@@ -77,7 +92,7 @@ export async function checkReached(
     const name = metadata.nameOf(id)
     const end = (await stateUnlessLost(segments.segmentState(name, wait)))?.writeOffset
     if (end === undefined || offset <= end) return
-    const problem = `The cut is past the end of ${metadata.stream}: ${name} ends at ${end}, before offset ${offset}`
+    const problem = `The position is past the end of ${metadata.stream}: ${name} ends at ${end}, before offset ${offset}`
     throw invalidArgument(`${problem}. Was the store restored from an older backup, or recreated?`)
   }
   await Promise.all([...cut].filter(([, offset]) => offset > 0).map(check))

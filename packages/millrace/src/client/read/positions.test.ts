@@ -103,7 +103,7 @@ test('positions: a future or invalid time is rejected with a helpful message', a
   })
   await rejects(stream.cut({ agoMs: -1 }), {
     code,
-    message: /'head', 'tail', a stream cut, a Date or \{ agoMs \}/,
+    message: /'head', 'tail', a saved position, a Date or \{ agoMs \}/,
   })
   await rejects(stream.cut(new Date(Number.NaN)), { code })
   await rejects(stream.truncate(5 as unknown as Position), { code })

@@ -18,7 +18,7 @@ export type Time =
  * A position in a stream.
  * - `'head'`: before the oldest retained event.
  * - `'tail'`: after the newest event.
- * - A {@link StreamCut}.
+ * - A {@link StreamCut}: the `position` of an event, or the result of `cut()`.
  * - A time: a `Date`, an ISO 8601 string with a zone such as `'2026-12-17T12:00:00Z'`, or `{ agoMs }` for milliseconds
  *   before now.
  *
@@ -43,7 +43,7 @@ export function timeOf(position: Position, nowMs: number): number | StreamCut {
   const ms = msOf(position, nowMs)
   if (!Number.isFinite(ms))
     throw invalidArgument(
-      `Invalid position ${shown(position)}. Expected 'head', 'tail', a stream cut, a Date or { agoMs }`,
+      `Invalid position ${shown(position)}. Expected 'head', 'tail', a saved position, a Date or { agoMs }`,
     )
   if (ms <= nowMs) return Math.max(ms, 0)
   throw invalidArgument(

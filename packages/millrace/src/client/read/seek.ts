@@ -3,7 +3,7 @@ import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { chainOf, type Link, resolve, unlessNotFound } from '../metadata/resolve.ts'
 import type { StoreContext } from '../store-context.ts'
-import { checkReached, cutOfAnother, type CutOptions, parseCuts, tailOf } from './cuts.ts'
+import { checkReached, cutOfAnother, type CutOptions, parseCuts, type ParsedCuts, tailOf } from './cuts.ts'
 import { type Position, timeOf } from './positions.ts'
 import { SEGMENTS_AT_ONCE } from './segment-order.ts'
 import { cutAtTime } from './time-cut.ts'
@@ -65,11 +65,15 @@ async function chainsOf(
 }
 
 /** Drops the cuts of other streams, such as former members of a set. Rejects `invalid-argument` if none is left. */
-async function ownCuts(metadata: StreamMetadata, cuts: Cuts, options: SeekOptions): Promise<Cuts> {
-  if (cuts.size === 1 && cuts.has(metadata.stream)) return cuts
+async function ownCuts(metadata: StreamMetadata, cuts: ParsedCuts, options: SeekOptions): Promise<Cuts> {
+  const only = cuts.size === 1 ? cuts.of(metadata.stream) : undefined
+  if (only !== undefined) return new Map([[metadata.stream, only]])
   const chains = (await unlessNotFound(chainsOf(metadata, options))) ?? []
-  const streams = new Set(chains.flat().map((link) => link.metadata.stream))
-  const own = new Map([...cuts].filter(([stream]) => streams.has(stream)))
-  if (own.size === 0) throw cutOfAnother(cuts, metadata.stream)
+  const own = new Map<string, Cut>()
+  for (const link of chains.flat()) {
+    const cut = cuts.of(link.metadata.stream)
+    if (cut !== undefined) own.set(link.metadata.stream, cut)
+  }
+  if (own.size === 0) throw cutOfAnother(metadata.stream)
   return own
 }

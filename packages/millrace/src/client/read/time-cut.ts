@@ -1,4 +1,4 @@
-/** Resolves a time to a stream cut, using the time index of each segment. */
+/** Resolves a time to a saved position, using the time index of each segment. */
 import type { Clock } from '../../base/host.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
@@ -61,7 +61,7 @@ export async function cutAtTime(
   }, wait)
   if (cut !== undefined) return cut
   const problem = `Cannot seek by time in ${metadata.stream}: the server does not record arrival times`
-  throw new MillraceError('unsupported', `${problem}. Use head, tail or a stream cut`, {
+  throw new MillraceError('unsupported', `${problem}. Use head, tail or a saved position`, {
     stream: metadata.stream,
   })
 }

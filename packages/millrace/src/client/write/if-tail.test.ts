@@ -68,8 +68,8 @@ test('ifTail: bad input writes nothing', async () => {
   const foreign = await store.stream('bank/other', { key: null, create }).cut('tail')
   for (const [call, message] of [
     [() => log.writeAll(['a', 'b'], { ifTail }), /must have the same key/],
-    [() => log.write('a', { ifTail: 'tail' }), /must be a stream cut/],
-    [() => log.write('a', { ifTail: foreign }), /belongs to bank\/other/],
+    [() => log.write('a', { ifTail: 'tail' }), /must be an exact position/],
+    [() => log.write('a', { ifTail: foreign }), /does not belong to bank\/log/],
     [() => store.stream('bank/log', { key: null }).write('a', { ifTail }), /needs a key/],
   ] as const)
     await rejects(call, failsWith('invalid-argument', message))

@@ -1,7 +1,7 @@
 /** Writes with `ifTail`: one conditional append to the segment of the events' key. */
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
-import { looksLikeStreamCut } from '../../protocol/stream-cut.ts'
+import { looksLikePosition } from '../../protocol/position.ts'
 import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import { targetOf } from '../metadata/resolve.ts'
@@ -26,13 +26,14 @@ export async function writeIfTail(
 ): Promise<void> {
   const { context, metadata } = parts
   const { stream } = metadata
-  if (typeof ifTail !== 'string' || !looksLikeStreamCut(ifTail))
-    throw invalidArgument("ifTail must be a stream cut, such as the result of stream.cut('tail')")
+  if (typeof ifTail !== 'string' || !looksLikePosition(ifTail))
+    throw invalidArgument("ifTail must be an exact position, such as the result of stream.cut('tail')")
   const cuts = parseCuts(ifTail)
-  const target = cuts.has(stream) ? metadata : await targetOf(metadata, { signal })
-  if (target === metadata && !cuts.has(stream)) throw cutOfAnother(cuts, stream)
+  const isOwn = cuts.of(stream) !== undefined
+  const target = isOwn ? metadata : await targetOf(metadata, { signal })
+  if (target === metadata && !isOwn) throw cutOfAnother(stream)
   // The alias may have moved to another stream since the cut.
-  const cut = cuts.get(target.stream) ?? new Map<bigint, number>()
+  const cut = cuts.of(target.stream) ?? new Map<bigint, number>()
   if (events.length === 0) return
   const { key } = events[0]!
   if (events.some((event) => event.key !== key))

@@ -19,7 +19,7 @@ import { transportOf } from './context.ts'
 import type { Decoder, Encoded } from './decoding.ts'
 import { contentOf } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
-import { positionsIn, showPosition } from './positions.ts'
+import { positionsIn, showCuts } from '../../client/read/cuts.ts'
 
 /** What one read holds of events that are not sent yet. It can be small, because the segment store is close. */
 const READ_AHEAD_BYTES = 512 * 1024
@@ -102,7 +102,7 @@ export class EventText {
     this.range = range
     this.#source = source
     this.#eventsLeft = range.limit ?? Infinity
-    this.position = showPosition(range.stream, source.position)
+    this.position = showCuts(source.position)
   }
 
   /** A shared read outlives its first follower. */
@@ -179,7 +179,7 @@ export class EventText {
     const { encoding, decoder, eventBytesMax = Infinity } = this.range
     const end = Math.min(data.length, (arrival?.until ?? Infinity) - offset)
     const cuts = this.#source.position
-    const positionAt = positionsIn(this.range.stream, cuts, segment)
+    const positionAt = positionsIn(cuts, segment)
     const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
     const stream = streamMember(this.range.stream, streamOfSegment(segment))
     const isSse = this.range.format === 'sse'

@@ -7,7 +7,6 @@ import { nodeClock } from '../../base/node/clock.ts'
 import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import type { Session } from '../sessions.ts'
 import { EventText, type Sender } from './event-text.ts'
-import { positionOf } from './positions.ts'
 
 /** With more unsent text, a follower leaves a shared feed. */
 const UNSENT_BYTES_MAX = 1024 * 1024
@@ -42,7 +41,7 @@ export class Feeds {
       const position = await join(sender, signal, (feed) => run(feed, text, { stream, waiting }))
       if (position === undefined) return
       await sender.ready(signal)
-      const range = { ...first.range, from: positionOf(stream, position) }
+      const range = { ...first.range, from: position }
       text = await EventText.open(session.store, range, signal)
     }
   }

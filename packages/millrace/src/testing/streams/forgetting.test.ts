@@ -24,7 +24,7 @@ test('group: does not reread a finished segment when it also starts at a forgott
     const orders = store.stream<number>('shop/orders', { key: keyOf })
     await orders.create({ scaling: { segments: 1 } })
     await orders.scale(2)
-    const start = parseStreamCut(await orders.cut('tail'))
+    const start = parseStreamCut(await orders.cut('tail', { format: 'pravega' }))
     const [known] = start.positions.keys()
     await forgetLast(orders)
     await orders.writeAll(idRange(0, 24))

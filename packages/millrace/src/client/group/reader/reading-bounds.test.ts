@@ -1,7 +1,7 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { segmentIdOf } from '../../../protocol/names.ts'
-import { parseStreamCut } from '../../../protocol/stream-cut.ts'
+import { offsetsOf } from '../../../protocol/position.ts'
 import { groupHarness, idRange, idsOf, numbered, sorted } from '../../../testing/harness/group.ts'
 import { StreamMetadata } from '../../metadata/metadata.ts'
 import { boundsAt } from './reading-bounds.ts'
@@ -18,7 +18,7 @@ test(
     await idsOf(orders.group('billing').reader({ until: 'tail' }))
     const { state } = await stateOf('shop/billing')
     const metadata = new StreamMetadata(connectController(), { scope: 'shop', stream: 'orders' })
-    const { positions } = parseStreamCut(await orders.cut('tail'))
+    const positions = offsetsOf(await orders.cut('tail'))
     const bounds = await boundsAt(positions, { metadata, state }, {})
     await transaction.commit()
     const segments = (await orders.info()).topology.segments.map(({ id }) => id)

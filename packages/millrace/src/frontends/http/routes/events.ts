@@ -152,12 +152,12 @@ export function eventRoutes(app: Router, context: RouteContext): void {
             signal: signalOf(reply),
           })
     const until = query.until ?? (format === 'sse' ? undefined : (last?.until ?? 'tail'))
-    const from = positionOf(stream, resumed || (last?.from ?? query.from ?? 'head'))
+    const from = positionOf(resumed || (last?.from ?? query.from ?? 'head'))
     const range: Range = {
       stream,
       // The clock of a browser may be ahead of ours.
       from: isFuture(from, context.backend.host.clock.now()) ? 'tail' : from,
-      until: until === undefined ? undefined : positionOf(stream, until),
+      until: until === undefined ? undefined : positionOf(until),
       limit: query.limit,
       encoding: query.encoding,
       eventBytesMax: query.eventBytesMax,

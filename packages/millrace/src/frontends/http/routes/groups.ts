@@ -15,7 +15,7 @@ import { type RouteContext, signalOf } from '../context.ts'
 import { contentOf, EVENT_CONTENT } from '../event-bodies.ts'
 import { EVENT_STREAM, streamMember } from '../event-text.ts'
 import { arrayOf, BOOLEAN, NAME, object, TEXT } from '../openapi.ts'
-import { POSITION, positionOf } from '../positions.ts'
+import { POSITION } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
 import { requireRights, type Router } from '../rights.ts'
 import { type Poll, PolledReader, staleReceipt } from './group-reader.ts'
@@ -119,9 +119,7 @@ export function groupRoutes(app: Router, context: RouteContext): void {
       const stream = streamOf(request, { scope, stream: request.body.stream })
       const created = (await configOf(request)) === undefined
       // An existing group is checked against the stream and `keeps`.
-      await stream
-        .group(group, { from: positionOf(stream.name, from), keeps })
-        .create({ signal: signalOf(reply) })
+      await stream.group(group, { from: from, keeps }).create({ signal: signalOf(reply) })
       reply.code(created ? 201 : 200)
       return { group: nameOf(request), created }
     },
@@ -208,7 +206,7 @@ export function groupRoutes(app: Router, context: RouteContext): void {
     async (request, reply) => {
       const config = await existing(request)
       const { scope, stream } = streamNameOf(config)
-      const [group, to] = [handleOf(request, config), positionOf(scopedName(scope, stream), request.body.to)]
+      const [group, to] = [handleOf(request, config), request.body.to]
       if (!request.query.dryRun) {
         await group.reset(to)
         return { group: nameOf(request), reset: true }
@@ -233,7 +231,7 @@ export function groupRoutes(app: Router, context: RouteContext): void {
     },
     async (request) => {
       const stream = streamOf(request, streamNameOf(await existing(request)))
-      await stream.group(request.params.group).release(positionOf(stream.name, request.body.before))
+      await stream.group(request.params.group).release(request.body.before)
       return { group: nameOf(request), released: true }
     },
   )

@@ -9,7 +9,7 @@ import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, response, type Schema, TEXT } from '../openapi.ts'
-import { POSITION, positionOf } from '../positions.ts'
+import { POSITION } from '../positions.ts'
 import type { Router } from '../rights.ts'
 import { groupsLosing } from './groups.ts'
 import { MIRROR_STATUS } from './mirrors.ts'
@@ -285,7 +285,7 @@ export function streamRoutes(app: Router): void {
     },
     async (request, reply) => {
       const stream = streamOf(request, request.params)
-      const before = positionOf(stream.name, request.body.before)
+      const before = request.body.before
       if (!request.query.dryRun) {
         await stream.truncate(before)
         return { stream: stream.name, truncated: true }

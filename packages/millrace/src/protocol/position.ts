@@ -1,0 +1,95 @@
+/**
+ * The text of a position, such as `p1x3kq8zt2c_0.0.5s_0.1.ai`. It is safe in URLs. A tag that identifies the stream is
+ * followed by the epoch, number and offset of each segment, all in base 36. A position in a set repeats that for each
+ * member. Pravega's text for a stream cut is compressed, which is too slow for every event.
+ */
+import { createHash } from 'node:crypto'
+import { LruCache } from '../base/collections/lru.ts'
+import { scopedName, segmentIdOf, splitSegmentId } from './names.ts'
+import { ProtocolError } from './protocol-error.ts'
+import { looksLikeStreamCut, parseStreamCut } from './stream-cut.ts'
+
+type Offsets = ReadonlyMap<bigint, number>
+
+/** Pravega's text is compressed, so a short one can name millions of segments. */
+const SEGMENTS_MAX = 100_000
+const TAG = /^p[\da-z]{1,10}$/
+const BEGINNING = /^p([\da-z]{1,10}_|[\da-z]{10}$)/
+const SEGMENT = /^([\da-z]{1,6})\.([\da-z]{1,6})\.(-1|[\da-z]{1,10})$/
+
+const tags = new LruCache<string, string>(1024 * 1024)
+
+/** Takes `scope/stream` in either spelling. With a weaker hash, similar names would accept each other's positions. */
+export function tagOf(stream: string): string {
+  let tag = tags.get(stream)
+  if (tag === undefined) {
+    const hash = createHash('sha256').update(stream.replaceAll('_', '.')).digest()
+    tag = `p${hash.readUIntBE(0, 6).toString(36).padStart(10, '0')}`
+    tags.set(stream, tag, stream.length + tag.length)
+  }
+  return tag
+}
+
+/** The text before and after the offset of one segment. `cuts` is keyed by `scope/stream`. Equal cuts give equal text. */
+export function textAround(
+  cuts: ReadonlyMap<string, Offsets>,
+  omitted?: { readonly stream: string; readonly id: bigint },
+): readonly [string, string] {
+  let [before, text] = ['', '']
+  for (const [nth, stream] of [...cuts.keys()].toSorted().entries()) {
+    text += `${nth === 0 ? '' : '_'}${tagOf(stream)}`
+    for (const [id, offset] of [...cuts.get(stream)!].toSorted(([one], [other]) => (one < other ? -1 : 1))) {
+      const { epoch, number } = splitSegmentId(id)
+      text += `_${epoch.toString(36)}.${number.toString(36)}.`
+      if (id === omitted?.id && stream === omitted.stream) [before, text] = [text, '']
+      else text += offset.toString(36)
+    }
+  }
+  return [before, text]
+}
+
+/** Whether the text resembles a position or Pravega's stream cut. It may still be corrupt. */
+export function looksLikePosition(text: string): boolean {
+  return text.split(',').every((part) => BEGINNING.test(part) || looksLikeStreamCut(part))
+}
+
+/** The offsets of each stream, by its tag. Also takes Pravega's text, and several of either with commas between them. */
+export function parsePosition(text: string): ReadonlyMap<string, Offsets> {
+  const cuts = new Map<string, Offsets>()
+  let segments = 0
+  const count = (added: number): void => {
+    if ((segments += added) > SEGMENTS_MAX)
+      throw new ProtocolError('too-large', `it has more than ${SEGMENTS_MAX} segments`)
+  }
+  for (const one of text.split(',')) {
+    if (!BEGINNING.test(one)) {
+      const { scope, stream, positions } = parseStreamCut(one)
+      count(positions.size)
+      cuts.set(tagOf(scopedName(scope, stream)), positions)
+      continue
+    }
+    const parts = one.split('_', SEGMENTS_MAX + 1)
+    count(parts.length)
+    let offsets = new Map<bigint, number>()
+    for (const part of parts)
+      if (TAG.test(part)) cuts.set(part, (offsets = new Map<bigint, number>()))
+      else addSegment(offsets, part)
+  }
+  return cuts
+}
+
+/** The offsets of a position in one stream, by segment id. */
+export function offsetsOf(text: string): Offsets {
+  return [...parsePosition(text).values()][0]!
+}
+
+function addSegment(offsets: Map<bigint, number>, part: string): void {
+  const [epoch = 0, number = 0, offset] =
+    SEGMENT.exec(part)
+      ?.slice(1)
+      .map((digits) => Number.parseInt(digits, 36)) ?? []
+  const id = Math.max(epoch, number) < 2 ** 31 ? segmentIdOf({ epoch, number }) : undefined
+  if (offset === undefined || id === undefined || offsets.has(id))
+    throw new ProtocolError('malformed', 'it is corrupt. Pass it exactly as you received it')
+  offsets.set(id, offset)
+}
