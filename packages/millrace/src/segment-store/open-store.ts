@@ -184,6 +184,7 @@ export function sharedByContainers(
       mergeCopyBytesMax: options.mergeCopyBytesMax,
       onBroken: (error) => options.onBroken?.(id, error),
       onCorruptRead: options.onCorruptRead,
+      topics: () => store()?.topics,
       onCheckpoint: () => store()?.freeFiles(),
       onReleased: () => store()?.freeFilesSoon(),
       hasSpace: (bytes) => store()?.diskSpace(bytes) === 'open',

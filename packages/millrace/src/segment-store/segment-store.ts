@@ -13,6 +13,7 @@ import { TABLE_ID } from '../protocol/segment/segment-attributes.ts'
 import type { BlockCache, CacheCounts } from './container/block-cache.ts'
 import type { Archive } from './archive/archive.ts'
 import { Compaction } from './container/compaction.ts'
+import type { TopicHooks } from './container/computed.ts'
 import type { Container } from './container/container.ts'
 import type { SegmentLoads } from './load/segment-loads.ts'
 import { storedBytesOf, storedKindOf } from './load/stored-bytes.ts'
@@ -87,6 +88,8 @@ export class SegmentStore {
   invalidEvents = 0
   /** Called when `diskSpace` may have changed. */
   onDiskSpace: () => void = () => undefined
+  /** Set by the server before the first request. */
+  topics: TopicHooks | undefined
   /** In a cluster: the containers that are on their way to or from this node. Requests for them wait. */
   readonly moving: Set<number> = new Set()
   readonly #parts: SegmentStoreParts
@@ -120,6 +123,10 @@ export class SegmentStore {
     if (this.time.hasUnverifiedStep) this.#keepTime()
     this.#passTime()
     this.#watchClock()
+  }
+
+  get cache(): BlockCache {
+    return this.#parts.cache
   }
 
   /** See `publicIdOf`. */

@@ -1,5 +1,6 @@
 /** The entries of an order log, and a segment of them. See docs/formats/kafka.md. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import type { Growth } from '../../protocol/kafka/batch-events.ts'
 import { countOfEntry, offsetOfEntry } from '../../protocol/kafka/mirrors.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../../segment-store/container/container.ts'
@@ -17,7 +18,7 @@ export const Kind = {
   whole: 3,
   /** The body is a batch or a marker. Its values are not in the stream yet. `mark` is the number of its transaction. */
   held: 4,
-  /** The events are the values of the held batches before the offset `mark`. */
+  /** The events are the values of the held batches before the offset `mark`. In a topic, the body leads to their batch. */
   copied: 5,
   /** The segment is sealed, and all its events have offsets. */
   finished: 6,
@@ -27,7 +28,7 @@ export const Kind = {
   snapshot: 8,
   /** A switch has begun the epoch `mark`. All events of earlier epochs have offsets, and none of the later ones. */
   switched: 9,
-  /** The events are the values of a held batch of an earlier stream, which ends at the alias's offset `mark`. They get no offsets here. */
+  /** The events are the values of a held batch of an earlier stream, which ends at the alias's offset `mark`. They get no offsets here. In a topic, the body is that batch. */
   carried: 10,
   /** The body is an `Inheritance`. */
   inherited: 11,
@@ -45,7 +46,7 @@ export interface Entry {
   readonly timestampMax: number
   /** When its records arrived. */
   readonly atMs: number
-  /** Its events are `length` bytes at `from` in this segment of the stream. */
+  /** Its events are `length` bytes at `from` in this segment of the stream. See also `hasPlace`. */
   readonly segment: bigint
   readonly from: number
   readonly length: number
@@ -59,6 +60,18 @@ export interface StoredEntry extends Entry {
   /** Where it begins and ends in its log. */
   readonly position: number
   readonly end: number
+  /** Set on the last entry of a read that has ended inside a batch: the size of that batch. */
+  nextBatchBytes?: number
+}
+
+/** An offset in one of a partition's homes. */
+export type Place = Pick<Entry, 'segment' | 'from'>
+
+/** The durable bytes of a segment of entries. */
+export interface EntryBytes {
+  readonly name: string
+  readonly end: number
+  read(from: number, to: number): Promise<Buffer>
 }
 
 /** It begins with an event's header, so that the archive ends its chunks between entries. */
@@ -75,6 +88,77 @@ export class TruncatedError extends Error {}
 /** About the size of the batch that a consumer gets for an entry with offsets. */
 export function batchBytesOf({ kind, body, length }: Entry): number {
   return body.length + (kind === Kind.run || kind === Kind.split ? length : 0)
+}
+
+/**
+ * In a topic, an entry without events has the place at which the last events ended. So places ascend, and can be searched. Two
+ * kinds use the fields for another purpose.
+ */
+export function hasPlace({ kind }: Pick<Entry, 'kind'>): boolean {
+  return kind !== Kind.finished && kind !== Kind.truncated
+}
+
+/** The body of a topic's `copied` entry with events. */
+export function referenceTo(held: Pick<StoredEntry, 'position'>): Buffer {
+  const body = Buffer.allocUnsafe(6)
+  body.writeUIntBE(held.position, 0, 6)
+  return body
+}
+
+export function heldPositionOf(copied: Entry): number {
+  return copied.body.readUIntBE(0, 6)
+}
+
+/** `input` begins at `position` of its log. The body is cut short if `input` is. */
+export function entryAt(input: Buffer, at: number, position: number): StoredEntry {
+  const next = at + 8 + input.readInt32BE(at + 4)
+  return {
+    kind: (input[at + 8]! & 0x7f) as Entry['kind'],
+    isAhead: input[at + 8]! >= 0x80,
+    offset: offsetOfEntry(input, at),
+    count: countOfEntry(input, at),
+    size: input.readDoubleBE(at + 19),
+    timestampMax: input.readDoubleBE(at + 27),
+    atMs: input.readUIntBE(at + 35, 6),
+    segment: input.readBigUInt64BE(at + 41),
+    from: input.readDoubleBE(at + 49),
+    length: input.readUInt32BE(at + 57),
+    mark: input.readUIntBE(at + 61, 6),
+    body: input.subarray(at + ENTRY_HEADER_BYTES, next),
+    position: position + at,
+    end: position + next,
+  }
+}
+
+/** The entries that about `bytes` hold, and at least one. */
+export async function readEntries(
+  log: EntryBytes,
+  position: number,
+  bytes: number,
+  reserve: Reserve,
+): Promise<StoredEntry[]> {
+  const end = Math.min(log.end, position + Math.max(bytes, ENTRY_HEADER_BYTES))
+  if (end <= position) throw new TruncatedError(`${log.name} ends before ${position}`)
+  await reserve(end - position)
+  let input = await log.read(position, end)
+  const firstBytes = 8 + input.readInt32BE(4)
+  if (firstBytes > input.length) {
+    await reserve(firstBytes)
+    input = await log.read(position, position + firstBytes)
+  }
+  const entries: StoredEntry[] = []
+  for (let at = 0; at + ENTRY_HEADER_BYTES <= input.length; ) {
+    const entry = entryAt(input, at, position)
+    at = entry.end - position
+    if (at <= input.length) entries.push(entry)
+    else if (entry.count > 0) entries.at(-1)!.nextBatchBytes = entry.end - entry.position - ENTRY_HEADER_BYTES
+  }
+  return entries
+}
+
+/** Grows the home of a topic by the events of a batch. */
+export function growthOf(home: Segment, { eventBytes, eventCount }: Growth): AppendRequest {
+  return { ...appendOf(home, [], eventCount), length: eventBytes }
 }
 
 export function appendOf(segment: Segment, data: readonly Buffer[], eventCount: number): AppendRequest {
@@ -139,6 +223,7 @@ export async function untilLocalByte(
     get offset() {
       return offset()
     },
+    onlyWaits: true,
     isCancelled: () => signal.aborted,
     capacity: () => 1,
     capacityGrown: async () => undefined,
@@ -223,38 +308,10 @@ export class EntryLog {
   /** The entries that about `bytes` hold, and at least one. The position must be below the durable length. */
   async read(position: number, bytes: number, reserve?: Reserve): Promise<StoredEntry[]> {
     if (reserve === undefined) return this.readsAt(position).run((own) => this.read(position, bytes, own))
-    const end = Math.min(this.segment.durableLength, position + Math.max(bytes, ENTRY_HEADER_BYTES))
-    if (end <= position) throw new TruncatedError(`${this.segment.name} ends before ${position}`)
-    await reserve(end - position)
-    let input = await readLocal(this.#container, this.segment, position, end)
-    const firstBytes = 8 + input.readInt32BE(4)
-    if (firstBytes > input.length) {
-      await reserve(firstBytes)
-      input = await readLocal(this.#container, this.segment, position, position + firstBytes)
-    }
-    const entries: StoredEntry[] = []
-    for (
-      let at = 0, next;
-      at + 8 <= input.length && (next = at + 8 + input.readInt32BE(at + 4)) <= input.length;
-      at = next
-    )
-      entries.push({
-        kind: (input[at + 8]! & 0x7f) as Entry['kind'],
-        isAhead: input[at + 8]! >= 0x80,
-        offset: offsetOfEntry(input, at),
-        count: countOfEntry(input, at),
-        size: input.readDoubleBE(at + 19),
-        timestampMax: input.readDoubleBE(at + 27),
-        atMs: input.readUIntBE(at + 35, 6),
-        segment: input.readBigUInt64BE(at + 41),
-        from: input.readDoubleBE(at + 49),
-        length: input.readUInt32BE(at + 57),
-        mark: input.readUIntBE(at + 61, 6),
-        body: input.subarray(at + ENTRY_HEADER_BYTES, next),
-        position: position + at,
-        end: position + next,
-      })
-    return entries
+    const { name, durableLength: end } = this.segment
+    const read = (from: number, to: number): Promise<Buffer> =>
+      readLocal(this.#container, this.segment, from, to)
+    return readEntries({ name, end, read }, position, bytes, reserve)
   }
 
   /** Yields the durable entries from a position on, in pages that grow. The first also has the bytes that the caller expects to need. */

@@ -14,7 +14,7 @@ import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import { Changes, type BrokerEnv, unknownTopic, isMoving, untilDurable } from '../env.ts'
-import { type Entry, EntryLog, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
+import { type Entry, EntryLog, hasPlace, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import type { BatchMemory } from './memory.ts'
 import { Source } from './source.ts'
@@ -137,6 +137,11 @@ export class OrderLog {
     throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(this.topic.name, site))
   }
 
+  /** Whether the batches are the only copy of their events. */
+  get isTopic(): boolean {
+    return this.topic.kind === 'topic'
+  }
+
   /** For messages. */
   get name(): string {
     return `${this.topic.name}-${this.index}`
@@ -175,6 +180,7 @@ export class OrderLog {
   append(added: NewEntry, events?: AppendRequest): number {
     const { state, entries, container } = this
     if (this.isOver) throw this.signal.reason
+    const tail = this.isTopic && hasPlace(added) ? state.tail : undefined
     const entry: Entry = {
       kind: added.kind,
       offset: state.end,
@@ -182,8 +188,8 @@ export class OrderLog {
       size: state.size + (added.bytes ?? 0),
       timestampMax: Math.max(state.timestampMax, added.timestamp ?? -1),
       atMs: added.atMs ?? container.time.now(),
-      segment: added.segment ?? 0n,
-      from: events?.segment.length ?? added.from ?? 0,
+      segment: added.segment ?? tail?.segment ?? 0n,
+      from: events?.segment.length ?? added.from ?? tail?.from ?? 0,
       length: events?.length ?? added.length ?? 0,
       isAhead: events !== undefined && state.cursorOf(added.segment!).at !== events.segment.length,
       mark: added.mark ?? 0,

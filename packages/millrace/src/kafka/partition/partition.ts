@@ -1,10 +1,12 @@
 /**
- * A partition on its leader. A batch's values go to the home as events, and the rest to the order log, in one frame. Batches
- * behind an open transaction are held in the order log, and their values are copied once they are committed.
+ * A partition on its leader. A topic stores a batch whole in the order log, and its home grows by the size of the events. Another
+ * stream gets the values as events, and its order log gets the rest. Both parts are in one frame. Batches behind an open
+ * transaction are held in the order log, and reach the home once they are committed.
  */
 import type { Turn } from '../../admission/tenants.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { type Growth, measureBatch, type MeasuredBatch } from '../../protocol/kafka/batch-events.ts'
 import {
   type BatchHeader,
   checkBatch,
@@ -23,7 +25,7 @@ import { validationOf } from '../../segment-store/wire/validation.ts'
 import { unlessMoving } from '../env.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from './cleaner.ts'
-import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
+import { appendOf, ENTRY_HEADER_BYTES, growthOf, Kind, NO_BYTES, referenceTo } from './entries.ts'
 import { Follower } from './follower.ts'
 import type { NewEntry, OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
@@ -202,7 +204,10 @@ export class Partition {
   async carry(batch: Buffer, end: number): Promise<void> {
     for (let obstacle; (obstacle = this.#obstacleToCopy(batch)) !== undefined; ) await obstacle
     // The next stream carries it over instead.
-    if (!this.follower.isSealed) this.#appendWithEvents({ kind: Kind.carried, mark: end }, splitBatch(batch))
+    if (this.follower.isSealed) return
+    const entry = { kind: Kind.carried, mark: end }
+    // The earlier topic may be deleted, so a topic needs the batch itself.
+    this.#appendWithEvents(this.log.isTopic ? { ...entry, body: batch } : entry, batch, this.#eventsOf(batch))
   }
 
   holdMarkers(token: number): void {
@@ -262,9 +267,10 @@ export class Partition {
       throw new KafkaError(Code.POLICY_VIOLATION, refusal)
   }
 
-  /** A compressed or held batch is stored whole, and its values once more. Only a rate limit is worth measuring them. */
+  /** Except in a topic, a compressed or held batch is stored whole, and its values once more. Only a rate limit is worth measuring them. */
   #costOf(batch: Buffer, { isCompressed, isTransactional }: BatchHeader): number {
-    const { env, entries, limits, state } = this.log
+    const { env, entries, limits, state, isTopic } = this.log
+    if (isTopic) return batch.length
     const isStoredTwice = limits.hasEvents && (isCompressed || isTransactional || state.copiedTo < state.end)
     return (
       batch.length +
@@ -292,7 +298,7 @@ export class Partition {
     if (follower.isSealed) throw new KafkaError(Code.POLICY_VIOLATION, `The stream of ${log.name} is sealed`)
     if (isTransactional && env.host.clock.monotonicMs() < this.#refusesTransactionsUntilMs)
       throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${log.name} is moving to another site`)
-    const space = env.store.diskSpace(2 * bytes)
+    const space = env.store.diskSpace(log.isTopic ? bytes : 2 * bytes)
     if (space === 'wait') return sleep(env.host.clock, POLL_MS, signal)
     if (space !== 'open')
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full. Delete records or topics')
@@ -325,8 +331,9 @@ export class Partition {
     const appendTime = limits.usesAppendTime ? Math.floor(nowMs) : -1
     setBaseOffset(batch, state.end)
     if (limits.usesAppendTime) setAppendTime(batch, appendTime)
-    const split = splitBatch(batch)
-    const { skeleton, events, minTimestamp, maxTimestamp: timestamp } = split
+    const split = this.#eventsOf(batch)
+    const { minTimestamp, maxTimestamp: timestamp } = split
+    const { skeleton, events } = 'events' in split ? split : { skeleton: undefined, events: NO_BYTES }
     if (split.hasNullKey && limits.compaction !== undefined)
       throw new KafkaError(Code.INVALID_RECORD, `${log.topic.name} is compacted, so every record needs a key`)
     const { before, after } = limits.timestampMs
@@ -347,17 +354,25 @@ export class Partition {
     }
     const isSplit = skeleton !== undefined && events.length > 0
     const stored = isSplit ? { ...entry, kind: Kind.split, body: skeleton } : { ...entry, kind: Kind.whole }
-    return { offset: this.#appendWithEvents(stored, split), appendTime }
+    return { offset: this.#appendWithEvents(stored, batch, split), appendTime }
   }
 
-  #appendWithEvents(entry: NewEntry, { events, eventCount, skeleton }: SplitBatch): number {
+  /** Checks the records. A topic needs only the size of their events. */
+  #eventsOf(batch: Buffer): MeasuredBatch | SplitBatch {
+    return this.log.isTopic ? measureBatch(batch) : splitBatch(batch)
+  }
+
+  #appendWithEvents(entry: NewEntry, batch: Buffer, added: Growth | SplitBatch): number {
+    const { log } = this
     const { home } = this.follower
-    if (home === undefined || eventCount === 0) return this.log.append(entry)
-    const offset = this.log.append(
-      { ...entry, segment: home.id },
-      appendOf(home.segment, [events], eventCount),
-    )
-    if (skeleton === undefined) this.log.memory.decompressed.hold(events.length, this.log.durable())
+    if (home === undefined || added.eventCount === 0) return log.append(entry)
+    const events =
+      'events' in added
+        ? appendOf(home.segment, [added.events], added.eventCount)
+        : growthOf(home.segment, added)
+    const offset = log.append({ ...entry, segment: home.id }, events)
+    // A topic keeps no decompressed bytes, but this also limits how long it decompresses without a pause.
+    if (headerOf(batch).isCompressed) log.memory.decompressed.hold(events.length, log.durable())
     return offset
   }
 
@@ -383,6 +398,7 @@ export class Partition {
         const header = headerOf(batch)
         if (kind !== Kind.held || header.isControl) continue
         if (!state.isCommitted(header)) {
+          if (log.isTopic) continue
           this.#countHeld(-splitBatch(batch).events.length)
           // Lets other work run between two decompressions.
           if (header.isCompressed) await sleep(log.env.host.clock, 0, log.signal)
@@ -392,9 +408,10 @@ export class Partition {
         // The successor carries the rest over.
         if (follower.isSealed && follower.continuedIn !== undefined)
           return this.#countHeld(state.open.size === 0 ? -Infinity : 0)
-        const split = splitBatch(batch)
-        this.#appendWithEvents({ kind: Kind.copied, mark: offset + count }, split)
-        this.#countHeld(-split.events.length)
+        const added = this.#eventsOf(batch)
+        const body = log.isTopic ? referenceTo(entries[nth]!) : NO_BYTES
+        this.#appendWithEvents({ kind: Kind.copied, mark: offset + count, body }, batch, added)
+        if ('events' in added) this.#countHeld(-added.events.length)
       }
       if (state.copiedTo < end) log.append({ kind: Kind.copied, mark: end })
       if (state.copiedTo >= state.heldTo) this.#countHeld(-Infinity)

@@ -5,6 +5,7 @@ import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import { isGone, isServed, type BrokerEnv, unknownTopic, unlessMoving } from '../env.ts'
+import { Decoder } from '../events/decoder.ts'
 import { FRESH_MS, Topics } from '../topics.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { OrderLog } from './order-log.ts'
@@ -31,6 +32,7 @@ interface OpenTopic {
 
 export class Partitions {
   readonly topics: Topics
+  readonly decoder: Decoder
   readonly #env: BrokerEnv
   readonly #closing: AbortSignal
   /** By `scope/topic`. */
@@ -46,6 +48,7 @@ export class Partitions {
     this.#onOpened = onOpened
     this.#env = env
     this.#memory = batchMemory(env.host.clock)
+    this.decoder = new Decoder(env, this.#memory)
     this.#closing = closing
     this.topics = new Topics(env, (topic) => {
       for (const { log } of this.#open.get(`${topic.scope}/${topic.name}`)?.partitions.values() ?? [])

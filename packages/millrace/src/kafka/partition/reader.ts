@@ -104,7 +104,7 @@ async function select(
       bytes += batchBytesOf(entry)
       if (entry.offset >= until || (bytes > bytesMax && (selected.length > 0 || !atLeastOne))) break reading
       selected.push(entry)
-      if (entry.offset + entry.count >= until || bytes >= bytesMax) break reading
+      if (entry.offset + entry.count >= until || bytes + (entry.nextBatchBytes ?? 1) > bytesMax) break reading
     }
   const last = selected.at(-1)
   if (last !== undefined) entries.remember(last.offset + last.count, last.end)

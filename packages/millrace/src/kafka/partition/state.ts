@@ -7,7 +7,7 @@ import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { type BatchHeader, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import { type Entry, Kind } from './entries.ts'
+import { type Entry, hasPlace, Kind, type Place } from './entries.ts'
 
 /** A producer has at most this many requests in flight. */
 const BATCHES_KEPT = 5
@@ -83,6 +83,8 @@ export class PartitionState {
   copiedTo = 0
   /** The offset after the last held batch. */
   heldTo = 0
+  /** Where the last events ended. See `hasPlace`. */
+  tail: Place = { segment: 0n, from: 0 }
   /** Least recently used first. */
   producers: Map<number, Producer> = new Map()
   /** By producer, oldest first. */
@@ -119,6 +121,7 @@ export class PartitionState {
     this.end = offset + count
     this.size = entry.size
     this.timestampMax = entry.timestampMax
+    if (hasPlace(entry)) this.tail = { segment, from: from + length }
     if (kind === Kind.held) this.heldTo = this.end
     if (kind === Kind.copied) this.copiedTo = entry.mark
     if (this.copiedTo >= this.heldTo) this.copiedTo = this.end

@@ -134,20 +134,9 @@ export function splitBatch(batch: Buffer): SplitBatch {
   const events = scratchOf(0, Math.ceil((input.length * 8) / 7))
   const skeleton = input === batch ? scratchOf(1, batch.length) : undefined
   let [eventBytes, eventCount, skeletonBytes, keptFrom] = [0, 0, 0, 0]
-  let [minTimestamp, maxTimestamp, hasNullKey] = [Infinity, -1, false]
   for (let nth = 0; records.next(); nth++) {
-    const { valueAt, valueLength, timestamp } = records
-    if (records.offsetDelta !== nth) throw invalid('The offsets of a batch must count its records from 0')
-    if (valueLength > VALUE_BYTES_MAX)
-      throw new KafkaError(Code.MESSAGE_TOO_LARGE, `A value has more than ${VALUE_BYTES_MAX} bytes`)
-    if (records.elements > ELEMENTS_MAX)
-      throw new KafkaError(
-        Code.MESSAGE_TOO_LARGE,
-        `A batch has more than ${ELEMENTS_MAX} records and headers`,
-      )
-    if (timestamp < minTimestamp && timestamp !== -1) minTimestamp = timestamp
-    if (timestamp > maxTimestamp) maxTimestamp = timestamp
-    hasNullKey ||= records.keyLength < 0
+    const { valueAt, valueLength } = records
+    records.check(nth)
     if (valueLength < 0) continue
     events.writeInt32BE(0, eventBytes)
     events.writeInt32BE(valueLength, eventBytes + 4)
@@ -160,9 +149,9 @@ export function splitBatch(batch: Buffer): SplitBatch {
     events: events.subarray(0, eventBytes),
     eventCount,
     skeleton: skeleton?.subarray(0, copy(input, keptFrom, input.length, skeleton, skeletonBytes)),
-    minTimestamp,
-    maxTimestamp,
-    hasNullKey,
+    minTimestamp: records.minTimestamp,
+    maxTimestamp: records.maxTimestamp,
+    hasNullKey: records.hasNullKey,
   }
 }
 
@@ -313,14 +302,20 @@ function withHeader(
 }
 
 /** A cursor over the records of a batch, which checks their lengths and allocates nothing. */
-class Records {
+export class Records {
   readonly input: Buffer
+  readonly count: number
   timestamp = 0
   offsetDelta = 0
   keyAt = 0
   keyLength = 0
   valueAt = 0
   valueLength = 0
+  headerCount = 0
+  /** Of the records that were checked. */
+  minTimestamp: number = Infinity
+  maxTimestamp = -1
+  hasNullKey = false
   readonly #hasValues: boolean
   readonly #baseTimestamp: number
   readonly #appendTime: number | undefined
@@ -329,18 +324,18 @@ class Records {
   /** The records and headers so far. */
   elements = 0
 
-  constructor(batch: Buffer, { hasValues = true } = {}) {
+  constructor(batch: Buffer, { hasValues = true }: { hasValues?: boolean } = {}) {
     const attributes = batch.readInt16BE(AT.attributes)
     const codec = attributes & BIT.codec
     this.input = codec === 0 ? batch : decompress(codec, batch.subarray(BATCH_HEADER_BYTES))
     this.#at = codec === 0 ? BATCH_HEADER_BYTES : 0
-    this.#left = batch.readInt32BE(AT.records)
+    this.#left = this.count = batch.readInt32BE(AT.records)
     this.#hasValues = hasValues
     this.#baseTimestamp = readLong(batch, AT.baseTimestamp)
     this.#appendTime = attributes & BIT.appendTime ? readLong(batch, AT.maxTimestamp) : undefined
   }
 
-  /** `headers` gets the position and the length of each header's key and value. */
+  /** `headers` gets the position and the length of each header's key and value, from its start on. */
   next(headers?: number[]): boolean {
     if (this.#left-- === 0) {
       if (this.#at === this.input.length) return false
@@ -356,19 +351,37 @@ class Records {
     this.valueLength = this.#length()
     this.valueAt = this.#skip(this.#hasValues ? this.valueLength : 0)
     if (!this.#hasValues && this.valueLength > 0) end -= this.valueLength
-    const count = this.#varint()
+    const count = (this.headerCount = this.#varint())
     this.elements += 1 + count
-    for (let left = 2 * count; left > 0; left--) {
+    for (let field = 0; field < 2 * count; field++) {
       const length = this.#length()
-      if (length < 0 && left % 2 === 0) throw invalid('A header has no key')
+      if (length < 0 && field % 2 === 0) throw invalid('A header has no key')
       const at = this.#skip(length)
-      headers?.push(at, length)
+      if (headers === undefined) continue
+      headers[2 * field] = at
+      headers[2 * field + 1] = length
     }
     if (count < 0 || this.#at !== end || end > this.input.length)
       throw invalid('The length of a record is wrong')
     if (!Number.isSafeInteger(timestamp))
       throw new KafkaError(Code.INVALID_TIMESTAMP, `The timestamp ${timestamp} is out of range`)
     return true
+  }
+
+  /** Checks the current record, which is the `nth` that a producer has sent. */
+  check(nth: number): void {
+    const { timestamp } = this
+    if (this.offsetDelta !== nth) throw invalid('The offsets of a batch must count its records from 0')
+    if (this.valueLength > VALUE_BYTES_MAX)
+      throw new KafkaError(Code.MESSAGE_TOO_LARGE, `A value has more than ${VALUE_BYTES_MAX} bytes`)
+    if (this.elements > ELEMENTS_MAX)
+      throw new KafkaError(
+        Code.MESSAGE_TOO_LARGE,
+        `A batch has more than ${ELEMENTS_MAX} records and headers`,
+      )
+    if (timestamp < this.minTimestamp && timestamp !== -1) this.minTimestamp = timestamp
+    if (timestamp > this.maxTimestamp) this.maxTimestamp = timestamp
+    this.hasNullKey ||= this.keyLength < 0
   }
 
   #length(): number {
@@ -413,7 +426,7 @@ function writeVarint(target: Buffer, value: number, position: number): number {
 }
 
 /** Returns the position after the copy. A call into Node costs more than a short loop. */
-function copy(source: Buffer, from: number, to: number, target: Buffer, position: number): number {
+export function copy(source: Buffer, from: number, to: number, target: Buffer, position: number): number {
   if (to - from > 48) return position + source.copy(target, position, from, to)
   let at = position
   for (let nth = from; nth < to; nth++) target[at++] = source[nth]!

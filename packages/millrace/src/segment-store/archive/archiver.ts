@@ -13,7 +13,7 @@ import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment/segment
 import type { Container } from '../container/container.ts'
 import { type DurableLog, LogError } from '../log/durable-log.ts'
 import type { Chunk } from '../state/chunks.ts'
-import type { Segment } from '../state/segment.ts'
+import { isComputed, type Segment } from '../state/segment.ts'
 import type { StoreTime } from '../store-time.ts'
 import type { ChunkFormat } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
@@ -101,7 +101,7 @@ export class Archiver {
   onChanged(container: Container, segment: Segment): void {
     if (segment.deleted) return void this.#local.delete(segment)
     if (!this.#local.has(segment)) {
-      if (segment.type !== 'stream' || segment.localFrom >= segment.length) return
+      if (segment.type !== 'stream' || isComputed(segment) || segment.localFrom >= segment.length) return
       if ((userStreamOf(segment.name) ?? parsePartitionSegment(segment.name)) === undefined) return
       this.#local.set(segment, container)
       this.#resume()

@@ -32,6 +32,7 @@ export class BlockCache {
   /** In blocks. Readers count hits and misses, because `find` also serves prefetches and merges. */
   readonly counts: CacheCounts = { hits: 0, misses: 0, evictions: 0 }
   #bytesUsed = 0
+  #decodedBytes = 0
   #oldest: CacheBlock | undefined
   #newest: CacheBlock | undefined
   readonly #spare: Buffer[] = []
@@ -51,10 +52,17 @@ export class BlockCache {
 
   /** Size of the buffers that are pinned. */
   get bytesPinned(): number {
-    let bytes = this.#bytesUsed
+    let bytes = this.#bytesUsed - this.#decodedBytes
     for (let block = this.#oldest; block !== undefined; block = block.newer)
       if (block.pins === 0) bytes -= costOf(block)
     return bytes
+  }
+
+  /** The decoded batches of topics are kept elsewhere, but count as part of this cache. */
+  setDecodedBytes(bytes: number): void {
+    this.#bytesUsed += bytes - this.#decodedBytes
+    this.#decodedBytes = bytes
+    this.#shrink()
   }
 
   /** A block with space for the extent's next byte, at `offset`. `wanted` is a size hint. */

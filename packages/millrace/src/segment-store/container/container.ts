@@ -16,6 +16,7 @@ import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, runInline, type WorkKind } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
 import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
+import type { TopicHooks } from './computed.ts'
 import { FrameBuilder, replayFrame, rangeOfMove } from './frame.ts'
 import { type ArchivedPiece, ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { TailReads } from './tail-reads.ts'
@@ -108,6 +109,7 @@ export interface ContainerOptions {
   readonly onCheckpoint?: () => void
   /** Called when a deletion or truncation is durable. Compaction may then free files, or a checkpoint may shrink. */
   readonly onReleased?: () => void
+  readonly topics?: () => TopicHooks | undefined
   /** Merges copy segments up to this size instead of linking them. */
   readonly mergeCopyBytesMax?: number | undefined
   /** Whether the log is guaranteed to have space for `bytes` more. */
@@ -183,6 +185,7 @@ export class Container implements FrameSource {
       readBlock: (address) => this.#blocks!.read(this.id, address),
       sweep: (range, use) => this.#blocks!.sweep(this.id, range, use),
       readArchived: (segment, offset, how) => this.archive!.read(this, segment, offset, how),
+      decode: (read) => options.topics!()!.decode(read),
       failure: () => this.#failure,
     })
   }

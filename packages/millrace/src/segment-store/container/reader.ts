@@ -2,10 +2,12 @@
  * Reads a container's segments, from the cache if possible and otherwise from the log, verifying each block. A read at
  * the end of a segment waits for new bytes.
  */
+import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { BLOCK_BYTES_MIN, type BlockCache } from './block-cache.ts'
 import type { Refusal } from '../state/requests.ts'
-import type { Segment } from '../state/segment.ts'
+import { formOf, isComputed, type Segment } from '../state/segment.ts'
 import { locate, rangesOf } from '../state/merged-runs.ts'
+import type { ComputedRead, TopicHooks } from './computed.ts'
 import type { CacheBlock, Extent } from './extent.ts'
 import type { Extents } from './extents.ts'
 import type { TailRead, TailReads } from './tail-reads.ts'
@@ -18,8 +20,9 @@ import {
   LogError,
 } from '../log/durable-log.ts'
 
-export interface ReadRequest extends TailRead {
-  readonly offset: number
+export interface ReadRequest extends TailRead, ComputedRead {
+  /** The result is empty. It only tells that there is something to read. */
+  readonly onlyWaits?: boolean
   /** Whether the client has cancelled the read. When this changes, the caller must call `wake` if it is set. */
   isCancelled?(): boolean
   /** Bytes that the client can accept now. At 0 the read holds no memory, and asks again after `capacityGrown`. */
@@ -31,6 +34,8 @@ export interface ReadRequest extends TailRead {
 export interface ReadResult {
   readonly slices: readonly Buffer[]
   readonly length: number
+  /** Set for a computed segment: the offset to continue at. */
+  readonly next?: number
   readonly atTail: boolean
   readonly endOfSegment: boolean
   release(): void
@@ -63,6 +68,7 @@ interface ReaderParts {
   sweep(range: BlockRange, use: (bytes: Buffer) => void): Promise<void>
   /** The piece with an offset below `localFrom`. It waits while the archive is down. */
   readArchived(segment: Segment, offset: number, options: { readsAhead: boolean }): Promise<ArchivedPiece>
+  readonly decode: TopicHooks['decode']
   /** Why the container rejects requests. A quarantined container still serves what was durable. */
   failure(): LogError | undefined
 }
@@ -94,10 +100,16 @@ export class ContainerReader {
     let piece: ArchivedPiece | undefined
     for (;;) {
       this.#throwIfFailed()
-      const refused = refuseRead(segment, offset)
+      const refused = refuseForm(request) ?? refuseRead(segment, offset)
       if (refused !== undefined) return { refused }
       const isCancelled = request.isCancelled?.() === true
       if (offset < segment.durableLength && !isCancelled) {
+        if (request.onlyWaits === true) return resultOf(request, [])
+        if (isComputed(segment)) {
+          const result = await this.#computed(request)
+          if (result !== undefined) return result
+          continue
+        }
         // Before `capacity`, which reserves memory that the connection's other reads would wait for.
         if (offset < segment.localFrom && piece === undefined) {
           piece = await this.#archived(request)
@@ -112,7 +124,7 @@ export class ContainerReader {
       const isFar = offset > segment.length
       const isOneTooMany = isFar && (this.#farReads.get(segment) ?? 0) >= FAR_READS_MAX
       if (segment.durablySealed || isCancelled || isOneTooMany)
-        return { ...NO_BYTES, atTail: true, endOfSegment: segment.durablySealed }
+        return { ...NO_BYTES, next: offset, atTail: true, endOfSegment: segment.durablySealed }
       const failure = this.#parts.failure()
       if (failure !== undefined) throw failure
       if (isFar) this.#countFar(segment, 1)
@@ -124,14 +136,23 @@ export class ContainerReader {
 
   /** Undefined if the read was cancelled, or its bytes were deleted meanwhile. */
   #archived(request: ReadRequest): Promise<ArchivedPiece | undefined> {
+    return unlessEnded(
+      request,
+      this.#parts.readArchived(request.segment, request.offset, { readsAhead: true }),
+    )
+  }
+
+  /** Undefined if the read must begin again. */
+  async #computed(request: ReadRequest): Promise<ReadResult | undefined> {
     const { segment, offset } = request
-    return new Promise((resolve, reject) => {
-      request.wake = () => resolve(undefined)
-      this.#parts.readArchived(segment, offset, { readsAhead: true }).then(resolve, (error: Error) => {
-        if (refuseRead(segment, offset) === undefined) reject(error)
-        else resolve(undefined)
-      })
-    })
+    const piece = await unlessEnded(request, this.#parts.decode(request))
+    if (piece === undefined || refuseRead(segment, offset) !== undefined) return undefined
+    const bytesMax = request.capacity()
+    // Not awaited, so that a slow client does not keep the piece in memory.
+    if (bytesMax === 0) return request.capacityGrown().then(() => undefined)
+    const { slices, next } = piece.take({ from: offset, to: segment.durableLength }, bytesMax)
+    const atTail = next >= segment.durableLength
+    return { ...resultOf(request, slices), next, atTail, endOfSegment: atTail && segment.durablySealed }
   }
 
   /**
@@ -481,6 +502,27 @@ function resultOf({ segment, offset }: ReadRequest, slices: readonly Buffer[]): 
   const length = slices.reduce((sum, slice) => sum + slice.length, 0)
   const atTail = offset + length === segment.durableLength
   return { ...NO_BYTES, slices, length, atTail, endOfSegment: atTail && segment.durablySealed }
+}
+
+/** Resolves with undefined if the read is cancelled, or if the work has failed because its bytes were deleted. */
+function unlessEnded<T>(request: ReadRequest, work: Promise<T>): Promise<T | undefined> {
+  return new Promise<T | undefined>((resolve, reject) => {
+    request.wake = () => resolve(undefined)
+    work.then(resolve, (error: Error) => {
+      if (refuseRead(request.segment, request.offset) === undefined) reject(error)
+      else resolve(undefined)
+    })
+  }).finally(() => (request.wake = undefined))
+}
+
+function refuseForm({ segment, asRecords, onlyWaits }: ReadRequest): Refusal | undefined {
+  const isReadable = asRecords === true ? isComputed(segment) : formOf(segment) !== Form.compacted
+  if (isReadable || onlyWaits === true || segment.deleted) return undefined
+  const reason =
+    asRecords === true
+      ? 'Only a topic has records'
+      : "The topic is compacted, and Pravega's readers cannot skip removed events. Read it with Millrace's or Kafka's clients"
+  return { code: 'invalid', segment: segment.name, reason }
 }
 
 function unlessLog(error: unknown): undefined {

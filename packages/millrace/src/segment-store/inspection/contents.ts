@@ -15,7 +15,7 @@ import {
 } from '../log/format/frame.ts'
 import { type ReadLog, readLog } from '../log/recovery/start.ts'
 import { rangesOf } from '../state/merged-runs.ts'
-import type { Segment } from '../state/segment.ts'
+import { isComputed, type Segment } from '../state/segment.ts'
 import { ContainerState } from '../state/state.ts'
 import { tolerantRead } from '../tolerant-read.ts'
 import type { Snapshot } from './snapshot.ts'
@@ -83,9 +83,9 @@ export interface Location {
   readonly file: FileNumber | undefined
 }
 
-/** Covers the local bytes of a segment, in order. A table has none: checkpoints hold its entries. */
+/** Covers the local bytes of a segment, in order. A table and a computed segment have none. */
 export function* locationsOf({ segment, extents }: StoredSegment): Generator<Location> {
-  if (segment.table !== undefined) return
+  if (segment.table !== undefined || isComputed(segment)) return
   let from = segment.localFrom
   for (const run of rangesOf(segment, from, segment.length)) {
     const ranges = extents.get(run.extent)?.ranges

@@ -2,12 +2,14 @@
 import type { StoredKind } from '../../protocol/admin/tenants.ts'
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
-import type { Segment } from '../state/segment.ts'
+import { isComputed, type Segment } from '../state/segment.ts'
 
 /** The Rust and Python clients keep the state of a group in a table, and its name does not show that. */
 const GROUP_TABLE_BYTES_MAX = 1024 * 1024
 
-export function storedBytesOf({ table, length, startOffset, attributes }: Segment): number {
+export function storedBytesOf(segment: Segment): number {
+  const { table, length, startOffset, attributes } = segment
+  if (isComputed(segment)) return 0
   return table?.bytes ?? length - startOffset + Number(attributes.get(HELD_BYTES) ?? 0)
 }
 

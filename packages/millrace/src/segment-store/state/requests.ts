@@ -8,7 +8,7 @@ import { type AttributeUpdate, sumOf, updated } from './attributes.ts'
 import type { Chunk } from './chunks.ts'
 import type { AttributeValue, Operation, SegmentType } from './operation.ts'
 import { sourceOfStream } from './read-only.ts'
-import { attributeOf, keyLengthOf, type Segment, writerOfMerge } from './segment.ts'
+import { attributeOf, isComputed, keyLengthOf, type Segment, writerOfMerge } from './segment.ts'
 import type { ContainerState } from './state.ts'
 import { type Table, versionFits } from './table.ts'
 
@@ -39,7 +39,7 @@ export interface AppendRequest {
   /** The length that the segment must have; -1 for any. */
   readonly expectedOffset: number
   readonly data: readonly Buffer[]
-  /** Bytes of `data`, at most `APPEND_BYTES_MAX`. */
+  /** Bytes of `data`, at most `APPEND_BYTES_MAX`. A computed segment grows by this much, and gets no data. */
   readonly length: number
   /** Set if a mirror has copied the events: their arrival at its source, in store time. Only these pass `read-only`. */
   readonly copiedMs?: number
@@ -160,6 +160,8 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   if (target.sealed) return refuse({ code: 'sealed', segment: target.name })
   const site = request.isOwn === true ? undefined : sourceOfStream(state, target)
   if (site !== undefined) return refuse({ code: 'read-only', segment: target.name, source: site })
+  if (source.length > 0 && isComputed(source) !== isComputed(target))
+    return storesNoBytes(isComputed(source) ? source : target)
   if (source.runs.length > RUNS_OF_SOURCE_MAX)
     return invalid(source, `A segment with more than ${RUNS_OF_SOURCE_MAX} merged parts cannot be merged`)
   // Otherwise the transaction could never commit. Merging adds the source's runs and the gaps around them.
@@ -208,6 +210,8 @@ function acceptAppend(state: ContainerState, request: AppendRequest, nowMs: numb
   }
   if (expectedOffset >= 0 && expectedOffset !== segment.length)
     return refuse({ code: 'wrong-offset', segment: name })
+  if (request.length > 0 && isComputed(segment) !== (request.data.length === 0))
+    return isComputed(segment) ? storesNoBytes(segment) : invalid(segment, 'The append has no bytes')
   return {
     operation: {
       kind: 'append',
@@ -221,6 +225,13 @@ function acceptAppend(state: ContainerState, request: AppendRequest, nowMs: numb
       nowMs: copiedMs === undefined ? nowMs : Math.min(nowMs, Math.round(copiedMs)),
     },
   }
+}
+
+function storesNoBytes(segment: Segment): Outcome {
+  return invalid(
+    segment,
+    "A topic's segment stores no bytes. Only the leader of its partition can add events",
+  )
 }
 
 function tooManyAttributes(segment: Segment): Outcome {

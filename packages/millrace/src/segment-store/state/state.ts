@@ -23,6 +23,7 @@ import { dropRunsBefore, type Release, releasesOf, runsOfMerge, rangesOf } from 
 import type { Operation } from './operation.ts'
 import {
   encodedBytesOf,
+  isComputed,
   markDeleted,
   memoryOf,
   newSegment,
@@ -113,7 +114,8 @@ export class ContainerState {
   /** The live bytes of all segments, ascending within each extent. */
   *liveRanges(): Generator<ExtentRange> {
     for (const segment of this.#byId.values())
-      if (segment.table === undefined) yield* rangesOf(segment, segment.localFrom, segment.length)
+      if (segment.table === undefined && !isComputed(segment))
+        yield* rangesOf(segment, segment.localFrom, segment.length)
   }
 
   /** A snapshot of all segments that can be iterated while they change. Invalidates the previous cut. */
@@ -294,7 +296,7 @@ export class ContainerState {
     const target = this.#toChange(operation.target)
     const source = this.#toChange(operation.source)
     checkNext(target, operation.targetOffset)
-    if (operation.copied) release(effects, source, source.length)
+    if (operation.copied || isComputed(source)) release(effects, source, source.length)
     else
       for (const run of runsOfMerge(source, target.length)) {
         target.runs.push(run)
@@ -343,7 +345,7 @@ export class ContainerState {
 
 /** Releases the bytes of a segment up to an offset. */
 function release({ released }: Effects, segment: Segment, offset: number): void {
-  released.push(...releasesOf(segment, segment.localFrom, offset))
+  if (!isComputed(segment)) released.push(...releasesOf(segment, segment.localFrom, offset))
 }
 
 /** Removes the bytes before an offset from the log. */

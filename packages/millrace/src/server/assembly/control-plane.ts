@@ -10,6 +10,7 @@ import type { Caller } from '../../frontends/backend.ts'
 import type { Broker } from '../../kafka/broker.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
+import { LogError } from '../../segment-store/log/durable-log.ts'
 import { closeController, envOf, startController } from '../controller.ts'
 import type { Listeners } from '../listeners.ts'
 import { CONTROLLER_ADDRESS } from '../locate.ts'
@@ -141,6 +142,14 @@ function lazyBroker(
       }
       return openBroker(env, node)
     })())
+  store.topics = {
+    async decode(read) {
+      const { partitions } = await loadBroker().catch((cause: unknown) => {
+        throw new LogError('closed', `The events of ${read.segment.name} cannot be computed now`, { cause })
+      })
+      return partitions.decoder.decode(read)
+    },
+  }
   const topicsOf = async (caller: Caller, guard?: AccessControl): Promise<TopicService> => {
     const { topicService, settingsOf } = modules.kafka ?? (await import('../kafka.ts'))
     const backend = {

@@ -1,0 +1,98 @@
+/** Computes the events of a topic from its batches, in one pass and without an object per record. See docs/formats/kafka.md. */
+import { EVENT_HEADER_BYTES } from '../limits.ts'
+import { ENVELOPE_BYTES, isTombstone, valueStartOf, writeEnvelopeHead } from '../segment/envelope.ts'
+import { copy, Records, type SplitBatch } from './batch.ts'
+
+/** A tombstone's value for Pravega's readers. An empty event at the tail would stall Java's for 30 seconds. */
+const TOMBSTONE = Buffer.from('null')
+/** Before each envelope: the bytes of the home that compaction has removed before it, and its length. */
+export const RECORD_HEAD_BYTES = 8
+
+/** What a batch adds to its home. */
+export interface Growth {
+  readonly eventBytes: number
+  readonly eventCount: number
+}
+
+export type MeasuredBatch = Growth & Pick<SplitBatch, 'minTimestamp' | 'maxTimestamp' | 'hasNullKey'>
+
+/** The bytes that a record takes in its home. The length of a tombstone's value is -1. */
+export function eventBytesOf(valueLength: number): number {
+  return EVENT_HEADER_BYTES + (valueLength < 0 ? TOMBSTONE.length : valueLength)
+}
+
+/** The same for an envelope that `envelopesOf` has made. */
+export function eventBytesOfEnvelope(data: Buffer, start: number, end: number): number {
+  return eventBytesOf(isTombstone(data, start) ? -1 : end - valueStartOf(data, start, end))
+}
+
+/** Checks every record of a batch that has passed `checkBatch`. It copies nothing. */
+export function measureBatch(batch: Buffer): MeasuredBatch {
+  const records = new Records(batch)
+  let [eventBytes, eventCount] = [0, 0]
+  while (records.next()) {
+    records.check(eventCount++)
+    eventBytes += eventBytesOf(records.valueLength)
+  }
+  const { minTimestamp, maxTimestamp, hasNullKey } = records
+  return { eventBytes, eventCount, minTimestamp, maxTimestamp, hasNullKey }
+}
+
+export interface ComputedEvents {
+  readonly bytes: Buffer
+  /** The bytes of the home that they stand for, with any gaps. */
+  readonly eventBytes: number
+}
+
+/** The events that Pravega's readers get. */
+export function eventsOf(batch: Buffer): ComputedEvents {
+  const records = new Records(batch)
+  const { input } = records
+  // A record has at least 7 bytes besides its value.
+  const bytes = Buffer.allocUnsafe(input.length + records.count * (eventBytesOf(-1) - 7))
+  let at = 0
+  while (records.next()) {
+    const { valueAt, valueLength } = records
+    at = bytes.writeInt32BE(eventBytesOf(valueLength) - EVENT_HEADER_BYTES, bytes.writeInt32BE(0, at))
+    at =
+      valueLength < 0
+        ? copy(TOMBSTONE, 0, TOMBSTONE.length, bytes, at)
+        : copy(input, valueAt, valueAt + valueLength, bytes, at)
+  }
+  return { bytes: bytes.subarray(0, at), eventBytes: at }
+}
+
+/** Each record as a gap, a length and an envelope. Only a compacted batch has gaps. */
+export function envelopesOf(batch: Buffer, gapBefore?: (nth: number) => number): ComputedEvents {
+  const records = new Records(batch)
+  const { input } = records
+  let bytes = Buffer.allocUnsafe(input.length + records.count * (RECORD_HEAD_BYTES + ENVELOPE_BYTES))
+  const head = { timestamp: 0, keyBytes: 0, headersBytes: 0, isTombstone: false }
+  const headers: number[] = []
+  let [at, eventBytes] = [0, 0]
+  for (let nth = 0; records.next(headers); nth++) {
+    const { keyAt, keyLength, valueAt, valueLength, headerCount } = records
+    head.timestamp = records.timestamp
+    head.keyBytes = keyLength
+    head.isTombstone = valueLength < 0
+    head.headersBytes = 0
+    for (let field = 0; field < 4 * headerCount; field += 2)
+      head.headersBytes += 4 + Math.max(0, headers[field + 1]!)
+    const length = ENVELOPE_BYTES + Math.max(0, keyLength) + head.headersBytes + Math.max(0, valueLength)
+    const end = at + RECORD_HEAD_BYTES + length
+    // Headers take more bytes in an envelope than in a batch.
+    if (end > bytes.length) bytes = Buffer.concat([bytes.subarray(0, at)], Math.ceil(1.25 * end))
+    const gap = gapBefore?.(nth) ?? 0
+    eventBytes += gap + eventBytesOf(valueLength)
+    at = bytes.writeUInt32BE(length, bytes.writeUInt32BE(gap, at))
+    writeEnvelopeHead(bytes, at, head)
+    at = copy(input, keyAt, keyAt + keyLength, bytes, at + ENVELOPE_BYTES)
+    for (let field = 0; field < 4 * headerCount; field += 4) {
+      at = bytes.writeInt32BE(headers[field + 3]!, bytes.writeUInt32BE(headers[field + 1]!, at))
+      at = copy(input, headers[field]!, headers[field]! + headers[field + 1]!, bytes, at)
+      at = copy(input, headers[field + 2]!, headers[field + 2]! + headers[field + 3]!, bytes, at)
+    }
+    at = copy(input, valueAt, valueAt + valueLength, bytes, at)
+  }
+  return { bytes: bytes.subarray(0, at), eventBytes }
+}

@@ -1,0 +1,27 @@
+/**
+ * The homes of a topic are computed segments: they have offsets, but store no bytes. The broker computes their events from the
+ * batches of an order log. This is what a container needs from it.
+ */
+import type { Segment } from '../state/segment.ts'
+
+export interface ComputedRead {
+  readonly segment: Segment
+  readonly offset: number
+  /** Asks for whole records with their keys and headers, instead of bytes. See docs/formats/kafka.md. */
+  readonly asRecords?: boolean
+  /** About how many bytes the client wants. */
+  readonly suggested?: number
+  /** Charges the client for the event-loop time of decoding. */
+  spend?(ms: number): void
+}
+
+/** Consecutive events of a computed segment. */
+export interface ComputedPiece {
+  /** `next` is the offset to continue at. With `asRecords`, the first record may exceed `bytesMax`. */
+  take(range: { from: number; to: number }, bytesMax: number): { slices: Buffer[]; next: number }
+}
+
+export interface TopicHooks {
+  /** The piece with the read's offset, which must be durable. Rejects with `LogError`, also if it is truncated meanwhile. */
+  decode(read: ComputedRead): Promise<ComputedPiece>
+}
