@@ -19,6 +19,7 @@ import {
   shorthandOf,
 } from '../protocol/access/resources.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
+import { storedName } from '../protocol/names.ts'
 
 /** Throws a `malformed` `ProtocolError` for an invalid resource. */
 export function entriesFor(resource: string, permission: Grantable): AccessList {
@@ -35,8 +36,8 @@ export function entriesFor(resource: string, permission: Grantable): AccessList 
   if (problem !== undefined) throw new ProtocolError('malformed', `Cannot grant '${resource}': ${problem}`)
   const within = `prn::/scope:${scope}`
   if (name === undefined) return [within, `${within}/*`].map((pattern) => ({ pattern, permission }))
-  // Kafka's topics and groups have '_' where their streams and reader groups have '.'.
-  const stored = kind === 'table' || name.startsWith('_') ? name : name.replaceAll('_', '.')
+  // An access list would read '.*' as '*', and so grant more.
+  const stored = storedName(name).replaceAll('.*', '_*')
   const entries: AccessList = [{ pattern: `${within}/${KINDS[kind]}:${stored}`, permission }]
   // Also make the scope visible, unless it has a wildcard, which would match everything inside the scope too.
   return scope.includes('*') ? entries : [...entries, { pattern: within, permission: 'read' }]
@@ -45,7 +46,7 @@ export function entriesFor(resource: string, permission: Grantable): AccessList 
 /** In an access list, `*` matches any characters, including the separator between a scope and its contents. */
 function wildcardProblem(resource: string): string | undefined {
   if (resource.includes('.*')) return "access lists treat '.*' as '*'"
-  if (/\w_\*/.test(resource)) return "no name contains '_'. Leave it out before the '*'"
+  if (/^[^/]*\w_\*/.test(resource)) return "no scope contains '_'. Leave it out before the '*'"
   if (resource.includes('/') || !/\*[^*]/.test(resource)) return undefined
   return `it would also match stream names in other scopes. Use '${resource}/*' for the streams of the matching scopes`
 }

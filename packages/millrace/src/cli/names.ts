@@ -1,11 +1,23 @@
 /** The names that users pass to commands: `scope/name`, or only `name` for the scope `default`. */
-import { type NamedThing, type ScopedName, userNameProblem } from '../protocol/names.ts'
+import {
+  type NamedThing,
+  type ScopedName,
+  spellingProblem,
+  storedName,
+  userNameProblem,
+} from '../protocol/names.ts'
 import { CommandError, Exit } from './exit.ts'
 
 export const DEFAULT_SCOPE = 'default'
 
-/** Accepts internal names, too, so that users can inspect internal streams. */
+/** Returns the stored name. Accepts internal names, too, so that users can inspect internal streams. */
 export function parseName(text: string): ScopedName {
+  const { scope, name } = splitName(text)
+  return { scope, name: storedName(name) }
+}
+
+/** Keeps the spelling, for the client and for messages. */
+export function splitName(text: string): ScopedName {
   const parts = text.split('/')
   if (parts.length > 2 || parts.includes(''))
     throw new CommandError(
@@ -16,15 +28,15 @@ export function parseName(text: string): ScopedName {
   return second === undefined ? { scope: DEFAULT_SCOPE, name: first } : { scope: first, name: second }
 }
 
-/** Like `parseName`, but also checks that a user can create something with this name. */
+/** Like `splitName`, but also checks that a user can create something with this name. */
 export function parseNewName(thing: NamedThing, text: string): ScopedName {
-  const name = parseName(text)
+  const name = splitName(text)
   checkNewName('scope', name.scope)
   checkNewName(thing, name.name)
   return name
 }
 
 export function checkNewName(thing: NamedThing, name: string): void {
-  const problem = userNameProblem(thing, name)
+  const problem = thing === 'scope' ? userNameProblem(thing, name) : spellingProblem(thing, name)
   if (problem !== undefined) throw new CommandError(Exit.usage, problem)
 }

@@ -17,7 +17,7 @@ import {
   type Site,
   siteHandle,
 } from './metadata/mirror.ts'
-import { parseStreamName } from './metadata/stream-name.ts'
+import { parseSpelledName, parseStreamName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
 import { listStreams } from './metadata/listing.ts'
 import { Locations } from './wire/locations.ts'
@@ -51,7 +51,7 @@ export interface Store extends Closeable {
    * Values are stored as JSON. A type that does not survive a JSON round trip, such as `Date`, needs a `schema` or
    * `codec`.
    *
-   * @param name `scope/stream`, or just `stream` for the scope `default`. Names consist of ASCII letters, digits, `.`
+   * @param name `scope/stream`, or just `stream` for the scope `default`. Names consist of ASCII letters, digits, `_`, `.`
    *   and `-`: up to 255 characters for the scope and 250 for the stream.
    * @throws `invalid-argument` for an invalid name or option.
    * @throws `closed` if the store is closed.
@@ -342,7 +342,7 @@ class StoreHandle implements Store {
 
   stream<T = Json>(name: string, options: StreamOptions<T>): Stream<T> {
     this.#closing.signal.throwIfAborted()
-    return new StreamHandle(this.#context, parseStreamName(name), options)
+    return new StreamHandle(this.#context, parseSpelledName(name), options)
   }
 
   streams(options: ListOptions = {}): AsyncIterable<StreamInfo> {
@@ -370,7 +370,7 @@ class StoreHandle implements Store {
 
   schemas(stream: string): Subject {
     this.#closing.signal.throwIfAborted()
-    return streamSubject(this.#context.controller, parseStreamName(stream))
+    return streamSubject(this.#context.controller, parseSpelledName(stream))
   }
 
   subject(name: string): Subject {
@@ -386,7 +386,7 @@ class StoreHandle implements Store {
 
   state<S, C>(name: string, options: StateOptions<S, C>): State<S, C> {
     this.#closing.signal.throwIfAborted()
-    return new StateHandle(this.#context, parseStreamName(name), options)
+    return new StateHandle(this.#context, parseSpelledName(name), options)
   }
 
   scope(name: string): Scope {

@@ -1,6 +1,6 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
 import { orAborted } from '../base/concurrency/waiting.ts'
-import { type StreamName, streamOfSegment } from '../protocol/names.ts'
+import { type SpelledName, streamOfSegment } from '../protocol/names.ts'
 import type { IndexQuery } from '../protocol/segment/segment-index.ts'
 import { StreamChanges } from './metadata/changes.ts'
 import { Completion } from './write/completion.ts'
@@ -178,7 +178,7 @@ export interface Stream<T = Json> {
    * Returns a handle to a reader group. Its readers share the stream's events, and the group saves their progress. This
    * does no I/O: the first reader creates the group. Pravega's clients can join the same group.
    *
-   * @param name Unique within the stream's scope. Up to 250 ASCII letters, digits, `.` and `-`.
+   * @param name Unique within the stream's scope. Up to 250 ASCII letters, digits, `_`, `.` and `-`.
    * @example
    * ```ts
    * for await (const { value } of orders.group('billing').reader()) await bill(value)
@@ -306,7 +306,7 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #onGap = (gap: Gap): void =>
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
-  constructor(context: StoreContext, name: StreamName, options: StreamOptions<T>) {
+  constructor(context: StoreContext, name: SpelledName, options: StreamOptions<T>) {
     checkOptions('stream()', options, {
       key: true,
       schema: true,
@@ -617,8 +617,11 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(async () => {
       if (policy?.sites !== undefined) {
         const { sites, ...own } = policy
-        return createAtSites(this.#context.controller, this.#metadata.info, sites, (name) =>
-          new StreamHandle(this.#context, name, { key: null }).create(own),
+        return createAtSites(
+          this.#context.controller,
+          { ...this.#metadata.info, spelling: this.#metadata.spelling },
+          sites,
+          (name) => new StreamHandle(this.#context, name, { key: null }).create(own),
         )
       }
       checkPolicy(policy)

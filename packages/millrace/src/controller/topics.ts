@@ -23,6 +23,8 @@ import {
   isInternalName,
   scopedName,
   segmentNameOfId,
+  shownName,
+  spellingField,
   type StreamName,
   SYSTEM_SCOPE,
 } from '../protocol/names.ts'
@@ -53,6 +55,7 @@ import { firstAttributesOf, segmentSettingsOf } from './stream/segment-worker.ts
 import type { StreamSegment } from './stream/segment.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import { configsOf, firstRetention, retentionMsOf, withConfigs } from './stream/topic-configs.ts'
+import { assert } from '../base/assert.ts'
 
 export interface TopicParts {
   readonly scopes: Pick<Scopes, 'open'>
@@ -139,7 +142,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         CALL_CONCURRENCY,
         async (alias) =>
           (await ofStream(alias.target)).map((target) =>
-            aliasOf(target, alias.name, alias.deleted + alias.streams.length - 1),
+            aliasOf(target, shownName(alias.name, alias.spelling), alias.deleted + alias.streams.length - 1),
           ),
       )
       return found.flat().filter(({ name }) => topicNameProblem(name) === undefined)
@@ -168,17 +171,23 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         rolloverSizeBytes: 0n,
         validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
       })
-      const topic = { ...(name !== stream && { name }), configs }
       const outcome = await streams.create(
         await scopeOf(scope),
         stream,
-        { ...settings, ...firstRetention(configs, parts.retentionOfNew) },
-        { topic },
+        { ...settings, ...spellingField(stream, name), ...firstRetention(configs, parts.retentionOfNew) },
+        { topic: { configs } },
       )
       return {
         topic: outcome === 'exists' ? undefined : (await describe({ scope, streams: [stream] })).topics[0],
       }
     },
+
+    spell: ({ name, ...key }) =>
+      change(key, 'progress', (record) => {
+        assert(streamOfTopic(name) === key.stream, 'a spelling names its own stream')
+        const settings = { ...record.settings, spelling: name }
+        return { record: isUnspelled(key.stream, record) ? { ...record, settings } : record }
+      }),
 
     defaults: async () => ({ retentionMs: retentionMsOf(parts.retentionOfNew) }),
 
@@ -352,7 +361,8 @@ export function continuingTopic(
 export function aliasOf(target: Topic, name: string, switchesSincePoint: number): Topic {
   const earlier = target.continues?.earlier.slice(0, switchesSincePoint) ?? []
   const id = hashedId(`${name}/${(earlier.at(-1) ?? target).id}`)
-  return { ...target, name, id, alias: { topic: target.name, id: target.id, switches: earlier.length } }
+  const { isUnspelled: _, ...shared } = target
+  return { ...shared, name, id, alias: { topic: target.name, id: target.id, switches: earlier.length } }
 }
 
 function checked(key: TopicKey, record: StreamRecord | undefined): StreamRecord {
@@ -370,7 +380,8 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
   return {
     scope,
     stream,
-    name: record.topic?.name ?? stream,
+    name: record.settings.spelling ?? stream,
+    ...(isUnspelled(stream, record) && { isUnspelled: true }),
     id: idOf({ scope, stream }, record),
     ...(record.settings.kind && { kind: record.settings.kind }),
     isUsed: record.topic !== undefined,
@@ -384,6 +395,11 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     ...(record.term !== undefined && { term: record.term }),
     ...(record.topic?.forcedTerm !== undefined && { forcedTerm: record.topic.forcedTerm }),
   }
+}
+
+/** Offsets and transactions refer to a used topic by its name, and a mirror has its source's. */
+function isUnspelled(stream: string, { settings, topic, mirror }: StreamRecord): boolean {
+  return stream.includes('.') && (settings.spelling ?? topic ?? mirror) === undefined
 }
 
 /** Derived, so that a stream has it before it is ever used as a topic. */

@@ -3,6 +3,13 @@ import { LruCache } from '../base/collections/lru.ts'
 import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { FileError } from './errors.ts'
 import type { Source } from './source.ts'
+import {
+  ENVELOPE_BYTES,
+  isEnvelope,
+  isTombstone,
+  METADATA_BYTES_MAX,
+  valueStartOf,
+} from '../protocol/segment/envelope.ts'
 
 export const BLOCK_BYTES: number = 1024 * 1024
 /** How long a block is served. Only reading it again shows whether its client has lost the right to. */
@@ -11,6 +18,9 @@ const BLOCKS_MAX = 64
 const BLOCKS_AHEAD = 4
 /** With so many blocks in flight, reading ahead would evict blocks before they are used. */
 const LOADING_MAX = 16
+/** An event's value begins at most so far after its header does. */
+const BEFORE_VALUE_BYTES_MAX = EVENT_HEADER_BYTES + ENVELOPE_BYTES + METADATA_BYTES_MAX
+const TOMBSTONE = 'null'
 const LINE_END = Buffer.from('       \n')
 const [LINE_FEED, CARRIAGE_RETURN, SPACE] = [0x0a, 0x0d, 0x20]
 
@@ -21,11 +31,13 @@ export interface Content {
   readonly until: number
   /** Whether each event is shown as a line. */
   readonly isLines: boolean
+  /** Whether events may be envelopes, of which a line shows only the value. */
+  readonly hasEnvelopes: boolean
 }
 
 interface Block {
   readonly data: Buffer
-  /** For lines: the first event boundary at or after the block's end. */
+  /** For lines: the first event boundary in the bytes that the next block reads. */
   readonly next?: number
 }
 
@@ -88,25 +100,41 @@ async function readLines(
   { from, until }: { readonly from: number; readonly until: number },
   previous: Promise<Block> | undefined,
 ): Promise<Block> {
-  const { segment } = content
+  const { segment, hasEnvelopes } = content
+  // The key and headers of an event may cross either end of the block.
+  const margin = hasEnvelopes ? BEFORE_VALUE_BYTES_MAX : 0
+  const start = Math.max(content.from, from - margin)
   const firstBoundary = async (): Promise<number | undefined> =>
-    (await previous?.catch(() => undefined))?.next ?? source.boundary(segment, content.from, from)
+    (await previous?.catch(() => undefined))?.next ?? source.boundary(segment, content.from, start)
   const [raw, first] = await Promise.all([
-    source.read(segment, from, Math.min(until + EVENT_HEADER_BYTES, content.until)),
+    source.read(segment, start, Math.min(until + EVENT_HEADER_BYTES + margin, content.until)),
     firstBoundary(),
   ])
   const noEvent = (offset: number): FileError =>
     new FileError('io', `${segment} has no valid event at offset ${offset}. Check it with millrace verify`)
   if (first === undefined) throw noEvent(from)
-  const data = Buffer.alloc(until - from)
+  const data = Buffer.alloc(until - start)
   raw.subarray(EVENT_HEADER_BYTES).copy(data)
   for (const byte of [LINE_FEED, CARRIAGE_RETURN])
     for (let at = data.indexOf(byte); at >= 0; at = data.indexOf(byte, at + 1)) data[at] = SPACE
-  for (let at = first - from; ; at += EVENT_HEADER_BYTES + raw.readUInt32BE(at + 4)) {
-    if (from + at > content.until) throw noEvent(from)
+  let next: number | undefined
+  for (let at = first - start; ; at += EVENT_HEADER_BYTES + raw.readUInt32BE(at + 4)) {
+    if (start + at > content.until) throw noEvent(from)
     // A typed array ignores the bytes that belong to a neighbouring block.
     for (let nth = 0; nth < LINE_END.length; nth++) data[at - LINE_END.length + nth] = LINE_END[nth]!
-    if (at >= data.length) return { data, next: from + at }
-    if (at + EVENT_HEADER_BYTES > raw.length || raw.readInt32BE(at) !== 0) throw noEvent(from + at)
+    if (at >= data.length - margin) next ??= start + at
+    if (at >= data.length) return { data: data.subarray(from - start), next: next! }
+    if (at + EVENT_HEADER_BYTES > raw.length || raw.readInt32BE(at) !== 0) throw noEvent(start + at)
+    if (hasEnvelopes) blankMetadata(raw, at, data)
   }
+}
+
+/** Spaces take the place of all but the value, so the line keeps its size. A malformed envelope stays as it is. */
+function blankMetadata(raw: Buffer, at: number, lines: Buffer): void {
+  const start = at + EVENT_HEADER_BYTES
+  const end = Math.min(start + raw.readUInt32BE(at + 4), at + BEFORE_VALUE_BYTES_MAX, raw.length)
+  const valueStart = isEnvelope(raw, start, end) ? valueStartOf(raw, start, end) : -1
+  if (valueStart < 0) return
+  lines.fill(SPACE, at, Math.min(valueStart - EVENT_HEADER_BYTES, lines.length))
+  if (isTombstone(raw, start)) lines.write(TOMBSTONE, at)
 }

@@ -94,6 +94,19 @@ export class Source {
     })
   }
 
+  /** Whether the stream stores envelopes. Rejects for a compacted topic, because a file cannot have gaps. */
+  hasEnvelopes(name: StreamName): Promise<boolean> {
+    const metadata = new StreamMetadata(this.#context.controller, name)
+    return this.#recent(`the policy of ${metadata.stream}`, async (wait) => {
+      const { kind, wasCompacted } = await metadata.config(wait)
+      if (wasCompacted !== true) return kind === 'metadata'
+      throw new FileError(
+        'io',
+        `${metadata.stream} is a compacted topic, so it has no files. Use millrace read, or a Kafka client`,
+      )
+    })
+  }
+
   /** Undefined if the segment was deleted. */
   extent(segment: string): Promise<Extent | undefined> {
     return this.#recent(segment, async (wait) => {

@@ -62,6 +62,7 @@ interface Segment extends Extent {
   readonly directory: Path
   readonly id: bigint
   readonly name: string
+  readonly hasEnvelopes: boolean
 }
 
 /** Shows what one client may read. All calls reject with a `FileError`. */
@@ -155,13 +156,14 @@ export class Tree {
 
   async #segment(directory: Path, stream: StreamName, id: bigint): Promise<Segment | undefined> {
     const head = (await this.#source.segments(stream)).get(id)
+    const hasEnvelopes = await this.#source.hasEnvelopes(stream)
     const name = segmentNameOfId(stream.scope, stream.stream, id)
     const extent = head === undefined ? undefined : await this.#source.extent(name)
-    return extent && { ...extent, from: Math.max(extent.from, head ?? 0), directory, id, name }
+    return extent && { ...extent, from: Math.max(extent.from, head ?? 0), directory, id, name, hasEnvelopes }
   }
 
   async #file(segment: Segment, from: number): Promise<Entry> {
-    const { directory, id, name } = segment
+    const { directory, id, name, hasEnvelopes } = segment
     let until: number | undefined
     // Corruption can hide a boundary. The file then extends to the next one, and a read of it reports the corruption.
     for (let index = this.#indexOf(from) + 1; until === undefined; index++)
@@ -169,7 +171,7 @@ export class Tree {
     const key = `${name} time ${until}`
     const modifiedMs = this.#caches.known.get(key) ?? (await this.#source.arrivedMs(name, until - 1))
     this.#caches.known.set(key, modifiedMs)
-    const content = { segment: name, from, until, isLines: directory[0] === JSONL }
+    const content = { segment: name, from, until, isLines: directory[0] === JSONL, hasEnvelopes }
     return { path: filePath(directory, { id, from }), bytes: until - from, modifiedMs, content }
   }
 

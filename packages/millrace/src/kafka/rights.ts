@@ -100,7 +100,10 @@ export class Rights {
 
   /** See `KafkaRights.fixesPartitions`. An alias must have been resolved. */
   mayFixPartitions(topic: string): boolean {
-    if (this.#entry.fixesPartitions !== true) return false
+    return this.#entry.fixesPartitions === true && this.mayReadOrWrite(topic)
+  }
+
+  mayReadOrWrite(topic: string): boolean {
     const resource = this.#resourceOf('topic', topic)
     return this.#isOpen || this.#has('read', resource) || this.#has('write', resource)
   }

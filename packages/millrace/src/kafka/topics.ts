@@ -95,6 +95,13 @@ export class Topics {
     return topic && this.learn(topic)
   }
 
+  /** Undefined if another client has chosen another spelling first. The caller has checked the rights. */
+  async spell({ scope, stream, id }: Topic, name: string): Promise<Topic | undefined> {
+    const { topic } = await this.#env.topics('spell', { scope, stream, id, name })
+    this.forget(scope, stream)
+    return this.learn(topic).name === name ? topic : undefined
+  }
+
   /** Call with what the controller has returned for a change. */
   learn(topic: Topic): Topic {
     const atMs = this.#env.host.clock.monotonicMs()

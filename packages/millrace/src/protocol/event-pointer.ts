@@ -1,5 +1,5 @@
 /** An event pointer says where an event is stored, so that it can be read again. */
-import { parseSegmentName, segmentName } from './names.ts'
+import { parseSegmentName, segmentName, storedName } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
 
 export interface EventPointer {
@@ -57,5 +57,6 @@ export function parseEventPointer(text: string): EventPointer {
       'malformed',
       `Invalid event pointer '${text.slice(0, 100)}': expected segment:offset-length`,
     )
-  return { segment: segmentName(parseSegmentName(match[1]!)), offset, lengthBytes }
+  const name = parseSegmentName(match[1]!)
+  return { segment: segmentName({ ...name, stream: storedName(name.stream) }), offset, lengthBytes }
 }

@@ -136,7 +136,7 @@ test('names: users may choose names of letters, digits, dots and dashes', () => 
   )
   strictEqual(
     userNameProblem('stream', 'new_order_events'),
-    "Invalid stream name 'new_order_events': use only letters, digits, '.' and '-', as in 'new-order-events'. Kafka's topic of that name is the stream 'new.order.events'",
+    "Invalid stream name 'new_order_events': use only letters, digits, '.' and '-', as in 'new-order-events'",
   )
   for (const name of ['', '_RGx', 'a/b', 'a b', 'é', 'a\n'])
     strictEqual(

@@ -35,6 +35,11 @@ export interface StreamName {
   readonly stream: string
 }
 
+export interface SpelledName extends StreamName {
+  /** `stream` as the user wrote it. A stream that is created under this name keeps it. See `storedName`. */
+  readonly spelling?: string | undefined
+}
+
 export type NamedThing = 'scope' | 'stream' | 'key-value table' | 'reader group' | 'reader' | 'writer'
 
 /** Says why a user may not choose this name; undefined if it is allowed. */
@@ -62,11 +67,37 @@ function nameProblem(name: {
   const problem = `Invalid ${name.thing} name '${shown}': use only letters, digits, '.' and '-'`
   const isSnakeCase = /^[A-Za-z0-9.-][\w.-]*$/.test(shown)
   if (!isSnakeCase) return problem
-  const topic =
-    name.thing === 'stream'
-      ? `. Kafka's topic of that name is the stream '${name.name.replaceAll('_', '.')}'`
-      : ''
-  return `${problem}, as in '${name.name.replaceAll('_', '-')}'${topic}`
+  return `${problem}, as in '${name.name.replaceAll('_', '-')}'`
+}
+
+/**
+ * `_` and `.` are the same character in the name of a stream, alias, set, group or table. Storage, rights and Pravega's
+ * protocols have only `.`, because `_` marks internal names there. The scope of a `scope/name`, and an internal name, stay as they are.
+ */
+export function storedName(spelling: string): string {
+  const start = spelling.indexOf('/') + 1
+  const name = spelling.slice(start)
+  return isInternalName(name) ? spelling : spelling.slice(0, start) + name.replaceAll('_', '.')
+}
+
+/** Like `userNameProblem`, for a name that `storedName` has yet to convert. */
+export function spellingProblem(thing: NamedThing, spelling: string): string | undefined {
+  const shown = redact(spelling)
+  // A token that was pasted in the wrong place must not become a name.
+  if (shown !== spelling) return `Invalid ${thing} name '${shown}': it looks like a secret`
+  if (spelling.length > GIVEN_NAME_LENGTH_MAX) return userNameProblem(thing, spelling)
+  if (/^(?!_)[\w.-]+$/.test(spelling)) return undefined
+  return `Invalid ${thing} name '${shown}': use only letters, digits, '.', '-' and '_', and do not begin with '_'`
+}
+
+/** The spelling if our clients take it for this name, and otherwise the name. Only Kafka's topics can begin with `_`. */
+export function shownName(stored: string, spelling: string | undefined): string {
+  return typeof spelling === 'string' && storedName(spelling) === stored ? spelling : stored
+}
+
+/** The field for the record of a new stream or alias. A name without a dot has only one spelling. */
+export function spellingField(stored: string, spelling: string | undefined): { readonly spelling?: string } {
+  return spelling !== undefined && stored.includes('.') ? { spelling } : {}
 }
 
 /** Whether the name is reserved for internal use. User-facing listings omit such names. */

@@ -8,7 +8,7 @@ import { textOfFile } from '../base/parsing/text.ts'
 import { readRate, readSize, readSpan } from '../base/parsing/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
 import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
-import { userNameProblem } from '../protocol/names.ts'
+import { spellingProblem, userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from '../base/host.ts'
 import { parseHostName, parseOrigin } from '../base/parsing/origin.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './archive-url.ts'
@@ -780,7 +780,7 @@ function parseAuditLog(text: string): string {
   const name = text.startsWith('stream:') ? text.slice('stream:'.length) : undefined
   const [scope = '', stream = '', ...more] = name?.split('/') ?? ['a', 'a']
   const problem = more.length > 0 ? 'it has more than one /' : undefined
-  const wrong = problem ?? userNameProblem('scope', scope) ?? userNameProblem('stream', stream)
+  const wrong = problem ?? userNameProblem('scope', scope) ?? spellingProblem('stream', stream)
   if (wrong !== undefined) throw new Error(`must be a file, or stream:SCOPE/STREAM: ${wrong}`)
   return text
 }

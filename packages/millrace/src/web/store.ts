@@ -33,7 +33,7 @@ export interface Store {
 
 const CLOSE_MS_MAX = 5000
 /** A URL cannot have `.` or `..` as a segment of its path. */
-const NAME = /^(?!\.\.?\/)[a-z\d.-]{1,255}\/(?!\.\.?$)[a-z\d.-]{1,250}$/i
+const NAME = /^(?!\.\.?\/)[a-z\d.-]{1,255}\/(?!\.\.?$|_)[\w.-]{1,250}$/i
 
 export function createStore(url: string | URL, options: ConnectOptions, timing: Timing): Store {
   checkOptions('connect()', options, { token: true, onRetry: true })
@@ -48,10 +48,12 @@ export function createStore(url: string | URL, options: ConnectOptions, timing: 
       const name = /\//.test(given) ? given : `default/${given}`
       if (typeof given !== 'string' || !NAME.test(name))
         throw invalidArgument(
-          `Invalid stream name '${given}': expected scope/stream, with letters, digits, '.' and '-'`,
+          `Invalid stream name '${given}': expected scope/stream, with letters, digits, '.' and '-', or '_' inside the stream's name`,
         )
-      if (!outboxes.has(name)) outboxes.set(name, new Outbox(transport, name))
-      return streamOf(name, streamOptions, transport, outboxes.get(name)!)
+      // Both spellings name one stream, so their writes share one order.
+      const stored = name.replaceAll('_', '.')
+      if (!outboxes.has(stored)) outboxes.set(stored, new Outbox(transport, name))
+      return streamOf(name, streamOptions, transport, outboxes.get(stored)!)
     },
     async close() {
       const stop = (): void => closing.abort(storeClosed())

@@ -11,6 +11,12 @@ const RULES = {
   spellCheck: false,
 }
 
+const NAME_RULES = {
+  ...RULES,
+  pattern: '(?!_)[\\w.\\-]+',
+  title: 'Letters, digits, dots, hyphens and underscores, but no underscore at the start',
+}
+
 /** Those of the first scopes in which the user may create something. Undefined if the user may do that nowhere. */
 function useUpdatableScopes(): readonly string[] | undefined {
   const scopes = useGet<Listed<{ scope: string }>>('scopes', { limit: 19 }).data?.items.map(
@@ -32,7 +38,7 @@ export function useNameForm(scopes: readonly string[]) {
           <input {...RULES} list="scopes" value={scope} onChange={(event) => setScope(event.target.value)} />
         </Field>
         <Field label="Name">
-          <input {...RULES} value={own} onChange={(event) => setOwn(event.target.value)} />
+          <input {...NAME_RULES} value={own} onChange={(event) => setOwn(event.target.value)} />
         </Field>
       </div>
       <datalist id="scopes">

@@ -35,7 +35,7 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
   const tabs = [{ label: 'Overview', path: undefined }, ...TABS.filter(({ needs }) => may[needs])]
   return (
     <Page
-      title={name}
+      title={info.data?.name ?? name}
       parent={{ label: 'Streams', href: '#/streams' }}
       badges={
         <>
@@ -103,7 +103,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
   return (
     <>
       {activity?.problems
-        .filter(({ task }) => task?.subject === name)
+        .filter(({ task }) => task?.subject === name.replaceAll('_', '.'))
         .map((problem) => (
           <ProblemNotice key={problem.summary} problem={problem} />
         ))}

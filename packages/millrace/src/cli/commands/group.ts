@@ -14,15 +14,16 @@ import type { GroupInfo } from '../../protocol/kafka/service.ts'
 import {
   groupOfStream,
   isInternalName,
-  type ScopedName,
   scopedName,
-  userNameProblem,
+  type ScopedName,
+  spellingProblem,
+  storedName,
 } from '../../protocol/names.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { kafkaPosition, parseGroupName, showGroup, showReset } from './kafka.ts'
 import { noScope, scopesOf } from './listing.ts'
-import { parseName, parseNewName } from '../names.ts'
+import { parseName, parseNewName, splitName } from '../names.ts'
 import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
 import { showAgo, showBytes, showCount, showTable } from '../show.ts'
@@ -101,7 +102,7 @@ async function create(
   const { kafka = false } = options
   if (!kafka) parseNewName('reader group', names.name)
   const { scope, group: name } = parseGroupName(names.name)
-  const stream = parseName(names.stream)
+  const stream = splitName(names.stream)
   if (stream.scope !== scope)
     throw new CommandError(
       Exit.usage,
@@ -142,7 +143,7 @@ async function createKafkaGroup(group: string, topic: ScopedName, options: Creat
 }
 
 async function exists(controller: ControllerService, { scope, name }: ScopedName): Promise<boolean> {
-  const request = { scope, readerGroup: name, readerGroupId: '', generation: 0n }
+  const request = { scope, readerGroup: storedName(name), readerGroupId: '', generation: 0n }
   const { status } = await controller.getReaderGroupConfig(request)
   return status === ReaderGroupConfigResponse.SUCCESS
 }
@@ -224,7 +225,7 @@ async function resetKafkaGroup(
 async function kafkaGroup(text: string, options: KindOptions): Promise<GroupInfo | undefined> {
   const name = parseGroupName(text)
   const { scope, group } = name
-  const mayBeReaderGroup = userNameProblem('reader group', group) === undefined
+  const mayBeReaderGroup = spellingProblem('reader group', group) === undefined
   return withController(options, async (controller) => {
     const isReaderGroup = async (): Promise<boolean> =>
       mayBeReaderGroup && exists(controller, { scope, name: group })

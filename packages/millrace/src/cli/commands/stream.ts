@@ -13,7 +13,7 @@ import { showEpochs } from './epochs.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { showTopic } from './kafka.ts'
 import { noScope, scopesOf } from './listing.ts'
-import { parseName, parseNewName } from '../names.ts'
+import { parseName, parseNewName, splitName } from '../names.ts'
 import {
   addPolicyOptions,
   type PolicyOptions,
@@ -31,6 +31,7 @@ import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 import { showTask } from '../../base/concurrency/task-names.ts'
+import { spelledNames } from '../../client/metadata/stream-name.ts'
 
 const STREAM = '<stream>'
 
@@ -147,7 +148,7 @@ export function streamCommand(terminal: Terminal): Command {
 }
 
 function fullName(name: string): string {
-  const parsed = parseName(name)
+  const parsed = splitName(name)
   return scopedName(parsed.scope, parsed.name)
 }
 
@@ -184,7 +185,10 @@ async function* pages(
   for await (const scope of scopesOf(controller, only)) {
     if (only === undefined && !shown(scope)) continue
     for await (const names of namePages(controller, { scope, tag, noScope }))
-      yield names.filter(shown).map((name) => scopedName(scope, name))
+      yield await spelledNames(
+        controller,
+        names.filter(shown).map((name) => scopedName(scope, name)),
+      )
   }
 }
 

@@ -12,7 +12,7 @@ import { CommandError, codeOf, Exit, explain } from '../exit.ts'
 import { jsonEncoder } from './framed-events.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
 import { LineSplitter } from './lines.ts'
-import { parseName } from '../names.ts'
+import { splitName } from '../names.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showBytes, showCount, showNumber, showSeconds } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
@@ -48,7 +48,7 @@ export function writeCommand(terminal: Terminal): Command {
     .option('--json', 'print the summary to stdout as JSON')
     .addHelpText('after', HELP)
     .action(async (name: string, options: WriteOptions) => {
-      const { scope, name: stream } = parseName(name)
+      const { scope, name: stream } = splitName(name)
       const selector = keySelector(options)
       refuseDirectory(terminal.stdin)
       const settings = { stream: `${scope}/${stream}`, selector, json: options.json === true }

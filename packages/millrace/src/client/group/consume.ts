@@ -3,7 +3,7 @@ import { Backoff, type Pauses, throwIfAborted } from '../../base/concurrency/wai
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import { codecs } from '../codecs.ts'
 import { decodeFailed, invalidArgument } from '../errors.ts'
-import { parseStreamName } from '../metadata/stream-name.ts'
+import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { type Event, type EventForm, keyOfValue } from '../read/events.ts'
 import type { Position } from '../read/positions.ts'
@@ -61,7 +61,7 @@ export async function consume<T>(
   const { attempts = ATTEMPTS, until, signal } = options
   if (attempts !== Infinity && !(Number.isInteger(attempts) && attempts >= 1))
     throw invalidArgument(`attempts must be a positive integer or Infinity, not ${attempts}`)
-  const target = options.deadLetter === undefined ? undefined : parseStreamName(options.deadLetter)
+  const target = options.deadLetter === undefined ? undefined : parseSpelledName(options.deadLetter)
   const deadLetter = target === undefined ? '' : scopedName(target.scope, target.stream)
   if (deadLetter === stream)
     throw invalidArgument(

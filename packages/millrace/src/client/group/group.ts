@@ -3,7 +3,14 @@ import { elapsedClock } from '../../base/elapsed-clock.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
-import { groupStreamOf, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
+import {
+  groupStreamOf,
+  parseScopedName,
+  scopedName,
+  spellingProblem,
+  storedName,
+  userNameProblem,
+} from '../../protocol/names.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import type { Assignment, ResetPreview } from '../../protocol/admin/resource-views.ts'
@@ -523,7 +530,7 @@ export class GroupHandle<T> implements Group<T> {
 /** Returns `scope/group`. Throws `invalid-argument` if no group can have this name. */
 export function checkedGroupName(scope: string, group: string): string {
   if (typeof group !== 'string') throw invalidArgument(`A group name must be a string, not ${typeof group}`)
-  const problem = userNameProblem('reader group', group)
+  const problem = spellingProblem('reader group', group)
   if (problem !== undefined) throw invalidArgument(problem)
-  return scopedName(scope, group)
+  return scopedName(scope, storedName(group))
 }

@@ -1,12 +1,12 @@
 /** `store.alias()` and `store.aliases()`. */
-import type { AliasInfo } from '../../protocol/admin/aliases.ts'
+import type { AliasInfo, StoredAlias } from '../../protocol/admin/aliases.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import { isInternalName, scopedName } from '../../protocol/names.ts'
+import { isInternalName, scopedName, shownName, spellingField } from '../../protocol/names.ts'
 import { asMillraceError, called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { scopesOf } from './listing.ts'
-import { parseStreamName } from './stream-name.ts'
+import { parseSpelledName, parseStreamName, spelledNames } from './stream-name.ts'
 
 /**
  * A second name for a stream of the same scope. This handle manages it. To write or read through it, pass its name to
@@ -48,8 +48,8 @@ export interface AliasOptions extends Wait {
 }
 
 export function aliasHandle(controller: ControllerService, text: string): Alias {
-  const { scope, stream: alias } = parseStreamName(text)
-  const name = scopedName(scope, alias)
+  const { scope, stream: alias, spelling = alias } = parseSpelledName(text)
+  const name = scopedName(scope, spelling)
   const call = <T>(work: () => Promise<T>): Promise<T> => called(name, work)
 
   function streamOf(given: string): string {
@@ -68,8 +68,14 @@ export function aliasHandle(controller: ControllerService, text: string): Alias 
         const { ifTarget, signal } = options
         const expected =
           ifTarget === undefined ? {} : { ifTarget: ifTarget === null ? null : streamOf(ifTarget) }
-        const request = { scope, alias, target: streamOf(target), ...expected }
-        return withScope(scope, await controller[`${verb}Alias`](request, { signal }))
+        const request = {
+          scope,
+          alias,
+          target: streamOf(target),
+          ...expected,
+          ...spellingField(alias, spelling),
+        }
+        return shown(controller, scope, await controller[`${verb}Alias`](request, { signal }), { signal })
       })
 
   return {
@@ -80,7 +86,7 @@ export function aliasHandle(controller: ControllerService, text: string): Alias 
       call(async () => {
         const [found] = (await controller.listAliases({ scope, alias }, { signal })).aliases
         if (found === undefined) throw new MillraceError('not-found', `There is no alias ${name}`)
-        return withScope(scope, found)
+        return shown(controller, scope, found, { signal })
       }),
     delete: ({ signal } = {}) =>
       call(async () => (await controller.deleteAlias({ scope, alias }, { signal })).wasDeleted),
@@ -96,14 +102,23 @@ export async function* listAliases(
     for await (const scope of only === undefined ? scopesOf({ controller }, { signal }) : [only]) {
       if (isInternalName(scope)) continue
       const { aliases } = await controller.listAliases({ scope }, { signal })
-      for (const alias of aliases) yield withScope(scope, alias)
+      for (const alias of aliases) yield await shown(controller, scope, alias, { signal })
     }
   } catch (error) {
     throw asMillraceError(error, only ?? 'any scope')
   }
 }
 
-function withScope(scope: string, { name, target, streams }: AliasInfo): AliasInfo {
-  const scoped = (one: string): string => scopedName(scope, one)
-  return { name: scoped(name), target: scoped(target), streams: streams.map(scoped) }
+async function shown(
+  controller: ControllerService,
+  scope: string,
+  alias: StoredAlias,
+  wait: Wait,
+): Promise<AliasInfo> {
+  const streams = await spelledNames(
+    controller,
+    alias.streams.map((one) => scopedName(scope, one)),
+    wait,
+  )
+  return { name: scopedName(scope, shownName(alias.name, alias.spelling)), target: streams.at(-1)!, streams }
 }

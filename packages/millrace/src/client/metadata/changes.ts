@@ -12,6 +12,7 @@ import { isTruncatedTo } from '../read/cuts.ts'
 import type { Cut, StreamMetadata } from './metadata.ts'
 import { configOf, hasTiering, hasTwoLimits, isInForce, policyOf, type StreamPolicy } from './policy.ts'
 import { checkFinite, type PolicyUpdate, updatedConfig } from './policy-patch.ts'
+import { spellingField } from '../../protocol/names.ts'
 
 /** After this many attempts, a competing update of the same field wins. */
 const UPDATE_TRIES_MAX = 5
@@ -30,6 +31,7 @@ export class StreamChanges {
   async create(policy: StreamPolicy): Promise<boolean> {
     const config = {
       ...configOf(policy, this.#metadata.info),
+      ...spellingField(this.#metadata.info.stream, this.#metadata.spelling),
       ...(policy.retention === null && { hasUnlimitedRetention: true }),
     }
     let { status } = await this.#controller.createStream(config)

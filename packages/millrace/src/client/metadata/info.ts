@@ -2,7 +2,7 @@
 import { dateOf } from '../../base/date.ts'
 import { leastOf } from '../../base/collections/extremes.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
-import { showSegmentId } from '../../protocol/names.ts'
+import { scopedName, shownName, showSegmentId } from '../../protocol/names.ts'
 import { showCut, type StreamCut, tailOf } from '../read/cuts.ts'
 import { type Counted, countEvents, type Part } from './counts.ts'
 import { policyOf, type StreamPolicy } from './policy.ts'
@@ -18,7 +18,7 @@ import { type Topology, topologyOf } from './topology.ts'
 
 /** A description of a stream, from `stream.info()` or `store.streams()`. */
 export interface StreamInfo {
-  /** The full name, `scope/stream`. */
+  /** The full name, `scope/stream`, with `_` and `.` as the stream's creator wrote them. */
   readonly name: string
   /** Whether the stream is sealed, and so accepts no more events. */
   readonly sealed: boolean
@@ -104,7 +104,7 @@ async function describeOnce(
   const [next] = last === undefined ? [] : await metadata.continuation(last, wait)
   const mirror = config.isMirror === true ? await metadata.mirror(wait) : undefined
   return {
-    name: metadata.stream,
+    name: scopedName(metadata.info.scope, shownName(metadata.info.stream, config.spelling)),
     sealed: current.length === 0,
     ...(next && { continuedIn: metadata.ofSegment(next.name).stream }),
     ...(mirror && { mirror }),

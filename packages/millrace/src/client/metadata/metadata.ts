@@ -18,6 +18,7 @@ import {
   parseScopedName,
   scopedName,
   segmentNameOfId,
+  type SpelledName,
   splitSegmentId,
   type StreamName,
   streamOfSegment,
@@ -86,6 +87,8 @@ export class StreamMetadata {
   /** `scope/stream` */
   readonly stream: string
   readonly info: StreamName
+  /** See `SpelledName`. */
+  readonly spelling: string | undefined
   readonly #controller: ControllerService
   #others: Map<string, StreamMetadata> | undefined
   #isStream = false
@@ -105,9 +108,10 @@ export class StreamMetadata {
     return { id: last, segments, isForgotten: (id) => splitSegmentId(id).epoch < epoch && !ids.has(id) }
   })
 
-  constructor(controller: ControllerService, name: StreamName) {
+  constructor(controller: ControllerService, { spelling, ...name }: SpelledName) {
     this.#controller = controller
     this.info = name
+    this.spelling = spelling
     this.stream = scopedName(name.scope, name.stream)
   }
 

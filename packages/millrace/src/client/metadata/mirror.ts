@@ -10,11 +10,11 @@ import {
   siteNameProblem,
   type SiteSettings,
 } from '../../protocol/admin/mirrors.ts'
-import { scopedName, type StreamName } from '../../protocol/names.ts'
+import { scopedName, type SpelledName } from '../../protocol/names.ts'
 import { called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { parseStreamName } from './stream-name.ts'
+import { parseSpelledName, parseStreamName } from './stream-name.ts'
 
 /** Another store, from which this one can mirror streams. Only administrators may manage sites. */
 export interface Site {
@@ -158,9 +158,9 @@ export function mirrorHandle(controller: ControllerService, text: string): Mirro
  */
 export async function createAtSites(
   controller: ControllerService,
-  { scope, stream: set }: StreamName,
+  { scope, stream: set, spelling = set }: SpelledName,
   sites: readonly string[],
-  createStream: (name: StreamName) => Promise<boolean>,
+  createStream: (name: SpelledName) => Promise<boolean>,
 ): Promise<boolean> {
   if (!Array.isArray(sites) || sites.length < 2 || new Set(sites.map(checkSite)).size < sites.length)
     throw invalidArgument('`sites` must list two or more different sites, including this one')
@@ -173,7 +173,7 @@ export async function createAtSites(
         : `${unknown.join(', ')} are unknown sites, but only one can be this site. Add the others with \`millrace site add\``,
     )
   const prefix = `${set}.`
-  const own = parseStreamName(scopedName(scope, prefix + unknown[0]))
+  const own = parseSpelledName(scopedName(scope, `${spelling}.${unknown[0]}`))
   const isSet = (await controller.describeName({ scope, stream: set })).kind === 'set'
   const existing = isSet ? await controller.describeSet({ scope, set }) : undefined
   const isTaken = existing

@@ -3,7 +3,7 @@ import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { CompatibilityLevel, SchemaRequest, SubjectName } from '../../protocol/controller/registry.ts'
 import { parseRegistryError } from '../../protocol/controller/rejection.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import { type StreamName, userNameProblem } from '../../protocol/names.ts'
+import { type SpelledName, userNameProblem } from '../../protocol/names.ts'
 import {
   type Schema,
   type SchemaProblem,
@@ -70,8 +70,11 @@ export interface Subject {
 
 const VERSIONS_AT_ONCE = 8
 
-export function streamSubject(controller: ControllerService, { scope, stream }: StreamName): Subject {
-  return subjectHandle(controller, { scope, subject: subjectOf(stream) }, `${scope}/${stream}`)
+export function streamSubject(
+  controller: ControllerService,
+  { scope, stream, spelling = stream }: SpelledName,
+): Subject {
+  return subjectHandle(controller, { scope, subject: subjectOf(spelling) }, `${scope}/${stream}`)
 }
 
 export function subjectNamed(controller: ControllerService, name: string): Subject {

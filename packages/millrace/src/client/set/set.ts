@@ -1,6 +1,6 @@
 /** The handle that `store.set` returns. It does no I/O until it is used. */
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { parseScopedName, type StreamName } from '../../protocol/names.ts'
+import { storedName, type StreamName } from '../../protocol/names.ts'
 import type {
   SetChange,
   SetInfo,
@@ -19,6 +19,7 @@ import type { StoreContext } from '../store-context.ts'
 import { type Stream, StreamHandle, type StreamOptions } from '../stream.ts'
 import type { Json } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { parseStreamName, spelledNames } from '../metadata/stream-name.ts'
 
 /** Options of `store.set()`. They say how to decode the events of the members, as in {@link StreamOptions}. */
 export type SetOptions<T> = Partial<Pick<StreamOptions<T>, 'key' | 'schema' | 'codec'>>
@@ -108,7 +109,7 @@ export class SetHandle<T> implements StreamSet<T> {
       const wait = { signal: options.signal }
       if (!request.dryRun && !(await controller.checkScopeExists({ scope }, wait)).exists)
         await controller.createScope({ scope }, wait)
-      return controller.createSet(request, wait)
+      return this.#spelled(controller.createSet(request, wait), wait)
     })
   }
 
@@ -118,12 +119,15 @@ export class SetHandle<T> implements StreamSet<T> {
   ): Promise<SetChange> {
     return this.#call(async ({ controller }) => {
       checkFinite(settings)
-      return controller.updateSet({ ...this.#request(settings, options), merge }, { signal: options.signal })
+      const wait = { signal: options.signal }
+      return this.#spelled(controller.updateSet({ ...this.#request(settings, options), merge }, wait), wait)
     })
   }
 
   info({ signal }: Wait = {}): Promise<SetInfo> {
-    return this.#call(({ controller }) => controller.describeSet(this.#set, { signal }))
+    return this.#call(({ controller }) =>
+      this.#spelled(controller.describeSet(this.#set, { signal }), { signal }),
+    )
   }
 
   async streams(options: Wait = {}): Promise<readonly string[]> {
@@ -140,8 +144,7 @@ export class SetHandle<T> implements StreamSet<T> {
 
   async seal(): Promise<void> {
     await inParallel(await this.streams(), SEALS_AT_ONCE, async (member) => {
-      const { scope, name: stream } = parseScopedName(member)
-      await new StreamHandle(this.#context, { scope, stream }, { key: null })
+      await new StreamHandle(this.#context, parseStreamName(member), { key: null })
         .seal()
         .catch((error: unknown) => {
           if (!isMillraceError(error) || error.code !== 'stream-not-found') throw error
@@ -156,7 +159,18 @@ export class SetHandle<T> implements StreamSet<T> {
   #request(settings: SetPatch, options: SetChangeOptions): SetRequest {
     checkOptions('a set', settings, SETTINGS)
     checkOptions('a change of a set', options, { dryRun: true, signal: true })
-    return { ...this.#set, settings, dryRun: options.dryRun ?? false }
+    const { prefix, writesTo } = settings
+    const stored = {
+      ...settings,
+      ...(typeof prefix === 'string' && { prefix: storedName(prefix) }),
+      ...(typeof writesTo === 'string' && { writesTo: storedName(writesTo) }),
+    }
+    return { ...this.#set, settings: stored, dryRun: options.dryRun ?? false }
+  }
+
+  async #spelled<R extends Pick<SetInfo, 'streams'>>(response: Promise<R>, wait: Wait): Promise<R> {
+    const result = await response
+    return { ...result, streams: await spelledNames(this.#context.controller, result.streams, wait) }
   }
 
   #call<R>(call: (context: StoreContext) => Promise<R>): Promise<R> {

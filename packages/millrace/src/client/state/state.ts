@@ -1,7 +1,7 @@
 /** The `State` handle that `store.state` returns. It does no I/O until it is used. */
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { anyOf, orAborted, pause, throwIfAborted } from '../../base/concurrency/waiting.ts'
-import type { StreamName } from '../../protocol/names.ts'
+import { type SpelledName } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import {
   asMillraceError,
@@ -87,7 +87,7 @@ export class StateHandle<S, C> implements State<S, C> {
   #replica: Replica<S> | undefined
   #state: S
 
-  constructor(context: StoreContext, name: StreamName, options: StateOptions<S, C>) {
+  constructor(context: StoreContext, name: SpelledName, options: StateOptions<S, C>) {
     checkOptions('state()', options, { initial: true, apply: true })
     if (typeof options.apply !== 'function' || options.initial === undefined)
       throw invalidArgument(
@@ -209,7 +209,11 @@ export class StateHandle<S, C> implements State<S, C> {
     const segments = await metadata.writable().catch(async (error: unknown) => {
       if (!isMillraceError(error) || error.code !== 'stream-not-found') throw error
       const policy = { scaling: { segments: 1 }, retention: null, tags: { [STATE_TAG]: '' } }
-      await new StreamHandle(this.#context, metadata.info, { key: null }).create(policy)
+      await new StreamHandle(
+        this.#context,
+        { ...metadata.info, spelling: metadata.spelling },
+        { key: null },
+      ).create(policy)
       return metadata.writable()
     })
     // After a scale, even back to one segment, the earlier changes are in other segments.

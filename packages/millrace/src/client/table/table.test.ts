@@ -150,7 +150,7 @@ test('table: bad keys, values and batches get errors that name the limit', async
     failsWith('invalid-argument', /Unknown option/),
   )
   await rejects(store.table('shop/texts').get('a'), failsWith('decode', /key 'a' of table shop\/texts/))
-  throws(() => store.table('shop/a_b'), failsWith('invalid-argument', /table name/))
+  throws(() => store.table('shop/_b'), failsWith('invalid-argument', /table name/))
 
   const validate = (value: unknown) => (value === 1 ? { value } : { issues: [{ message: 'Not 1' }] })
   const schema: StandardSchemaV1<unknown, number> = { '~standard': { version: 1, vendor: 'test', validate } }

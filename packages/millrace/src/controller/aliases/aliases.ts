@@ -12,7 +12,7 @@ import type { AliasChange, AliasInfo, Continuation } from '../../protocol/admin/
 import type { RoundAlias } from '../../protocol/admin/mirror-rounds.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
-import { scopedName, userNameProblem } from '../../protocol/names.ts'
+import { scopedName, shownName, spellingField, userNameProblem } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
@@ -73,7 +73,15 @@ export class Aliases {
     listAliases: async ({ scope, alias }) => {
       const open = await this.#with.scopes.open(scope)
       const all = open === undefined ? [] : await this.list(open, alias)
-      return { aliases: all.map(({ name, target, streams }) => ({ scope, name, target, streams })) }
+      return {
+        aliases: all.map(({ name, target, streams, spelling }) => ({
+          scope,
+          name,
+          target,
+          streams,
+          ...spellingField(name, spelling),
+        })),
+      }
     },
   }
 
@@ -123,9 +131,9 @@ export class Aliases {
       const first = record.continuedIn?.stream
       await names.change(open, (all) => {
         const byName = new Map(all.byName)
-        for (const { name, deleted, former } of using)
+        for (const { name, switches: _, ...alias } of using)
           if (first === undefined) byName.delete(name)
-          else byName.set(name, { kind: 'alias', first, deleted: deleted + 1, former })
+          else byName.set(name, { ...alias, first, deleted: alias.deleted + 1 })
         return { ...all, byName }
       })
       return end()
@@ -170,9 +178,15 @@ export class Aliases {
       for (const { name } of await names.aliasesOf(open, stream))
         if (!kept.includes(name)) changes.set(name, undefined)
       const chain = [stream, ...(await streamsBefore(streams, open, stream))]
-      for (const { name, switches, former } of wanted) {
+      for (const { name, switches, former, spelling } of wanted) {
         const here = Math.min(switches, chain.length - 1)
-        const record = { kind: 'alias', first: chain[here]!, deleted: switches - here, former } as const
+        const record = {
+          kind: 'alias',
+          first: chain[here]!,
+          deleted: switches - here,
+          former,
+          ...spellingField(name, spelling),
+        } as const
         const found = await names.find(open, name)
         changes.delete(name)
         if (isDeepStrictEqual(found, record)) continue
@@ -235,7 +249,12 @@ export class Aliases {
       await change(open, (await this.list(open, alias))[0])
       const [after] = await this.list(open, alias)
       if (after === undefined) throw rejection('not-found', `Scope ${scope} was deleted during the call`)
-      return { name: alias, target: after.target, streams: after.streams }
+      return {
+        name: alias,
+        target: after.target,
+        streams: after.streams,
+        ...spellingField(alias, after.spelling),
+      }
     })
   }
 
@@ -251,7 +270,8 @@ export class Aliases {
     await this.#requireUsable(open, target, 'point')
     const earlier = new Set([...(before?.streams.toReversed() ?? []), ...(before?.former ?? [])])
     const former = [...earlier].filter((stream) => stream !== target).slice(0, FORMER_MAX)
-    const record = { kind: 'alias', first: target, deleted: 0, former } as const
+    const spelled = spellingField(alias, shownName(alias, (before ?? change).spelling))
+    const record = { kind: 'alias', first: target, deleted: 0, former, ...spelled } as const
     await this.#with.names.put(open, alias, record, await this.#targetsWith(open, target))
   }
 

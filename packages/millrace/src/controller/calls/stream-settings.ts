@@ -12,7 +12,7 @@ import {
 } from '../stream/lifecycle.ts'
 
 export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): StreamConfig {
-  const { tags, hasDefaultAge: _, wasCompacted: _was, ...rest } = record.settings
+  const { tags, hasDefaultAge: _, ...rest } = record.settings
   const config = { ...rest, retentionPolicy: retentionInForce(record), streamInfo, tags: { tag: tags } }
   if (rest.kind !== 'topic') return config
   const { configs, layout } = record.topic!

@@ -24,10 +24,12 @@ import {
 import { parseRejection } from '../../protocol/controller/rejection.ts'
 import {
   anyNameProblem,
-  isReservedStreamName,
   isGroupOrMarkStream,
   isInternalName,
+  isReservedStreamName,
+  spellingField,
   splitSegmentId,
+  storedName,
   SYSTEM_SCOPE,
 } from '../../protocol/names.ts'
 import { NEVER } from '../../protocol/segment/segment-attributes.ts'
@@ -179,7 +181,8 @@ export function streamCalls(
   return {
     async createStream(config, call) {
       const { scope, stream } = config.streamInfo
-      const asked = supportedSettingsOf(config)
+      const { spelling } = config
+      const asked = { ...supportedSettingsOf(config), ...spellingField(stream, spelling) }
       const isOwn =
         asked.retentionPolicy !== undefined || config.hasUnlimitedRetention || isInternalName(stream)
       const settings = isOwn
@@ -188,6 +191,7 @@ export function streamCalls(
       if (
         anyNameProblem('stream', stream) !== undefined ||
         isReservedStreamName(stream) ||
+        (spelling !== undefined && storedName(spelling) !== stream) ||
         scope === SYSTEM_SCOPE
       )
         return { status: CreateStreamStatus.INVALID_STREAM_NAME }

@@ -39,8 +39,9 @@ export async function describeSwitches(
   const hasNext =
     continuedIn && leadsInto(continuedIn, continuedIn.stream, await streams.peek(open, continuedIn.stream))
   return {
-    aliases: (await names.aliasesOf(open, stream)).map(({ name, switches, former }) => ({
+    aliases: (await names.aliasesOf(open, stream)).map(({ name, switches, former, spelling }) => ({
       name,
+      spelling,
       switches,
       former,
     })),

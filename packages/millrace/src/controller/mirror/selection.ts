@@ -15,6 +15,7 @@ import {
   isInternalName,
   parseScopedName,
   scopedName,
+  storedName,
   type StreamName,
   userNameProblem,
 } from '../../protocol/names.ts'
@@ -25,7 +26,7 @@ import { type MirrorParts, STREAMS_AT_ONCE } from './parts.ts'
 import { bareName, reasonOf, type Rule, type Rules } from './rules.ts'
 import type { Sites } from './sites.ts'
 
-const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?[A-Za-z0-9.-]{1,255}$/
+const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?(?!_)[\w.-]{1,255}$/
 const GROUPS_MAX = 100
 
 /** The operations on one stream. */
@@ -277,7 +278,8 @@ function noMirror(name: MirrorName): Error {
 export function checkGroups(groups: unknown = true): boolean | readonly string[] {
   if (typeof groups === 'boolean') return groups
   const isName = (name: unknown): name is string => typeof name === 'string' && GROUP_NAME.test(name)
-  if (Array.isArray(groups) && groups.length <= GROUPS_MAX && groups.every(isName)) return groups
+  if (Array.isArray(groups) && groups.length <= GROUPS_MAX && groups.every(isName))
+    return groups.map(storedName)
   throw new ControllerError(
     'invalid-argument',
     `\`groups\` is true, false, or up to ${GROUPS_MAX} names as group or scope/group`,

@@ -22,7 +22,7 @@ import {
   type Topic,
 } from '../../protocol/kafka/topics.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
-import { scopedName, type StreamName } from '../../protocol/names.ts'
+import { scopedName, shownName, type StreamName } from '../../protocol/names.ts'
 import { batchesOf } from '../../protocol/segment/segment-copy.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { currentEpoch } from '../stream/history.ts'
@@ -50,10 +50,10 @@ export class SourceTopics {
   /** Call under the stream's lock, before the lengths are read. `retry` if a partition is not ready. */
   async cut(name: StreamName, record: StreamRecord): Promise<TopicRound | 'retry' | undefined> {
     if (record.topic?.layout === undefined) return undefined
-    const { name: own, configs, layout, continues, forcedTerm } = record.topic
+    const { configs, layout, continues, forcedTerm } = record.topic
     try {
       const cuts = await (await this.#with.topics()).cut(topicOf(name, record))
-      return { name: own, configs, partitions: layout.partitions, continues, forcedTerm, cuts }
+      return { configs, partitions: layout.partitions, continues, forcedTerm, cuts }
     } catch (error) {
       if (error instanceof KafkaError) return 'retry'
       throw error
@@ -171,7 +171,6 @@ export class TopicCopies implements CopierHooks {
     }
     const before = source.continues && (await streams.peek(open, source.continues.earlier[0]!.stream))
     const adopted = ({ topic: own }: StreamRecord): TopicRecord => ({
-      ...(source.name !== undefined && { name: source.name }),
       ...(source.forcedTerm !== undefined && { forcedTerm: source.forcedTerm }),
       ...(source.continues && { continues: source.continues }),
       configs: Object.fromEntries([
@@ -269,7 +268,10 @@ export function withTopicPromoted(
 async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promise<Topic[]> {
   const open = await scopes.open(topic.scope)
   const aliases = open === undefined ? [] : await names.aliasesOf(open, topic.stream)
-  return [topic, ...aliases.map(({ name, switches }) => aliasOf(topic, name, switches))]
+  return [
+    topic,
+    ...aliases.map(({ name, spelling, switches }) => aliasOf(topic, shownName(name, spelling), switches)),
+  ]
 }
 
 async function withTopic(

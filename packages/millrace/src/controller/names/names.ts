@@ -14,6 +14,8 @@ import { streamsBefore } from './chain.ts'
 
 export interface AliasRecord {
   readonly kind: 'alias'
+  /** As in `StreamSettings`. */
+  readonly spelling?: string
   /** The oldest stream of the alias. A switch does not change it: the stream's own record names the next one. */
   readonly first: string
   /** How many streams before `first` the alias has had since the last `point`. They are deleted. */

@@ -10,8 +10,6 @@ import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 
 /** The part of a stream's record that makes it a topic. */
 export interface TopicRecord {
-  /** Absent if it is the stream's. */
-  readonly name?: string
   readonly configs: Readonly<Record<string, string>>
   /** Absent until a partition is first opened. */
   readonly layout?: Layout

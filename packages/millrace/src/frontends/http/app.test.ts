@@ -53,7 +53,7 @@ test('http: whatever is not a valid request gets a problem with a precise status
     (await refusal(call('/api/streams/a/b', { method: 'PUT', body: '{}' }), 415)).detail,
     /application\/json/,
   )
-  match((await refusal(call('/api/streams/a/my_b'), 400)).detail, /ASCII letters/)
+  match((await refusal(call('/api/streams/a/_b'), 400)).detail, /ASCII letters/)
   await refusal(call('/api/streams/%zz/a/events'), 400)
   const wrongMethod = await call(PATH, { method: 'PUT' })
   strictEqual(wrongMethod.headers.get('allow'), 'GET, POST')

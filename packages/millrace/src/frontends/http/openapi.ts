@@ -29,14 +29,20 @@ export const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
 /** A keyword of ours beside `pattern`. An error message says these words instead of the regular expression. */
 export const EXPECTED = 'x-expected'
 
-/** The name of a stream, a reader group or a table. */
-export const NAME: Schema = {
+/** A name without `_`: of a site, a reader, or in Pravega's routes. */
+export const STRICT_NAME: Schema = {
   type: 'string',
   pattern: '^[A-Za-z0-9.-]+$',
   maxLength: 250,
   [EXPECTED]: "a name of ASCII letters, digits, '.' and '-', without its scope",
 }
-export const SCOPE: Schema = { ...NAME, maxLength: 255 }
+/** The name of a stream, an alias, a set, a reader group or a table. */
+export const NAME: Schema = {
+  ...STRICT_NAME,
+  pattern: '^[A-Za-z0-9.-][A-Za-z0-9._-]*$',
+  [EXPECTED]: "a name of ASCII letters, digits, '.', '-' and '_', without its scope or a leading '_'",
+}
+export const SCOPE: Schema = { ...STRICT_NAME, maxLength: 255 }
 
 export interface StreamParams {
   readonly scope: string

@@ -26,7 +26,7 @@ test('http rights: every route refuses before it asks for the body', async (t) =
     else if (!route.startsWith('GET')) strictEqual(await sendHead(url, line, basic('other')), 413, route)
   }
   strictEqual(await sendHead(url, 'POST /api/streams/shop/orders/events', basic('admin')), 100)
-  strictEqual(await sendHead(url, 'POST /api/streams/shop/or_ders/events', basic('other')), 400)
+  strictEqual(await sendHead(url, 'POST /api/streams/shop/_orders/events', basic('other')), 400)
 })
 
 test('http rights: an alias or a set has the rights of its streams, and no refusal names them', async (t) => {

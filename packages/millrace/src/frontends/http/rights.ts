@@ -16,7 +16,7 @@ import {
   type RouteRight,
   rightsOfRoute,
 } from '../../protocol/access/route-rights.ts'
-import { scopedName } from '../../protocol/names.ts'
+import { scopedName, spellingProblem, storedName } from '../../protocol/names.ts'
 import type { Backend } from '../backend.ts'
 
 /** For routes that any caller reaches. It holds a login with an OIDC token of hundreds of groups. */
@@ -53,7 +53,9 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
     added.config = { ...added.config, route, isPublic: entry === 'anybody' }
     if (typeof entry === 'string') added.bodyLimit = UNCHECKED_BODY_BYTES_MAX
   })
+  app.decorateRequest('spelling', '')
   app.addHook('onRequest', async (request) => {
+    convertNames(request)
     const identity = request.caller?.identity
     const route = identity && request.routeOptions.config.route
     if (identity === undefined || route === undefined) return
@@ -64,6 +66,15 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
     if (typeof validity === 'object') throw (validity as { error: Error }).error
     await requireRights(backend, request, rights)
   })
+}
+
+/** Before the rights are checked, so that the check and the route mean the same resource. */
+function convertNames(request: FastifyRequest): void {
+  const params = request.params as Record<string, string | undefined>
+  request.spelling = params['stream'] ?? params['alias'] ?? ''
+  for (const key of ['stream', 'alias', 'set', 'group', 'table'])
+    if (params[key]?.includes('_') && spellingProblem('stream', params[key]) === undefined)
+      params[key] = storedName(params[key])
 }
 
 /** Asks the controller only if the caller lacks the permission on the name itself. A refusal names no other stream. */

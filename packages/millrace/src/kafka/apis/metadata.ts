@@ -2,7 +2,7 @@
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { NO_UUID } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import { type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
+import { streamOfTopic, type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { unknownTopic } from '../env.ts'
 import { clusterOperations, topicOperations } from './admin/acls.ts'
 import type { Call, Handlers, Reply } from './call.ts'
@@ -32,6 +32,9 @@ export const METADATA_APIS: Handlers = {
       const topic = found.get(name)
       call.requireOnStream(name, topic?.stream)
       if (topic !== undefined) return topic
+      const stored = found.get(streamOfTopic(name))
+      if (stored?.isUnspelled && call.mayReadOrWrite(name))
+        return (await broker.topics.spell(stored, name)) ?? Promise.reject(collision(name))
       if (!mayCreate || !call.may('newTopic')) throw unknownTopic(name)
       if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
       const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })

@@ -70,9 +70,21 @@ export function permissionOf(matching: AccessList): Permission | undefined {
 
 export const FULL_ACCESS: AccessList = [{ pattern: 'prn::*', permission: 'update' }]
 
-/** Accepts Pravega's `.*` for `*`. Does not backtrack, so it takes at most O(pattern × resource) time. */
+/** Accepts Pravega's `.*` for `*`. So only `_*` can say that a name goes on after a dot. */
 function matches(pattern: string, resource: string): boolean {
-  const [first = '', ...parts] = pattern.replaceAll('.*', '*').split('*')
+  const glob = pattern.replaceAll('.*', '*')
+  // After a wildcard, `_` can be a dot or the start of an internal name.
+  return matchesGlob(glob, resource) || (glob.includes('_') && matchesGlob(withStoredNames(glob), resource))
+}
+
+/** Like `storedName`, it leaves the scope and a leading `_` as they are. */
+function withStoredNames(glob: string): string {
+  return glob.replaceAll(/scope:[\w.-]*|:_|_/g, (found) => (found === '_' ? '.' : found))
+}
+
+/** Does not backtrack, so it takes at most O(glob × resource) time. */
+function matchesGlob(glob: string, resource: string): boolean {
+  const [first = '', ...parts] = glob.split('*')
   if (parts.length === 0) return first === resource
   if (!resource.startsWith(first)) return false
   const last = parts.pop() ?? ''
@@ -87,9 +99,11 @@ function matches(pattern: string, resource: string): boolean {
 
 /** Conservative: false only if no resource matches both patterns. */
 export function mayOverlap(one: string, other: string): boolean {
-  if (!one.includes('*')) return matches(other, one)
-  if (!other.includes('*')) return matches(one, other)
-  const [start = '', otherStart = ''] = [one, other].map((pattern) => pattern.split(/\.?\*/)[0])
+  if (!one.includes('*')) return matches(other, withStoredNames(one))
+  if (!other.includes('*')) return matches(one, withStoredNames(other))
+  const [start = '', otherStart = ''] = [one, other].map((pattern) =>
+    withStoredNames(pattern.split(/\.?\*/)[0]!),
+  )
   return start.startsWith(otherStart) || otherStart.startsWith(start)
 }
 

@@ -3,7 +3,7 @@
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
 import type { Activity, ActivityQuery, FailingTask } from '../admin/activity.ts'
-import type { AliasChange, AliasInfo, AliasName } from '../admin/aliases.ts'
+import type { AliasChange, StoredAlias, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
 import type { GroupInfo, GroupName, GroupPosition, TopicInfo } from '../kafka/service.ts'
 import type { MirrorService } from '../admin/mirrors.ts'
@@ -44,11 +44,11 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   patchStream(request: StreamName & { readonly policy: object; readonly merge?: boolean | undefined }, call?: CallContext): Promise<UpdateStreamStatus>
   /** Like `truncateStream`, which refuses a sealed stream (pravega.md 77). `cut` has offsets by decimal segment id. */
   truncateSealedStream(request: StreamName & { readonly cut: Readonly<Record<string, number>> }, call?: CallContext): Promise<UpdateStreamStatus>
-  pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
-  switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
+  pointAlias(request: AliasChange, call?: CallContext): Promise<StoredAlias>
+  switchAlias(request: AliasChange, call?: CallContext): Promise<StoredAlias>
   deleteAlias(request: AliasName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Sorted by name. With `alias`, at most that one. */
-  listAliases(request: { readonly scope: string; readonly alias?: string }, call?: CallContext): Promise<{ readonly aliases: readonly (AliasInfo & { readonly scope: string })[] }>
+  listAliases(request: { readonly scope: string; readonly alias?: string }, call?: CallContext): Promise<{ readonly aliases: readonly (StoredAlias & { readonly scope: string })[] }>
   createSet(request: SetRequest, call?: CallContext): Promise<SetChange & { readonly created: boolean }>
   updateSet(request: SetRequest, call?: CallContext): Promise<SetChange>
   deleteSet(request: SetName, call?: CallContext): Promise<object>

@@ -31,7 +31,6 @@ export interface PartitionCut {
 
 /** The part of a round that describes a topic. The fields are those of the stream's record. */
 export interface TopicRound {
-  readonly name?: string | undefined
   readonly configs: Topic['configs']
   readonly partitions: Topic['partitions']
   readonly continues?: Topic['continues'] | undefined

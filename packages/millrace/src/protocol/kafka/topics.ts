@@ -11,7 +11,7 @@ export function topicNameProblem(name: string): string | undefined {
   return `Invalid topic name '${name.slice(0, 250)}': use up to 249 letters, digits, '.', '_' and '-'`
 }
 
-/** Streams have no `_` in their names. Kafka too forbids two topics that differ only in `.` and `_`. */
+/** Unlike `storedName`, it also converts a leading `_`. Kafka too forbids two topics that differ only in `.` and `_`. */
 export function streamOfTopic(name: string): string {
   return name.replaceAll('_', '.')
 }
@@ -51,6 +51,8 @@ export interface PartitionRange {
 export interface Topic extends StreamName {
   /** As Kafka's clients know it. */
   readonly name: string
+  /** Set while `spell` can still choose another spelling of `name`. */
+  readonly isUnspelled?: true
   /** Differs from that of every earlier stream of the name. */
   readonly id: string
   /** Absent for a plain stream. */
@@ -123,6 +125,8 @@ export interface TopicCalls {
     partitions: number
     configs: Topic['configs']
   }): Promise<{ topic: Topic | undefined }>
+  /** Gives the topic this spelling of its name, unless it has one. */
+  spell(request: TopicKey & { name: string }): Promise<{ topic: Topic }>
   /** The `retention.ms` of a new topic. In a cluster, only the options of the controller's node count. */
   defaults(request: object): Promise<{ retentionMs: string }>
   /** Changes nothing unless the topic's configs are `ifConfigs`, which the caller has checked the change against. */

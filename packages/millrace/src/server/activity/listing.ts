@@ -14,6 +14,7 @@ import type {
 } from '../../protocol/admin/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
 import { bySeverity, problemOfGroup } from './problems.ts'
+import { storedName } from '../../protocol/names.ts'
 
 const RECENT_MAX = 30
 /** For groups, and for mirrors. */
@@ -108,11 +109,14 @@ export class Listing {
       (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))),
     )
 
-    const filter = query.filter?.toLowerCase() ?? ''
+    const filter = folded(query.filter ?? '')
     const prefix = scope === undefined ? '' : `${scope}/`
     const matches = (row: { name: string }): boolean =>
-      row.name.startsWith(prefix) && (filter === '' || row.name.toLowerCase().includes(filter))
-    const named = group === undefined ? groups : groups.filter((row) => row.name === group)
+      row.name.startsWith(prefix) && (filter === '' || folded(row.name).includes(filter))
+    const named =
+      group === undefined
+        ? groups
+        : groups.filter((row) => row.name === (row.type === 'kafka' ? group : storedName(group)))
     const read = group === undefined ? undefined : new Set(named.flatMap((row) => row.streams))
     const isAll = prefix === '' && filter === '' && (stream ?? group) === undefined
     const someStreams = isAll
@@ -201,6 +205,10 @@ export class Listing {
     const busyMs = await visitInSlices(this.#clock, items, visit)
     this.costMs += busyMs
   }
+}
+
+function folded(text: string): string {
+  return text.toLowerCase().replaceAll('_', '.')
 }
 
 function emptyRow(name: string, recent: readonly number[]): StreamRow {

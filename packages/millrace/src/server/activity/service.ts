@@ -3,12 +3,21 @@
  * and only on request.
  */
 import { EVERYTHING, includes, scopeResource, streamResource } from '../../protocol/access/resources.ts'
-import type { Activity, ActivityQuery, Sample, FailingTask } from '../../protocol/admin/activity.ts'
+import type {
+  Activity,
+  ActivityQuery,
+  Sample,
+  FailingTask,
+  StreamActivity,
+} from '../../protocol/admin/activity.ts'
 import { distinctTasks } from '../../protocol/admin/failing-tasks.ts'
 import type { Server } from '../running.ts'
 import { Listing, type Viewer } from './listing.ts'
 import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'
 import { bySeverity, problemOfCluster, problemOfTask } from './problems.ts'
+import { storedName } from '../../protocol/names.ts'
+import { spelledNames } from '../../client/metadata/stream-name.ts'
+import { orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
 
 /** The share of a core that the lists may take. The requests themselves and garbage collection take about as much again. */
 const CPU_SHARE = 0.004
@@ -17,6 +26,7 @@ const INTERVAL_MS_MAX = 60_000
 const COSTS_KEPT = 3
 /** A node needs up to a second for the lag of its groups. */
 const PEER_MS_MAX = { vitals: 1000, tasks: 1000, lists: 3000 }
+const SPELLING_MS_MAX = 500
 const TASK_PROBLEMS_MAX = 10
 
 /** Computes a value at most once per interval, and never twice at the same time. */
@@ -60,7 +70,8 @@ export class ActivityService {
   }
 
   /** Without `viewer`, everything is visible. */
-  async query(query: ActivityQuery, viewer: Viewer | undefined): Promise<Activity> {
+  async query(asked: ActivityQuery, viewer: Viewer | undefined): Promise<Activity> {
+    const query = { ...asked, ...(asked.stream !== undefined && { stream: storedName(asked.stream) }) }
     const { host, node } = this.#server
     const nowMs = host.clock.now()
     const [{ timeMs, listing }, vitals, tasks] = await Promise.all([
@@ -85,7 +96,19 @@ export class ActivityService {
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
+      streams: { ...lists.streams, items: await this.#spelled(lists.streams.items) },
     }
+  }
+
+  /** The figures matter most during an outage, so they do not wait long for the controller. */
+  async #spelled(rows: readonly StreamActivity[]): Promise<readonly StreamActivity[]> {
+    const { host, controller } = this.#server
+    const stored = rows.map(({ name }) => name)
+    const deadline = { ms: SPELLING_MS_MAX, error: () => new Error('The controller did not respond') }
+    const names = await withDeadline(host.clock, deadline, (signal) =>
+      orAborted(spelledNames(controller, stored, { signal }), signal),
+    ).catch(() => stored)
+    return rows.map((row, nth) => ({ ...row, name: names[nth]! }))
   }
 
   /** Of all nodes, at most 2 s old. A user who may not read everything gets only those of visible subjects, without causes. */

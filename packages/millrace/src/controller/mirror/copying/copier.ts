@@ -346,7 +346,13 @@ export class Copier {
       })
     const completed = (record: MirroredRecord): StreamRecord => {
       const scalingPolicy = round.settings.scalingPolicy as ScalingPolicy
-      const settings = { ...record.settings, scalingPolicy, tags: followedTags(record, round.settings.tags) }
+      const { spelling } = round.settings
+      const settings = {
+        ...record.settings,
+        ...(spelling !== undefined && { spelling }),
+        scalingPolicy,
+        tags: followedTags(record, round.settings.tags),
+      }
       const next = {
         ...record,
         ...((round.term ?? 0) > (record.term ?? 0) && { term: round.term! }),

@@ -6,7 +6,7 @@ import type { ScalingPolicy } from '../../../protocol/controller/messages.ts'
 import { parseRejection, rejection } from '../../../protocol/controller/rejection.ts'
 import type { Round } from '../../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
-import { scopedName, type StreamName } from '../../../protocol/names.ts'
+import { scopedName, spellingField, type StreamName } from '../../../protocol/names.ts'
 import type { History } from '../../stream/history.ts'
 import type { StreamRecord } from '../../stream/lifecycle.ts'
 import type { MirrorRecord } from '../../stream/mirror.ts'
@@ -109,6 +109,7 @@ export class Copiers {
           tags,
           timestampAggregationTimeout: 0n,
           rolloverSizeBytes: 0n,
+          ...spellingField(stream, round.settings.spelling),
           ...(validate && { validate }),
           ...(kind && { kind }),
           ...(wasCompacted && { wasCompacted }),

@@ -13,7 +13,7 @@ import { ControllerError, type ControllerErrorCode } from '../../../protocol/con
 import { INT32_MAX, SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import { isInternalName, scopedName } from '../../../protocol/names.ts'
 import { signalOf } from '../context.ts'
-import { arrayOf, INTEGER, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
+import { arrayOf, INTEGER, object, response, type Schema, STRICT_NAME, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
 import { asJson } from '../routes/resources.ts'
@@ -142,7 +142,7 @@ export function streamRoutes(app: Router): void {
     operation('CreateStream', 'Create a stream', {
       description: "A stream without `retentionPolicy` gets the server's default retention.",
       params: IN_SCOPE,
-      body: settingsInput({ streamName: NAME }),
+      body: settingsInput({ streamName: STRICT_NAME }),
       response: { 201: response('The new stream', STREAM_PROPERTY) },
     }),
     async ({ session: { controller }, params: { scopeName: scope }, body }, reply) => {

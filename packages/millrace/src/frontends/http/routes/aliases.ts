@@ -1,7 +1,7 @@
 /** `/api/aliases`. */
 import type { FastifyRequest } from 'fastify'
 import type { Alias, AliasOptions } from '../../../client/metadata/alias.ts'
-import { parseScopedName, scopedName } from '../../../protocol/names.ts'
+import { parseScopedName, scopedName, storedName } from '../../../protocol/names.ts'
 import { arrayOf, BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
@@ -40,9 +40,12 @@ export function aliasRoutes(app: Router): void {
     ({ session, query: { scope, after } }, reply) => {
       async function* rest(): ReturnType<typeof session.store.aliases> {
         for await (const alias of session.store.aliases({ scope }))
-          if (after === undefined || isAfter(alias.name, after)) yield alias
+          if (after === undefined || isAfter(storedName(alias.name), after)) yield alias
       }
-      return pageOf(reply, rest(), (alias) => ({ json: JSON.stringify(alias), cursor: alias.name }))
+      return pageOf(reply, rest(), (alias) => ({
+        json: JSON.stringify(alias),
+        cursor: storedName(alias.name),
+      }))
     },
   )
 
@@ -91,8 +94,8 @@ export function aliasRoutes(app: Router): void {
   )
 }
 
-function aliasOf({ session, params }: FastifyRequest<{ Params: Params }>): Alias {
-  return session.store.alias(scopedName(params.scope, params.alias))
+function aliasOf({ session, params, spelling }: FastifyRequest<{ Params: Params }>): Alias {
+  return session.store.alias(scopedName(params.scope, spelling))
 }
 
 function isAfter(name: string, cursor: string): boolean {

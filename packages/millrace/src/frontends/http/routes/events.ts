@@ -122,7 +122,10 @@ export function eventRoutes(app: Router, context: RouteContext): void {
 
   app.post<Write>(URL, { schema: WRITE }, async (request, reply) => {
     const events = eventsOf(request)
-    const stream = request.session.store.stream(nameOf(request.params), optionsFor(events))
+    const stream = request.session.store.stream(
+      nameOf({ ...request.params, stream: request.spelling }),
+      optionsFor(events),
+    )
     const given = request.headers['idempotency-key']
     if (given === undefined) await stream.writeAll(events)
     else {

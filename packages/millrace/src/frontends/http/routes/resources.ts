@@ -12,7 +12,18 @@ import {
   parseScopedName,
   scopedName,
 } from '../../../protocol/names.ts'
-import { arrayOf, BOOLEAN, EXPECTED, NAME, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
+import {
+  arrayOf,
+  BOOLEAN,
+  EXPECTED,
+  NAME,
+  object,
+  response,
+  type Schema,
+  SCOPE,
+  STRICT_NAME,
+  TEXT,
+} from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import { addRoute, type Router } from '../rights.ts'
 
@@ -64,9 +75,9 @@ const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   stream: NAME,
   alias: NAME,
   set: NAME,
-  site: NAME,
+  site: STRICT_NAME,
   group: NAME,
-  reader: NAME,
+  reader: STRICT_NAME,
   table: NAME,
   key: { type: 'string', minLength: 1, maxLength: 1024, description: 'Up to 1,024 bytes of UTF-8' },
   transaction: { type: 'string', format: 'uuid' },

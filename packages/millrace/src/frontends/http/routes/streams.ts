@@ -177,7 +177,7 @@ export function streamRoutes(app: Router): void {
       response: createdOrNot('stream'),
     },
     async (request, reply) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request, { ...request.params, stream: request.spelling })
       const created = await stream.create(request.body)
       reply.code(created ? 201 : 200)
       return { stream: stream.name, created }

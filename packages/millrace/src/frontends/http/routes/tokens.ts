@@ -17,7 +17,7 @@ export function tokenRoutes(app: Router): void {
         body: object({
           stream: {
             type: 'string',
-            pattern: '^([A-Za-z0-9.-]{1,255}/)?[A-Za-z0-9.-]{1,250}$',
+            pattern: '^([A-Za-z0-9.-]{1,255}/)?[A-Za-z0-9._-]{1,250}$',
             description: '`scope/stream`. The stream need not exist yet',
           },
           permission: { type: 'string', enum: ['read', 'write'] },

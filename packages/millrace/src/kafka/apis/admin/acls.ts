@@ -7,6 +7,7 @@ import type { ApiName, RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { streamOfTopic } from '../../../protocol/kafka/topics.ts'
 import type { Call, Handlers } from '../call.ts'
+import { storedName } from '../../../protocol/names.ts'
 
 /** In a filter, for each of the following. */
 const ANY = 1
@@ -121,7 +122,7 @@ function aclsOf(identity: Identity, scope: string): Acl[] {
       const name = pattern.split(`/${kind}:`)[1]?.replaceAll('.*', '*')
       const isInScope =
         name !== undefined && permissionOn([{ pattern, permission: 'read' }], resourceOf(name))
-      return isInScope ? [name] : []
+      return isInScope ? [storedName(name)] : []
     })
     for (const name of new Set(['*', ...mentioned])) {
       const permission = identity.permissionOn(resourceOf(name))

@@ -586,6 +586,20 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: io.pravega.controller.stream.api.grpc.v1.Partitions partitions = 1009;
    */
   partitions?: Partitions | undefined;
+
+  /**
+   * Ours: the name with '_' and '.' as its creator wrote them. An update ignores it.
+   *
+   * @generated from field: optional string spelling = 1010;
+   */
+  spelling?: string | undefined;
+
+  /**
+   * Ours, only in responses: set if the topic has or had compaction.
+   *
+   * @generated from field: optional bool wasCompacted = 1011;
+   */
+  wasCompacted?: boolean | undefined;
 };
 
 /**
