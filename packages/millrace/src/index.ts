@@ -6,8 +6,9 @@ export type { StreamCut } from './client/read/cuts.ts'
 export type { Position } from './client/read/positions.ts'
 export type { Diagnostic } from './client/diagnostics.ts'
 export { type ErrorCode, isMillraceError, MillraceError, type ValueIssue } from './client/errors.ts'
-export type { KeyOption, WriteOptions } from './client/write/event-pusher.ts'
+export type { EventOptions, WriteOptions } from './client/write/event-pusher.ts'
 export type { Event } from './client/read/events.ts'
+export type { EventHeaders } from './client/write/event-metadata.ts'
 export type { Checkpoint } from './client/group/checkpoint.ts'
 export type { ConsumeOptions } from './client/group/consume.ts'
 export type { Lag } from './client/group/lag.ts'
@@ -15,7 +16,14 @@ export type { Group, GroupOptions, GroupReadOptions, GroupSegmentsOptions } from
 export type { GroupSegment } from './client/group/handout.ts'
 export type { Guarantee, Retention, Scaling, StreamPolicy, Tiering } from './client/metadata/policy.ts'
 export type { PolicyPatch } from './client/metadata/policy-patch.ts'
-export type { GroupReader, Reader, ReadOptions, SegmentPart, StreamReader } from './client/read/reader.ts'
+export type {
+  GroupReader,
+  Reader,
+  ReadOptions,
+  SegmentPart,
+  StreamReader,
+  TombstonesOption,
+} from './client/read/reader.ts'
 export type { SegmentInfo, SegmentsOptions } from './client/parts/segments.ts'
 export type { Closeable } from './client/store-context.ts'
 export type { ScaleTo } from './client/scaling/plan.ts'

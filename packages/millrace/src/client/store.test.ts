@@ -61,8 +61,10 @@ test(
   'store: a name without a scope belongs to the scope default, and invalid names are rejected',
   withStore(async (store) => {
     strictEqual(store.stream('logs', { key: null }).name, 'default/logs')
-    // @ts-expect-error Leaving `key` out does not compile.
-    throws(() => store.stream('logs', {}), failsWith('invalid-argument'))
+    // @ts-expect-error A key is a function.
+    throws(() => store.stream('logs', { key: 'id' }), failsWith('invalid-argument'))
+    // @ts-expect-error A `Date` needs a codec, also without options.
+    store.stream<Date>('logs')
     // @ts-expect-error JSON would give a `Date` back as a text.
     store.stream<{ at: Date }>('logs', { key: null })
     // @ts-expect-error JSON would lose it.

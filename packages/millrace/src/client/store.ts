@@ -62,6 +62,8 @@ export interface Store extends Closeable {
    * ```
    */
   stream<T = Json>(name: string, options: StreamOptions<T> & FormOf<NoInfer<T>>): Stream<T>
+  /** Returns a handle for JSON values. Events that are written without a `key` keep a single order. */
+  stream<T = Json>(name: string & FormOf<NoInfer<T>>): Stream<T>
   /**
    * Lists streams, across all scopes by default. Internal streams are omitted, and so are streams whose metadata is too
    * corrupt to describe (their `info()` rejects with `data-loss`).
@@ -340,7 +342,7 @@ class StoreHandle implements Store {
     return store.#context
   }
 
-  stream<T = Json>(name: string, options: StreamOptions<T>): Stream<T> {
+  stream<T = Json>(name: string, options: StreamOptions<T> = {}): Stream<T> {
     this.#closing.signal.throwIfAborted()
     return new StreamHandle(this.#context, parseSpelledName(name), options)
   }

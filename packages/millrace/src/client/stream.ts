@@ -8,7 +8,15 @@ import { showCut, showCuts, showPravegaCuts, type StreamCut } from './read/cuts.
 import { type Position, writtenPosition } from './read/positions.ts'
 import { seek, type SeekOptions } from './read/seek.ts'
 import { asMillraceError, invalidArgument, isMillraceError, MillraceError, partlyWritten } from './errors.ts'
-import { EventPusher, isCollection, type KeyOption, type WriteOptions } from './write/event-pusher.ts'
+import {
+  EVENT_OPTIONS,
+  EventPusher,
+  isCollection,
+  type EventOptions,
+  removalOf,
+  TOMBSTONE,
+  type WriteOptions,
+} from './write/event-pusher.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
 import { movementOf, partsAfter } from './group/lag.ts'
@@ -20,6 +28,7 @@ import {
   skipsCorrupt,
   StreamEventReader,
   type StreamReader,
+  type TombstonesOption,
 } from './read/reader.ts'
 import type { ScaleTo } from './scaling/plan.ts'
 import { scaleStream } from './scaling/scaling.ts'
@@ -57,14 +66,16 @@ import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
 import { writeOnce } from './transaction/idempotent-write.ts'
 import { writeIfTail } from './write/if-tail.ts'
 import { codecs } from './codecs.ts'
+import { keptOptions } from './write/held-writes.ts'
 
 /** Options of `store.stream()`. */
 export interface StreamOptions<T> {
   /**
    * Extracts the routing key from a value. Events with the same key are read in the order in which they were written.
-   * Pass `null` if values have no key: then only events written with the `key` option are ordered.
+   * Without a function, each write can pass a `key`. Events that have none keep a single order in one segment, or are
+   * spread over all segments if this option is `null`.
    */
-  readonly key: ((value: T) => string) | null
+  readonly key?: ((value: T) => string) | null | undefined
   /**
    * A synchronous Standard Schema (Zod, Valibot, ArkType) that validates values on write and on read. The schema's
    * output is what gets stored and returned, so the schema must accept its own output unchanged.
@@ -117,11 +128,11 @@ export interface Stream<T = Json> {
    *
    * @throws `invalid-value` if the schema rejects the value.
    * @throws `encode` if the value cannot be encoded.
-   * @throws `event-too-large` if the encoded value exceeds 8 MiB.
+   * @throws `event-too-large` if the encoded value exceeds 8 MiB, or its stored key and headers exceed 64 KiB.
    * @throws `stream-sealed` if the stream is sealed.
    * @throws `schema-incompatible` if the handle registers a schema, and the registry refuses it.
    * @throws `conflict` if the condition of `ifTail` does not hold, or `idempotencyKey` was used for other events.
-   * @throws `unsupported` for `idempotencyKey` on a Pravega server.
+   * @throws `unsupported` for `headers` or `time` on a plain stream, and for `idempotencyKey` on a Pravega server.
    * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
    * @example
    * ```ts
@@ -142,6 +153,13 @@ export interface Stream<T = Json> {
    */
   writeAll(values: Iterable<T>, options?: Wait & WriteOptions): Promise<void>
   /**
+   * Appends a tombstone: an event with a key and no value. A compacted topic later drops the key's earlier events. Other
+   * streams keep them. Readers get it with `tombstones: true`.
+   *
+   * @throws `unsupported` on a plain stream, and the codes of {@link Stream.write}.
+   */
+  remove(key: string | Uint8Array | null, options?: Wait & Omit<WriteOptions, 'key'>): Promise<void>
+  /**
    * Creates a writer for high throughput, which avoids a promise per event.
    *
    * Each writer has its own ordering. `flush` it before you write the same key through another writer or `write`.
@@ -156,6 +174,8 @@ export interface Stream<T = Json> {
    * ```
    */
   writer(options?: { bytesMax?: number | undefined }): Writer<T>
+  /** Reads the stream with its tombstones, whose `value` is null. */
+  read(options: ReadOptions & TombstonesOption): StreamReader<T | null>
   /**
    * Reads the stream without a reader group, so no position is saved. By default it starts at the head and then waits
    * for new events until the stream is sealed. I/O errors surface in the loop.
@@ -279,7 +299,7 @@ export interface Stream<T = Json> {
   delete(): Promise<void>
 }
 
-const WRITE_OPTIONS = { key: true, idempotencyKey: true, ifTail: true, signal: true } as const
+const WRITE_OPTIONS = { ...EVENT_OPTIONS, idempotencyKey: true, ifTail: true, signal: true } as const
 const BYTES_MAX = 16 * 1024 * 1024
 
 /**
@@ -306,7 +326,13 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #onGap = (gap: Gap): void =>
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
-  constructor(context: StoreContext, name: SpelledName, options: StreamOptions<T>) {
+  /** `optionsOf` is for front ends. See `EventForm`. */
+  constructor(
+    context: StoreContext,
+    name: SpelledName,
+    options: StreamOptions<T>,
+    optionsOf?: EventForm<T>['optionsOf'],
+  ) {
     checkOptions('stream()', options, {
       key: true,
       schema: true,
@@ -315,7 +341,7 @@ export class StreamHandle<T> implements Stream<T> {
       time: true,
       create: true,
     })
-    if (typeof options.key !== 'function' && options.key !== null)
+    if (typeof options.key !== 'function' && options.key !== null && options.key !== undefined)
       throw invalidArgument(
         'The `key` option must be a function that returns the routing key of a value, or null',
       )
@@ -330,6 +356,7 @@ export class StreamHandle<T> implements Stream<T> {
       stream: this.name,
       values: streamForm(this.name, bound, context.closing),
       keyOf: options.key,
+      optionsOf,
       timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),
     }
     this.#pusher = this.#newPusher((ms) => this.#sharedTime().advance(ms))
@@ -343,7 +370,7 @@ export class StreamHandle<T> implements Stream<T> {
     if (!heldWrites.mustHold(this.name, form)) return this.#write(value, options)
     return this.#call(() => {
       checkOptions('write()', options, WRITE_OPTIONS)
-      const kept = { ...options }
+      const kept = keptOptions(options)
       return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (one) => this.#write(one, kept))
     })
   }
@@ -354,12 +381,16 @@ export class StreamHandle<T> implements Stream<T> {
     if (!heldWrites.mustHold(this.name, form)) return this.#writeAll(values, options)
     return this.#call(() => {
       checkWriteAll(values, options, WRITE_OPTIONS)
-      const kept = { ...options }
+      const kept = keptOptions(options)
       const value = isCollection(values) || isAtomic(kept) ? [...values] : values
       return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (all) =>
         this.#writeAll(all, kept),
       )
     })
+  }
+
+  remove(key: string | Uint8Array | null, options: Wait & WriteOptions = {}): Promise<void> {
+    return this.#call(() => this.write(TOMBSTONE as T, removalOf(key, options)))
   }
 
   #write(value: T, options: Wait & WriteOptions): Promise<void> {
@@ -382,15 +413,15 @@ export class StreamHandle<T> implements Stream<T> {
   #writeAll(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
     return this.#call(async () => {
       checkWriteAll(values, options, WRITE_OPTIONS)
-      const { signal, key } = options
+      const { signal } = options
       signal?.throwIfAborted()
       if (isAtomic(options)) return await this.#writeAtomically(values, options)
       const completion = new Completion()
       const release = this.#holdTime(completion)
       try {
         if (isCollection(values))
-          await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, { signal, key }, completion)
-        else await this.#pushOneByOne(values, { signal, key }, completion)
+          await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, options, completion)
+        else await this.#pushOneByOne(values, options, completion)
         await orAborted(completion.done(), signal)
       } catch (error) {
         // The number of stored events is known only once all of them have settled.
@@ -422,14 +453,22 @@ export class StreamHandle<T> implements Stream<T> {
         // The abort of an unfinished transaction may wait for the server, and continues in the background.
         await orAborted(this.#orCreate(write, { signal }), signal)
       } else if (ifTail !== undefined)
-        await writeIfTail({ context: this.#context, metadata: this.#metadata }, events, { ifTail, signal })
-      for (const { timeMs } of events) time?.advance(timeMs!)
+        await writeIfTail(
+          { context: this.#context, metadata: this.#metadata, spreads: this.#form.keyOf === null },
+          events,
+          { ifTail, signal },
+        )
+      for (const { timeMs } of events) if (timeMs !== undefined) time?.advance(timeMs)
     } finally {
       release?.()
     }
   }
 
-  async #pushOneByOne(values: Iterable<T>, given: Wait & KeyOption, completion: Completion): Promise<void> {
+  async #pushOneByOne(
+    values: Iterable<T>,
+    given: Wait & EventOptions,
+    completion: Completion,
+  ): Promise<void> {
     const options = { ...given, waitsForCapacity: true }
     let sink = this.#sharedSink(completion)
     for (const value of values) {
@@ -471,7 +510,7 @@ export class StreamHandle<T> implements Stream<T> {
     return made
   }
 
-  read(options: ReadOptions = {}): StreamReader<T> {
+  read(options: ReadOptions & Partial<TombstonesOption> = {}): StreamReader<T> {
     this.#context.closing.throwIfAborted()
     checkOptions('read()', options, {
       from: true,
@@ -479,6 +518,7 @@ export class StreamHandle<T> implements Stream<T> {
       segments: true,
       onDecodeError: true,
       onDamage: true,
+      tombstones: true,
       signal: true,
     })
     if (options.segments !== undefined) return this.#readParts(options, options.segments)
@@ -570,8 +610,7 @@ export class StreamHandle<T> implements Stream<T> {
       from,
       keeps,
       orCreate: (call) => this.#orCreateIfAsked(call),
-      writeTo: (other, ...call) =>
-        new StreamHandle(this.#context, other, { key: null, codec: codecs.bytes }).write(...call),
+      openOther: (other, create) => new StreamHandle(this.#context, other, { codec: codecs.bytes, create }),
     })
   }
 

@@ -1,7 +1,8 @@
 /** Encodes values as event bytes, and decodes them. */
 import { utf8Of, withoutByteOrderMark } from '../base/parsing/text.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
-import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
+import { EventWalker, type StoredEvents } from './read/event-walker.ts'
+import { isBytes } from './write/event-metadata.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from './write/event-queue.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'
@@ -21,8 +22,8 @@ export interface ValueForm<T> {
   decode(data: Buffer, start: number, end: number): T
   /** Must be done before the first `encode`. */
   readonly preparation?: Preparation | undefined
-  /** Must resolve before an event of the batch is decoded. `data` has whole events with their headers. */
-  readonly prepareBatch?: ((data: Buffer, signal: AbortSignal) => Promise<void>) | undefined
+  /** Must resolve before an event of the batch is decoded. */
+  readonly prepareBatch?: ((batch: StoredEvents, signal: AbortSignal) => Promise<void>) | undefined
 }
 
 /** Work that must succeed once. Concurrent callers share an attempt. */
@@ -95,13 +96,11 @@ export function streamForm<T>(
       throw isMillraceError(error) ? error : encodeFailed(stream, reasonOf(error), error)
     }
   }
-  async function prepareBatch(data: Buffer, signal: AbortSignal): Promise<void> {
+  async function prepareBatch(batch: StoredEvents, signal: AbortSignal): Promise<void> {
     const events: Buffer[] = []
-    for (let end = 0; end < data.length; ) {
-      const start = end + EVENT_HEADER_BYTES
-      end = start + data.readInt32BE(end + 4)
-      events.push(data.subarray(start, end))
-    }
+    for (const walker = new EventWalker(batch); walker.next(); )
+      if (walker.valueStart >= 0 && !walker.isTombstone)
+        events.push(batch.data.subarray(walker.valueStart, walker.end))
     try {
       await orAborted(Promise.resolve(codec?.prepareDecode?.(events, { stream, signal })), signal)
     } catch (cause) {
@@ -190,11 +189,6 @@ function codecForm<T>(stream: string, codec: Codec<T>): ValueForm<T> {
       )
     },
   }
-}
-
-/** Under some test runners, a `Buffer` comes from another realm, and so is not `instanceof Uint8Array`. */
-function isBytes(value: unknown): value is Uint8Array {
-  return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array'
 }
 
 function checkLength(stream: string, bytes: number): void {

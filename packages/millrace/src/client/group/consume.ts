@@ -1,16 +1,19 @@
 /** `group.consume()`: a reader loop with retries and a dead-letter stream. */
 import { Backoff, type Pauses, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
-import { codecs } from '../codecs.ts'
 import { decodeFailed, invalidArgument } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { type Event, type EventForm, keyOfValue } from '../read/events.ts'
 import type { Position } from '../read/positions.ts'
 import { isUnusableSchema } from '../schema.ts'
-import { valueForm } from '../values.ts'
+import { type Codec, valueForm } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { GroupIdentity } from './state/access.ts'
+import type { StreamPolicy } from '../metadata/policy.ts'
+import type { TombstonesOption } from '../read/reader.ts'
+import type { EventOptions } from '../write/event-pusher.ts'
+import { resolve } from '../metadata/resolve.ts'
 
 /** Options of `group.consume()`. If the `signal` aborts, the call waits for a running handler and then rejects. */
 export interface ConsumeOptions extends Wait {
@@ -22,6 +25,9 @@ export interface ConsumeOptions extends Wait {
   /**
    * The stream that receives the original bytes of events that failed every attempt or cannot be decoded. It is named
    * as in `store.stream()`, and created if it is missing. Without it, such an event makes the call reject.
+   *
+   * Events keep their stored keys, headers and times. So the stream is created with `metadata: true`, unless the group
+   * reads a plain stream. An existing plain stream rejects such events with `unsupported`.
    */
   readonly deadLetter?: string | undefined
   /** Where to stop, as in `group.reader()`. By default the call waits for new events. */
@@ -32,13 +38,22 @@ export interface ConsumeParts<T> {
   readonly identity: GroupIdentity
   readonly form: EventForm<T>
   read(
-    form: EventForm<Uint8Array>,
-    options: Pick<ConsumeOptions, 'until' | 'signal'>,
-  ): AsyncIterable<Event<Uint8Array>>
-  /** Appends one event to another stream, and creates that stream if needed. */
-  writeTo(stream: StreamName, bytes: Uint8Array, options: Wait & { key: string }): Promise<void>
+    form: EventForm<Undecoded>,
+    options: Pick<ConsumeOptions, 'until' | 'signal'> & TombstonesOption,
+  ): AsyncIterable<Event<Undecoded>>
+  /** Returns a handle to another stream, which is created with this policy if needed. */
+  openOther(stream: StreamName, create: StreamPolicy): DeadLetters
 }
 
+interface DeadLetters {
+  write(bytes: Uint8Array, options: Wait & EventOptions): Promise<void>
+  remove(key: string | Uint8Array | null, options: Wait & EventOptions): Promise<void>
+}
+
+/** The bytes of a value, or those of a malformed envelope with its error. Null for a tombstone. */
+type Undecoded = { readonly bytes: Uint8Array; readonly error?: Error } | null
+
+const UNDECODED: Codec<Undecoded> = { encode: (value) => value!.bytes, decode: (bytes) => ({ bytes }) }
 const ATTEMPTS = 5
 const BETWEEN_ATTEMPTS: Pauses = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
 
@@ -50,15 +65,21 @@ interface Failure {
 export async function consume<T>(
   parts: ConsumeParts<T>,
   handler: (event: Event<T>) => unknown,
-  options: ConsumeOptions,
+  options: ConsumeOptions & Partial<TombstonesOption>,
 ): Promise<void> {
   const { identity, form } = parts
   const { stream } = form
   const { host, closing, report } = identity.context
   if (typeof handler !== 'function')
     throw invalidArgument('consume() expects a function as its first argument: async (event) => { ... }')
-  checkOptions('consume()', options, { attempts: true, deadLetter: true, until: true, signal: true })
-  const { attempts = ATTEMPTS, until, signal } = options
+  checkOptions('consume()', options, {
+    attempts: true,
+    deadLetter: true,
+    until: true,
+    tombstones: true,
+    signal: true,
+  })
+  const { attempts = ATTEMPTS, until, tombstones, signal } = options
   if (attempts !== Infinity && !(Number.isInteger(attempts) && attempts >= 1))
     throw invalidArgument(`attempts must be a positive integer or Infinity, not ${attempts}`)
   const target = options.deadLetter === undefined ? undefined : parseSpelledName(options.deadLetter)
@@ -68,21 +89,25 @@ export async function consume<T>(
       `deadLetter must be another stream than ${stream}, or failed events would loop forever`,
     )
 
-  async function handle(event: Event<Uint8Array>): Promise<Failure | undefined> {
-    const { value: bytes, pointer, ack } = event
+  async function handle(event: Event<Undecoded>): Promise<Failure | undefined> {
+    const { value: stored, headers, time, deleted, raw, pointer, ack } = event
+    if (stored?.error !== undefined) return { error: stored.error, key: undefined }
     let backoff: Backoff | undefined
     for (let attempt = 1; ; attempt++) {
       let value: T
       try {
         // Each attempt decodes its own copy, because the handler may modify the value.
-        value = form.values.decode(Buffer.from(bytes), 0, bytes.length)
+        value =
+          stored === null
+            ? (null as T)
+            : form.values.decode(Buffer.from(stored.bytes), 0, stored.bytes.length)
       } catch (error) {
         if (isUnusableSchema(error)) throw error
         return { error: decodeFailed(stream, pointer, error), key: undefined }
       }
-      const key = keyOfValue(form, value)
+      const key = event.key ?? (deleted ? undefined : keyOfValue(form, value))
       try {
-        await handler({ value, key, stream: event.stream, pointer, ack })
+        await handler({ value, key, headers, time, deleted, raw, stream: event.stream, pointer, ack })
         return undefined
       } catch (error) {
         // A handler that fails because of a shutdown says nothing about its event.
@@ -94,15 +119,24 @@ export async function consume<T>(
     }
   }
 
-  const values = { ...valueForm(stream, { codec: codecs.bytes }), prepareBatch: form.values.prepareBatch }
-  const undecoded = { stream, values, keyOf: null }
-  for await (const event of parts.read(undecoded, { until, signal })) {
+  const values = { ...valueForm(stream, { codec: UNDECODED }), prepareBatch: form.values.prepareBatch }
+  const undecoded: EventForm<Undecoded> = {
+    stream,
+    values,
+    keyOf: null,
+    onMalformed: (bytes, error) => ({ bytes, error }),
+  }
+  let letters: DeadLetters | undefined
+  for await (const event of parts.read(undecoded, { until, tombstones, signal })) {
     const failure = await handle(event)
     if (failure === undefined) continue
-    const { error, key = stream } = failure
+    const { error } = failure
     // The dead letters may be a member of the set, where a failed event would loop forever.
     if (target === undefined || event.stream === deadLetter) throw error
-    await parts.writeTo(target, event.value, { key, signal })
+    letters ??= parts.openOther(target, await deadLetterPolicy(identity, { signal }))
+    const { value, raw, time } = event
+    const kept = { key: raw.key ?? failure.key ?? null, headers: raw.headers, time, signal }
+    await (value === null ? letters.remove(kept.key, kept) : letters.write(value.bytes, kept))
     report({
       kind: 'event-dead-lettered',
       stream,
@@ -112,4 +146,11 @@ export async function consume<T>(
       error,
     })
   }
+}
+
+/** The dead letters of a plain stream stay plain, so that the same programs can read both. An alias or a set can mix kinds. */
+async function deadLetterPolicy({ metadata }: GroupIdentity, wait: Wait): Promise<StreamPolicy> {
+  const isPlain =
+    (await resolve(metadata, wait)).kind === 'stream' && (await metadata.config(wait)).kind === undefined
+  return isPlain ? {} : { metadata: true }
 }

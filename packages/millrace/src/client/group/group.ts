@@ -26,6 +26,7 @@ import {
   type GroupReader,
   type ReadOptions,
   skipsCorrupt,
+  type TombstonesOption,
 } from '../read/reader.ts'
 import { type Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { resolve, unlessNotFound } from '../metadata/resolve.ts'
@@ -98,6 +99,8 @@ export type GroupSegmentsOptions = Pick<GroupReadOptions, 'id' | 'until' | 'sign
  * with the general codes listed on `Stream`.
  */
 export interface Group<T> {
+  /** Creates a reader that also delivers tombstones, whose `value` is null. */
+  reader(options: GroupReadOptions & TombstonesOption): GroupReader<T | null>
   /**
    * Creates a reader, which joins the group when its loop starts. Delivery is at-least-once and in order per key. I/O
    * errors surface in the loop.
@@ -124,6 +127,11 @@ export interface Group<T> {
    * ```
    */
   consume(handler: (event: Event<T>) => unknown, options?: ConsumeOptions): Promise<void>
+  /** Also calls `handler` for tombstones, whose `value` is null. */
+  consume(
+    handler: (event: Event<T | null>) => unknown,
+    options: ConsumeOptions & TombstonesOption,
+  ): Promise<void>
   /**
    * Yields whole segments instead of events, for applications that distribute the reading themselves. The loop is a
    * member of the group and shares segments with its other readers. Segments that are not acknowledged when the loop or
@@ -179,7 +187,7 @@ export interface GroupParts<T> {
   readonly keeps: Kept | undefined
   /** Runs a call. If the stream is missing and the options allow it, creates the stream and retries. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
-  readonly writeTo: ConsumeParts<T>['writeTo']
+  readonly openOther: ConsumeParts<T>['openOther']
 }
 
 /** How long readers wait for an interrupted reset before they finish it themselves, and how often they retry. */
@@ -207,16 +215,20 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   /** `onHeld` is not part of the public API. */
-  reader(options: GroupReadOptions = {}, onHeld?: OnHeld): GroupReader<T> {
+  reader(options: GroupReadOptions & Partial<TombstonesOption> = {}, onHeld?: OnHeld): GroupReader<T> {
     return this.#reader(this.#parts.form, options, onHeld)
   }
 
   consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
-    const { identity, form, writeTo } = this.#parts
-    return consume({ identity, form, writeTo, read: (...call) => this.#reader(...call) }, handler, options)
+    const { identity, form, openOther } = this.#parts
+    return consume({ identity, form, openOther, read: (...call) => this.#reader(...call) }, handler, options)
   }
 
-  #reader<V>(form: EventForm<V>, options: GroupReadOptions, onHeld?: OnHeld): GroupReader<V> {
+  #reader<V>(
+    form: EventForm<V>,
+    options: GroupReadOptions & Partial<TombstonesOption>,
+    onHeld?: OnHeld,
+  ): GroupReader<V> {
     const { context } = this.#identity
     context.closing.throwIfAborted()
     checkOptions('reader()', options, {
@@ -224,6 +236,7 @@ export class GroupHandle<T> implements Group<T> {
       until: true,
       onDecodeError: true,
       onDamage: true,
+      tombstones: true,
       bytesMax: true,
       signal: true,
     })
@@ -342,6 +355,8 @@ export class GroupHandle<T> implements Group<T> {
     void publishRest(this.#identity, group)
     const { kind } = await this.#parts.orCreate(() => resolve(metadata, { signal }))
     while (kind === 'stream' && !(await orAborted(this.#restartIfDone(group, signal), signal)));
+    if (whole !== undefined && kind === 'stream')
+      whole.isOfTopic = (await metadata.config({ signal })).kind === 'topic'
     const breaks = whole?.breaks ?? new Map<bigint, number>()
     const findBounds = async (position: Position): Promise<ReadingBounds> => {
       const { state } = group

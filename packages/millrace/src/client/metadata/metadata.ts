@@ -39,7 +39,8 @@ import {
   type Wait,
 } from '../wire/segment-calls.ts'
 
-export interface Segment extends KeyRange {
+/** Successors come without `kind` and `partition`. */
+export interface Segment extends KeyRange, Pick<SegmentRange, 'kind' | 'partition'> {
   readonly id: bigint
   readonly name: string
 }
@@ -408,9 +409,15 @@ export class StreamMetadata {
     return segmentNameOfId(this.info.scope, this.info.stream, id)
   }
 
-  segment({ segmentId, minKey, maxKey }: SegmentRange): Segment {
+  segment({ segmentId, minKey, maxKey, kind, partition }: SegmentRange): Segment {
     const { segmentId: id, streamInfo } = segmentId
-    return { id, name: segmentNameOfId(streamInfo.scope, streamInfo.stream, id), low: minKey, high: maxKey }
+    return {
+      id,
+      name: segmentNameOfId(streamInfo.scope, streamInfo.stream, id),
+      low: minKey,
+      high: maxKey,
+      ...(kind && { kind, partition }),
+    }
   }
 
   async #orNotFound<T>(response: Promise<T>): Promise<T> {

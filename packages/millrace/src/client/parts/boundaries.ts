@@ -3,7 +3,7 @@
  * event headers from a known boundary. The segment index has one every few MiB. Pravega's server has no index, so there
  * the whole segment is read.
  */
-import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import { EventWalker, type StoredEvents } from '../read/event-walker.ts'
 import { isMillraceError } from '../errors.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
@@ -121,22 +121,17 @@ async function follow(
       const search = searches[Number(id)]!
       if (chunk.kind === 'failed' && !isCorruption(chunk.error)) throw chunk.error
       if (chunk.kind === 'events') addBoundaries(search.targets, chunk, found.get(search)!)
-      else readers.remove(id)
+      else if (chunk.kind !== 'compacted') readers.remove(id)
     }
   } finally {
     readers.close()
   }
 }
 
-function addBoundaries(
-  targets: readonly number[],
-  { offset, data }: { readonly offset: number; readonly data: Buffer },
-  found: number[],
-): void {
+function addBoundaries(targets: readonly number[], events: StoredEvents, found: number[]): void {
   let next = targets.findIndex((target) => target > (found.at(-1) ?? 0))
-  for (let end = 0; end < data.length && next >= 0; ) {
-    end += EVENT_HEADER_BYTES + data.readInt32BE(end + 4)
-    const boundary = offset + end
+  for (const walker = new EventWalker(events); next >= 0 && walker.next(); ) {
+    const boundary = walker.endOffset
     if (boundary < targets[next]!) continue
     found.push(boundary)
     next = targets.findIndex((target) => target > boundary)

@@ -8,7 +8,7 @@ import { knownState, type SegmentCalls, unlessMissing, type Wait } from '../wire
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 import { findBoundaries } from './boundaries.ts'
 import type { Position } from '../read/positions.ts'
-import { partBetween, readersCut } from '../read/segment-order.ts'
+import { isOfEarlierEpoch, partBetween, readersCut } from '../read/segment-order.ts'
 import type { Gap } from '../read/stream-source.ts'
 
 /**
@@ -97,6 +97,7 @@ async function wholeSegments(
   const states = await Promise.all(
     ids.map((id) => unlessMissing(knownState(segments, metadata.nameOf(id), wait))),
   )
+  const isTopic = [...lineage.values()].some(({ kind }) => kind === 'topic')
   const found = new Map<bigint, Uncounted>()
   for (const [index, id] of ids.entries()) {
     const state = states[index]
@@ -111,10 +112,12 @@ async function wholeSegments(
     const until = Math.max(begin, limits.get(id) ?? (isCorrupt ? writeOffset + 1 : writeOffset))
     const start = Math.min(Math.max(begin, startOffset), until)
     if (start > begin) onGap({ segment: metadata.nameOf(id), from: begin, to: start })
+    // New partitions move keys between any two segments.
+    const predecessors = isTopic ? ids.filter((each) => isOfEarlierEpoch(each, id)) : known.predecessors
     found.set(id, {
       id: showSegmentId(id),
       range: { low: known.low, high: known.high },
-      predecessors: known.predecessors.filter((each) => found.has(each)).map(showSegmentId),
+      predecessors: predecessors.filter((each) => found.has(each)).map(showSegmentId),
       from: start,
       until,
       bytes: Math.max(0, Math.min(until, writeOffset) - start),

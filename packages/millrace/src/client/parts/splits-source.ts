@@ -11,6 +11,7 @@ import type { EventBatch } from '../read/events.ts'
 import type { EventSource } from '../read/reader.ts'
 import { SegmentReaders } from '../read/segment-readers.ts'
 import type { Gap } from '../read/stream-source.ts'
+import { isOfEarlierEpoch } from '../read/segment-order.ts'
 
 export interface Split {
   readonly id: bigint
@@ -35,6 +36,7 @@ export class SplitsSource implements EventSource {
   readonly #readers: SegmentReaders
   /** For each waiting split, the indexes of the splits that must be read first. */
   readonly #waiting = new Map<number, Set<number>>()
+  readonly #finished = new Set<number>()
 
   constructor(parts: ConnectionParts, metadata: StreamMetadata, options: SplitsSourceOptions) {
     this.#parts = parts
@@ -55,7 +57,9 @@ export class SplitsSource implements EventSource {
       const split = splits[index]!
       switch (chunk.kind) {
         case 'events':
-          return { segment, offset: chunk.offset, data: chunk.data }
+          return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form }
+        case 'compacted':
+          break
         case 'gap': {
           const { kind: _kind, ...gap } = chunk
           if (gap.error === undefined) throw this.#notRetained(split, gap.to)
@@ -89,6 +93,7 @@ export class SplitsSource implements EventSource {
   }
 
   #finish(index: number): void {
+    this.#finished.add(index)
     this.#readers.remove(BigInt(index))
     for (const earlier of this.#waiting.values()) earlier.delete(index)
     this.#readWhatIsReady()
@@ -104,6 +109,8 @@ export class SplitsSource implements EventSource {
         offset: from,
         endOffset: until,
         isLeft: (wait) => this.#metadata.isLeft(id, wait),
+        hasEarlier: () =>
+          this.#options.splits.some((one, nth) => !this.#finished.has(nth) && isOfEarlierEpoch(one.id, id)),
       })
     }
   }

@@ -7,6 +7,7 @@ import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { StoreConnection } from '../wire/store-connection.ts'
+import { isOfTopic } from './event-walker.ts'
 
 /** Other clients can write larger events than this one does. A length above this limit counts as corruption. */
 const EVENT_BYTES_MAX = 64 * 1024 * 1024
@@ -48,6 +49,8 @@ class Search {
   /** The segment's length when the search began, which is always an event boundary. */
   readonly #end: number
   readonly #wait: Wait
+  /** In a topic, the first record of the last read. The store knows where records begin. */
+  #record: number | undefined
 
   constructor(connection: StoreConnection, options: { segment: string; end: number; wait: Wait }) {
     this.#connection = connection
@@ -67,6 +70,7 @@ class Search {
         at = await this.#readableAfter(at)
         continue
       }
+      if (this.#record !== undefined) return this.#record
       for (let start = data.indexOf(ZEROS); start >= 0; start = data.indexOf(ZEROS, start + 1))
         if (await this.#isEvent(at, data, start)) return at + start
       // The last bytes may be the first ones of a header.
@@ -116,9 +120,17 @@ class Search {
   /** Undefined if the first byte is corrupt. */
   async #read(offset: number, suggestedLength: number): Promise<Buffer | undefined> {
     const segment = this.#segment
-    const request = { kind: 'read-segment', segment, offset, suggestedLength, delegationToken: '' } as const
+    const request = {
+      kind: this.#connection.readKind,
+      segment,
+      offset,
+      suggestedLength,
+      delegationToken: '',
+    } as const
     const reply = await this.#connection.request(request, this.#wait)
-    if (reply.kind === 'segment-read') return reply.data
+    if (reply.kind === 'records-read' && isOfTopic(reply.form))
+      this.#record = reply.data.length === 0 ? reply.next : offset + reply.data.readUInt32BE(0)
+    if (reply.kind === 'segment-read' || reply.kind === 'records-read') return reply.data
     const failure = failureOf(reply, segment)
     if (failure.code === 'data-loss') return undefined
     throw failure

@@ -1,18 +1,45 @@
 /** Decodes events one at a time from the batches that segment readers deliver. */
-import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import { dateOf } from '../../base/date.ts'
+import {
+  ENVELOPE_BYTES,
+  isTombstone,
+  keyBytesOf,
+  timestampOf,
+  unpack,
+} from '../../protocol/segment/envelope.ts'
+import { Form } from '../../protocol/segment/segment-attributes.ts'
 import type { Meter } from '../stats.ts'
 import { EventPointers } from '../../protocol/event-pointer.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import { decodeFailed } from '../errors.ts'
 import { isUnusableSchema } from '../schema.ts'
 import type { ValueForm } from '../values.ts'
+import type { EventMetadata } from '../write/event-metadata.ts'
+import type { EventOptions } from '../write/event-pusher.ts'
+import { EventWalker, type StoredEvents } from './event-walker.ts'
 
-/** An event, as delivered by a reader. */
+/**
+ * An event, as delivered by a reader. Its stored key, headers and time are decoded on first use. Destructuring,
+ * `console.log` and `JSON.stringify` see them, but `{ ...event }` does not copy them.
+ */
 export interface Event<T> {
   /** The decoded value, or the schema's output if the stream has a schema. */
   readonly value: T
-  /** The result of the stream's `key` function for this value. Undefined if `key` is `null` or the function throws. */
+  /** The stored key as UTF-8, or else the result of the stream's `key` function. Undefined without either, or if that throws. */
   readonly key: string | undefined
+  /** The stored headers as UTF-8. A repeated name has its last value, and a null value is empty. */
+  readonly headers: Readonly<Record<string, string>>
+  /** The time that the writer stored. Undefined in a plain stream. */
+  readonly time: Date | undefined
+  /** Whether the event is a tombstone. Only readers with `tombstones: true` get those. */
+  readonly deleted: boolean
+  /** The stored key and headers without loss. A write accepts them as its options. The bytes are views of the event's batch. */
+  readonly raw: {
+    /** Null if no key is stored. */
+    readonly key: Uint8Array | null
+    /** In the order in which they were written. */
+    readonly headers: readonly { readonly name: string; readonly value: Uint8Array | null }[]
+  }
   /** The `scope/stream` that stores the event. Through an alias or a set, it differs from the name that you read. */
   readonly stream: string
   /**
@@ -36,12 +63,8 @@ export interface Claim {
   ack(offset: number): void
 }
 
-/** Whole events of one segment, headers included. */
-export interface EventBatch {
+export interface EventBatch extends StoredEvents {
   readonly segment: string
-  /** Where the data begins in the segment. */
-  readonly offset: number
-  readonly data: Buffer
   /** Only for readers of a group. */
   readonly claim?: Claim | undefined
 }
@@ -50,7 +73,14 @@ export interface EventForm<T> {
   /** `scope/stream` */
   readonly stream: string
   readonly values: ValueForm<T>
-  readonly keyOf: ((value: T) => string) | null
+  /** See `StreamOptions.key`. */
+  readonly keyOf: ((value: T) => string) | null | undefined
+  /** Gives each value its own options, in place of those of the call. With `deleted`, the value is not encoded. */
+  readonly optionsOf?: ((value: T) => EventOptions & { readonly deleted?: boolean | undefined }) | undefined
+  /** For values whose metadata is already encoded. */
+  readonly metadataOf?: (value: T) => EventMetadata
+  /** Turns a malformed envelope into a value, in place of its `decode` error. */
+  readonly onMalformed?: (payload: Buffer, error: Error) => T
   /** The event time in milliseconds, if the stream has the `time` option. */
   readonly timeOf?: ((value: T) => number) | undefined
 }
@@ -67,74 +97,193 @@ export function keyOfValue<T>({ keyOf }: EventForm<T>, value: T): string | undef
 /** Decodes a batch event by event. */
 export class EventCursor<T> {
   readonly stream: string
+  readonly data: Buffer
   readonly #form: EventForm<T>
   readonly #batch: EventBatch
+  readonly #walker: EventWalker
   readonly #pointers: EventPointers
   readonly #meter: Meter
-  #position = 0
+  readonly #hasTombstones: boolean
 
-  constructor(form: EventForm<T>, batch: EventBatch, meter: Meter) {
+  constructor(
+    form: EventForm<T>,
+    batch: EventBatch,
+    meter: Meter,
+    options: { readonly tombstones?: boolean | undefined },
+  ) {
     this.#meter = meter
     this.#form = form
     this.#batch = batch
+    this.#walker = new EventWalker(batch)
+    this.#hasTombstones = options.tombstones === true
+    this.data = batch.data
     this.stream = streamOfSegment(batch.segment)
     this.#pointers = new EventPointers(batch.segment)
   }
 
   get done(): boolean {
-    return this.#position >= this.#batch.data.length || this.#batch.claim?.lost === true
+    return this.#walker.done || this.#batch.claim?.lost === true
   }
 
-  /** Call only while not `done`. Throws `decode` for an undecodable event; the next call continues after it. */
-  next(): Event<T> {
-    const { data } = this.#batch
-    const start = this.#position
-    const end = start + EVENT_HEADER_BYTES + data.readInt32BE(start + 4)
-    this.#position = end
-    this.#meter.count(1, end - start)
+  /**
+   * Call only while not `done`. Undefined for an event that is skipped. Throws `decode` for an undecodable event; the next
+   * call continues after it.
+   */
+  next(): Event<T> | undefined {
+    const walker = this.#walker
+    walker.next()
+    const { valueStart, offset, endOffset } = walker
+    this.#meter.count(1, endOffset - offset)
+    const pointer = this.#pointers.show(offset, endOffset - offset)
+    if (valueStart < 0) return this.#malformed(pointer)
+    if (walker.isTombstone) return this.#tombstone(pointer)
     let value: T
     try {
-      value = this.#form.values.decode(data, start + EVENT_HEADER_BYTES, end)
+      value = this.#form.values.decode(this.data, valueStart, walker.end)
     } catch (error) {
       if (isUnusableSchema(error)) throw error
-      throw decodeFailed(this.stream, this.pointerTo(start, end), error)
+      throw decodeFailed(this.stream, pointer, error)
     }
-    return new StoredEvent(value, this, start, end)
+    return valueStart === walker.start
+      ? new PlainEvent(value, this, pointer, endOffset)
+      : new EnvelopeEvent(value, this, pointer, walker)
+  }
+
+  #malformed(pointer: string): Event<T> {
+    const { onMalformed } = this.#form
+    const { start, end, endOffset } = this.#walker
+    const error = decodeFailed(
+      this.stream,
+      pointer,
+      new Error('the envelope with its key and headers is malformed'),
+    )
+    if (onMalformed === undefined) throw error
+    return new PlainEvent(onMalformed(this.data.subarray(start, end), error), this, pointer, endOffset)
+  }
+
+  #tombstone(pointer: string): Event<T> | undefined {
+    if (this.#hasTombstones) return new EnvelopeEvent(null as T, this, pointer, this.#walker)
+    if (this.#batch.form !== Form.compacted) return undefined
+    const problem = 'it is a tombstone, which deletes its key. Read a compacted topic with `tombstones: true`'
+    throw decodeFailed(this.stream, pointer, new Error(problem))
   }
 
   keyOf(value: T): string | undefined {
     return keyOfValue(this.#form, value)
   }
 
-  pointerTo(start: number, end: number): string {
-    return this.#pointers.show(this.#batch.offset + start, end - start)
-  }
-
-  /** Acknowledges the batch up to `end`: by default, every event that `next` has returned or thrown for. */
-  ack(end: number = this.#position): void {
-    this.#batch.claim?.ack(this.#batch.offset + end)
+  /** Acknowledges the segment up to an offset: by default, every event that `next` has passed. */
+  ack(endOffset: number = this.#walker.endOffset): void {
+    this.#batch.claim?.ack(endOffset)
   }
 }
 
-class StoredEvent<T> implements Event<T> {
+const NO_HEADERS: Event<unknown>['headers'] = Object.freeze({})
+const NOTHING_STORED: Event<unknown>['raw'] = Object.freeze({ key: null, headers: Object.freeze([]) })
+
+class PlainEvent<T> implements Event<T> {
   readonly value: T
   readonly key: string | undefined
   readonly stream: string
   readonly pointer: string
   readonly #cursor: EventCursor<T>
-  readonly #end: number
+  readonly #endOffset: number
 
-  constructor(value: T, cursor: EventCursor<T>, start: number, end: number) {
+  constructor(value: T, cursor: EventCursor<T>, pointer: string, endOffset: number) {
     this.value = value
     this.key = cursor.keyOf(value)
     this.stream = cursor.stream
-    this.pointer = cursor.pointerTo(start, end)
+    this.pointer = pointer
     this.#cursor = cursor
-    this.#end = end
+    this.#endOffset = endOffset
+  }
+
+  get headers(): Event<T>['headers'] {
+    return NO_HEADERS
+  }
+
+  get time(): undefined {
+    return undefined
+  }
+
+  get deleted(): boolean {
+    return false
+  }
+
+  get raw(): Event<T>['raw'] {
+    return NOTHING_STORED
   }
 
   /** A getter, because applications destructure it. A field would allocate a closure for every event. */
   get ack(): () => void {
-    return () => this.#cursor.ack(this.#end)
+    return () => this.#cursor.ack(this.#endOffset)
+  }
+}
+
+class EnvelopeEvent<T> implements Event<T> {
+  readonly value: T
+  readonly stream: string
+  readonly pointer: string
+  readonly #cursor: EventCursor<T>
+  readonly #endOffset: number
+  /** Where the envelope and its value begin in the batch. */
+  readonly #start: number
+  readonly #valueStart: number
+  #key: string | undefined
+  #headers: Event<T>['headers'] | undefined
+
+  constructor(value: T, cursor: EventCursor<T>, pointer: string, walker: EventWalker) {
+    this.value = value
+    this.stream = cursor.stream
+    this.pointer = pointer
+    this.#cursor = cursor
+    this.#endOffset = walker.endOffset
+    this.#start = walker.start
+    this.#valueStart = walker.valueStart
+  }
+
+  get key(): string | undefined {
+    const { data } = this.#cursor
+    const bytes = keyBytesOf(data, this.#start)
+    const start = this.#start + ENVELOPE_BYTES
+    if (bytes >= 0) this.#key ??= data.toString('utf8', start, start + bytes)
+    else if (!this.deleted) this.#key ??= this.#cursor.keyOf(this.value)
+    return this.#key
+  }
+
+  get headers(): Event<T>['headers'] {
+    // Unlike an assignment, `fromEntries` keeps a header named `__proto__`.
+    this.#headers ??= Object.fromEntries(
+      this.raw.headers.map(({ name, value }) => [name, value?.toString() ?? '']),
+    )
+    return this.#headers
+  }
+
+  get time(): Date | undefined {
+    const ms = timestampOf(this.#cursor.data, this.#start)
+    const time = dateOf(ms)
+    return ms === -1 || Number.isNaN(time.getTime()) ? undefined : time
+  }
+
+  get deleted(): boolean {
+    return isTombstone(this.#cursor.data, this.#start)
+  }
+
+  get raw(): Event<T>['raw'] {
+    const { key, headers } = unpack(this.#cursor.data, this.#start, this.#valueStart)
+    return { key, headers: headers.map((header) => ({ name: header.key.toString(), value: header.value })) }
+  }
+
+  get ack(): () => void {
+    return () => this.#cursor.ack(this.#endOffset)
+  }
+
+  toJSON(): object {
+    const { value, key, headers, time, deleted, stream, pointer } = this
+    return { value, key, headers, time, ...(deleted && { deleted }), stream, pointer }
+  }
+
+  [Symbol.for('nodejs.util.inspect.custom')](): object {
+    return this.toJSON()
   }
 }

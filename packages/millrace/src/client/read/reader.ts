@@ -111,6 +111,15 @@ export interface ReadOptions extends Wait {
   readonly onDamage?: 'throw' | 'skip' | undefined
 }
 
+/** The option of `stream.read()`, `group.reader()` and `group.consume()` that adds null to the type of values. */
+export interface TombstonesOption {
+  /**
+   * Delivers tombstones, with `deleted: true` and `value: null`. By default a reader skips them. In a compacted topic
+   * that would keep deleted keys alive, so there a tombstone is a `decode` error by default.
+   */
+  readonly tombstones: boolean | undefined
+}
+
 export function skipsCorrupt({
   onDecodeError,
   onDamage,
@@ -137,7 +146,7 @@ export interface EventSource {
 export interface EventReaderParts<T> {
   readonly context: TimeContext & Pick<StoreContext, 'open' | 'reads'>
   readonly form: EventForm<T>
-  readonly options: Pick<ReadOptions, 'signal' | 'onDecodeError'>
+  readonly options: Pick<ReadOptions, 'signal' | 'onDecodeError'> & Partial<TombstonesOption>
   /** Called when the application asks for the first event. */
   readonly open: (signal: AbortSignal, meter: Meter) => Promise<EventSource>
 }
@@ -306,7 +315,8 @@ export class EventReader<T> implements Reader<T> {
     const cursor = this.#cursor
     while (cursor !== undefined && !cursor.done && this.#failure === undefined) {
       try {
-        return cursor.next()
+        const event = cursor.next()
+        if (event !== undefined) return event
       } catch (error) {
         const mayBeSkipped = isMillraceError(error) && error.code === 'decode'
         if (mayBeSkipped && this.#parts.options.onDecodeError === 'skip') this.#skip(error)
@@ -341,11 +351,11 @@ export class EventReader<T> implements Reader<T> {
     }
     const { prepareBatch } = this.#parts.form.values
     if (prepareBatch !== undefined) {
-      await prepareBatch(batch.data, signal)
+      await prepareBatch(batch, signal)
       // The group may have reassigned the segment meanwhile.
       if (this.#isYieldDue) await source.confirm?.(signal)
     }
-    this.#cursor = new EventCursor(this.#parts.form, batch, this.#meter)
+    this.#cursor = new EventCursor(this.#parts.form, batch, this.#meter, this.#parts.options)
     return true
   }
 

@@ -166,3 +166,7 @@ export async function partBetween(
   const missing = [...to.keys(), ...read].filter((id) => afterFrom.has(id))
   return { segments: new Set([...between, ...missing]), limits }
 }
+
+export function isOfEarlierEpoch(id: bigint, other: bigint): boolean {
+  return id >> 32n < other >> 32n
+}

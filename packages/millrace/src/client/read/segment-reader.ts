@@ -1,6 +1,6 @@
 /**
  * Reads one segment from an offset, in chunks of whole events. Replies can end anywhere, so the reader reassembles
- * events that span several.
+ * events that span several. The replies for a topic have whole records.
  *
  * One read is in flight at a time, and at the tail it long-polls. The reader pauses while two replies are waiting to be
  * taken. Reads use callbacks instead of promises and abort signals, because a segment can have thousands per second.
@@ -10,7 +10,7 @@
  */
 import type { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { NetworkError } from '../../base/host.ts'
-import { Backoff } from '../../base/concurrency/waiting.ts'
+import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import { decodeFailed, MillraceError } from '../errors.ts'
@@ -20,6 +20,8 @@ import { failureOf } from '../wire/segment-replies.ts'
 import type { Listener, Reply, StoreConnection } from '../wire/store-connection.ts'
 import { eventAfterCorruption, eventBytesAt } from './corruption.ts'
 import { Credit } from './credit.ts'
+import { EventWalker, isOfTopic } from './event-walker.ts'
+import { Form } from '../../protocol/segment/segment-attributes.ts'
 
 const REPLIES_MAX = 2
 /** The memory of an idle reader, with its parked read at the store. */
@@ -36,7 +38,11 @@ export type Chunk =
       readonly offset: number
       /** The next chunk has the rest of the same reply. */
       readonly isStartOfReply?: boolean
+      /** See `StoredEvents`. */
+      readonly form?: number
     }
+  /** Compaction has removed the events between the previous chunk and this offset. */
+  | { readonly kind: 'compacted'; readonly to: number }
   /**
    * Events lost to truncation or, if `error` is set, to corruption. `to` is undefined if the segment's container is
    * corrupt, because the length of the gap is unknown.
@@ -69,6 +75,11 @@ export interface SegmentReaderOptions {
   readonly skipCorrupt?: boolean
   /** Whether the stream has moved on to other segments. Checked before each retry on a quarantined container. */
   readonly isLeft?: ((wait: Wait) => Promise<boolean>) | undefined
+  /**
+   * Whether a segment of an earlier epoch is still to be read. A topic's segment waits for all of those, because new
+   * partitions move keys between any two segments.
+   */
+  readonly hasEarlier?: (() => boolean) | undefined
   /** Bounds the data that is buffered but not yet taken. Several readers can share it. */
   readonly budget: ByteBudget
   /** The size of the next read. `mayWait` means that the read may long-poll at the tail. */
@@ -79,9 +90,9 @@ export interface SegmentReaderOptions {
 
 /**
  * Why a session ended. After `pause`, back off before the next read. After `corrupt`, search for the next event. After
- * `at-break`, check whether the segment continues.
+ * `at-break`, check whether the segment continues. After `early`, wait for the earlier epochs.
  */
-type SessionEnd = 'over' | 'pause' | 'broken' | 'corrupt' | 'at-break'
+type SessionEnd = 'over' | 'pause' | 'broken' | 'corrupt' | 'at-break' | 'early'
 
 export class SegmentReader {
   readonly segment: string
@@ -112,6 +123,8 @@ export class SegmentReader {
   /** The offset at which a quarantined container cut the segment off, once that was reported. */
   #quarantinedAt: number | undefined
   #isLeft = false
+  /** Undefined for a plain segment, and until the first reply. */
+  #form: number | undefined
   readonly #backoff: Backoff
   readonly #listener: Listener = {
     reply: (reply) => {
@@ -196,7 +209,8 @@ export class SegmentReader {
           this.#readOn()
         })
         if (end === 'over') return
-        if (end !== 'at-break') this.#parts.meter?.retried(1)
+        if (end === 'early') await this.#awaitEarlier()
+        else if (end !== 'at-break') this.#parts.meter?.retried(1)
         if (end === 'corrupt') await this.#passCorruption(connection)
         else if (end === 'broken') {
           this.#parts.meter?.lost(connection)
@@ -207,6 +221,11 @@ export class SegmentReader {
     } catch (error) {
       if (!signal.aborted) this.#put({ kind: 'failed', error })
     }
+  }
+
+  async #awaitEarlier(): Promise<void> {
+    const backoff = new Backoff(this.#parts.host, UNTIL_DONE)
+    while (this.#options.hasEarlier?.() === true) await backoff.wait(this.#stopped.signal)
   }
 
   /**
@@ -309,7 +328,7 @@ export class SegmentReader {
     const { connection } = this.#session
     this.#requestId = connection.open(
       {
-        kind: 'read-segment',
+        kind: connection.readKind,
         segment: this.segment,
         offset: this.#offset,
         suggestedLength: this.#lengthToAskFor(),
@@ -375,7 +394,9 @@ export class SegmentReader {
     const creditBytes = this.#credit.bytes - (this.#offset - this.#eventOffset)
     const length = Math.max(creditBytes, this.#missingBytes())
     if (length > 0) return length
-    return Math.min(this.#options.readBytes({ mayWait: true }), this.#endOffset - this.#offset)
+    const bytes = this.#options.readBytes({ mayWait: true })
+    // The offsets of a topic do not tell the size of its envelopes.
+    return isOfTopic(this.#form) ? bytes : Math.min(bytes, this.#endOffset - this.#offset)
   }
 
   /** How much of the event in `#pieces` has not arrived; while its header is incomplete, how much of that. */
@@ -387,7 +408,7 @@ export class SegmentReader {
   }
 
   #handle(reply: Reply): void {
-    if (reply.kind === 'segment-read') return this.#handleData(reply)
+    if (reply.kind === 'segment-read' || reply.kind === 'records-read') return this.#handleData(reply)
     if (reply.kind === 'segment-is-sealed') return this.#end({ kind: 'ended' })
     if (reply.kind === 'no-such-segment') return this.#end({ kind: 'missing', from: this.#eventOffset })
     if (reply.kind === 'segment-is-truncated' && reply.startOffset > this.#offset) {
@@ -405,7 +426,8 @@ export class SegmentReader {
     this.#endSession('pause')
   }
 
-  #handleData({ offset, data, atTail, endOfSegment }: Message<'segment-read'>): void {
+  #handleData(reply: Message<'segment-read' | 'records-read'>): void {
+    const { offset, data, atTail, endOfSegment } = reply
     if (offset !== this.#offset) {
       const error = new MillraceError(
         'internal',
@@ -414,12 +436,15 @@ export class SegmentReader {
       return this.#end({ kind: 'failed', error })
     }
     this.#atTail = atTail
-    if (data.length > 0) {
-      const wantedBytes = this.#offset - this.#eventOffset + data.length
-      if (!this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
-      const error = this.#addReply(data)
-      if (error !== undefined) return this.#endInvalid(error)
+    if (reply.kind === 'records-read') {
+      if (this.#mustWait(reply.form)) return this.#endSession('early')
+      this.#form = reply.form
     }
+    const wantedBytes = this.#offset - this.#eventOffset + data.length
+    if (data.length > 0 && !this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
+    const error =
+      reply.kind === 'records-read' && isOfTopic(reply.form) ? this.#addRecords(reply) : this.#addReply(data)
+    if (error !== undefined) return this.#endInvalid(error)
     // The rest of an event may come with bytes after `endOffset`, up to the end of the segment, which are not read then.
     if (endOfSegment && this.#eventOffset < this.#endOffset) {
       if (this.#pieces.length === 0) return this.#end({ kind: 'ended' })
@@ -429,7 +454,7 @@ export class SegmentReader {
     if (atTail && this.#pieces.length > 0 && this.#offset >= this.#endOffset)
       return this.#endInvalid(this.#invalid(this.#eventOffset, 'it extends past the end of the segment'))
     // A store that is shutting down answers long polls with no data. Retry after a pause.
-    if (data.length === 0) return this.#endSession('pause')
+    if (this.#offset === offset) return this.#endSession('pause')
     this.#backoff.reset()
     if (atTail) this.#credit.shrinkTo(0)
     this.#readOn()
@@ -437,7 +462,31 @@ export class SegmentReader {
     if (!atTail) this.#session?.connection.flush()
   }
 
+  #mustWait(form: number): boolean {
+    return this.#form === undefined && isOfTopic(form) && this.#options.hasEarlier?.() === true
+  }
+
+  #addRecords(reply: Message<'records-read'>): MillraceError | undefined {
+    const { offset, data, form, next } = reply
+    const walker = new EventWalker(reply)
+    let [end, endOffset] = [0, offset]
+    while (walker.next() && walker.offset < this.#endOffset) {
+      if (form === Form.records && end === 0 && walker.offset > offset) break
+      end = walker.end
+      endOffset = walker.endOffset
+    }
+    if (form === Form.records && end === 0 && next > offset)
+      return this.#invalid(offset, 'no record begins there')
+    this.#credit.keepChunk(end)
+    this.#parts.meter?.addInFlight(end)
+    this.#skipTo(Math.max(endOffset, Math.min(next, this.#endOffset)))
+    if (end > 0) this.#put({ kind: 'events', data: data.subarray(0, end), offset, form })
+    if (this.#offset > endOffset) this.#put({ kind: 'compacted', to: this.#offset })
+    return undefined
+  }
+
   #addReply(data: Buffer): MillraceError | undefined {
+    if (data.length === 0) return undefined
     const missingBytes = this.#missingBytes()
     const laterBytes = data.length - missingBytes
     const hasHeader = (this.#pieces[0]?.length ?? 0) >= EVENT_HEADER_BYTES
@@ -470,7 +519,13 @@ export class SegmentReader {
       this.#credit.keepChunk(end)
       this.#parts.meter?.addInFlight(end)
       this.#credit.shrinkTo(whole.length - end + laterBytes)
-      this.#put({ kind: 'events', data: whole.subarray(0, end), offset, isStartOfReply: laterBytes > 0 })
+      this.#put({
+        kind: 'events',
+        data: whole.subarray(0, end),
+        offset,
+        isStartOfReply: laterBytes > 0,
+        ...(this.#form !== undefined && { form: this.#form }),
+      })
     }
     return error
   }

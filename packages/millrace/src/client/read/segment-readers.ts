@@ -30,7 +30,10 @@ export interface SegmentReadersOptions {
   readonly onReady?: () => void
 }
 
-export type SegmentPart = Pick<SegmentReaderOptions, 'segment' | 'offset' | 'endOffset' | 'isLeft'>
+export type SegmentPart = Pick<
+  SegmentReaderOptions,
+  'segment' | 'offset' | 'endOffset' | 'isLeft' | 'hasEarlier'
+>
 
 /** `K` identifies a segment. An id is enough within one stream. */
 export class SegmentReaders<K = bigint> {

@@ -6,7 +6,14 @@ import type { Host } from '../../base/host.ts'
 import { streamReplaced } from '../errors.ts'
 import type { Claim } from './events.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
-import { type Part, partBetween, passedBy, readersCut, unreadOfFirstKnown } from './segment-order.ts'
+import {
+  isOfEarlierEpoch,
+  type Part,
+  partBetween,
+  passedBy,
+  readersCut,
+  unreadOfFirstKnown,
+} from './segment-order.ts'
 import type { SegmentChunk, SegmentReaders } from './segment-readers.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 
@@ -67,6 +74,8 @@ export class StreamProgress {
   readonly #waiting = new Map<bigint, Waiting>()
   /** Segments that have been read to their ends, and have no successors because the stream is sealed. */
   readonly #last = new Set<bigint>()
+  /** Segments that have been read up to `until`. */
+  readonly #atLimit = new Set<bigint>()
   /** Cached from the last lookup, so that of thousands of forgotten segments only the first and last need one. */
   #isForgotten = (_id: bigint): boolean => false
 
@@ -115,6 +124,9 @@ export class StreamProgress {
     switch (chunk.kind) {
       case 'events':
         break
+      case 'compacted':
+        claim.ack(chunk.to)
+        break
       case 'gap': {
         const { kind: _kind, ...gap } = chunk
         if (gap.to !== undefined) claim.ack(gap.to)
@@ -125,6 +137,7 @@ export class StreamProgress {
         if (chunk.isLeft === true || this.#part?.limits.has(id) === true) await this.#leave(id, signal)
         break
       case 'limit':
+        this.#atLimit.add(id)
         this.#stop(id)
         break
       case 'ended':
@@ -184,7 +197,19 @@ export class StreamProgress {
       offset,
       endOffset,
       isLeft: (wait) => this.#metadata.isLeft(id, wait),
+      hasEarlier: () => this.#hasEarlier(id),
     })
+  }
+
+  #hasEarlier(id: bigint): boolean {
+    for (const other of this.#reading.keys())
+      if (
+        isOfEarlierEpoch(other, id) &&
+        !this.#atLimit.has(other) &&
+        this.#part?.segments.has(other) !== false
+      )
+        return true
+    return false
   }
 
   #stop(id: bigint): void {
@@ -199,7 +224,7 @@ export class StreamProgress {
 
   /** Continues with the successors of a finished segment. */
   async #readAfter(id: bigint, signal: AbortSignal | undefined): Promise<void> {
-    if (this.#part?.limits.has(id) === true) return
+    if (this.#part?.limits.has(id) === true) return void this.#atLimit.add(id)
     const following = await this.#metadata.awaitSuccessors(id, { host: this.#options.host, signal })
     if (following === 'sealed') return void this.#last.add(id)
     if (following === 'replaced') throw streamReplaced(this.#metadata.stream)

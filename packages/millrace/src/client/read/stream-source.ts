@@ -77,7 +77,8 @@ export class StreamSource implements EventSource {
         return undefined
       }
       const { id: claim, segment, chunk } = taken
-      if (chunk.kind === 'events') return { segment, offset: chunk.offset, data: chunk.data, claim }
+      if (chunk.kind === 'events')
+        return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form, claim }
       await this.#step(claim.progress, claim.progress.handle(taken, signal), signal)
     }
   }

@@ -14,7 +14,7 @@ import { called, isMillraceError } from '../errors.ts'
 import type { Group, GroupOptions } from '../group/group.ts'
 import { checkFinite } from '../metadata/policy-patch.ts'
 import { checkOptions } from '../options.ts'
-import type { ReadOptions, StreamReader } from '../read/reader.ts'
+import type { ReadOptions, StreamReader, TombstonesOption } from '../read/reader.ts'
 import type { StoreContext } from '../store-context.ts'
 import { type Stream, StreamHandle, type StreamOptions } from '../stream.ts'
 import type { Json } from '../values.ts'
@@ -65,6 +65,8 @@ export interface StreamSet<T = Json> {
   info(options?: Wait): Promise<SetInfo>
   /** Returns the members as `scope/stream`, sorted. */
   streams(options?: Wait): Promise<readonly string[]>
+  /** Reads all members with their tombstones, whose `value` is null. */
+  read(options: ReadOptions & TombstonesOption): StreamReader<T | null>
   /** Reads all members, in order per key within each. `event.stream` names the member. See {@link Stream.read}. */
   read(options?: ReadOptions): StreamReader<T>
   /**

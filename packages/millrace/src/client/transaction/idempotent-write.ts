@@ -8,14 +8,16 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { EncodedEvent } from '../write/event-pusher.ts'
 import { beginTransaction } from './calls.ts'
 import { LEASE_MS, TransactionHandle, type TransactionParts } from './transaction.ts'
+import { keyIn } from '../write/event-metadata.ts'
+import { routingKeyHash } from '../../protocol/hash.ts'
 
 /** The transaction lost to another with the same key, or its lease or outcome was lost. The key tells what happened. */
 const ASK_AGAIN: readonly ErrorCode[] = ['txn-aborted', 'txn-not-found', 'unknown-outcome']
 const TRIES_MAX = 6
 
 /** Resolves when the events are readable, whichever call stored them. Rejects `conflict` and `unsupported`. */
-export async function writeOnce(
-  parts: Omit<TransactionParts<unknown>, 'form'>,
+export async function writeOnce<T>(
+  parts: TransactionParts<T>,
   events: readonly EncodedEvent[],
   { idempotencyKey: key, signal }: Wait & { readonly idempotencyKey: string },
 ): Promise<void> {
@@ -26,7 +28,8 @@ export async function writeOnce(
   const form: EventForm<EncodedEvent> = {
     stream,
     values: { check: (event) => event, encode: ({ bytes }) => bytes, decode: unused },
-    keyOf: (event) => event.key ?? key,
+    keyOf: parts.form.keyOf === null ? null : undefined,
+    metadataOf: ({ metadata }) => metadata,
   }
   const backoff = new Backoff(host, UNTIL_DONE)
   for (let tries = 0; ; await backoff.wait(signal, closing)) {
@@ -39,7 +42,7 @@ export async function writeOnce(
     }
     const transaction = new TransactionHandle(
       { ...parts, form },
-      { ...begun, leaseMs: LEASE_MS, isNew: true },
+      { ...begun, leaseMs: LEASE_MS, isNew: true, keylessHash: routingKeyHash(key) },
     )
     try {
       if (keyState !== 'unused') {
@@ -67,11 +70,14 @@ function checkKey(key: unknown): void {
 
 /**
  * Hashes the routing keys and bytes of the events, in order. It only has to catch a key that is reused by mistake.
+ * Headers and times do not count, because those of a retry differ.
  * Servers store it, so a change would turn repeats by a newer client into conflicts (docs/formats/metadata.md).
  */
 function digestOf(events: readonly EncodedEvent[]): string {
   const digest = Buffer.alloc(16)
-  for (const { key, bytes } of events) {
+  for (const { metadata, bytes } of events) {
+    // A tombstone must differ from an empty value.
+    const key = typeof metadata === 'object' && metadata.isTombstone ? [metadata.key] : keyIn(metadata)
     const text = `${digest.toString('hex')}${JSON.stringify(key ?? null)}${bytes.toString('latin1')}`
     const { firstHigh, firstLow, secondHigh, secondLow } = murmur3OfText(text, 0)
     for (const [index, part] of [firstHigh, firstLow, secondHigh, secondLow].entries())

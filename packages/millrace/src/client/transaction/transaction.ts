@@ -16,7 +16,14 @@ import {
   txnNotFound,
 } from '../errors.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from '../options.ts'
-import { EventPusher, isCollection, type KeyOption } from '../write/event-pusher.ts'
+import {
+  EVENT_OPTIONS,
+  EventPusher,
+  isCollection,
+  type EventOptions,
+  removalOf,
+  TOMBSTONE,
+} from '../write/event-pusher.ts'
 import type { EventForm } from '../read/events.ts'
 import { LeaseKeeper } from './lease-keeper.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -33,6 +40,7 @@ import { TransactionWriter } from './writer.ts'
 import type { ValueForm } from '../values.ts'
 import type { WriterTime } from '../time/writer-time.ts'
 import type { EventSink } from '../write/event-sink.ts'
+import { keptOptions } from '../write/held-writes.ts'
 
 /**
  * An atomic write to one stream: no event is readable before the commit, and an abort discards all of them.
@@ -51,17 +59,19 @@ export interface Transaction<T> extends AsyncDisposable {
    * order, and so do events without a key.
    *
    * @throws `txn-aborted` or `txn-committed` if the transaction has ended, or `commit()` was called.
-   * @throws `invalid-value`, `encode` or `event-too-large` for a bad value. The transaction stays usable.
+   * @throws `invalid-value`, `encode`, `event-too-large` or `unsupported` for a bad event. The transaction stays usable.
    * @throws `disk-full` or another storage error. The transaction can then only be aborted.
    */
-  write(value: T, options?: Wait & KeyOption): Promise<void>
+  write(value: T, options?: Wait & EventOptions): Promise<void>
   /**
    * Adds many events, consuming `values` as `stream.writeAll()` does. If a value is invalid, the earlier ones stay in
    * the transaction: continue after them, or abort.
    *
    * @throws The same codes as {@link Transaction.write}.
    */
-  writeAll(values: Iterable<T>, options?: Wait): Promise<void>
+  writeAll(values: Iterable<T>, options?: Wait & EventOptions): Promise<void>
+  /** Adds a tombstone, as `stream.remove()` does. */
+  remove(key: string | Uint8Array | null, options?: Wait & Omit<EventOptions, 'key'>): Promise<void>
   /**
    * Resolves once all earlier writes are durable within the transaction, including the rest of a running `writeAll`.
    *
@@ -100,6 +110,7 @@ export interface TransactionOptions extends Wait {
 export const LEASE_MS = 60_000
 /** Detecting a dead controller connection takes up to 10 s, so a shorter lease could expire first. */
 const LEASE_MS_MIN = 20_000
+const WRITE_OPTIONS = { ...EVENT_OPTIONS, signal: true } as const
 const BYTES_MAX = 16 * 1024 * 1024
 /** How long disposal waits for an unreachable server. After that, lease expiry aborts the transaction. */
 const LEAVE_MS_MAX = 5000
@@ -180,6 +191,7 @@ interface TransactionState {
   readonly leaseMs: number | undefined
   /** The server has just created it, and knows the length of its lease. */
   readonly isNew: boolean
+  readonly keylessHash?: number
 }
 
 /** Codes that mean that the transaction has ended. */
@@ -213,7 +225,7 @@ export class TransactionHandle<T> implements Transaction<T> {
 
   constructor(
     { context, form, sharedTime }: TransactionParts<T>,
-    { calls, segments, leaseMs, isNew }: TransactionState,
+    { calls, segments, leaseMs, isNew, keylessHash }: TransactionState,
   ) {
     context.closing.throwIfAborted()
     const { host, locations, slabs, appendPool } = context
@@ -222,7 +234,7 @@ export class TransactionHandle<T> implements Transaction<T> {
     this.#calls = calls
     this.#values = form.values
     // As in Pravega, events without a key all go to one segment, which keeps them in order.
-    const keyless = routingKeyHash(this.id)
+    const keyless = keylessHash ?? routingKeyHash(this.id)
     const onTime = (ms: number): void => {
       this.#time ??= { shared: sharedTime(), release: sharedTime().holdFrom(ms), latestMs: ms }
       this.#time.latestMs = Math.max(this.#time.latestMs, ms)
@@ -258,24 +270,33 @@ export class TransactionHandle<T> implements Transaction<T> {
     this.#lease = new LeaseKeeper(keeping, { pingNow: !isNew })
   }
 
-  write(value: T, options: Wait & KeyOption = {}): Promise<void> {
-    return this.#unlessRefused(value, (one) => this.#write(one, options), options)
+  write(value: T, options: Wait & EventOptions = {}): Promise<void> {
+    return this.#unlessRefused(value, (one, kept) => this.#write(one, kept), options)
   }
 
-  writeAll(values: Iterable<T>, options: Wait = {}): Promise<void> {
+  writeAll(values: Iterable<T>, options: Wait & EventOptions = {}): Promise<void> {
     const given = values instanceof Set ? [...(values as Set<T>)] : values
-    return this.#unlessRefused(given, (all) => this.#writeAll(all, options), options)
+    return this.#unlessRefused(given, (all, kept) => this.#writeAll(all, kept), options)
   }
 
-  #unlessRefused<V>(value: V, start: (value: V) => Promise<void>, wait: Wait | null): Promise<void> {
-    const signal = wait?.signal
+  async remove(key: string | Uint8Array | null, options: Wait & EventOptions = {}): Promise<void> {
+    await this.write(TOMBSTONE as T, removalOf(key, options))
+  }
+
+  #unlessRefused<V, O extends Wait>(
+    value: V,
+    start: (value: V, options: O) => Promise<void>,
+    options: O,
+  ): Promise<void> {
+    const signal = (options as O | null)?.signal
     const { heldWrites } = this.#context
-    const write = (): Promise<void> =>
-      heldWrites.mustHold(this, this.#values)
-        ? heldWrites.hold(this, this.#values, { value, signal }, (copy) =>
-            this.#sink.closed ? Promise.reject(this.#refusal ?? storeClosed()) : start(copy),
-          )
-        : start(value)
+    const write = (): Promise<void> => {
+      if (!heldWrites.mustHold(this, this.#values)) return start(value, options)
+      const kept = keptOptions(options)
+      return heldWrites.hold(this, this.#values, { value, signal }, (copy) =>
+        this.#sink.closed ? Promise.reject(this.#refusal ?? storeClosed()) : start(copy, kept),
+      )
+    }
     return this.#call(signal, async () => {
       const refusal = this.#refusal
       // A later commit would be missing this event, and could overtake an abort.
@@ -379,16 +400,16 @@ export class TransactionHandle<T> implements Transaction<T> {
   }
 
   /** Async, so that an invalid value or argument also fails a `commit` called in the same tick. */
-  async #write(value: T, options: Wait & KeyOption): Promise<void> {
-    if (!hasPlainKey(options)) checkOptions('write()', options, { key: true, signal: true })
+  async #write(value: T, options: Wait & EventOptions): Promise<void> {
+    if (!hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
     options.signal?.throwIfAborted()
     const completion = new Completion()
     this.#pusher.push(this.#sink, value, options, completion)
     await this.#durable(completion)
   }
 
-  async #writeAll(values: Iterable<T>, options: Wait): Promise<void> {
-    checkWriteAll(values, options, { signal: true })
+  async #writeAll(values: Iterable<T>, options: Wait & EventOptions): Promise<void> {
+    checkWriteAll(values, options, WRITE_OPTIONS)
     const { signal } = options
     signal?.throwIfAborted()
     const completion = new Completion()
@@ -397,7 +418,7 @@ export class TransactionHandle<T> implements Transaction<T> {
       for (const value of values) {
         // A `commit` that was called meanwhile waits for the rest. Only the end of the transaction closes the sink.
         if (this.#sink.closed) throw this.#refusal ?? storeClosed()
-        this.#pusher.push(this.#sink, value, undefined, completion)
+        this.#pusher.push(this.#sink, value, options, completion)
         if (waitsForCapacity && this.#sink.capacity !== undefined)
           await orAborted(this.#sink.capacity, signal)
         if (completion.error !== undefined) break

@@ -9,6 +9,8 @@ import { EventSink } from '../write/event-sink.ts'
 import { type Route, routeOf } from '../wire/routes.ts'
 import { SegmentWriter, type SegmentWriterParts } from '../write/segment-writer.ts'
 import type { Segment } from '../metadata/metadata.ts'
+import { refusalOf } from '../write/event-metadata.ts'
+import { Routing } from '../write/routing.ts'
 
 export interface TransactionWriterOptions {
   /** `scope/stream` */
@@ -35,11 +37,13 @@ export class TransactionWriter {
   readonly #parts: SegmentWriterParts
   readonly #options: TransactionWriterOptions
   readonly #routes: readonly SegmentRoute[]
+  readonly #routing: Routing
 
   constructor(parts: SegmentWriterParts, options: TransactionWriterOptions) {
     const { segments, transaction, bytesMax } = options
     this.#parts = parts
     this.#options = options
+    this.#routing = new Routing(segments)
     this.#routes = segments
       .map(({ name, high }) => ({
         high,
@@ -49,7 +53,8 @@ export class TransactionWriter {
       .toSorted((one, two) => one.high - two.high)
     this.sink = new EventSink({
       bytesMax,
-      queueOf: (hash) => this.#writerOf(hash).queue,
+      queueOf: (hash, metadata) => this.#writerOf(this.#routing.hashOf(hash, metadata)).queue,
+      refusalOf: (metadata) => refusalOf(options.stream, this.#routing.hasEnvelopes, metadata),
       onClose: (error) => this.#close(error),
     })
   }
@@ -73,6 +78,7 @@ export class TransactionWriter {
   #newWriter(segment: string): SegmentWriter {
     const { stream, onSegmentDeleted } = this.#options
     return new SegmentWriter(this.#parts, segment, {
+      hasEnvelopes: this.#routing.hasEnvelopes,
       onDurable: (bytes) => this.sink.free(bytes),
       onEnded: onSegmentDeleted,
       onFailed: ({ queue }, error) => {

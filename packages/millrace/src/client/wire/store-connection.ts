@@ -238,6 +238,11 @@ export class StoreConnection {
     connection.write(encodeHello(storeId))
   }
 
+  /** The command that reads events. Pravega's server would close the connection at `read-records`. */
+  get readKind(): 'read-records' | 'read-segment' {
+    return this.#peerStoreId === undefined ? 'read-segment' : 'read-records'
+  }
+
   /** Whether the store has replied to any request. */
   get hasAnswered(): boolean {
     return this.#hasAnswered

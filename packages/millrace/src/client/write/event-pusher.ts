@@ -1,4 +1,5 @@
 /** Checks and encodes values, and pushes them into a sink with the hashes of their keys. */
+import { isUtf8 } from 'node:buffer'
 import { isSignal } from '../../base/concurrency/waiting.ts'
 import type { Completion } from './completion.ts'
 import { invalidArgument } from '../errors.ts'
@@ -8,18 +9,45 @@ import type { StreamCut } from '../read/cuts.ts'
 import type { EventForm } from '../read/events.ts'
 import type { Encoded } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { checkedTime } from '../time/writer-time.ts'
+import {
+  encodeHeaders,
+  type EventHeaders,
+  type EventMetadata,
+  type FullMetadata,
+  isBytes,
+  type Key,
+  keyIn,
+  refusalOf,
+} from './event-metadata.ts'
+import { SINGLE_ORDER } from './routing.ts'
 
-/** The option that every kind of write takes. */
-export interface KeyOption {
+/**
+ * The options that every kind of write takes. Topics and streams with `metadata: true` store them with the event. Key
+ * and headers may have 64 KiB together there, including 8 bytes for each header.
+ */
+export interface EventOptions {
   /**
-   * The routing key. Events with the same key stay in order. It is allowed only on streams opened with `key: null`, and
-   * is not stored, so readers see `event.key` as undefined.
+   * The routing key. Events with the same key stay in order. `null` means no key. The option is not allowed if the
+   * stream was opened with a key function. A plain stream does not store the key.
    */
-  readonly key?: string | undefined
+  readonly key?: string | Uint8Array | null | undefined
+  /** Named values that travel with the event, such as a trace id. A plain stream rejects them with `unsupported`. */
+  readonly headers?: EventHeaders | undefined
+  /**
+   * The time to store. The default is the result of the stream's `time` function, or else this machine's clock when the
+   * event is queued for its segment. It does not affect watermarks. A plain stream rejects it with `unsupported`.
+   */
+  readonly time?: Date | undefined
 }
 
+export const EVENT_OPTIONS = { key: true, headers: true, time: true } as const
+
+/** Written in place of a value. */
+export const TOMBSTONE: unique symbol = Symbol('tombstone')
+
 /** Options of `stream.write()` and `stream.writeAll()`. */
-export interface WriteOptions extends KeyOption {
+export interface WriteOptions extends EventOptions {
   /**
    * Makes the call safe to repeat: if the stream has already stored these events under this key, the call succeeds and
    * stores nothing. Other events under the same key reject with `conflict`. A stream remembers a key of 1 to 1,024 bytes
@@ -38,12 +66,20 @@ export interface WriteOptions extends KeyOption {
 /** An event that no longer depends on its value or its codec's buffer. */
 export interface EncodedEvent {
   readonly bytes: Buffer
-  readonly key: string | undefined
+  readonly metadata: EventMetadata
   /** The event time, if the stream has the `time` option. */
   readonly timeMs: number | undefined
 }
 
-interface PushOptions extends Wait, KeyOption {
+interface Pushed {
+  readonly encoded: Encoded
+  readonly hash: number
+  readonly metadata: EventMetadata
+  /** The event time, if the stream has the `time` option. */
+  readonly timeMs?: number | undefined
+}
+
+interface PushOptions extends Wait, EventOptions {
   /** Whether to apply backpressure even without a signal, because the call has more events to push. */
   readonly waitsForCapacity?: boolean
 }
@@ -55,7 +91,7 @@ export class EventPusher<T> {
   readonly #onTime: (ms: number) => void
 
   /**
-   * `keylessHash` gives an event without a key the hash that routes it. `onTime` receives the time of each valid event
+   * `keylessHash` gives an event without a key its hash, on a handle with `key: null`. `onTime` receives the time of each valid event
    * before it is pushed, if the stream has the `time` option.
    */
   constructor(
@@ -71,9 +107,12 @@ export class EventPusher<T> {
   }
 
   /** Throws if the value or its key is not valid; then nothing was pushed. */
-  push(sink: EventSink, value: T, options: KeyOption | undefined, completion: Completion): void {
-    const { encoded, hash } = this.#encode(value, options)
-    put(sink, encoded, hash, completion)
+  push(sink: EventSink, value: T, options: EventOptions | undefined, completion: Completion): void {
+    const event = this.#encode(value, options)
+    const refusal = sink.check(event.metadata)
+    if (refusal !== undefined) throw refusal
+    this.#noteTime(event)
+    put(sink, event, completion)
   }
 
   /**
@@ -97,11 +136,12 @@ export class EventPusher<T> {
   async pushAllInOrder(
     sink: EventSink,
     values: Iterable<T>,
-    { signal, key }: Wait & KeyOption,
+    given: Wait & EventOptions,
     completion: Completion,
   ): Promise<void> {
+    const { signal, key, headers, time } = given
     // A waiting event takes more memory than a queued one, so a call that finds capacity pushes all its events.
-    const options = { key, waitsForCapacity: isSignal(signal) && sink.capacity !== undefined }
+    const options = { key, headers, time, waitsForCapacity: isSignal(signal) && sink.capacity !== undefined }
     const all: WaitingEvent[] = []
     try {
       for (const value of values) {
@@ -119,50 +159,88 @@ export class EventPusher<T> {
     options: PushOptions,
     completion: Completion,
   ): WaitingEvent | undefined {
-    const { encoded, hash } = this.#encode(value, options)
-    if (!sink.mustWait(hash, options)) {
-      put(sink, encoded, hash, completion)
+    const event = this.#encode(value, options)
+    const { encoded, hash, metadata } = event
+    sink.check(metadata)
+    this.#noteTime(event)
+    if (!sink.mustWait(hash, options, metadata)) {
+      put(sink, event, completion)
       return undefined
     }
     // Copy, because a codec may reuse its buffer.
-    const kept = typeof encoded === 'string' ? encoded : Buffer.from(encoded)
+    const kept = { encoded: typeof encoded === 'string' ? encoded : Buffer.from(encoded), hash, metadata }
     const push = (): void => {
-      if (completion.error === undefined) put(sink, kept, hash, completion)
+      if (completion.error === undefined) put(sink, kept, completion)
     }
-    return { hash, push }
+    return { hash, metadata, push }
   }
 
   /** Encodes all values of an atomic write, so that an invalid one fails the call before anything is sent. */
-  encodeAll(values: Iterable<T>, { key }: KeyOption): readonly EncodedEvent[] {
+  encodeAll(values: Iterable<T>, options: EventOptions): readonly EncodedEvent[] {
     return Array.from(values, (value) => {
-      const checked = this.#form.values.check(value)
-      return {
-        bytes: Buffer.from(this.#form.values.encode(checked)),
-        key: this.#keyOf(checked, key),
-        timeMs: this.#form.timeOf?.(checked),
-      }
+      const { encoded, metadata, timeMs } = this.#encode(value, options)
+      return { bytes: Buffer.from(encoded), metadata, timeMs }
     })
   }
 
-  #encode(value: T, options: KeyOption | undefined): { readonly encoded: Encoded; readonly hash: number } {
-    const { values, timeOf } = this.#form
+  #noteTime({ timeMs }: Pushed): void {
+    if (timeMs !== undefined) this.#onTime(timeMs)
+  }
+
+  #encode(value: T, given: EventOptions | undefined): Pushed {
+    const { values, timeOf, optionsOf, metadataOf } = this.#form
+    const own = optionsOf?.(value)
+    const options = own ?? given
+    if (value === TOMBSTONE || own?.deleted === true) return this.#tombstone(options)
     const checked = values.check(value)
-    const event = { encoded: values.encode(checked), hash: this.#hashOf(checked, options?.key) }
-    if (timeOf !== undefined) this.#onTime(timeOf(checked))
-    return event
+    const encoded = values.encode(checked)
+    const key = this.#keyOf(checked, options?.key)
+    const timeMs = timeOf?.(checked)
+    const isOnlyKey =
+      typeof key !== 'object' &&
+      timeMs === undefined &&
+      options?.headers === undefined &&
+      options?.time === undefined
+    const metadata =
+      metadataOf?.(checked) ??
+      (isOnlyKey ? key : this.#metadata({ key, timeMs, isTombstone: false }, options))
+    return { encoded, hash: this.#hashOf(keyIn(metadata)), metadata, timeMs }
   }
 
-  #hashOf(value: T, given: string | undefined): number {
-    const key = this.#keyOf(value, given)
-    return key === undefined ? this.#keylessHash() : this.#hashes.of(key)
+  #tombstone(options: EventOptions | undefined): Pushed {
+    const key = givenKey(options?.key, this.#form.stream)
+    const metadata = this.#metadata({ key, timeMs: undefined, isTombstone: true }, options)
+    return { encoded: '', hash: this.#hashOf(key), metadata, timeMs: undefined }
   }
 
-  #keyOf(value: T, given: string | undefined): string | undefined {
+  #metadata(
+    { key, timeMs, isTombstone }: Pick<FullMetadata, 'key' | 'timeMs' | 'isTombstone'>,
+    { headers: given, time }: EventOptions = {},
+  ): FullMetadata {
+    const headers = given === undefined ? undefined : encodeHeaders(given)
+    const metadata = {
+      key,
+      headers,
+      timeMs: time === undefined ? timeMs : checkedTime(time, 'The `time` of a write'),
+      isTombstone,
+      isRequired: isTombstone || headers !== undefined || time !== undefined,
+    }
+    const refusal = metadata.isRequired ? refusalOf(this.#form.stream, true, metadata) : undefined
+    if (refusal !== undefined) throw refusal
+    return metadata
+  }
+
+  #hashOf(key: Key | undefined): number {
+    if (key !== undefined) return this.#hashes.of(typeof key === 'string' ? key : key.toString())
+    return this.#form.keyOf === null ? this.#keylessHash() : SINGLE_ORDER
+  }
+
+  #keyOf(value: T, given: EventOptions['key']): Key | undefined {
     const { keyOf, stream } = this.#form
-    if (keyOf === null) return given === undefined ? undefined : checkedKey(given, stream)
+    if (keyOf === null || keyOf === undefined) return givenKey(given, stream)
     if (given !== undefined)
       throw invalidArgument(
-        `Cannot pass \`key\` to a write: ${stream} has a key function. Open the stream with { key: null } instead`,
+        `Cannot pass \`key\` to a write: ${stream} has a key function. Open the stream without one`,
       )
     let key: unknown
     try {
@@ -182,9 +260,24 @@ export function isCollection(values: Iterable<unknown>): boolean {
   return Array.isArray(values) || values instanceof Set
 }
 
-function put(sink: EventSink, encoded: Encoded, hash: number, completion: Completion): void {
-  if (typeof encoded === 'string') sink.pushText(encoded, hash, completion)
-  else sink.pushBytes(encoded, hash, completion)
+function put(sink: EventSink, { encoded, hash, metadata }: Pushed, completion: Completion): void {
+  if (typeof encoded === 'string') sink.pushText(encoded, hash, completion, metadata)
+  else sink.pushBytes(encoded, hash, completion, metadata)
+}
+
+/** A text and its UTF-8 bytes are the same key. */
+function givenKey(key: unknown, stream: string): Key | undefined {
+  if (typeof key === 'string') return key
+  if (key === undefined || key === null) return undefined
+  if (!isBytes(key)) return checkedKey(key, stream)
+  const copy = Buffer.from(key)
+  return isUtf8(copy) ? copy.toString() : copy
+}
+
+/** The options of the write behind `remove(key, options)`. */
+export function removalOf<O extends object>(key: EventOptions['key'], options: O): O & EventOptions {
+  if (key === undefined) throw invalidArgument('remove() needs the key to remove')
+  return { ...options, key }
 }
 
 function checkedKey(key: unknown, stream: string): string {

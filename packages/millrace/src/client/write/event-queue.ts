@@ -5,13 +5,17 @@
  * The events are grouped into batches. A batch lies in one slab and is sent as one frame. Invariants:
  * 1. Event numbers rise by one from event to event, across batches too.
  * 2. The first `#sent` batches have been sent. Only the last batch grows, and only while it has not been sent.
- * 3. For each event two rings hold the hash of its key, needed if the segment ends and the event has to move to another one, and
+ * 3. For each event three rings hold its hash and metadata, needed if the segment ends and the event has to move to another one, and
  *    the completion to tell. Event number n has index n modulo the length of the rings, which is a power of two.
+ * 4. An event has an envelope if the queue has envelopes, or if it needs one. Writers keep the latter from plain segments.
  */
 import { assert } from '../../base/assert.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Completion } from './completion.ts'
 import type { Slab, SlabPool } from './slabs.ts'
+import type { Clock } from '../../base/host.ts'
+import { valueStartOf } from '../../protocol/segment/envelope.ts'
+import { beginEnvelope, envelopeBytesMax, type EventMetadata, needsEnvelope } from './event-metadata.ts'
 
 /** Events as they are stored in a segment: each payload after its header. */
 export function withHeaders(payloads: readonly Uint8Array[]): Buffer {
@@ -68,8 +72,12 @@ export class EventQueue {
   #bytes = 0
   #hashes: Float64Array = new Float64Array(RING_LENGTH_MIN)
   #completions: (Completion | undefined)[] = emptyRing(RING_LENGTH_MIN)
+  #metadata: EventMetadata[] = emptyRing(RING_LENGTH_MIN)
+  readonly #envelopeClock: Clock | undefined
 
-  constructor(slabs: SlabPool, firstNumber = 0) {
+  /** With `envelopeClock`, every event gets an envelope, and by default the time of that clock. */
+  constructor(slabs: SlabPool, firstNumber = 0, envelopeClock?: Clock) {
+    this.#envelopeClock = envelopeClock
     this.#slabs = slabs
     this.#nextNumber = firstNumber
   }
@@ -109,18 +117,37 @@ export class EventQueue {
   }
 
   /** Returns the event's size in the queue. `text` has at most `EVENT_BYTES_MAX` bytes. */
-  pushText(text: string, hash: number, completion: Completion): number {
+  pushText(text: string, hash: number, completion: Completion, metadata?: EventMetadata): number {
     const bytesMax = text.length <= UNMEASURED_LENGTH_MAX ? text.length * 3 : Buffer.byteLength(text)
-    const batch = this.#batchFor(EVENT_HEADER_BYTES + bytesMax)
-    const length = batch.slab.bytes.write(text, batch.end + EVENT_HEADER_BYTES)
-    return this.#add(batch, length, hash, completion)
+    const batch = this.#batchFor(this.#headBytesMax(metadata) + bytesMax)
+    const at = this.#begin(batch, metadata)
+    const end = at + batch.slab.bytes.write(text, at)
+    this.#remember(hash, completion, metadata)
+    return this.#add(batch, end)
   }
 
-  /** Copies the event, which has at most `EVENT_BYTES_MAX` bytes. Returns its size in the queue. */
-  pushBytes(event: Uint8Array, hash: number, completion: Completion): number {
-    const batch = this.#batchFor(EVENT_HEADER_BYTES + event.length)
-    batch.slab.bytes.set(event, batch.end + EVENT_HEADER_BYTES)
-    return this.#add(batch, event.length, hash, completion)
+  /** Copies the value, which has at most `EVENT_BYTES_MAX` bytes. Returns the event's size in the queue. */
+  pushBytes(value: Uint8Array, hash: number, completion: Completion, metadata?: EventMetadata): number {
+    const batch = this.#batchFor(this.#headBytesMax(metadata) + value.length)
+    const at = this.#begin(batch, metadata)
+    batch.slab.bytes.set(value, at)
+    this.#remember(hash, completion, metadata)
+    return this.#add(batch, at + value.length)
+  }
+
+  #hasEnvelope(metadata: EventMetadata): boolean {
+    return this.#envelopeClock !== undefined || needsEnvelope(metadata)
+  }
+
+  #headBytesMax(metadata: EventMetadata): number {
+    return EVENT_HEADER_BYTES + (this.#hasEnvelope(metadata) ? envelopeBytesMax(metadata) : 0)
+  }
+
+  /** Returns where the next event's value goes. */
+  #begin({ slab, end }: Batch, metadata: EventMetadata): number {
+    const start = end + EVENT_HEADER_BYTES
+    if (!this.#hasEnvelope(metadata)) return start
+    return beginEnvelope(slab.bytes, start, metadata, this.#envelopeClock?.now() ?? -1)
   }
 
   /** Describes the batch that `send` takes next; undefined if all have been sent. */
@@ -171,19 +198,17 @@ export class EventQueue {
    * callers are sent again. Returns the size of the failed ones.
    */
   failFirst(errorOf: (event: Uint8Array) => Error): number {
-    const { slab, start, firstNumber } = this.#batches[0]!
-    const at = start + EVENT_HEADER_BYTES
-    const error = errorOf(Buffer.from(slab.bytes.subarray(at, at + slab.bytes.readInt32BE(start + 4))))
-    const first = this.#completions[firstNumber & (this.#completions.length - 1)]!
-    const all: { event: Buffer; hash: number; completion: Completion }[] = []
+    const all: { event: Buffer; hash: number; completion: Completion; metadata: EventMetadata }[] = []
     const { bytes } = this
     // Nothing after the refused event is stored, so the others can get new numbers.
-    this.moveAll((event, hash, completion) => {
+    this.moveAll((event, hash, completion, metadata) => {
       completion.add()
-      all.push({ event: Buffer.from(event), hash, completion })
+      all.push({ event: Buffer.from(event), hash, completion, metadata })
     })
-    for (const { event, hash, completion } of all)
-      if (!first.hasCallerOf(completion)) this.pushBytes(event, hash, completion)
+    const error = errorOf(all[0]!.event)
+    const first = all[0]!.completion
+    for (const { event, hash, completion, metadata } of all)
+      if (!first.hasCallerOf(completion)) this.pushBytes(event, hash, completion, metadata)
     const failedBytes = bytes - this.bytes
     for (const { completion } of all)
       if (first.hasCallerOf(completion)) completion.fail(error, 1)
@@ -213,8 +238,10 @@ export class EventQueue {
     return bytes
   }
 
-  /** Hands every event to `each`, in order, and empties the queue. `event` is valid only during the call. */
-  moveAll(each: (event: Buffer, hash: number, completion: Completion) => void): void {
+  /** Hands every event to `each`, in order, and empties the queue. `value` is valid only during the call. */
+  moveAll(
+    each: (value: Buffer, hash: number, completion: Completion, metadata: EventMetadata) => void,
+  ): void {
     const mask = this.#hashes.length - 1
     let number = this.#firstNumberOf(0)
     for (const { slab, start, end } of this.#batches) {
@@ -222,7 +249,9 @@ export class EventQueue {
         const eventStart = at + EVENT_HEADER_BYTES
         at = eventStart + slab.bytes.readInt32BE(at + 4)
         const completion = this.#completions[number & mask]!
-        each(slab.bytes.subarray(eventStart, at), this.#hashes[number & mask]!, completion)
+        const metadata = this.#metadata[number & mask]
+        const valueStart = this.#hasEnvelope(metadata) ? valueStartOf(slab.bytes, eventStart, at) : eventStart
+        each(slab.bytes.subarray(valueStart, at), this.#hashes[number & mask]!, completion, metadata)
         completion.markMoved()
       }
       slab.unpin()
@@ -241,18 +270,23 @@ export class EventQueue {
     return bytes
   }
 
-  #add(batch: Batch, length: number, hash: number, completion: Completion): number {
+  #add(batch: Batch, end: number): number {
     const { bytes } = batch.slab
+    const size = end - batch.end
     bytes.writeInt32BE(0, batch.end)
-    bytes.writeInt32BE(length, batch.end + 4)
-    batch.end += EVENT_HEADER_BYTES + length
+    bytes.writeInt32BE(size - EVENT_HEADER_BYTES, batch.end + 4)
+    batch.end = end
+    this.#bytes += size
+    return size
+  }
+
+  #remember(hash: number, completion: Completion, metadata: EventMetadata): void {
     if (this.events === this.#hashes.length) this.#resizeRings(this.#hashes.length * 2)
     const index = this.#nextNumber++ & (this.#hashes.length - 1)
     this.#hashes[index] = hash
     this.#completions[index] = completion
+    this.#metadata[index] = metadata
     completion.add()
-    this.#bytes += EVENT_HEADER_BYTES + length
-    return EVENT_HEADER_BYTES + length
   }
 
   /** The batch for the next event, with this many bytes free at its end. */
@@ -285,8 +319,10 @@ export class EventQueue {
     for (let number = this.#firstNumberOf(0); number < endNumber; ) {
       const first = number
       const completion = this.#completions[first & mask]!
-      while (number < endNumber && this.#completions[number & mask] === completion)
+      while (number < endNumber && this.#completions[number & mask] === completion) {
+        this.#metadata[number & mask] = undefined
         this.#completions[number++ & mask] = undefined
+      }
       completion.succeed(number - first)
     }
   }
@@ -297,6 +333,7 @@ export class EventQueue {
     this.#sent = 0
     this.#bytes = 0
     this.#completions.fill(undefined)
+    this.#metadata.fill(undefined)
     this.#shrinkRings()
   }
 
@@ -312,11 +349,14 @@ export class EventQueue {
   #resizeRings(length: number): void {
     const hashes = this.#hashes
     const completions = this.#completions
+    const metadata = this.#metadata
+    this.#metadata = emptyRing(length)
     this.#hashes = new Float64Array(length)
     this.#completions = emptyRing(length)
     for (let number = this.#firstNumberOf(0); number < this.#nextNumber; number++) {
       this.#hashes[number & (length - 1)] = hashes[number & (hashes.length - 1)]!
       this.#completions[number & (length - 1)] = completions[number & (hashes.length - 1)]
+      this.#metadata[number & (length - 1)] = metadata[number & (hashes.length - 1)]
     }
   }
 }

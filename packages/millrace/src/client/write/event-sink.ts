@@ -6,6 +6,7 @@ import { storeClosed } from '../errors.ts'
 import type { Completion } from './completion.ts'
 import type { EventQueue } from './event-queue.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { type EventMetadata, mayBeRefused } from './event-metadata.ts'
 
 /** Waiting producers resume when usage falls to this fraction of `bytesMax`. */
 const RESUME_FRACTION = 0.75
@@ -16,7 +17,13 @@ export interface EventSinkOptions {
   /** Advisory backpressure starts above this many bytes that are not yet durable. */
   readonly bytesMax: number
   /** Returns the queue for a key hash, and schedules it to be sent. */
-  readonly queueOf: (hash: number) => EventQueue
+  readonly queueOf: (hash: number, metadata: EventMetadata) => EventQueue
+  /** Why the stream cannot take an event with this metadata, as far as its kind is known. */
+  readonly refusalOf?: (metadata: EventMetadata) => Error | undefined
+  /** Holds later events back until the stream's kind is confirmed. */
+  readonly confirmKind?: () => void
+  /** The queue for events that have no segment yet. It takes any metadata. */
+  readonly early?: EventQueue
   /** Fails every event that is not durable. Called once. */
   readonly onClose: (error: Error) => void
 }
@@ -24,6 +31,7 @@ export interface EventSinkOptions {
 /** An event that is still to be pushed. */
 export interface WaitingEvent {
   readonly hash: number
+  readonly metadata?: EventMetadata
   push(): void
 }
 
@@ -72,10 +80,11 @@ export class EventSink {
   mustWait(
     hash: number,
     { signal, waitsForCapacity = isSignal(signal) }: Wait & { waitsForCapacity?: boolean },
+    metadata?: EventMetadata,
   ): boolean {
     // Fast path: this runs for every event.
     if (this.#waiters.size === 0 && (!waitsForCapacity || this.#bytes <= this.#options.bytesMax)) return false
-    const queue = this.#queueOf(hash)
+    const queue = this.#queueOf(hash, metadata)
     return this.#waiters.has(queue) || (waitsForCapacity && !this.#hasCapacity(queue, this.#options.bytesMax))
   }
 
@@ -87,7 +96,8 @@ export class EventSink {
         const all = events.map(
           (event): Waiter => ({
             hash: event.hash,
-            queue: this.#queueOf(event.hash),
+            metadata: event.metadata,
+            queue: this.#queueOf(event.hash, event.metadata),
             push() {
               event.push()
               if (--left === 0) resolve()
@@ -113,10 +123,25 @@ export class EventSink {
     if (waiters === undefined) return
     this.#waiters.delete(queue)
     for (const waiter of waiters) {
-      waiter.queue = this.#queueOf(waiter.hash)
+      waiter.queue = this.#queueOf(waiter.hash, waiter.metadata)
       this.#add(waiter)
     }
     this.#admitSoon()
+  }
+
+  /** Finds the queue of every waiter again. */
+  replacedAll(): void {
+    for (const queue of Array.from(this.#waiters.keys())) this.replaced(queue)
+  }
+
+  /**
+   * Why the stream cannot take a new event with this metadata. The stream may have been created again with another kind,
+   * so a refusal also starts a lookup. If the event is pushed anyway, that lookup decides.
+   */
+  check(metadata: EventMetadata): Error | undefined {
+    const refusal = mayBeRefused(metadata) ? this.#options.refusalOf?.(metadata) : undefined
+    if (refusal !== undefined) this.#options.confirmKind?.()
+    return refusal
   }
 
   /** Undefined while there is capacity. Otherwise resolves when there is capacity again, and never rejects. */
@@ -127,15 +152,37 @@ export class EventSink {
   }
 
   /** The completion is told when the event is durable or has failed. */
-  pushText(text: string, hash: number, completion: Completion): void {
-    const queue = this.#queueOf(hash)
-    this.#bytes += queue.pushText(text, hash, completion)
+  pushText(text: string, hash: number, completion: Completion, metadata?: EventMetadata): void {
+    const queue = this.#queueOf(hash, metadata)
+    if (this.#takes(queue, metadata, completion))
+      this.#bytes += queue.pushText(text, hash, completion, metadata)
   }
 
   /** Copies the bytes; otherwise like `pushText`. */
-  pushBytes(event: Uint8Array, hash: number, completion: Completion): void {
-    const queue = this.#queueOf(hash)
-    this.#bytes += queue.pushBytes(event, hash, completion)
+  pushBytes(value: Uint8Array, hash: number, completion: Completion, metadata?: EventMetadata): void {
+    const queue = this.#queueOf(hash, metadata)
+    if (this.#takes(queue, metadata, completion))
+      this.#bytes += queue.pushBytes(value, hash, completion, metadata)
+  }
+
+  /** Moves the events and waiters of a queue to those that `queueOf` names. Events can gain or lose their envelopes. */
+  moveAll(from: EventQueue, queueOf: EventSinkOptions['queueOf']): void {
+    const { bytes } = from
+    from.moveAll((value, hash, completion, metadata) => {
+      const queue = queueOf(hash, metadata)
+      if (this.#takes(queue, metadata, completion))
+        this.#bytes += queue.pushBytes(value, hash, completion, metadata)
+    })
+    this.free(bytes)
+    this.replaced(from)
+  }
+
+  /** Fails the event if the queue's stream cannot take it. */
+  #takes(queue: EventQueue, metadata: EventMetadata, completion: Completion): boolean {
+    if (!mayBeRefused(metadata) || queue === this.#options.early) return true
+    const refusal = this.#options.refusalOf?.(metadata)
+    if (refusal !== undefined) completion.fail(refusal, 0)
+    return refusal === undefined
   }
 
   /** Called when events have become durable or have failed, with their size. */
@@ -192,8 +239,8 @@ export class EventSink {
     }
   }
 
-  #queueOf(hash: number): EventQueue {
+  #queueOf(hash: number, metadata: EventMetadata): EventQueue {
     assert(!this.#closed, 'Nothing is pushed into a closed sink')
-    return this.#options.queueOf(hash)
+    return this.#options.queueOf(hash, metadata)
   }
 }

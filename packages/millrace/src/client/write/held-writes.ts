@@ -49,6 +49,11 @@ export class HeldWrites {
   }
 }
 
+/** The caller may modify a key, headers or a time while its write is held. */
+export function keptOptions<O extends object>(options: O): O {
+  return copyOf({ ...options }, new Map()) as O
+}
+
 /** Copies plain data. `structuredClone` would strip instances of their classes, which a codec may need. */
 function copyOf(value: unknown, copies: Map<object, unknown>): unknown {
   if (typeof value !== 'object' || value === null) return value

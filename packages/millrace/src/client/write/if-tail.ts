@@ -1,4 +1,5 @@
 /** Writes with `ifTail`: one conditional append to the segment of the events' key. */
+import { isDeepStrictEqual } from 'node:util'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
@@ -12,10 +13,14 @@ import { isSegmentError, type Wait } from '../wire/segment-calls.ts'
 import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
 import { EVENT_BYTES_MAX, withHeaders } from './event-queue.ts'
+import { beginEnvelope, envelopeBytesMax, keyIn, refusalOf } from './event-metadata.ts'
+import { Routing, SINGLE_ORDER } from './routing.ts'
 
 interface Parts {
   readonly context: StoreContext
   readonly metadata: StreamMetadata
+  /** Whether events without a key have no fixed segment. */
+  readonly spreads: boolean
 }
 
 /** Rejects `conflict` unless the segment is still open and ends at the cut. */
@@ -35,14 +40,22 @@ export async function writeIfTail(
   // The alias may have moved to another stream since the cut.
   const cut = cuts.of(target.stream) ?? new Map<bigint, number>()
   if (events.length === 0) return
-  const { key } = events[0]!
-  if (events.some((event) => event.key !== key))
+  const key = keyIn(events[0]!.metadata)
+  if (events.some((event) => !isDeepStrictEqual(keyIn(event.metadata), key)))
     throw invalidArgument(`All events of a write to ${stream} with ifTail must have the same key`)
-  if (key === undefined && cut.size > 1)
+  if (key === undefined && parts.spreads && cut.size > 1)
     throw invalidArgument(`A write with ifTail needs a key, because ${stream} has several segments`)
-  const data = oneAppendOf(events, stream)
   const open = await target.writable({ signal })
-  const { id, name } = routeOf(open, key === undefined ? 0 : context.keyHashes.of(key))!
+  const routing = new Routing(open)
+  const nowMs = context.host.clock.now()
+  const payloads = events.map((event) => {
+    const refusal = refusalOf(stream, routing.hasEnvelopes, event.metadata)
+    if (refusal !== undefined) throw refusal
+    return routing.hasEnvelopes ? envelopeOf(event, nowMs) : event.bytes
+  })
+  const data = oneAppendOf(payloads, stream)
+  const hash = key === undefined ? SINGLE_ORDER : context.keyHashes.of(key.toString())
+  const { id, name } = routeOf(open, routing.hashOf(hash, events[0]!.metadata))!
   // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
   const expectedOffset = cut.get(id) ?? -1
   const outcome =
@@ -78,11 +91,17 @@ async function append(
   }
 }
 
-function oneAppendOf(events: readonly EncodedEvent[], stream: string): Buffer {
-  const length = events.reduce((sum, { bytes }) => sum + EVENT_HEADER_BYTES + bytes.length, 0)
+function envelopeOf({ bytes, metadata }: EncodedEvent, nowMs: number): Buffer {
+  const envelope = Buffer.allocUnsafe(envelopeBytesMax(metadata) + bytes.length)
+  const at = beginEnvelope(envelope, 0, metadata, nowMs)
+  return envelope.subarray(0, at + bytes.copy(envelope, at))
+}
+
+function oneAppendOf(payloads: readonly Buffer[], stream: string): Buffer {
+  const length = payloads.reduce((sum, bytes) => sum + EVENT_HEADER_BYTES + bytes.length, 0)
   if (length > EVENT_HEADER_BYTES + EVENT_BYTES_MAX) {
     const problem = `Write with ifTail too large for ${stream}: ${length - EVENT_HEADER_BYTES} bytes, and the limit for all its events is ${EVENT_BYTES_MAX}`
     throw new MillraceError('event-too-large', problem, { stream, bytesMax: EVENT_BYTES_MAX })
   }
-  return withHeaders(events.map(({ bytes }) => bytes))
+  return withHeaders(payloads)
 }

@@ -54,6 +54,8 @@ export interface Source {
 }
 
 export interface SegmentWriterOwner {
+  /** Whether the segment's stream stores keys, headers and times. */
+  readonly hasEnvelopes?: boolean
   /** Events have become durable; `bytes` is their size, headers included. */
   onDurable(bytes: number): void
   /**
@@ -92,7 +94,11 @@ export class SegmentWriter {
     this.#parts = parts
     this.#owner = owner
     const { host, slabs, source } = parts
-    this.queue = new EventQueue(slabs, source?.numbers.next)
+    this.queue = new EventQueue(
+      slabs,
+      source?.numbers.next,
+      owner.hasEnvelopes === true ? host.clock : undefined,
+    )
     const id = source === undefined ? host.random.bytes(16) : hashOf(`${source.name} ${segment}`)
     this.#writerId = id.toString('latin1')
     this.#backoff = new Backoff(parts.host)

@@ -5,12 +5,15 @@
  * segment until that one is seen to end, because moving it earlier could reorder its events. Until the new segments are
  * known, events wait in the ended segment's queue, after the rejected ones.
  *
+ * If a topic grows, or the stream is created again with another kind, any key can move anywhere. All routes are then
+ * replaced at once.
+ *
  * Through an alias, the writer stays with the stream that it found first. A switch seals that stream, and the writer
  * treats the segments of the next one as those of a scale.
  */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
-import { Backoff } from '../../base/concurrency/waiting.ts'
+import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import {
   afterLostResponse,
@@ -28,6 +31,8 @@ import { isSegmentError } from '../wire/segment-calls.ts'
 import { SegmentWriter, type SegmentWriterParts } from './segment-writer.ts'
 import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
 import { linkAfter, unlessNotFound } from '../metadata/resolve.ts'
+import { type EventMetadata, refusalOf } from './event-metadata.ts'
+import { Routing } from './routing.ts'
 
 /** Longer than a scale takes. */
 const RETRY_ENDED_MS = 5000
@@ -53,6 +58,7 @@ export class StreamWriter {
   readonly #options: StreamWriterOptions
   /** Sorted by key; empty until the segments are known. */
   #routes: readonly SegmentRoute[] = []
+  #routing: Routing = new Routing([])
   readonly #writers = new Map<string, SegmentWriter>()
   /** The open segments, according to the controller. */
   readonly #segments: CoalescedRuns<readonly Segment[]>
@@ -75,7 +81,11 @@ export class StreamWriter {
     this.#segments = new CoalescedRuns(() => this.#openSegments())
     this.sink = new EventSink({
       bytesMax: options.bytesMax,
-      queueOf: (hash) => (this.#resolving ? this.#early : this.#queueOf(hash)),
+      queueOf: (hash, event) => (this.#resolving ? this.#early : this.#queueOf(hash, event)),
+      refusalOf: (event) =>
+        this.#routes.length === 0 ? undefined : refusalOf(metadata.stream, this.#routing.hasEnvelopes, event),
+      confirmKind: () => this.#resolve(() => this.#segments.run()),
+      early: this.#early,
       onClose: (error) => this.#close(error),
     })
   }
@@ -83,9 +93,15 @@ export class StreamWriter {
   /** Sends later events to the stream that an alias names now. Does nothing for the name of a stream. */
   resolveAgain(): void {
     // Events that wait for capacity would be overtaken.
-    if (this.#target === this.#metadata || this.#resolving || this.#opening || this.sink.hasWaiters) return
+    if (this.#target !== this.#metadata && !this.sink.hasWaiters)
+      this.#resolve(() => this.#metadata.writable({ signal: this.#closing }))
+  }
+
+  #resolve(find: () => Promise<readonly Segment[]>): void {
+    if (this.#resolving || this.#opening) return
     this.#resolving = true
-    void this.#moveToTarget().then(
+    this.sink.replacedAll()
+    void this.#moveToTarget(find).then(
       () => {
         this.#resolving = false
         if (this.#routes.length > 0) this.#moveAll(this.#early)
@@ -94,13 +110,15 @@ export class StreamWriter {
       (error: unknown) => {
         this.#resolving = false
         this.#failQueue(this.#early, error)
+        this.sink.replaced(this.#early)
       },
     )
   }
 
-  async #moveToTarget(): Promise<void> {
-    const [open] = await this.#metadata.writable({ signal: this.#closing })
-    if (this.#metadata.ofSegment(open!.name) === this.#target) return
+  async #moveToTarget(find: () => Promise<readonly Segment[]>): Promise<void> {
+    const open = await find()
+    const isSame = this.#metadata.ofSegment(open[0]!.name) === this.#target
+    if (isSame && new Routing(open).equals(this.#routing)) return
     // After a switch, earlier events may still be on their way to the new stream, and must arrive first.
     const backoff = new Backoff(this.#parts.host)
     const isBusy = (): boolean => [...this.#writers.values()].some(({ queue }) => queue.bytes > 0)
@@ -138,8 +156,8 @@ export class StreamWriter {
     this.#options.onClosed?.()
   }
 
-  #queueOf(hash: number): EventQueue {
-    const route = routeOf(this.#routes, hash)
+  #queueOf(hash: number, metadata: EventMetadata): EventQueue {
+    const route = routeOf(this.#routes, this.#routing.hashOf(hash, metadata))
     if (route === undefined) {
       if (!this.#opening) void this.#open()
       return this.#early
@@ -157,13 +175,18 @@ export class StreamWriter {
     try {
       const segments = await this.#segments.run()
       if (this.sink.closed) return
-      this.#routes = segments.map((segment) => routeTo(segment, segment))
+      this.#routeTo(segments)
       this.#moveAll(this.#early)
     } catch (error) {
       this.#failQueue(this.#early, error)
     } finally {
       this.#opening = false
     }
+  }
+
+  #routeTo(segments: readonly Segment[]): void {
+    this.#routing = new Routing(segments)
+    this.#routes = segments.map((segment) => routeTo(segment, segment))
   }
 
   get #closing(): AbortSignal {
@@ -175,6 +198,7 @@ export class StreamWriter {
     let writer = this.#writers.get(segment.name)
     if (writer === undefined) {
       writer = new SegmentWriter(this.#parts, segment.name, {
+        hasEnvelopes: segment.kind !== undefined,
         onDurable: (bytes) => this.sink.free(bytes),
         onEnded: (ended, { isOutcomeUnknown }) => {
           if (isOutcomeUnknown)
@@ -220,7 +244,8 @@ export class StreamWriter {
     this.#replacing.add(ended)
     try {
       const segments = await this.#segmentsAfter(segment)
-      if (this.sink.closed) return
+      if (this.#writers.get(segment.name) !== ended) return
+      if (!new Routing(segments).equals(this.#routing)) return await this.#replaceAll(ended, segments)
       // Touch only the routes in its key range, because thousands of segments can end at once.
       const routes = this.#routes
       const { first, end } = indexRangeOf(segment, routes)
@@ -237,8 +262,25 @@ export class StreamWriter {
     }
   }
 
+  /** Waits until no event is on its way to an old segment. Each key then has its pending events in one queue. */
+  async #replaceAll(ended: SegmentWriter, segments: readonly Segment[]): Promise<void> {
+    const backoff = new Backoff(this.#parts.host, UNTIL_DONE)
+    // The call for another ended segment may be faster.
+    while (this.#writers.get(ended.segment) === ended) {
+      const writers = [...this.#writers.values()]
+      if (writers.some((writer) => !writer.ended && writer.queue.events > 0)) {
+        await backoff.wait(this.#closing)
+        continue
+      }
+      for (const writer of writers) writer.close()
+      this.#writers.clear()
+      this.#routeTo(segments)
+      for (const { queue } of writers) this.#moveAll(queue)
+    }
+  }
+
   /**
-   * Waits until the segment has been replaced, and returns the open segments for its keys. Intermediate successors are
+   * Waits until the segment has been replaced, and returns all open segments. Intermediate successors are
    * skipped: a writer that followed each one would never catch up with a stream that keeps scaling.
    *
    * A segment that stays open is tried again. A mirror that was deleted and created again has the same segment names.
@@ -251,7 +293,7 @@ export class StreamWriter {
       const all = await this.#segments.run()
       const { first, end } = indexRangeOf(ended, all)
       const segments = all.slice(first, end)
-      if (segments.every(({ name }) => name !== ended.name) || clock.monotonicMs() >= retryMs) return segments
+      if (segments.every(({ name }) => name !== ended.name) || clock.monotonicMs() >= retryMs) return all
       await backoff.wait(this.#closing)
     }
   }
@@ -261,15 +303,17 @@ export class StreamWriter {
     const { first, end } = indexRangeOf(route, segments)
     const routes = segments.slice(first, end).map((segment) => routeTo(segment, route))
     if (routes.at(-1)?.high === route.high) return routes
-    const names = segments.map(({ name }) => name).join(', ')
+    const names = segments
+      .slice(first, end)
+      .map(({ name }) => name)
+      .join(', ')
     throw new MillraceError('internal', `${names} do not cover all keys of their predecessors`, {
       stream: this.#metadata.stream,
     })
   }
 
   #moveAll(from: EventQueue): void {
-    from.moveAll((event, hash, completion) => this.#queueOf(hash).pushBytes(event, hash, completion))
-    this.sink.replaced(from)
+    this.sink.moveAll(from, (hash, metadata) => this.#queueOf(hash, metadata))
   }
 
   #failQueue(queue: EventQueue, error: unknown): void {

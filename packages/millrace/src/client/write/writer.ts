@@ -4,9 +4,9 @@ import { orAborted } from '../../base/concurrency/waiting.ts'
 import { Completion } from './completion.ts'
 import { asMillraceError, invalidArgument, isMillraceError, storeClosed } from '../errors.ts'
 import { checkOptions, hasPlainKey } from '../options.ts'
-import type { KeyOption } from './event-pusher.ts'
+import { EVENT_OPTIONS, type EventOptions } from './event-pusher.ts'
 import type { EventSink } from './event-sink.ts'
-import type { HeldWrites } from './held-writes.ts'
+import { type HeldWrites, keptOptions } from './held-writes.ts'
 import type { ValueForm } from '../values.ts'
 import type { Meter, WriterStats } from '../stats.ts'
 import type { Closeable } from '../store-context.ts'
@@ -35,8 +35,10 @@ export interface Writer<T> extends Closeable {
    *
    * @throws `invalid-value`, `encode`, `event-too-large` or `invalid-argument`, synchronously. The event is not queued,
    *   and the writer stays usable.
+   * @throws `unsupported` in the same way, for headers or a time on a plain stream. Until the writer has reached the
+   *   stream, `flush()` reports this instead.
    */
-  push(value: T, options?: KeyOption): undefined | Promise<void>
+  push(value: T, options?: EventOptions): undefined | Promise<void>
   /**
    * Resolves once every event pushed so far is durable.
    *
@@ -66,7 +68,7 @@ export interface EventWriterParts<T> {
   readonly values: ValueForm<T>
   readonly heldWrites: HeldWrites
   /** Pushes a value into the sink. Throws if the value is not valid. */
-  readonly push: (value: T, options: KeyOption | undefined, completion: Completion) => void
+  readonly push: (value: T, options: EventOptions | undefined, completion: Completion) => void
   /** Creates the writer's time. `flush` resolves when the events pushed so far are durable. */
   readonly newTime: (flush: () => Promise<void>) => WriterTime
   readonly onClosed: () => void
@@ -77,7 +79,7 @@ export class EventWriter<T> implements Writer<T> {
   /** The first failure. It is set immediately, so that no event is pushed after a failed one. */
   #failure: Error | undefined
   readonly #onFailed = (error: Error): void => {
-    if (this.#failure === undefined || (isInvalidValue(this.#failure) && !isInvalidValue(error)))
+    if (this.#failure === undefined || (isAboutEvent(this.#failure) && !isAboutEvent(error)))
       this.#failure = error
   }
   /** Covers the events pushed since the last flush. */
@@ -95,17 +97,18 @@ export class EventWriter<T> implements Writer<T> {
     this.#parts = parts
   }
 
-  push(value: T, options?: KeyOption): undefined | Promise<void> {
+  push(value: T, options?: EventOptions): undefined | Promise<void> {
     // Make `close` reject too, for callers that do not await each push.
     if (this.#closed !== undefined) return (this.#closed = quietly(storeClosed()))
     if (this.#failure !== undefined) return quietly(asMillraceError(this.#failure, this.#parts.stream))
-    if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, { key: true })
-    if (this.#parts.heldWrites.mustHold(this, this.#parts.values)) return this.#hold(value, { ...options })
+    if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, EVENT_OPTIONS)
+    if (this.#parts.heldWrites.mustHold(this, this.#parts.values))
+      return this.#hold(value, keptOptions(options ?? {}))
     this.#parts.push(value, options, this.#pushed)
     return this.#parts.sink.capacity
   }
 
-  #hold(value: T, options: KeyOption): Promise<void> {
+  #hold(value: T, options: EventOptions): Promise<void> {
     const { heldWrites, values, sink, push, stream } = this.#parts
     values.check(value)
     const completion = this.#pushed
@@ -168,7 +171,7 @@ export class EventWriter<T> implements Writer<T> {
     } catch (error) {
       const failure = this.#failure
       if (failure === undefined) throw error
-      if (isInvalidValue(failure)) await this.#recover(failure, signal)
+      if (isAboutEvent(failure)) await this.#recover(failure, signal)
       this.#reported = this.#failure === failure
       throw asMillraceError(failure, this.#parts.stream)
     }
@@ -204,8 +207,8 @@ export class EventWriter<T> implements Writer<T> {
   }
 }
 
-function isInvalidValue(error: Error): boolean {
-  return isMillraceError(error) && error.code === 'invalid-value'
+function isAboutEvent(error: Error): boolean {
+  return isMillraceError(error) && ['invalid-value', 'unsupported', 'event-too-large'].includes(error.code)
 }
 
 /** A rejected promise that the caller may ignore. */

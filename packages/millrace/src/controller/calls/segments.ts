@@ -5,7 +5,6 @@ import type {
   NodeUri,
   SegmentId,
   SegmentRange,
-  SegmentRanges,
   StreamInfo,
   SuccessorResponse,
 } from '../../protocol/controller/messages.ts'
@@ -125,15 +124,16 @@ export function segmentQueries(
     getControllerServerList: async (_request, context = {}) => ({ nodeURI: controllers(context) }),
 
     async getCurrentSegments(streamInfo) {
-      return rangesOf(streamInfo, openSegments(await describe(streamInfo)))
+      const record = await describe(streamInfo)
+      return { segmentRanges: rangesOf(streamInfo, openSegments(record), record), delegationToken: '' }
     },
 
     async getEpochSegments({ streamInfo, epoch }, context = {}) {
       if (epoch < 0) throw new ControllerError('invalid-argument', `There is no epoch ${epoch}`)
       const isExact = context.metadata?.[OR_FIRST_KNOWN] === undefined
-      const [segments, began] = await ask(streamInfo, (record) => {
+      const [segments, began, stream] = await ask(streamInfo, (record) => {
         const known = isExact ? epoch : Math.max(epoch, firstKnownEpoch(record))
-        return [segmentsOfEpoch(record, known), findEpoch(record, known)] as const
+        return [segmentsOfEpoch(record, known), findEpoch(record, known), record] as const
       })
       if (segments === undefined || began === undefined)
         throw new ControllerError(
@@ -142,7 +142,7 @@ export function segmentQueries(
         )
       const { startedAtMs, cause, detail = '' } = began
       const epochInfo = { startedAtMs: BigInt(startedAtMs), cause, detail }
-      return { ...rangesOf(streamInfo, segments), epochInfo }
+      return { segmentRanges: rangesOf(streamInfo, segments, stream), delegationToken: '', epochInfo }
     },
 
     async getEpochSpan({ scope, stream, fromMs, untilMs }) {
@@ -221,8 +221,17 @@ function openSegments(record: StreamRecord): readonly StreamSegment[] {
   return record.state.kind === 'sealed' ? [] : currentSegments(record)
 }
 
-function rangesOf(streamInfo: StreamInfo, segments: readonly StreamSegment[]): SegmentRanges {
-  return { segmentRanges: segments.map((segment) => rangeOf(streamInfo, segment)), delegationToken: '' }
+/** Segments with what our writers must know before they route and encode an event. */
+export function rangesOf(
+  streamInfo: StreamInfo,
+  segments: readonly StreamSegment[],
+  { settings: { kind }, topic }: StreamRecord,
+): readonly SegmentRange[] {
+  const ranges = segments.map((segment) => rangeOf(streamInfo, segment))
+  if (kind === undefined) return ranges
+  if (kind === 'metadata') return ranges.map((range) => ({ ...range, kind }))
+  const partitions = new Map(topic?.layout?.partitions.map(({ low }, partition) => [low, partition]))
+  return ranges.map((range) => ({ ...range, kind, partition: partitions.get(range.minKey) }))
 }
 
 export function rangeOf({ scope, stream }: StreamInfo, { id, low, high }: StreamSegment): SegmentRange {

@@ -11,7 +11,7 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Scopes } from '../scopes.ts'
 import { checkedIdempotency } from '../requests.ts'
-import { rangeOf } from './segments.ts'
+import { rangesOf } from './segments.ts'
 import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
 import type { TransactionName } from '../transaction/record.ts'
@@ -43,12 +43,12 @@ export function transactionCalls(scopes: Scopes, transactions: Transactions): Tr
       const keyState = idempotency && (await transactions.findKey(open, stream, idempotency))
       if (keyState !== undefined)
         return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments: [], delegationToken: '', keyState }
-      const { id, segments } = await transactions.create(open, stream, {
+      const { id, segments, record } = await transactions.create(open, stream, {
         leaseMs: Number(lease),
         ...(idempotency && { idempotency }),
       })
       const { high: highBits, low: lowBits } = longsOfUuid(id)
-      const activeSegments = shared.get(segments) ?? segments.map((segment) => rangeOf(streamInfo, segment))
+      const activeSegments = shared.get(segments) ?? rangesOf(streamInfo, segments, record)
       shared.set(segments, activeSegments)
       return {
         txnId: { highBits, lowBits },

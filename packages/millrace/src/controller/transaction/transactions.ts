@@ -67,6 +67,7 @@ export interface NewTransaction {
   readonly id: string
   /** The stream's segments. The transaction gets its own segment for each when it first writes there. */
   readonly segments: readonly StreamSegment[]
+  readonly record: StreamRecord
 }
 
 type Terms = Pick<TransactionRecord, 'leaseMs' | 'idempotency'>
@@ -268,7 +269,7 @@ export class Transactions {
       transaction.stream.put(transaction)
       this.#grant(transaction, terms.leaseMs)
     })
-    return { id: transaction.id, segments: currentSegments(record) }
+    return { id: transaction.id, segments: currentSegments(record), record }
   }
 
   /**

@@ -45,6 +45,7 @@ export type RequestWithToken = Message<KindWithToken>
 
 const USES: Readonly<Record<KindWithToken, Use>> = {
   'read-segment': 'read',
+  'read-records': 'read',
   'read-arrivals': 'read',
   // The segment store refuses it even to an administrator.
   'copy-segment': 'create',

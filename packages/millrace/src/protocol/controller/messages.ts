@@ -40,6 +40,10 @@ export interface SegmentRange {
   readonly segmentId: SegmentId
   readonly minKey: number
   readonly maxKey: number
+  /** Ours: the kind of the stream. Absent for a plain one. */
+  readonly kind?: 'metadata' | 'topic' | undefined
+  /** Ours: the partition whose home this segment is, in a topic. */
+  readonly partition?: number | undefined
 }
 
 export interface SegmentRanges {

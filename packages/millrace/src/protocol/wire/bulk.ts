@@ -8,7 +8,10 @@ import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../ser
 import { checkedPayloadLength } from './codec.ts'
 import { type CommandKind, COMMANDS, FRAME_HEADER_BYTES, type Message } from './commands.ts'
 
-export type SegmentReadHead = Omit<Message<'segment-read'>, 'kind' | 'data'>
+export type SegmentReadHead = Omit<Message<'segment-read'>, 'kind' | 'data'> & {
+  /** Makes the frame a `records-read`. */
+  readonly records?: Pick<Message<'records-read'>, 'form' | 'next'> | undefined
+}
 
 /** A `segment-read` frame in pieces. */
 export function encodeSegmentRead(head: SegmentReadHead, data: readonly Buffer[]): Buffer[] {
@@ -28,8 +31,8 @@ export function writeSegmentRead(target: Buffer, head: SegmentReadHead, data: re
   writeId64(target, position, head.requestId)
 }
 
-export function segmentReadBytes({ segment }: SegmentReadHead, dataLength: number): number {
-  return FRAME_HEADER_BYTES + stringSize(segment) + 14 + dataLength + ID_BYTES
+export function segmentReadBytes({ segment, records }: SegmentReadHead, dataLength: number): number {
+  return FRAME_HEADER_BYTES + stringSize(segment) + (records === undefined ? 14 : 23) + dataLength + ID_BYTES
 }
 
 const ID_BYTES = 8
@@ -40,8 +43,15 @@ function writeReadHead(target: Buffer, head: SegmentReadHead, dataLength: number
   position = writeLong(target, position, head.offset)
   target[position++] = head.atTail ? 1 : 0
   target[position++] = head.endOfSegment ? 1 : 0
+  const { records } = head
+  if (records !== undefined)
+    position = writeLong(target, target.writeInt8(records.form, position), records.next)
   position = target.writeInt32BE(dataLength, position)
-  writeHeader(target, 'segment-read', position + dataLength + ID_BYTES - FRAME_HEADER_BYTES)
+  writeHeader(
+    target,
+    records === undefined ? 'segment-read' : 'records-read',
+    position + dataLength + ID_BYTES - FRAME_HEADER_BYTES,
+  )
   return position
 }
 

@@ -66,13 +66,14 @@ export function checkedPayloadLength(kind: CommandKind, length: number): number 
  */
 export function decodeMessage(frame: WireFrame): AnyMessage {
   const { kind, payload } = frame
-  const read = kind === 'read-segment' && payload.length === 1 ? decodeRead(payload[0]!) : undefined
+  const isRead = kind === 'read-segment' || kind === 'read-records'
+  const read = isRead && payload.length === 1 ? decodeRead(kind, payload[0]!) : undefined
   return read ?? (decode(kind, payload) as unknown as AnyMessage)
 }
 
 /** Fast path: tail readers send one read per reply. Undefined if an old peer sent no request id. */
-function decodeRead(payload: Buffer): Message<'read-segment'> | undefined {
-  const reader = new ByteReader(payload, 'read-segment')
+function decodeRead(kind: 'read-segment' | 'read-records', payload: Buffer): AnyMessage | undefined {
+  const reader = new ByteReader(payload, kind)
   const of = (part: keyof Message<'read-segment'>): ByteReader => {
     reader.part = part
     return reader
@@ -83,7 +84,7 @@ function decodeRead(payload: Buffer): Message<'read-segment'> | undefined {
   const delegationToken = of('delegationToken').string()
   if (reader.left === 0) return undefined
   const requestId = of('requestId').latin1(8)
-  return { kind: 'read-segment', segment, offset, suggestedLength, delegationToken, requestId }
+  return { kind, segment, offset, suggestedLength, delegationToken, requestId }
 }
 
 /** Like `decodeMessage`, for callers that have already checked the kind. */

@@ -741,6 +741,32 @@ export const COMMANDS = {
       ['success', 'boolean'],
     ],
   },
+
+  // Millrace's own, for our readers. A plain segment answers with `segment-read`. See docs/formats/envelopes.md.
+  'read-records': {
+    id: 124,
+    fields: [
+      ['segment', 'string'],
+      ['offset', 'offset'],
+      ['suggestedLength', 'int32'],
+      ['delegationToken', 'string'],
+      ['requestId', 'id64'],
+    ],
+  },
+  'records-read': {
+    id: 125,
+    fields: [
+      ['segment', 'string'],
+      ['offset', 'offset'],
+      ['atTail', 'boolean'],
+      ['endOfSegment', 'boolean'],
+      ['form', 'int8'],
+      /** The offset to continue at. */
+      ['next', 'offset'],
+      ['data', 'bytes'],
+      ['requestId', 'id64'],
+    ],
+  },
 } as const
 
 export type CommandKind = keyof typeof COMMANDS

@@ -21,6 +21,7 @@ const BULK: readonly CommandKind[] = [
   'conditional-append',
   'conditional-block-end',
   'segment-read',
+  'records-read',
   'merge-segments-batch',
   'segments-batch-merged',
   'update-table-entries',

@@ -51,7 +51,16 @@ test('wire codec: the vectors cover all commands except ours, and those that occ
   for (const { kind } of vectors) missing.delete(kind)
   deepStrictEqual(
     [...missing],
-    ['padding', 'append-block', 'read-arrivals', 'arrivals-read', 'copy-segment', 'segment-copied'],
+    [
+      'padding',
+      'append-block',
+      'read-arrivals',
+      'arrivals-read',
+      'copy-segment',
+      'segment-copied',
+      'read-records',
+      'records-read',
+    ],
   )
 })
 

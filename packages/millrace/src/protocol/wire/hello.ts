@@ -4,7 +4,8 @@
  *     int32 highest version | int32 lowest version | "MILL" | public store id, as ASCII
  *
  * A client adds the id only if its controller gave it one (`NodeUri.storeId`). A segment store answers with its own id
- * only if the client sent one. So Pravega's clients and servers never see the extension when they talk to Millrace.
+ * only if the client sent one, or if no other client can reach it that way. Our client then knows that it may send
+ * Millrace's own commands. Pravega's clients and servers never see the extension when they talk to Millrace.
  */
 import { encodeMessage, type WireFrame } from './codec.ts'
 import { FRAME_HEADER_BYTES, WIRE_VERSION, WIRE_VERSION_OLDEST } from './commands.ts'

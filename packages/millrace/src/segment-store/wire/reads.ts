@@ -7,11 +7,12 @@ import { encodeSegmentRead, segmentReadBytes, writeSegmentRead } from '../../pro
 import type { Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import type { ReadRequest, ReadResult } from '../container/reader.ts'
-import type { Segment } from '../state/segment.ts'
+import { formOf, isComputed, type Segment } from '../state/segment.ts'
 import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_MAX, READS_IN_FLIGHT_MAX } from '../limits.ts'
 import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
 import { corruptionReply, errorMessage, refusalReply } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
+import { Form } from '../../protocol/segment/segment-attributes.ts'
 
 /** Memory of a read without a reply yet. */
 const PENDING_READ_BYTES = 1700
@@ -50,7 +51,7 @@ export class Reads {
     return this.#inFlight >= READS_IN_FLIGHT_MAX
   }
 
-  read(message: Message<'read-segment'>): void {
+  read(message: Message<'read-segment' | 'read-records'>): void {
     const connection = this.#connection
     const { segment: name, offset, requestId, suggestedLength } = message
     const container = connection.store.containerOf(name)
@@ -74,6 +75,7 @@ export class Reads {
       requestId,
       suggested: Math.min(suggestedLength, throttle?.bytesMax ?? Infinity),
       stillAuthorized,
+      withForm: message.kind === 'read-records',
     })
     if (throttle === undefined || throttle.delayMs === 0) void this.#answer(container, read, isAtTail)
     else this.#answerLater(container, read, throttle.delayMs)
@@ -188,6 +190,11 @@ export class Reads {
     })
   }
 
+  /** Charges the time that decoding a topic's batches took. */
+  spend(ms: number): void {
+    this.#connection.flow.spend(ms)
+  }
+
   #release(read: PendingRead): void {
     this.#grantedBytes -= read.granted
     this.#connection.flow.charge('reply', -read.granted)
@@ -205,11 +212,13 @@ export class Reads {
   }
 
   #reply(read: PendingRead, result: ReadResult): void {
-    const { slices, atTail, endOfSegment, length, release } = result
+    const { slices, atTail, endOfSegment, length, release, next = read.offset + length } = result
     const { segment, offset, requestId } = read
-    const head = { segment: segment.name, offset, atTail, endOfSegment, requestId }
+    const form = read.withForm ? formOf(segment) : Form.plain
+    const records = form === Form.plain ? undefined : { form, next }
+    const head = { segment: segment.name, offset, atTail, endOfSegment, requestId, records }
     const connection = this.#connection
-    connection.store.loads.traffic.read(segment, offset, length)
+    connection.store.loads.traffic.read(segment, offset, next - offset)
     if (this.#isCharged) connection.tenants.chargeRead(segment.name, length)
     this.#countReply(length)
     // A short reply is copied. As a view it would pin whole cache blocks.
@@ -243,6 +252,8 @@ class PendingRead implements ReadRequest {
   readonly segment: Segment
   readonly offset: number
   readonly requestId: string
+  /** Whether the command was `read-records`. */
+  readonly withForm: boolean
   /** See `ClientConnection`. */
   readonly stillAuthorized: () => boolean
   wake: (() => void) | undefined
@@ -259,15 +270,25 @@ class PendingRead implements ReadRequest {
       offset: number
       requestId: string
       suggested: number
+      withForm: boolean
       stillAuthorized: () => boolean
     },
   ) {
     this.#reads = reads
     this.segment = options.segment
     this.offset = options.offset
+    this.withForm = options.withForm
     this.requestId = options.requestId
     this.suggested = options.suggested
     this.stillAuthorized = options.stillAuthorized
+  }
+
+  get asRecords(): boolean {
+    return this.withForm && isComputed(this.segment)
+  }
+
+  spend(ms: number): void {
+    this.#reads.spend(ms)
   }
 
   capacity(): number {

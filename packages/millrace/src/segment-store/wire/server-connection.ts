@@ -488,6 +488,7 @@ export class ServerConnection implements ClientConnection {
       case 'setup-append':
         return this.#appends.setUp(message)
       case 'read-segment':
+      case 'read-records':
         return this.#reads.read(message)
       default:
         return this.#request(message)
@@ -513,7 +514,7 @@ export class ServerConnection implements ClientConnection {
   #hello(message: Message<'hello'>): void {
     this.#isGreeted = true
     this.#isRust = message.highVersion === RUST_VERSION
-    this.reply(encodeHello(this.#wantsStoreId ? this.store.publicId : undefined))
+    this.reply(encodeHello(this.#wantsStoreId || this.#isOurs ? this.store.publicId : undefined))
     if (message.lowVersion <= WIRE_VERSION && message.highVersion >= WIRE_VERSION_OLDEST) return
     this.#connection.end()
   }

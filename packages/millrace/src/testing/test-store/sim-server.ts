@@ -116,7 +116,7 @@ export class SimServer {
       onClose,
     })
     return {
-      stream: (name, options) => store.stream(name, options),
+      stream: store.stream.bind(store),
       streams: (options) => store.streams(options),
       set: (name, options) => store.set(name, options),
       table: (name, options) => store.table(name, options),

@@ -11,7 +11,7 @@
 import { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
 import type { Host, Run } from '../../../base/host.ts'
 import { orAborted, sleep } from '../../../base/concurrency/waiting.ts'
-import { segmentIdOfName, streamOfSegment } from '../../../protocol/names.ts'
+import { segmentIdOfName, splitSegmentId, streamOfSegment } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
@@ -20,7 +20,7 @@ import type { Cut, Cuts, StreamMetadata } from '../../metadata/metadata.ts'
 import { unlessNotFound } from '../../metadata/resolve.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
-import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
+import { isOfEarlierEpoch, SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
 import { SegmentReaders } from '../../read/segment-readers.ts'
 import type { Gap } from '../../read/stream-source.ts'
 import { openPool } from '../../store-context.ts'
@@ -311,7 +311,10 @@ export class GroupSource implements EventSource {
       switch (chunk.kind) {
         case 'events':
           this.#delivering.add(assignment)
-          return { segment, offset: chunk.offset, data: chunk.data, claim: assignment }
+          return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form, claim: assignment }
+        case 'compacted':
+          assignment.ack(chunk.to)
+          break
         case 'gap': {
           const { kind: _kind, ...gap } = chunk
           if (gap.to !== undefined) assignment.ack(gap.to)
@@ -574,7 +577,8 @@ export class GroupSource implements EventSource {
   }
 
   #read(assignment: Assignment): void {
-    assignment.paused = !this.#isVerified(assignment)
+    assignment.paused =
+      !this.#isVerified(assignment) || (this.#parts.whole?.isOfTopic === true && this.#hasEarlier(assignment))
     if (assignment.paused) return
     if (assignment.position < 0) return this.#findFollowing(assignment)
     if (this.#setEnd(assignment)) return this.#alarm.ring()
@@ -582,7 +586,25 @@ export class GroupSource implements EventSource {
     const { groupEnd, cut } = this.#limitsOf(segment)
     const isLeft = (wait: Wait): Promise<boolean> =>
       this.#metadataOf(assignment).isLeft(id, wait).catch(saysLeft)
-    this.#readers.add(assignment, { segment, offset: position, endOffset: Math.min(groupEnd, cut), isLeft })
+    this.#readers.add(assignment, {
+      segment,
+      offset: position,
+      endOffset: Math.min(groupEnd, cut),
+      isLeft,
+      hasEarlier: () => this.#hasEarlier(assignment),
+    })
+  }
+
+  /** Whether any reader of the group has yet to finish a segment of an earlier epoch. */
+  #hasEarlier({ segment, id }: Assignment): boolean {
+    const { group, bounds } = this.#parts
+    if (splitSegmentId(id).epoch === 0) return false
+    for (const [other, recorded] of group.state.positions().get(streamOfSegment(segment)) ?? []) {
+      const offset = this.#assignments.get(other)?.position ?? recorded
+      if (isOfEarlierEpoch(segmentIdOfName(other), id) && bounds?.isBefore(other, offset) !== false)
+        return true
+    }
+    return false
   }
 
   /** Returns whether the assignment has reached a limit. */

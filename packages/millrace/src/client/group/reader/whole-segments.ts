@@ -9,6 +9,8 @@ import type { Assignment } from './assignment.ts'
 const NO_EVENTS = Buffer.alloc(0)
 
 export class WholeSegments {
+  /** A topic's segments are handed out epoch by epoch. */
+  isOfTopic = false
   /** Where corrupt segments stopped being readable when the group began. Their end offsets are one byte later. */
   readonly breaks: Map<bigint, number> = new Map()
   /** Where the reader stops in each of its segments. */

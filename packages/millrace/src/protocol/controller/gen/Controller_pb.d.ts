@@ -140,6 +140,20 @@ export declare type SegmentRange = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: double maxKey = 3;
    */
   maxKey: number;
+
+  /**
+   * Ours: "metadata" or "topic", unless the stream is plain.
+   *
+   * @generated from field: optional string kind = 1001;
+   */
+  kind?: string | undefined;
+
+  /**
+   * Ours: the partition whose home this segment is, in a topic.
+   *
+   * @generated from field: optional int32 partition = 1002;
+   */
+  partition?: number | undefined;
 };
 
 /**

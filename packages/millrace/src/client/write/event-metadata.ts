@@ -1,0 +1,149 @@
+/**
+ * The key, headers and time of an event that is being written. They stay apart from the value until the event is queued
+ * for a segment, because only the segment's stream decides whether they are stored.
+ */
+import { ENVELOPE_BYTES, METADATA_BYTES_MAX, writeEnvelopeHead } from '../../protocol/segment/envelope.ts'
+import { invalidArgument, MillraceError } from '../millrace-error.ts'
+
+/**
+ * The headers of a write. Strings are stored as UTF-8, and an object's `undefined` members are left out. A list keeps its
+ * order, can repeat a name, and can have null values. `event.raw.headers` is such a list.
+ */
+export type EventHeaders =
+  | Readonly<Record<string, string | Uint8Array | undefined>>
+  | readonly (
+      | readonly [name: string, value: string | Uint8Array | null]
+      | { readonly name: string; readonly value: string | Uint8Array | null }
+    )[]
+
+/** Bytes only if they are not UTF-8. */
+export type Key = string | Buffer
+
+export interface FullMetadata {
+  readonly key: Key | undefined
+  /** Encoded as in an envelope. */
+  readonly headers: Buffer | undefined
+  readonly timeMs: number | undefined
+  readonly isTombstone: boolean
+  /** The application asked for something that a plain stream cannot store. */
+  readonly isRequired: boolean
+}
+
+/** Most events have only a text key or nothing, and need no object. */
+export type EventMetadata = FullMetadata | string | undefined
+
+export function keyIn(metadata: EventMetadata): Key | undefined {
+  return typeof metadata === 'object' ? metadata.key : metadata
+}
+
+export function needsEnvelope(metadata: EventMetadata): boolean {
+  return typeof metadata === 'object' && metadata.isRequired
+}
+
+/** False for the common events that every stream takes. */
+export function mayBeRefused(metadata: EventMetadata): boolean {
+  return typeof metadata === 'string' ? 3 * metadata.length > METADATA_BYTES_MAX : metadata !== undefined
+}
+
+/** Why a stream with or without envelopes cannot take the event. Undefined if it can. */
+export function refusalOf(
+  stream: string,
+  hasEnvelopes: boolean,
+  metadata: EventMetadata,
+): MillraceError | undefined {
+  if (!hasEnvelopes) return needsEnvelope(metadata) ? metadataUnsupported(stream) : undefined
+  if (envelopeBytesMax(metadata) <= METADATA_BYTES_MAX) return undefined
+  const bytes = Buffer.byteLength(keyIn(metadata) ?? '') + headersBytesIn(metadata)
+  if (bytes <= METADATA_BYTES_MAX) return undefined
+  const problem = `Key and headers too large for ${stream}: ${bytes} bytes, and the limit is ${METADATA_BYTES_MAX}`
+  return new MillraceError('event-too-large', problem, { stream, bytesMax: METADATA_BYTES_MAX })
+}
+
+function metadataUnsupported(stream: string): MillraceError {
+  const problem = `${stream} stores only values, so it cannot take headers, a time or a tombstone. Use a topic, or a stream that was created on a Millrace server with the policy \`metadata: true\``
+  return new MillraceError('unsupported', problem, { stream })
+}
+
+function headersBytesIn(metadata: EventMetadata): number {
+  return typeof metadata === 'object' ? (metadata.headers?.length ?? 0) : 0
+}
+
+/** An upper bound for the bytes before the value. A UTF-16 unit takes at most three. */
+export function envelopeBytesMax(metadata: EventMetadata): number {
+  return ENVELOPE_BYTES + 3 * (keyIn(metadata)?.length ?? 0) + headersBytesIn(metadata)
+}
+
+/** Writes an envelope up to its value, and returns where that begins. */
+export function beginEnvelope(target: Buffer, start: number, metadata: EventMetadata, nowMs: number): number {
+  const full = typeof metadata === 'object' ? metadata : undefined
+  const key = keyIn(metadata)
+  const keyBytes = key === undefined ? -1 : writePart(target, start + ENVELOPE_BYTES, key)
+  const at = start + ENVELOPE_BYTES + Math.max(0, keyBytes)
+  const headersBytes = full?.headers === undefined ? 0 : writePart(target, at, full.headers)
+  const timestamp = full?.timeMs ?? Math.floor(nowMs)
+  writeEnvelopeHead(target, start, {
+    timestamp,
+    keyBytes,
+    headersBytes,
+    isTombstone: full?.isTombstone === true,
+  })
+  return at + headersBytes
+}
+
+/** Up to this length, a loop copies ASCII faster than a call into Node does. */
+const SHORT_TEXT_MAX = 24
+
+/** Returns the number of bytes written. */
+export function writePart(target: Buffer, start: number, part: string | Uint8Array): number {
+  const { length } = part
+  if (typeof part !== 'string') target.set(part, start)
+  else if (length > SHORT_TEXT_MAX) return target.write(part, start)
+  else
+    for (let at = 0; at < length; at++) {
+      const code = part.charCodeAt(at)
+      if (code > 0x7f) return target.write(part, start)
+      target[start + at] = code
+    }
+  return length
+}
+
+type Pair = readonly [name: string, value: string | Uint8Array | null]
+
+/** Undefined if there are none. Throws `invalid-argument`. */
+export function encodeHeaders(headers: EventHeaders): Buffer | undefined {
+  const pairs = pairsOf(headers)
+  let bytes = 0
+  for (const [name, value] of pairs) {
+    if (typeof name !== 'string') throw invalidHeaders()
+    if (typeof value !== 'string' && value !== null && !isBytes(value))
+      throw invalidArgument(`The header '${name}' must be a string or a Uint8Array, not ${typeof value}`)
+    bytes += 8 + Buffer.byteLength(name) + Buffer.byteLength(value ?? '')
+  }
+  if (bytes === 0) return undefined
+  const encoded = Buffer.allocUnsafe(bytes)
+  let at = 0
+  for (const [name, value] of pairs) {
+    const nameBytes = writePart(encoded, at + 8, name)
+    const valueBytes = writePart(encoded, at + 8 + nameBytes, value ?? '')
+    encoded.writeInt32BE(value === null ? -1 : valueBytes, encoded.writeUInt32BE(nameBytes, at))
+    at += 8 + nameBytes + valueBytes
+  }
+  return encoded
+}
+
+function pairsOf(headers: unknown): readonly Pair[] {
+  if (Array.isArray(headers))
+    return headers.map((one) => (Array.isArray(one) ? [one[0], one[1]] : [one?.name, one?.value]))
+  // A `Map` or a `Headers` has no own members, and would look empty.
+  if (typeof headers !== 'object' || headers === null || Symbol.iterator in headers) throw invalidHeaders()
+  return Object.entries(headers).filter(([, value]) => value !== undefined)
+}
+
+function invalidHeaders(): MillraceError {
+  return invalidArgument('`headers` must be a plain object, or an array of [name, value] pairs')
+}
+
+/** Under some test runners, a `Buffer` comes from another realm, and so is not `instanceof Uint8Array`. */
+export function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array'
+}
