@@ -21,7 +21,7 @@ import {
   serviceOf,
 } from '../protocol/controller/service.ts'
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
-import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { TopicCall, TopicLeaders } from '../protocol/kafka/topics.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
@@ -71,7 +71,7 @@ import { tenantCalls } from './calls/tenants.ts'
 import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
 import { type TenantOptions, Tenants, type TenantEnv } from './tenant/tenants.ts'
-import { topicCalls } from './topics.ts'
+import { topicCalls, topicOf } from './topics.ts'
 import { transactionCalls } from './calls/transactions.ts'
 import { type TransactionLimits, transactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
@@ -117,6 +117,8 @@ export interface ControllerOptions extends Endpoints {
   readonly transactions?: Partial<TransactionLimits>
   /** How other sites know this store, and how it connects to them. Default: no id, and gRPC. */
   readonly sites?: SiteOptions
+  /** Loads the broker. If absent, no topic holds events. */
+  readonly leaders?: (() => Promise<TopicLeaders>) | undefined
   /** For tests. */
   readonly history?: HistoryLimits | undefined
   /** Called with `scope/stream` once a scale is stored, whatever its cause. */
@@ -516,6 +518,11 @@ function assemble(
       withPolicy: (...call) => sets.withPolicy(...call),
       onChange: (...call) => sets.onChange(...call),
     },
+    topics: {
+      drain: async (name, record, how) =>
+        (await options.leaders?.())?.drain(topicOf(name, record), how) ?? true,
+      admitGrowth: (name): boolean => transactions.admitGrowth(name),
+    },
     onScale: options.onScale,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),
@@ -538,6 +545,7 @@ function assemble(
     volume,
     findScope,
     hasTable,
+    heldIn: async (name, record) => (await options.leaders?.())?.held(topicOf(name, record)) ?? [],
     onFailure,
   })
   const noteTimes = watermarks.noteCommits.bind(watermarks)
@@ -553,6 +561,7 @@ function assemble(
       findScope,
       hasTable,
       noteTimes,
+      closing,
       tasks: tasks.child(),
     },
     limits,

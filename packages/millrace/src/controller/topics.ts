@@ -234,7 +234,16 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         }
       }),
 
+    settle: async ({ scope, stream }) => streams.hold(await scopeOf(scope), stream, async () => ({})),
+
     async open({ partition, ...key }) {
+      // Commits and seals open partitions while they have the stream's lock.
+      const ready = await ask(key, (record) =>
+        record.settings.kind === 'topic' && record.mirror === undefined && isInPlace(record, partition)
+          ? topicOf(key, record)
+          : undefined,
+      )
+      if (ready !== undefined) return { topic: ready }
       let awaits: TopicRecord['awaits']
       const { topic } = await change(key, 'progress', (before) => {
         // Only the source can assign offsets, so the mirror's next round asks it to open the topic.
@@ -249,11 +258,10 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         }
         const record = withLayout(key, before)
         const { layout } = record.topic
-        const { low, home } = partitionOf(layout.partitions, partition)
+        const { low } = partitionOf(layout.partitions, partition)
         const first = currentSegments(record).find(({ high }) => high > low)!
         // An earlier release, which knows nothing of partitions, may have scaled the stream.
-        const isInPlace = first.low === low && areInSameContainer(layout, first.number, home)
-        return isInPlace || record.state.kind === 'sealed'
+        return isInPlace(record, partition) || record.state.kind === 'sealed'
           ? { record }
           : rescaled(record, [first], bordersOf(layout))
       })
@@ -368,6 +376,14 @@ export function aliasOf(target: Topic, name: string, switchesSincePoint: number)
 function checked(key: TopicKey, record: StreamRecord | undefined): StreamRecord {
   if (record !== undefined && idOf(key, record) === key.id) return record
   throw new ControllerError('not-found', `The stream ${scopedName(key.scope, key.stream)} was deleted`)
+}
+
+/** Whether the partition has a home in the container of its order log. */
+function isInPlace(record: StreamRecord, partition: number): boolean {
+  const layout = record.topic!.layout!
+  const { low, home } = partitionOf(layout.partitions, partition)
+  const first = currentSegments(record).find(({ high }) => high > low)!
+  return first.low === low && areInSameContainer(layout, first.number, home)
 }
 
 function partitionOf(partitions: readonly PartitionRange[], index: number): PartitionRange {

@@ -14,6 +14,7 @@ import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'
 import type { MemberDescription } from './groups/membership.ts'
 import type { Commit } from './groups/offsets.ts'
 import { Subscriptions } from './groups/subscriptions.ts'
+import { type LeaderCalls, PartitionLeaders } from './native/leaders.ts'
 import { type MirrorCalls, Mirrors } from './mirrors.ts'
 import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
@@ -59,7 +60,7 @@ interface GroupName {
 }
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
-export interface BrokerCalls extends RecordCalls, SwitchCalls, MirrorCalls {
+export interface BrokerCalls extends RecordCalls, SwitchCalls, MirrorCalls, LeaderCalls {
   /** See `TransactionCoordinator.join`. */
   joinTransaction(
     request: Transactional &
@@ -89,6 +90,7 @@ export class Broker {
   readonly partitions: Partitions
   readonly aliases: Aliases = new Aliases(this)
   readonly mirrors: Mirrors = new Mirrors(this)
+  readonly leaders: PartitionLeaders = new PartitionLeaders(this)
   readonly groups: Shards<GroupCoordinator>
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
@@ -238,6 +240,7 @@ export class Broker {
     ...recordCalls(this),
     ...this.aliases.calls,
     ...this.mirrors.calls,
+    ...this.leaders.calls,
 
     joinTransaction: async (request) => ({
       number: await this.transactions.of(request.scope, request.id).join(request, request),

@@ -13,9 +13,11 @@ import { parseScopedName } from '../protocol/names.ts'
 import {
   type EventsToCheck,
   type InvalidEvent,
+  SCHEMA_ID_HEADER,
   subjectOf,
   type Validator,
 } from '../protocol/admin/schemas.ts'
+import { isEnvelope, isTombstone, unpack, valueStartOf } from '../protocol/segment/envelope.ts'
 import { engineOf } from './engine.ts'
 import { SchemaError } from './format.ts'
 import { ANY_JSON } from './jobs.ts'
@@ -29,6 +31,7 @@ const HEAD_BYTES = EVENT_HEADER_BYTES + 17
 const FRESH_MS = 2000
 const USABLE_MS = 6000
 const CACHE_BYTES = 64 * 1024 * 1024
+const ID_HEADER = Buffer.from(SCHEMA_ID_HEADER)
 const REASON_LENGTH_MAX = 1000
 
 class Versions {
@@ -59,6 +62,13 @@ class Versions {
 function idAt(bytes: Buffer, at: number, length: number): number | string | undefined {
   if (length === 0 || length < (PREFIX_BYTES[bytes[at]!] ?? Infinity)) return undefined
   return bytes[at] === 0 ? bytes.readInt32BE(at + 1) : bytes.toString('hex', at + 1, at + 17)
+}
+
+function idHeaderOf(envelopes: Buffer, start: number, valueStart: number): Buffer | undefined {
+  return (
+    unpack(envelopes, start, valueStart).headers.findLast(({ key }) => key.equals(ID_HEADER))?.value ??
+    undefined
+  )
 }
 
 /** Only Protobuf's message indexes may follow the id: a count and that many numbers, as zigzag varints. */
@@ -122,8 +132,14 @@ export function createValidator(
     /** The payloads that begin in a header are appended to the data. */
     const pieces = [data]
     let [count, end, hasPlainJson] = [0, data.length, false]
-    const isWhole = eachEvent([data], (_, at, length) => {
-      const [index, header] = [count, headers[count++]]
+    const isWhole = eachEvent([data], (_, eventAt, eventLength) => {
+      const index = count++
+      const isPacked = events.hasEnvelopes === true && isEnvelope(data, eventAt, eventAt + eventLength)
+      const at = isPacked ? valueStartOf(data, eventAt, eventAt + eventLength) : eventAt
+      if (at < 0 && invalid.length < problemsMax) invalid.push({ index, reason: 'has a malformed envelope' })
+      if (at < 0 || (isPacked && isTombstone(data, eventAt))) return true
+      const length = eventAt + eventLength - at
+      const header = isPacked ? idHeaderOf(data, eventAt, at) : headers[index]
       const [bytes, start, size] = header === undefined ? [data, at, length] : [header, 0, header.length]
       const id = idAt(bytes, start, size)
       const version = versions.named(bytes, start, size)
@@ -174,12 +190,16 @@ export function createValidator(
   }
 
   return {
-    accepts({ stream, validate, data }) {
+    accepts({ stream, validate, data, hasEnvelopes }) {
       const versions = validate === 'id' ? cached(stream) : undefined
-      return (
-        versions !== undefined &&
-        eachEvent(data, (bytes, at, length) => versions.named(bytes, at, length) !== undefined)
-      )
+      if (versions === undefined) return false
+      if (hasEnvelopes !== true)
+        return eachEvent(data, (bytes, at, length) => versions.named(bytes, at, length) !== undefined)
+      return eachEvent(data.length === 1 ? data : [Buffer.concat(data)], (bytes, start, length) => {
+        const end = start + length
+        const at = isEnvelope(bytes, start, end) ? valueStartOf(bytes, start, end) : start
+        return at >= 0 && versions.named(bytes, at, end - at) !== undefined
+      })
     },
     async check(events, problemsMax) {
       const known = cached(events.stream)

@@ -80,6 +80,7 @@ export function startController(parts: {
   env: ControllerEnv
   onEvent: (event: ServerEvent) => void
   topics: NonNullable<ControllerOptions['sites']>['topics']
+  leaders: ControllerOptions['leaders']
 }): Controller {
   const { settings, host, store, onEvent } = parts
   const { loads, growth, ...env } = parts.env
@@ -92,6 +93,7 @@ export function startController(parts: {
     time: store.time,
     hasArchive: store.archive !== undefined,
     sites: { storeId: store.publicId, transport: settings.listen?.transport ?? 'grpc', topics: parts.topics },
+    leaders: parts.leaders,
     history: settings.history,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},

@@ -235,6 +235,12 @@ export function sameSegmentsNow(
   return isSame ? pairs : undefined
 }
 
+/** Pairs the homes that a topic had in the epoch with their partitions' current ones. So a topic's commits never roll. */
+export function sameHomesNow(history: History, epoch: number): ReturnType<typeof sameSegmentsNow> {
+  const homes = new Map(currentSegments(history).map((home) => [home.low, home]))
+  return existingSegments(history, epoch).map((then) => ({ then, now: homes.get(then.low)! }))
+}
+
 function existingSegments(history: History, epoch: number): readonly StreamSegment[] {
   const segments = segmentsOfEpoch(history, epoch)
   assert(segments !== undefined, `The stream has no epoch ${epoch}`)

@@ -208,15 +208,18 @@ function withForm(settings: SegmentSettings, orderLog?: number): WireTiering {
 }
 
 /** A transaction's segment has its own attributes, because a truncation may delete its parent. */
-export function transactionAttributesOf({
-  rolloverSizeBytes,
-  validate,
-  kind,
-}: StreamSettings): WireTiering | undefined {
+export function transactionAttributesOf(
+  { settings, topic }: StreamRecord,
+  parent: { readonly low: number },
+): WireTiering | undefined {
+  const { rolloverSizeBytes, validate, kind } = settings
   if ((validate ?? kind) === undefined) return undefined
   return {
     ...attributesOf({ rolloverSizeBytes, ...(validate && { validate }) }),
     ...(kind && { form: Form.envelopes }),
+    ...(kind === 'topic' && {
+      orderLog: topic!.layout!.partitions.find(({ low }) => low === parent.low)!.home,
+    }),
   }
 }
 

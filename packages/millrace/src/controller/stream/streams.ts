@@ -43,10 +43,11 @@ import {
   withFirstLayout,
   workOf,
 } from './lifecycle.ts'
+import { drainFor, type DrainHooks } from './draining.ts'
 import type { PostponedWork } from './postponed-work.ts'
 import type { StreamRecords } from './records.ts'
 import { cutOf, frontierOf, withEndsOf } from './cut.ts'
-import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
+import { currentEpoch, currentSegments, sameHomesNow, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
 import { checkRecord } from './invariants.ts'
 import { refuse, type Refused, rejectionOf } from './refusal.ts'
 import { changesOf, decideChange, type NamedRoles, refusalOf, type Subject } from './rules.ts'
@@ -142,6 +143,7 @@ export class Streams {
   readonly #queue: KeyedQueue
   readonly #retention: RetentionHooks | undefined
   readonly #tenants: () => TenantHooks
+  readonly #topics: DrainHooks
   readonly #sets: SetHooks | undefined
   /** Records with new settings, until they are written. */
   readonly #configured = new WeakSet<StreamRecord>()
@@ -166,6 +168,7 @@ export class Streams {
     isNameTaken?: (scope: ScopeTable, name: string) => Promise<boolean>
     namedRoles: NamedRolesOf
     sets?: SetHooks
+    topics: DrainHooks
     /** Undefined if retention policies are not enforced. */
     retention?: RetentionHooks | undefined
     /** See `ControllerOptions`. */
@@ -188,6 +191,7 @@ export class Streams {
     this.#namedRoles = dependencies.namedRoles
     this.#queue = queue
     this.#tenants = dependencies.tenants
+    this.#topics = dependencies.topics
     this.#sets = dependencies.sets
     this.#retention = dependencies.retention
     this.#directory = new Directory(
@@ -456,6 +460,8 @@ export class Streams {
       const tagged = tagsAsSegments(change.record.settings, record.settings)
       if (created + tagged > 0) reserve(created + tagged)
       const next = await this.#withPolicy(scope, stream, { record: change.record, before: record })
+      const refusal = await drainFor(this.#topics, { scope: scope.scope, stream }, { record, next })
+      if (refusal !== undefined) return { answer: refusal }
       if (changesRetention(record, next)) await this.#retention?.remember({ scope: scope.scope, stream })
       // Notify retention again after the write, because a check that ran before it saw the old policy.
       return {
@@ -584,7 +590,8 @@ export class Streams {
       const { epoch, transactions, writtenTo, isEnding, isDeleting } = commit
       // They belong to an earlier incarnation, which was deleted while the transactions table was corrupt.
       if (epoch > currentEpoch(record)) return { answer: 'missing' }
-      const same = sameSegmentsNow(record, epoch)
+      const isTopic = record.settings.kind === 'topic'
+      const same = isTopic ? sameHomesNow(record, epoch) : sameSegmentsNow(record, epoch)
       if (record.state.kind !== 'sealed' && same !== undefined) {
         const merges = same.flatMap(({ then: { id: from }, now: { id } }) => {
           const sources = writtenTo(from)
@@ -603,8 +610,10 @@ export class Streams {
           }
           return { answer: 'merged' }
         } catch (error) {
+          // A topic copies the events, and a full disk must not block its deletion.
+          if (isTopic && isDeleting) return { answer: 'sealed' }
           // Fall back to a roll, which creates its own segments and drops what can never be merged.
-          if (!isUnmergeable(error)) throw error
+          if (isTopic || !isUnmergeable(error)) throw error
         }
       }
       // An earlier attempt may have merged everything before it failed. Then another roll would only add epochs.

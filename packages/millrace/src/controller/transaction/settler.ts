@@ -43,6 +43,8 @@ interface Dependencies {
   ) => Promise<void>
   /** Called under the stream's lock, before transactions are merged. */
   readonly onCommit: (stream: StreamTransactions) => void
+  /** Aborts when the server begins to stop. */
+  readonly closing: AbortSignal
   readonly tasks: Tasks
 }
 
@@ -199,7 +201,8 @@ export class TransactionSettler {
     }
     retry.timer = this.#with.clock.setTimer(delayMs, again, { weak: true })
     this.#retries[kind].set(stream, retry)
-    this.#with.tasks.fail(taskOf(stream, kind), error)
+    // The leaders of topics stop before the controller does.
+    if (!this.#with.closing.aborted) this.#with.tasks.fail(taskOf(stream, kind), error)
   }
 
   #forgetRetry(stream: StreamTransactions, kind: Kind): void {

@@ -93,6 +93,8 @@ interface Dependencies {
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
   /** Reports failures of background work. */
+  /** Aborts when the server begins to stop. */
+  readonly closing: AbortSignal
   readonly tasks: Tasks
 }
 
@@ -120,6 +122,8 @@ export class Transactions {
   /** By stream, only for those that mirrors copy. An evicted stream gets a new number, as after a commit. */
   readonly #commitCounts = new HeapCache<number>(4 * 1024 * 1024)
   #lastCount = 0
+  /** Topics that may be getting more partitions. */
+  readonly #growing = new Set<string>()
   /** Whether all unfinished transactions are in memory. */
   #isLoaded = false
   /** The error from the last failed `load`. */
@@ -179,6 +183,15 @@ export class Transactions {
     if (!this.#isLoaded) return 0
     const unfinished = this.#byStream.get(scopedName(scope, stream))?.unfinished.keys() ?? []
     return [...unfinished].reduce((first, id) => Math.min(first, epochOfTransaction(id)), Infinity)
+  }
+
+  /** False if a transaction may still commit. Otherwise the next one waits for the stream's lock, which the caller has. */
+  admitGrowth({ scope, stream }: { scope: string; stream: string }): boolean {
+    const name = scopedName(scope, stream)
+    const unfinished = [...(this.#byStream.get(name)?.unfinished.values() ?? [])]
+    if (unfinished.some((one) => ['open', 'committing'].includes(stateOf(one)))) return false
+    this.#growing.add(name)
+    return true
   }
 
   /** A number that changes with each commit. Undefined inside one. Call it under the stream's lock. */
@@ -246,7 +259,13 @@ export class Transactions {
     const number = await this.#numbers.next()
     // Wait for a seal or delete in progress, whose outcome decides whether the stream accepts transactions.
     const { record, transaction } = await this.#withEndLock(name, async () => {
-      const record = await this.#with.streams.describe(scope, name)
+      const { streams } = this.#with
+      const key = scopedName(scope.scope, streamName)
+      let record = await streams.describe(scope, name)
+      while (this.#growing.has(key)) {
+        await streams.hold(scope, streamName, async () => this.#growing.delete(key))
+        record = await streams.describe(scope, name)
+      }
       this.#requireCanBegin(name, record)
       const stream = this.#ofStream(name)
       stream.openScope = scope
@@ -301,7 +320,7 @@ export class Transactions {
     const isFirst = found.writtenTo?.has(parent.id) === false
     found.writtenTo?.add(parent.id)
     try {
-      const tiering = transactionAttributesOf(record.settings)
+      const tiering = transactionAttributesOf(record, parent)
       await this.#with.segments.createSegment(segment, { ...segmentOptions(record.settings), tiering })
     } catch (error) {
       // The corrupt container holds at most an empty segment, which must not block the commit.
@@ -434,6 +453,7 @@ export class Transactions {
   ): Promise<StreamOutcome> {
     const record = await this.#with.streams.peek(scope, stream)
     const outcome = await remove()
+    if (outcome === 'done') this.#growing.delete(scopedName(scope.scope, stream))
     // Whatever remains after a failure expires.
     if (outcome === 'done' && record !== undefined)
       for (const kept of [this.#finished, this.#keys])

@@ -9,9 +9,10 @@ import type { CutMap } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { readOnlyReason } from '../stream/mirror.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
+import type { HeldRange } from '../../protocol/kafka/topics.ts'
 import { markStreamOf, scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
-import { currentSegments, firstNumber } from '../stream/history.ts'
+import { currentEpoch, currentSegments, firstNumber } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeMemory, Volume } from '../stream/segment-budget.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
@@ -43,6 +44,8 @@ interface Dependencies {
   readonly findScope: (scope: string) => Promise<ScopeTable | undefined>
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
+  /** See `TopicLeaders.held`. */
+  readonly heldIn: (name: StreamName, record: StreamRecord) => Promise<readonly HeldRange[]>
   readonly onFailure: (failure: { rpc: 'noteTimestampFromWriter'; error: unknown }) => void
 }
 
@@ -58,6 +61,8 @@ interface TimedStream extends Incarnation {
   log: MarkLog | undefined
   /** Whether a forgotten writer may have events after the last watermark. The next one then covers the tail. */
   hasForgotten: boolean
+  /** The next watermark of a topic waits with these notes, until the events that were held at their time are readable. */
+  waiting?: { readonly writers: readonly Writer[]; readonly held: readonly HeldRange[] } | undefined
 }
 
 export class Watermarks {
@@ -204,7 +209,7 @@ export class Watermarks {
     const open = await findScope(stream.scope)
     // In this order, the mark stream cannot belong to a later incarnation, and the history has every writer's segments.
     const marks = open && (await streams.read(open, markStreamOf(stream.stream)))
-    const writers = [...stream.writers.values()]
+    const writers = notesOf(stream)
     const record = open && (await streams.read(open, stream.stream))
     if (open === undefined || marks === undefined || marks.state.kind === 'sealed') return writers
     if (record === undefined || firstNumber(record) !== stream.firstNumber || record.mirror) return writers
@@ -214,13 +219,16 @@ export class Watermarks {
     const timeoutMs = Math.max(Number(record.settings.timestampAggregationTimeout), TIMEOUT_MS_MIN)
     const noted = writers.map((writer) => {
       const isGone = writer.record.isRemoved || writer.silentMs >= timeoutMs
-      writer.silentMs += ROUND_MS
+      if (stream.waiting === undefined) writer.silentMs += ROUND_MS
       return { writer, time: writer.record.time, isGone }
     })
     const { bounds, forget } = decideWatermark(noted, last)
     if (bounds !== undefined) {
+      // A writer's position in a topic lacks its events that were held, so only the tail is sure to cover them.
+      const isTopic = record.settings.kind === 'topic'
+      if (isTopic && !(await this.#areReadable(open, stream, record, writers))) return []
       const positions = writers.flatMap((writer) => writer.record.position ?? [])
-      if (positions.length < writers.length || (stream.hasForgotten && last !== undefined))
+      if (isTopic || positions.length < writers.length || (stream.hasForgotten && last !== undefined))
         positions.push(await this.#tailOf(stream, record))
       if (last !== undefined) positions.push(positionOf(last.cut))
       const question = (known: StreamRecord): ReturnType<typeof cutCovering> => cutCovering(known, positions)
@@ -230,10 +238,32 @@ export class Watermarks {
       })
       stream.hasForgotten = false
     }
+    stream.waiting = undefined
     // A repeated note may have arrived meanwhile.
     return forget
       .map(({ writer }) => writer)
       .filter(({ record, silentMs }) => record.isRemoved || silentMs >= timeoutMs)
+  }
+
+  /** Whether all events before these notes are in the record's segments. */
+  async #areReadable(
+    open: ScopeTable,
+    stream: TimedStream,
+    record: StreamRecord,
+    writers: readonly Writer[],
+  ): Promise<boolean> {
+    const held = await this.#with.heldIn(stream, record).catch((error: unknown) => {
+      // A leader is moving.
+      if (error instanceof ControllerError && error.code === 'unavailable') return undefined
+      throw error
+    })
+    if (held === undefined) return false
+    // The events of a new writer may be held too.
+    if (stream.waiting?.writers.length !== writers.length) stream.waiting = undefined
+    const awaited = (stream.waiting ??= { writers, held }).held
+    if (awaited.some(({ to }, nth) => held[nth]!.from < Math.min(to, held[nth]!.to))) return false
+    const latest = await this.#with.streams.read(open, stream.stream)
+    return latest !== undefined && currentEpoch(latest) === currentEpoch(record)
   }
 
   async #forget(table: WriterRecords, stream: TimedStream, writers: readonly Writer[]): Promise<void> {
@@ -256,6 +286,12 @@ export class Watermarks {
     })
     return new Map(ends)
   }
+}
+
+/** A watermark that waits ignores later notes, or overlapping transactions could delay it forever. New writers do count. */
+function notesOf({ writers, waiting }: TimedStream): Writer[] {
+  const earlier = new Map(waiting?.writers.map((writer) => [writer.record.writer, writer]))
+  return Array.from(writers, ([id, writer]) => earlier.get(id) ?? writer)
 }
 
 function isSame(one: CutMap | undefined, other: CutMap | undefined): boolean {

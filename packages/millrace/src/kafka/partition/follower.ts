@@ -4,6 +4,7 @@
  */
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { Events } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Continuation, PartitionSegment } from '../../protocol/kafka/topics.ts'
 import { overlap } from '../../protocol/key-range.ts'
@@ -187,8 +188,7 @@ export class Follower {
     if (log.state.cursors.get(id)?.at !== from) return
     if (run === undefined && state.sealed) return this.#finish(id)
     if (run === undefined) return waits ? source.untilByteAt(id, () => Math.max(cursor.at, end)) : undefined
-    if (run.count > 0)
-      log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length, timestamp: run.atMs })
+    if (run.count > 0) log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length })
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.
     if (from + run.length < end) await nextLoopIteration(env.host.clock)
@@ -199,22 +199,26 @@ export class Follower {
     id: bigint,
     from: number,
     end: number,
-  ): Promise<{ count: number; length: number; atMs: number } | undefined> {
+  ): Promise<{ count: number; length: number; atMs: number; timestamp: number } | undefined> {
     const { source } = this.#log
     const atMs = Math.ceil((await source.ask(id, { about: 'arrived', value: from })) ?? 0)
-    // A run has one timestamp, so it ends where later events begin.
+    // A run has one time of arrival, so it ends where later events begin.
     const later = (await source.ask(id, { about: 'time', value: atMs + 1 })) ?? end
     const bytes = await source.read(id, from, Math.min(later > from ? later : end, end, from + RUN_BYTES_MAX))
     let [count, length] = [0, 0]
-    if (bytes === undefined) return { count, length, atMs }
+    if (bytes === undefined) return { count, length, atMs, timestamp: atMs }
+    const envelopes = this.#log.hasEnvelopes ? new Events(bytes) : undefined
+    let timestamp = -1
     while (length + EVENT_HEADER_BYTES <= bytes.length) {
       const next = length + EVENT_HEADER_BYTES + bytes.readUInt32BE(length + 4)
       const isEvent = bytes.readInt32BE(length) === 0 && next < 2 ** 31
       if (!isEvent || from + next > end || (count > 0 && next > bytes.length)) break
+      envelopes?.moveTo(length + EVENT_HEADER_BYTES, Math.min(next, bytes.length))
+      timestamp = Math.max(timestamp, envelopes?.timestampOr(atMs) ?? atMs)
       count++
       length = next
     }
-    if (count > 0) return { count, length, atMs }
+    if (count > 0) return { count, length, atMs, timestamp }
     // Writers of events append them whole. Consumers first get the events before these bytes.
     await this.#log.durable()
     this.problem = new KafkaError(

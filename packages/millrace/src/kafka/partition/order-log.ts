@@ -142,6 +142,11 @@ export class OrderLog {
     return this.topic.kind === 'topic'
   }
 
+  /** Whether the stream's segments store envelopes. */
+  get hasEnvelopes(): boolean {
+    return this.topic.kind === 'metadata'
+  }
+
   /** For messages. */
   get name(): string {
     return `${this.topic.name}-${this.index}`
@@ -203,6 +208,17 @@ export class OrderLog {
     this.chargeProducers()
     if (entries.segment.length >= this.#snapshotDueAt && entry.kind !== Kind.snapshot) this.snapshot()
     return entry.offset
+  }
+
+  /** See `Container.inOneFrame`. A snapshot that becomes due waits, because it may not fit into the frame. */
+  inOneFrame<T>(work: () => T): T {
+    if (this.isOver) throw this.signal.reason
+    const dueAt = this.#snapshotDueAt
+    this.#snapshotDueAt = Infinity
+    const result = this.container.inOneFrame(work)
+    this.#snapshotDueAt = dueAt
+    if (this.position >= dueAt) this.snapshot()
+    return result
   }
 
   /** Afterwards the entries before it are no longer needed for the state. */

@@ -17,12 +17,14 @@ import {
   splitBatch,
   type SplitBatch,
 } from '../../protocol/kafka/batch.ts'
+import { splitIntoEnvelopes } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
 import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
 import { unlessMoving } from '../env.ts'
+import { COMMITTER, NativeWrites } from '../native/writes.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from './cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, growthOf, Kind, NO_BYTES, referenceTo } from './entries.ts'
@@ -68,6 +70,7 @@ export class Partition {
   readonly log: OrderLog
   readonly follower: Follower
   readonly cleaner: Cleaner
+  readonly native: NativeWrites
   /** `Partitions` replaces it with that of the topic. */
   traffic: TopicTraffic = new TopicTraffic()
   readonly #copying = new CoalescedRuns(() => this.#copy())
@@ -83,6 +86,7 @@ export class Partition {
     this.log = log
     this.follower = new Follower(log)
     this.cleaner = new Cleaner(log)
+    this.native = new NativeWrites(this)
   }
 
   /** Resolves when the batch has its offsets. Wait for `log.durable` then. It changes the batch. Rejects with `KafkaError`. */
@@ -97,6 +101,8 @@ export class Partition {
       )
     const header = checkBatch(batch)
     const { producerId, producerEpoch, isTransactional } = header
+    if (producerId === COMMITTER.producerId)
+      throw new KafkaError(Code.INVALID_RECORD, `The producer id ${producerId} is reserved`)
     const waiting = { producerId, ended: [] as number[] }
     let number = 0
     let turn: Turn | undefined
@@ -274,7 +280,7 @@ export class Partition {
     const isStoredTwice = limits.hasEvents && (isCompressed || isTransactional || state.copiedTo < state.end)
     return (
       batch.length +
-      (isStoredTwice && env.tenants.limitsWrites(entries.segment.name) ? splitBatch(batch).events.length : 0)
+      (isStoredTwice && env.tenants.limitsWrites(entries.segment.name) ? this.#split(batch).events.length : 0)
     )
   }
 
@@ -290,7 +296,7 @@ export class Partition {
   /** What an append must wait for. Throws if waiting would not help. */
   #obstacle(
     bytes: number,
-    { isTransactional, isCompressed }: BatchHeader,
+    { isTransactional, isCompressed, producerId }: BatchHeader,
     signal: AbortSignal,
   ): Promise<void> | undefined {
     const { log, follower } = this
@@ -298,17 +304,20 @@ export class Partition {
     if (follower.isSealed) throw new KafkaError(Code.POLICY_VIOLATION, `The stream of ${log.name} is sealed`)
     if (isTransactional && env.host.clock.monotonicMs() < this.#refusesTransactionsUntilMs)
       throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${log.name} is moving to another site`)
+    const fence = isTransactional && !state.open.has(producerId) && this.native.fenceObstacle(signal)
+    if (fence) return fence
     const space = env.store.diskSpace(log.isTopic ? bytes : 2 * bytes)
     if (space === 'wait') return sleep(env.host.clock, POLL_MS, signal)
     if (space !== 'open')
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full. Delete records or topics')
     if (!log.limits.hasEvents || isTransactional || state.open.size > 0) return undefined
     if (state.copiedTo < state.end) return orAborted(this.copy(), signal)
-    if (follower.home === undefined) return this.#nextHome(signal)
+    if (follower.home === undefined) return this.nextHome(signal)
     return isCompressed ? this.log.memory.decompressed.obstacle(signal) : undefined
   }
 
-  async #nextHome(signal: AbortSignal): Promise<void> {
+  /** Waits a while for the home that replaces a sealed one. */
+  async nextHome(signal: AbortSignal): Promise<void> {
     const { log, follower } = this
     await log.durable()
     await follower.catchUp('home', signal)
@@ -359,7 +368,13 @@ export class Partition {
 
   /** Checks the records. A topic needs only the size of their events. */
   #eventsOf(batch: Buffer): MeasuredBatch | SplitBatch {
-    return this.log.isTopic ? measureBatch(batch) : splitBatch(batch)
+    return this.log.isTopic ? measureBatch(batch) : this.#split(batch)
+  }
+
+  #split(batch: Buffer): SplitBatch {
+    return this.log.hasEnvelopes
+      ? splitIntoEnvelopes(batch, APPEND_BYTES_MAX - ENTRY_HEADER_BYTES)
+      : splitBatch(batch)
   }
 
   #appendWithEvents(entry: NewEntry, batch: Buffer, added: Growth | SplitBatch): number {
@@ -380,8 +395,12 @@ export class Partition {
     const { env, signal } = this.log
     // A sealed stream gets no more events.
     if (this.follower.isSealed) return undefined
-    if (this.follower.home === undefined) return this.#nextHome(signal)
-    if (env.store.diskSpace(batch.length) !== 'open') return sleep(env.host.clock, 20 * POLL_MS, signal)
+    if (this.follower.home === undefined) return this.nextHome(signal)
+    // A topic only notes that the batch is readable.
+    const hasSpace = this.log.isTopic
+      ? env.store.takesSmallChanges
+      : env.store.diskSpace(batch.length) === 'open'
+    if (!hasSpace) return sleep(env.host.clock, 20 * POLL_MS, signal)
     return headerOf(batch).isCompressed ? this.log.memory.decompressed.obstacle(signal) : undefined
   }
 
@@ -399,7 +418,7 @@ export class Partition {
         if (kind !== Kind.held || header.isControl) continue
         if (!state.isCommitted(header)) {
           if (log.isTopic) continue
-          this.#countHeld(-splitBatch(batch).events.length)
+          this.#countHeld(-this.#split(batch).events.length)
           // Lets other work run between two decompressions.
           if (header.isCompressed) await sleep(log.env.host.clock, 0, log.signal)
           continue

@@ -131,11 +131,17 @@ export class Partitions {
     }
   }
 
-  async #openLog(segment: string): Promise<void> {
+  /** Asks the controller which partition has this order log. */
+  async locate(segment: string): Promise<{ topic: Topic; partition: number } | undefined> {
     const { scope = '', stream = '', home } = parsePartitionSegment(segment) ?? {}
     const [topic] = (await this.#env.topics('describe', { scope, streams: [stream] })).topics
     const partition = topic?.partitions.findIndex((one) => one.home === home) ?? -1
-    if (partition >= 0) await this.open({ scope, topic: topic!.name, partition })
+    return partition < 0 ? undefined : { topic: topic!, partition }
+  }
+
+  async #openLog(segment: string): Promise<void> {
+    const { topic, partition = 0 } = (await this.locate(segment)) ?? {}
+    if (topic !== undefined) await this.open({ scope: topic.scope, topic: topic.name, partition })
   }
 
   async #describe({ scope, topic: name, partition, ifFixed }: PartitionName): Promise<Topic> {
@@ -202,7 +208,7 @@ export class Partitions {
   }
 }
 
-function isNotHere(error: unknown): boolean {
+export function isNotHere(error: unknown): boolean {
   const codes = [Code.NOT_LEADER_OR_FOLLOWER, Code.UNKNOWN_TOPIC_OR_PARTITION]
   return isGone(error) || codes.some((code) => isKafkaError(error, code))
 }

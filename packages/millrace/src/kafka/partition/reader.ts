@@ -7,6 +7,7 @@ import {
   joinBatch,
   type KafkaRecord,
 } from '../../protocol/kafka/batch.ts'
+import { batchOfEnvelopes } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { batchBytesOf, type Entry, type EntryLog, Kind, type StoredEntry, TruncatedError } from './entries.ts'
@@ -141,8 +142,8 @@ async function batchesOf(
     entries.reduce((sum, one) => sum + (one.kind === Kind.split ? batchBytesOf(one) : 0), 0),
   )
   const batchOf = ({ kind, body, offset, count, atMs }: Entry, events: Buffer): Buffer => {
-    if (kind !== Kind.split) return batchOfEvents(events, offset, count, atMs)
-    const batch = joinBatch(body, events, free)
+    if (kind !== Kind.split) return batchOfRun(log, events, { offset, count, atMs })
+    const batch = joinBatch(body, events, { target: free, hasEnvelopes: log.hasEnvelopes })
     free = free.subarray(batch.length)
     return batch
   }
@@ -162,6 +163,15 @@ async function batchesOf(
   return { entries, batches, isTruncated }
 }
 
+function batchOfRun(
+  log: OrderLog,
+  events: Buffer,
+  { offset, count, atMs }: Pick<Entry, 'offset' | 'count' | 'atMs'>,
+): Buffer {
+  if (!log.hasEnvelopes) return batchOfEvents(events, offset, count, atMs)
+  return batchOfEnvelopes(events, { baseOffset: offset, count, arrivalMs: atMs }).batch
+}
+
 function placeholderOf({ kind, offset, count, atMs, length }: Entry): Buffer {
   const headers = [{ key: OMITTED, value: Buffer.from(String(length - EVENT_HEADER_BYTES)) }]
   const records = kind === Kind.run ? [{ offset, timestamp: atMs, key: null, value: null, headers }] : []
@@ -177,7 +187,7 @@ export async function retainedRecords(log: OrderLog, entry: Entry): Promise<Kafk
     length <= EVENT_BYTES_MAX &&
     (await log.source.read(segment, start, from + length))
   if (!events) return []
-  if (entry.kind === Kind.split) {
+  if (entry.kind === Kind.split && !log.hasEnvelopes) {
     let missing = start - from
     const records = decodeRecords(joinBatch(entry.body, Buffer.concat([Buffer.alloc(missing), events])))
     while (missing > 0)
@@ -189,7 +199,9 @@ export async function retainedRecords(log: OrderLog, entry: Entry): Promise<Kafk
     at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
   // A cut inside an event leaves nothing that can be read.
   if (at !== events.length || count > entry.count) return []
-  return decodeRecords(batchOfEvents(events, entry.offset + entry.count - count, count, entry.atMs))
+  return decodeRecords(
+    batchOfRun(log, events, { offset: entry.offset + entry.count - count, count, atMs: entry.atMs }),
+  )
 }
 
 /** A whole record would keep its decompressed batch in memory. */

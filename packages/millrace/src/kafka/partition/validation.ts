@@ -1,11 +1,10 @@
 /** Checks a producer's records against the schemas of their stream. Tombstones pass, and keys are not checked. */
 import { decodeRecords, splitBatch } from '../../protocol/kafka/batch.ts'
 import { InvalidRecordsError } from '../../protocol/kafka/errors.ts'
-import type { EventsToCheck } from '../../protocol/admin/schemas.ts'
+import { type EventsToCheck, SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
 import type { BrokerEnv } from '../env.ts'
 
-/** Confluent's serializers can put the schema's id here instead of before the value. */
-const ID_HEADER = Buffer.from('__value_schema_id')
+const ID_HEADER = Buffer.from(SCHEMA_ID_HEADER)
 const RECORD_ERRORS_MAX = 100
 
 /** Undefined if the batch is known to be valid. Otherwise `bytes` are in memory until `done`, which rejects with `InvalidRecordsError`. */

@@ -47,6 +47,9 @@ export function subjectOf(stream: string): string {
   return `${stream}-value`
 }
 
+/** Confluent's serializers can put the schema's id into this header instead of before the value. */
+export const SCHEMA_ID_HEADER = '__value_schema_id'
+
 /** The events of one append or batch for a stream that validates. */
 export interface EventsToCheck {
   /** `scope/stream` */
@@ -54,6 +57,8 @@ export interface EventsToCheck {
   readonly validate: Exclude<Validation, 'off'>
   /** The events with their headers, as a segment stores them. */
   readonly data: readonly Buffer[]
+  /** Whether events may be envelopes. Only the value inside one is checked, and a tombstone passes. */
+  readonly hasEnvelopes?: boolean
   /** For each event, the value of its Kafka header with the schema's id, if it has one. */
   readonly headers?: readonly (Buffer | undefined)[] | undefined
 }

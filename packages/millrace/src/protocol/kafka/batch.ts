@@ -9,7 +9,7 @@ import { Code, KafkaError } from './errors.ts'
 
 export const BATCH_HEADER_BYTES = 61
 /** Pravega's readers accept no larger event, unless it was written in parts. */
-const VALUE_BYTES_MAX = 8 * 1024 * 1024
+export const VALUE_BYTES_MAX: number = 8 * 1024 * 1024
 /** A record or a header can take a few bits when compressed, and hundreds of bytes when decoded. */
 const ELEMENTS_MAX = 250_000
 
@@ -155,19 +155,24 @@ export function splitBatch(batch: Buffer): SplitBatch {
   }
 }
 
-/** The inverse of `splitBatch`, byte for byte. It returns the start of `target`, if there is one. */
-export function joinBatch(skeleton: Buffer, events: Buffer, target?: Buffer): Buffer {
+/** The inverse of `splitBatch`, or with `hasEnvelopes` of `splitIntoEnvelopes`, byte for byte. It returns the start of `target`, if there is one. */
+export function joinBatch(
+  skeleton: Buffer,
+  events: Buffer,
+  { target, hasEnvelopes = false }: { readonly target?: Buffer; readonly hasEnvelopes?: boolean } = {},
+): Buffer {
   const length = AT.leaderEpoch + skeleton.readInt32BE(AT.length)
   const batch = target?.subarray(0, length) ?? Buffer.allocUnsafe(length)
   const records = new Records(skeleton, { hasValues: false })
   let [written, keptFrom, eventAt] = [0, 0, 0]
   while (records.next()) {
     const { valueAt, valueLength } = records
+    if (hasEnvelopes) eventAt += EVENT_HEADER_BYTES + events.readUInt32BE(eventAt + 4)
+    else if (valueLength >= 0) eventAt += EVENT_HEADER_BYTES + valueLength
     if (valueLength < 0) continue
     written = copy(skeleton, keptFrom, valueAt, batch, written)
     keptFrom = valueAt
-    eventAt += EVENT_HEADER_BYTES
-    written = copy(events, eventAt, (eventAt += valueLength), batch, written)
+    written = copy(events, eventAt - valueLength, eventAt, batch, written)
   }
   copy(skeleton, keptFrom, skeleton.length, batch, written)
   return batch
@@ -217,7 +222,7 @@ export function decodeRecords(batch: Buffer): KafkaRecord[] {
   return decoded
 }
 
-type Producer = Pick<
+export type Producer = Pick<
   BatchHeader,
   'producerId' | 'producerEpoch' | 'baseSequence' | 'isTransactional' | 'isControl'
 >
@@ -280,7 +285,7 @@ export function isCommitMarker(marker: Buffer): boolean {
   return decodeRecords(marker)[0]!.key![3] === 1
 }
 
-function withHeader(
+export function withHeader(
   batch: Buffer,
   header: Pick<BatchHeader, 'baseOffset' | 'count' | 'maxTimestamp'> &
     Partial<Producer> & { records: number; baseTimestamp: number },
@@ -408,13 +413,13 @@ export class Records {
   }
 }
 
-function varintBytes(value: number): number {
+export function varintBytes(value: number): number {
   let bytes = 1
   for (let limit = 64; value >= limit || value < -limit; limit *= 128) bytes++
   return bytes
 }
 
-function writeVarint(target: Buffer, value: number, position: number): number {
+export function writeVarint(target: Buffer, value: number, position: number): number {
   const magnitude = value < 0 ? -value - 1 : value
   let [at, byte, rest] = [position, ((magnitude % 64) << 1) | (value < 0 ? 1 : 0), Math.floor(magnitude / 64)]
   for (; rest > 0; rest = Math.floor(rest / 128)) {

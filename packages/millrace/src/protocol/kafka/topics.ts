@@ -137,6 +137,8 @@ export interface TopicCalls {
   addPartitions(request: TopicKey & { count: number }): Promise<{ topic: Topic }>
   /** Fixes the topic's partitions, and creates this one's order log. */
   open(request: TopicKey & { partition: number }): Promise<{ topic: Topic }>
+  /** Resolves when the changes that have begun are complete. It waits for the stream's lock. */
+  settle(request: TopicKey): Promise<object>
   /** The partition's segments that are not truncated away and were not sealed by `afterEpoch`, oldest first. */
   segments(request: TopicKey & { partition: number; afterEpoch: number }): Promise<{
     topic: Topic
@@ -157,6 +159,23 @@ export type TopicCall = <N extends keyof TopicCalls>(
   name: N,
   request: Parameters<TopicCalls[N]>[0],
 ) => ReturnType<TopicCalls[N]>
+
+/** The offsets of a partition whose records are stored, but not yet in its home. Empty if `from >= to`. */
+export interface HeldRange {
+  readonly from: number
+  readonly to: number
+}
+
+/** What the controller asks the leaders of a topic, on all nodes. The calls reject with `ControllerError`. */
+export interface TopicLeaders {
+  /** By partition. */
+  held(topic: Topic): Promise<HeldRange[]>
+  /**
+   * Waits for some seconds until nothing is held, and resolves with whether that is so. With `aborts`, it aborts Kafka's open
+   * transactions. Call it under the stream's lock: no such transaction begins until that is released.
+   */
+  drain(topic: Topic, how: { readonly aborts: boolean }): Promise<boolean>
+}
 
 /** The refusal of a change to a mirror. */
 export function mirrorProblem(topic: string, site: string): string {

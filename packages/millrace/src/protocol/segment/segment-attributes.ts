@@ -59,6 +59,9 @@ export type Form = (typeof Form)[keyof typeof Form]
 /** Millrace's own, on each home of a topic: the number in the name of its order log. */
 export const ORDER_LOG = 'millrace-orderlg'
 
+/** Millrace's own: set on an order log while its topic is drained for a seal or for growth. See docs/formats/kafka.md. */
+export const DRAINING = 'millrace-drained'
+
 export function isOwnAttribute(id: string): boolean {
   return id.startsWith('millrace-')
 }

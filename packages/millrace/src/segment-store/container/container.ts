@@ -156,7 +156,7 @@ export class Container implements FrameSource {
   #timeRecord: Buffer | undefined
   /** Frames that the log has not taken yet. */
   readonly #frames: FrameBuilder[] = []
-  /** Set during `submitTogether`. */
+  /** Set during `inOneFrame`. */
   #sharedFrame: FrameBuilder | undefined
   readonly #waiting = new Fifo<{ readonly operation: number; readonly waiter: Waiting }>()
 
@@ -327,11 +327,27 @@ export class Container implements FrameSource {
       const outcome = this.#failure === undefined ? accept(this.#state, request, 0) : refusedBy(this.#failure)
       if ('refused' in outcome) return outcome.refused
     }
-    this.#sharedFrame = this.#openFrame()
-    for (const request of requests) this.submit(request)
-    this.#sharedFrame = undefined
-    this.#log?.wake()
+    this.inOneFrame(() => {
+      for (const request of requests) this.submit(request)
+    })
     return undefined
+  }
+
+  /** Logs all that `work` submits in one frame. If it throws, the container stops, so that no part becomes durable. */
+  inOneFrame<T>(work: () => T): T {
+    if (this.#sharedFrame !== undefined) return work()
+    const frame = this.#openFrame()
+    const acceptedBefore = this.#accepted
+    this.#sharedFrame = frame
+    try {
+      return work()
+    } catch (error) {
+      throw this.#failure ?? this.#breakOff(error)
+    } finally {
+      this.#sharedFrame = undefined
+      if (this.#accepted > acceptedBefore) this.#log?.wake()
+      else if (frame.firstOperation > this.#accepted) this.#frames.pop()
+    }
   }
 
   #submit(request: Request): Outcome {

@@ -222,7 +222,9 @@ export class ContainerState {
         checkNext(segment, operation.offset)
         const { attributes } = segment
         const events = attributes.get(EVENT_COUNT) ?? 0
-        segment.sparseIndex.arrive(segment.length, eventsIn(attributes), operation.nowMs, this.size)
+        // An append without events only records its writer's number.
+        if (operation.length > 0 || operation.eventCount > 0)
+          segment.sparseIndex.arrive(segment.length, eventsIn(attributes), operation.nowMs, this.size)
         segment.length += operation.length
         segment.lastModifiedMs = operation.nowMs
         segment.writers.set(operation.writerId, operation.eventNumber)

@@ -1,7 +1,8 @@
 /**
  * The writers of one connection and their appends. An append is held while the log cannot tell yet whether the disk has
- * space for it, or until it is its tenant's turn. The connection then stops reading. While a transaction segment is
- * created, only its writer waits. While appends are validated, the connection reads on, and later appends queue behind them.
+ * space for it, until it is its tenant's turn, or until its topic's leader is ready. The connection then stops reading.
+ * While a transaction segment is created, only its writer waits. While appends are validated, the connection reads on, and
+ * later appends queue behind them.
  */
 import type { Turn } from '../../admission/tenants.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
@@ -29,6 +30,7 @@ import {
   wrongHostReply,
 } from './replies.ts'
 import { isFullFor, weightIn } from './disk-full.ts'
+import type { Leaders } from './leaders.ts'
 import { isExempt, quotaRefusal } from './quotas.ts'
 import { bytesOfFirst, validationOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -52,6 +54,7 @@ export interface SharedByWriters {
   readonly writers: Map<string, WriterSession>
   readonly refusedWriters: RefusedWriters
   readonly validator: Validator
+  readonly leaders: Leaders
   /** See `SegmentServerOptions`. */
   readonly createTransactionSegment: (segment: string) => Promise<void>
 }
@@ -68,7 +71,7 @@ export class Appends {
   readonly #shared: SharedByWriters
   readonly #sessions = new Map<string, WriterSession>()
   #sessionsMax = SESSIONS_MAX_FIRST
-  /** An append that waits until the log knows whether the disk has space for it. */
+  /** An append that waits until the log knows whether the disk has space for it, or for its leader. */
   #held: { readonly session: WriterSession; readonly append: SessionAppend } | undefined
   /** An append that waits for its turn. */
   #queued: { readonly turn: Turn; readonly append: SessionAppend } | undefined
@@ -76,6 +79,7 @@ export class Appends {
   #checked = new Fifo<CheckedAppend>()
   /** Ids of writers for which the segment of a transaction is being created. */
   readonly #creating = new Set<string>()
+  #awaitLeader = false
   #closed = false
 
   constructor(connection: ClientConnection, shared: SharedByWriters) {
@@ -99,6 +103,10 @@ export class Appends {
       (this.#sessions.size > 0 && this.#connection.store.diskSpace(0) === 'wait') ||
       (this.#held !== undefined && diskSpaceFor(this.#connection.store, this.#held.append) === 'wait')
     )
+  }
+
+  get awaitLeader(): boolean {
+    return this.#awaitLeader
   }
 
   get awaitTurn(): boolean {
@@ -288,41 +296,22 @@ export class Appends {
     const checked = this.#checked.next!
     const { session, append, invalid } = checked
     if (invalid === undefined) return false
-    const { flow, isJava, isRust, store } = this.#connection
-    const { index, reason = '' } = invalid[0] ?? {}
-    const { eventNumber, eventCount, expectedOffset, data, length, requestId } = append
-    // Our client learns which event is invalid from the acknowledgement of those before it. Other appends are atomic.
-    const isDivisible = !isJava && !isRust && expectedOffset < 0 && index !== undefined && index < eventCount
-    if (session.container.failure?.code === 'moved') session.redirect(requestId)
-    else if (invalid.length === 0) this.#schedule(session, append)
-    else if (isDivisible && index > 0 && typeof eventNumber === 'number') {
-      const bytes = bytesOfFirst(index, data[0]!)
-      const last = eventNumber - eventCount + index
-      checked.invalid = [{ index: 0, reason }]
-      this.#schedule(session, {
-        ...append,
-        eventNumber: last,
-        eventCount: index,
-        data: cut(data, 0, bytes),
-        length: bytes,
-      })
-      return true
-    } else {
-      const which =
-        isDivisible || eventCount === 1
-          ? 'The event'
-          : index === undefined
-            ? 'An event'
-            : `Event ${index + 1} of ${eventCount}`
-      const refusal = {
-        code: isDivisible ? 'invalid-value' : 'invalid-batch',
-        text: `${which} ${reason}`,
-      } as const
+    const { flow, store } = this.#connection
+    const [first] = invalid
+    if (session.container.failure?.code === 'moved') session.redirect(append.requestId)
+    else if (first === undefined) this.#schedule(session, append)
+    else {
+      const { valid, refusal } = divide(this.#connection, append, first)
+      if (valid !== undefined) {
+        checked.invalid = [{ ...first, index: 0 }]
+        this.#schedule(session, valid)
+        return true
+      }
       if (this.#refuse(session, append, refusal, whileValidated(session.policySegment, refusal)))
         store.invalidEvents++
     }
     this.#checked.shift()
-    flow.charge('session', -length - OPERATION_BYTES)
+    flow.charge('session', -append.length - OPERATION_BYTES)
     return true
   }
 
@@ -373,8 +362,40 @@ export class Appends {
     if (refusal !== undefined) {
       if (this.#refuse(session, append, refusal, storageCheck(connection, append)))
         connection.store.rejectedAppends++
-    } else if (diskSpace === 'open') session.append(append)
-    else this.#held = { session, append: withOwnData(append) }
+    } else if (diskSpace !== 'open') this.#held = { session, append: withOwnData(append) }
+    else if (session.isOfTopic && !session.hasEnded) this.#submitToLeader(session, append)
+    else session.append(append)
+  }
+
+  #submitToLeader(session: WriterSession, pieces: SessionAppend): void {
+    const leader = this.#shared.leaders.find(pieces.segment)
+    if (leader === undefined) return void this.#holdForLeader(session, withOwnData(pieces))
+    const append = pieces.data.length === 1 ? pieces : withOwnData(pieces)
+    const invalid = leader.check(append.data[0]!)
+    if (invalid === undefined) return session.append(append, leader)
+    const { valid, refusal } = divide(this.#connection, append, invalid)
+    if (valid !== undefined) session.append(valid, leader)
+    if (this.#refuse(session, append, refusal, always(refusal))) this.#connection.store.invalidEvents++
+  }
+
+  async #holdForLeader(session: WriterSession, append: SessionAppend): Promise<void> {
+    const { segment, requestId } = append
+    this.#held = { session, append }
+    this.#awaitLeader = true
+    try {
+      const refusal = await this.#shared.leaders.prepare(segment)
+      if (this.#closed) return
+      // Each of these ends the session, which then ignores the append that is held.
+      if (session.container.failure?.code === 'moved') session.redirect(requestId)
+      else if (refusal === 'retry') session.refuse(append, wrongHostReply(requestId, segment.name))
+      else if (refusal?.code === 'read-only') this.#refuse(session, append, refusal, whileReadOnly(session))
+      else if (refusal !== undefined) this.#refuse(session, append, refusal, always(refusal))
+    } catch (error) {
+      // The client connects again and resends the append.
+      this.#connection.fail(error as Error)
+    }
+    this.#awaitLeader = false
+    this.#connection.regulate()
   }
 
   /** The one way to refuse an append with a code and a message. `check` tells later whether the refusal still holds. False if the append is ignored. */
@@ -461,6 +482,31 @@ function storageCheck(
 ): RefusalCheck {
   const append = { segment, writerId, length }
   return () => storageRefusal({ store, tenants, isInside }, append, diskSpaceFor(store, append))
+}
+
+/** Our client learns which event is invalid from the acknowledgement of the `valid` ones before it. Other appends are atomic. */
+function divide(
+  { isJava, isRust }: ClientConnection,
+  append: SessionAppend,
+  { index, reason }: InvalidEvent,
+): { readonly valid?: SessionAppend; readonly refusal: WriteRefusal } {
+  const { eventNumber, eventCount, expectedOffset, data } = append
+  if (isJava || isRust || expectedOffset >= 0 || index === undefined || index >= eventCount) {
+    const which = index === undefined ? 'An event' : `Event ${index + 1} of ${eventCount}`
+    return { refusal: { code: 'invalid-batch', text: `${eventCount === 1 ? 'The event' : which} ${reason}` } }
+  }
+  const refusal = { code: 'invalid-value', text: `The event ${reason}` } as const
+  if (index === 0 || typeof eventNumber !== 'number') return { refusal }
+  const length = bytesOfFirst(index, data[0]!)
+  const last = eventNumber - eventCount + index
+  return {
+    refusal,
+    valid: { ...append, eventNumber: last, eventCount: index, data: cut(data, 0, length), length },
+  }
+}
+
+function always(refusal: WriteRefusal): RefusalCheck {
+  return () => refusal
 }
 
 function whileValidated(segment: Segment, refusal: WriteRefusal): RefusalCheck {

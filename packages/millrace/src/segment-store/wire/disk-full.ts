@@ -41,7 +41,7 @@ export function weightIn(segment: string, bytes: number): Weight {
   return groupOfStream(stream) === undefined ? 'other' : weightOf(bytes)
 }
 
-function weightOf(bytes: number): Weight {
+export function weightOf(bytes: number): Weight {
   return bytes <= SMALL_CHANGE_BYTES_MAX ? 'small' : 'other'
 }
 

@@ -11,7 +11,7 @@ import type { WriteRefusal } from './refused-writers.ts'
 
 /** Codes of `error-message`: a client error, and any other error. */
 const ILLEGAL_ARGUMENT = 0
-const UNSPECIFIED = -1
+export const UNSPECIFIED = -1
 
 /** `offset` is the one that a read asked for: clients find the read that a reply belongs to by segment and offset. */
 export function refusalReply(refused: Refusal, requestId: string, offset: Long = -1): AnyMessage {

@@ -24,6 +24,7 @@ import type { Request } from '../state/requests.ts'
 import { ITEMS_MAX, RUNS_OF_BATCH_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
 import type { AttributeValue, SegmentType } from '../state/operation.ts'
 import { copy, readArrivals } from './copies.ts'
+import { isOfTopic } from './leaders.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
 import { policySegmentOf, validationOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -148,6 +149,12 @@ function createTransient(
   const { requestId, parentSegment, writerId } = message
   const parent = container.find(parentSegment)
   if (parent === undefined) return missing(parentSegment, requestId)
+  if (isOfTopic(parent))
+    return errorMessage(
+      requestId,
+      parentSegment,
+      'This stream is a topic, so an event may have at most 8 MiB',
+    )
   if (!connection.isInside && validationOf(policySegmentOf(container, parent)) !== undefined)
     return errorMessage(
       requestId,

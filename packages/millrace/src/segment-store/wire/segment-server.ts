@@ -5,6 +5,7 @@ import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts
 import type { Validator } from '../../protocol/admin/schemas.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { Authorizer } from './authorizer.ts'
+import { lazyLeaders, type Leaders } from './leaders.ts'
 import { PausedConnections } from './paused-connections.ts'
 import { RefusedWriters } from './refused-writers.ts'
 import { type ConnectionGroup, type GroupWriters, ServerConnection } from './server-connection.ts'
@@ -63,6 +64,8 @@ export interface SegmentServerOptions {
   readonly groupWriters?: GroupWriters
   /** Without it, an append to a stream that validates closes its connection. */
   readonly validator?: Validator
+  /** Without it, an append to a topic closes its connection. */
+  readonly loadLeaders?: () => Promise<Leaders>
 }
 
 export async function startSegmentServer(options: SegmentServerOptions): Promise<SegmentServer> {
@@ -80,6 +83,9 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
       accepts: () => false,
       check: () => Promise.reject(new Error('This store has no validator')),
     },
+    leaders: lazyLeaders(
+      options.loadLeaders ?? (() => Promise.reject(new Error('This store has no broker'))),
+    ),
     onClosed: (connection, reason) => {
       connections.delete(connection)
       if (reason !== undefined) options.onBroken?.(connection.remote, reason)

@@ -30,6 +30,7 @@ import type { Authorizer } from './authorizer.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { readOnlyReply } from './copies.ts'
+import { commitToTopic } from './leaders.ts'
 import { chargeEntries, quotaReply } from './quotas.ts'
 import { Outbox } from './outbox.ts'
 import { type PausedConnections, KEEP_ALIVE_MS } from './paused-connections.ts'
@@ -367,6 +368,7 @@ export class ServerConnection implements ClientConnection {
       this.#held?.mustWait() === true ||
       this.#appends.awaitDisk ||
       this.#appends.awaitTurn ||
+      this.#appends.awaitLeader ||
       this.#reads.areMany ||
       this.store.isStalled
     )
@@ -555,6 +557,11 @@ export class ServerConnection implements ClientConnection {
         return this.reply(fullReply(this.store, requestId, segment))
       const shortage = addsToMemory(container, message) ? this.memoryShortage(segment) : undefined
       if (shortage !== undefined) return this.reply(memoryFullReply(requestId, segment, shortage))
+      if (
+        message.kind === 'merge-segments-batch' &&
+        commitToTopic(this, this.#group.leaders, container, message)
+      )
+        return
       const answer =
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)
       if (answer !== undefined) {

@@ -2,9 +2,9 @@
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { parentSegmentName } from '../../protocol/names.ts'
 import type { EventsToCheck } from '../../protocol/admin/schemas.ts'
-import { VALIDATE, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
+import { Form, VALIDATE, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
-import type { Segment } from '../state/segment.ts'
+import { formOf, type Segment } from '../state/segment.ts'
 
 /** The segment with the stream's settings: the parent of a transaction's segment, unless a truncation has deleted it. */
 export function policySegmentOf(container: Container, segment: Segment): Segment {
@@ -13,14 +13,18 @@ export function policySegmentOf(container: Container, segment: Segment): Segment
 }
 
 /** Undefined for `off`. */
-export function validationOf({
-  name,
-  attributes,
-}: Segment): Pick<EventsToCheck, 'stream' | 'validate'> | undefined {
-  const value = attributes.get(VALIDATE)
+export function validationOf(
+  segment: Segment,
+): Pick<EventsToCheck, 'stream' | 'validate' | 'hasEnvelopes'> | undefined {
+  const value = segment.attributes.get(VALIDATE)
   if (value === undefined) return undefined
   const validate = VALIDATIONS[Number(value)] ?? 'off'
-  return validate === 'off' ? undefined : { stream: name.split('/', 2).join('/'), validate }
+  if (validate === 'off') return undefined
+  return {
+    stream: segment.name.split('/', 2).join('/'),
+    validate,
+    hasEnvelopes: formOf(segment) !== Form.plain,
+  }
 }
 
 /** `data` begins with at least `count` whole events. */

@@ -11,6 +11,7 @@ import type { AppendRequest, Refusal } from '../state/requests.ts'
 import type { Segment } from '../state/segment.ts'
 import { OPERATION_BYTES } from '../limits.ts'
 import type { LogError } from '../log/durable-log.ts'
+import { isOfTopic, type Leader } from './leaders.ts'
 import { refusalReply, wrongHostReply } from './replies.ts'
 import { policySegmentOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -54,6 +55,7 @@ export class WriterSession implements Waiting {
   readonly container: Container
   /** Whether the segment holds the state of a reader group. */
   readonly isOfGroup: boolean
+  readonly isOfTopic: boolean
   readonly counts: WriterCounts
   /** The last pooling advice that the client got for this writer. */
   connectionKey: string | undefined
@@ -101,6 +103,7 @@ export class WriterSession implements Waiting {
     this.writerId = options.writerId
     this.segment = options.segment
     this.isOfGroup = groupOfSegment(options.segment.name) !== undefined
+    this.isOfTopic = isOfTopic(options.segment)
     this.container = options.container
     this.#policySegment = policySegmentOf(options.container, options.segment)
     this.#sealedBefore = options.segment.sealed
@@ -148,9 +151,9 @@ export class WriterSession implements Waiting {
     return wasDeleted
   }
 
-  append(append: SessionAppend): void {
+  append(append: SessionAppend, leader?: Leader): void {
     if (this.#takesMore()) {
-      const outcome = this.container.submit(append)
+      const outcome = (leader ?? this.container).submit(append)
       this.#expectAnswer(append, 'refused' in outcome ? outcome.refused : undefined)
     }
   }

@@ -51,6 +51,7 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
       env,
       onEvent,
       topics,
+      leaders: async () => (await lazy.loadBroker()).leaders,
       tasks: context.tasks,
     })
     const watched = watchDeletions(controller.unresolved, (resource) =>

@@ -12,6 +12,7 @@ import type { Validator } from '../../protocol/admin/schemas.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../../segment-store/open-store.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
+import type { Leaders } from '../../segment-store/wire/leaders.ts'
 import { type SegmentServer, startSegmentServer } from '../../segment-store/wire/segment-server.ts'
 import { shareFiles } from '../directory/held-files.ts'
 import { listenForRequests, socketFiles } from '../directory/socket-files.ts'
@@ -80,6 +81,7 @@ export async function serveStore(
   plane: () => {
     readonly forLocal: ControllerService
     readonly control: Pick<Controller, 'createTransactionSegment'>
+    readonly loadBroker: () => Promise<{ readonly leaders: Leaders }>
   },
 ): Promise<ServedStore> {
   const { store, node } = opened
@@ -93,6 +95,7 @@ export async function serveStore(
     admission,
     inside: STORE_ADDRESS,
     ...(options.watchesReaders === false ? {} : { groupWriters: readers }),
+    loadLeaders: async () => (await plane().loadBroker()).leaders,
     createTransactionSegment: (segment) => plane().control.createTransactionSegment(segment),
     onBroken,
   })

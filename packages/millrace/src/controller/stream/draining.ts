@@ -1,0 +1,31 @@
+/** A topic holds the events behind an open transaction of Kafka. They must be in its homes before those are sealed. */
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { scopedName, type StreamName } from '../../protocol/names.ts'
+import type { StreamRecord } from './lifecycle.ts'
+import { refuse, type Refused } from './refusal.ts'
+
+export interface DrainHooks {
+  /** See `TopicLeaders`. */
+  drain(name: StreamName, record: StreamRecord, how: { readonly aborts: boolean }): Promise<boolean>
+  /** See `Transactions`. */
+  admitGrowth(name: StreamName): boolean
+}
+
+/** Call under the stream's lock, before `next` is written. */
+export async function drainFor(
+  hooks: DrainHooks,
+  name: StreamName,
+  { record, next }: Record<'record' | 'next', StreamRecord>,
+): Promise<Refused | undefined> {
+  if (record.settings.kind !== 'topic' || record.mirror !== undefined) return undefined
+  const topic = scopedName(name.scope, name.stream)
+  if (next.state.kind === 'sealing' && !(await hooks.drain(name, record, { aborts: true })))
+    throw new ControllerError('unavailable', `The transactions of ${topic} have not ended yet. Retry`)
+  if (next.topic?.layout?.partitions.length === record.topic?.layout?.partitions.length) return undefined
+  // Keys move to other partitions, so an event that arrived in its old one later would be out of order.
+  if (hooks.admitGrowth(name) && (await hooks.drain(name, record, { aborts: false }))) return undefined
+  return refuse(
+    'conflict',
+    `Cannot add partitions to ${topic} while it has an open transaction. Commit or abort it, and retry`,
+  )
+}

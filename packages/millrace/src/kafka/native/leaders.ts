@@ -1,0 +1,207 @@
+/** What the leaders of a topic do for the segment store and for the controller, on behalf of native writers. */
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
+import {
+  type HeldRange,
+  partitionSegmentName,
+  type Topic,
+  type TopicLeaders,
+} from '../../protocol/kafka/topics.ts'
+import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
+import { readOnlyText } from '../../protocol/segment/segment-copy.ts'
+import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
+import type { Segment } from '../../segment-store/state/segment.ts'
+import type { Leader, LeaderRefusal, Leaders } from '../../segment-store/wire/leaders.ts'
+import { type BrokerEnv, isMoving, unknownTopic, withTimeout } from '../env.ts'
+import type { Partition } from '../partition/partition.ts'
+import { isNotHere, type PartitionName, type Partitions } from '../partition/partitions.ts'
+
+const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
+/** How long a topic's growth waits for Kafka's transactions to end by themselves. */
+const GROWTH_WAIT_MS = 2000
+const POLL_MS = 50
+const CALLS_AT_ONCE = 32
+
+export interface LeaderCalls {
+  /** With `fences`, no transaction of Kafka begins in the partition until the stream's lock is released. */
+  heldRange(request: PartitionName & { fences: boolean }): Promise<HeldRange>
+}
+
+interface Broker {
+  readonly env: BrokerEnv
+  readonly partitions: Partitions
+  call(
+    container: number,
+    name: 'heldRange',
+    request: Parameters<LeaderCalls['heldRange']>[0],
+  ): Promise<HeldRange>
+  abortTransactionsIn(scope: string, topic: string): Promise<void>
+}
+
+export class PartitionLeaders implements Leaders, TopicLeaders {
+  readonly #broker: Broker
+  /** By order log. */
+  readonly #names = new WeakMap<Segment, PartitionName>()
+
+  constructor(broker: Broker) {
+    this.#broker = broker
+  }
+
+  find(segment: Segment): Leader | undefined {
+    const native = this.#opened(segment)?.native
+    return native?.isReadyFor(segment) ? native : undefined
+  }
+
+  prepare(segment: Segment): Promise<LeaderRefusal | undefined> {
+    return this.#prepare(segment).catch((error: unknown) =>
+      isKafkaError(error, READY.code) ? 'retry' : refusalOf(error),
+    )
+  }
+
+  async commit(home: Segment, sources: readonly string[]): Promise<LeaderRefusal | undefined> {
+    if (this.#isApart(home)) {
+      // These are empty, because `prepare` has refused their appends.
+      const container = this.#broker.env.store.containerOf(home.name)
+      for (const name of sources)
+        container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+      return undefined
+    }
+    try {
+      const refusal = await this.#prepare(home)
+      if (refusal !== undefined) return refusal
+      const partition = this.#opened(home)
+      return partition === undefined ? 'retry' : await partition.native.commit(sources)
+    } catch (error) {
+      // A server that is stopping waits for the commit, so that must not be repeated.
+      if (this.#broker.env.tasks.signal.aborted) throw error
+      return refusalOf(error)
+    }
+  }
+
+  held(topic: Topic): Promise<HeldRange[]> {
+    return this.#held(topic, { fences: false }).catch(asUnavailable)
+  }
+
+  async drain(topic: Topic, { aborts }: { readonly aborts: boolean }): Promise<boolean> {
+    const { host, tasks } = this.#broker.env
+    const untilMs = host.clock.monotonicMs() + (aborts ? READY.ms : GROWTH_WAIT_MS)
+    for (let fences = true; ; fences = false) {
+      const ranges = await this.#held(topic, { fences }).catch(asUnavailable)
+      if (ranges.every(({ from, to }) => from >= to)) return true
+      if (host.clock.monotonicMs() > untilMs) return false
+      if (aborts) await this.#broker.abortTransactionsIn(topic.scope, topic.name).catch(asUnavailable)
+      await sleep(host.clock, POLL_MS, tasks.signal).catch(asUnavailable)
+    }
+  }
+
+  readonly calls: LeaderCalls = {
+    heldRange: (request) =>
+      withTimeout(this.#broker.env.host.clock, READY, async (signal) => {
+        const { log, native, follower } = await this.#broker.partitions.open(request, signal)
+        if (request.fences) native.fence()
+        const range = follower.isSealed ? NOTHING : { from: log.state.copiedTo, to: log.state.heldTo }
+        await orAborted(log.confirm(), signal)
+        return range
+      }),
+  }
+
+  #held(topic: Topic, { fences }: { readonly fences: boolean }): Promise<HeldRange[]> {
+    const broker = this.#broker
+    return mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (partition) =>
+      broker
+        .call(broker.partitions.containerOf(topic, partition).id, 'heldRange', {
+          scope: topic.scope,
+          topic: topic.name,
+          partition,
+          fences,
+        })
+        .catch((error: unknown) => {
+          // A corrupt partition must not keep its topic from being sealed and deleted.
+          if (isCorruption(error)) return NOTHING
+          throw error
+        }),
+    )
+  }
+
+  #opened(segment: Segment): Partition | undefined {
+    const { env, partitions } = this.#broker
+    const orderLog = env.store.containerOf(segment.name).find(orderLogOf(segment))
+    const name = orderLog && this.#names.get(orderLog)
+    return name && partitions.find(name)
+  }
+
+  #prepare(segment: Segment): Promise<LeaderRefusal | undefined> {
+    const { host } = this.#broker.env
+    const orderLog = orderLogOf(segment)
+    const hasEnded = (): boolean => segment.sealed || segment.deleted
+    return withTimeout(host.clock, READY, async (signal): Promise<LeaderRefusal | undefined> => {
+      if (hasEnded()) return undefined
+      if (this.#isApart(segment)) {
+        await orAborted(this.#replaceHome(orderLog), signal)
+        const text = 'The topic has moved to new segments since its promotion. Begin a new transaction'
+        return hasEnded() ? undefined : { code: 'invalid-batch', text }
+      }
+      const { log, native } = this.#opened(segment) ?? (await orAborted(this.#open(orderLog), signal))
+      const site = readOnlySourceOf(log.entries.segment)
+      if (site !== undefined) return { code: 'read-only', text: readOnlyText(site) }
+      while (!hasEnded() && !native.isReadyFor(segment)) await native.advance(segment, signal)
+      return undefined
+    })
+  }
+
+  async #open(orderLog: string): Promise<Partition> {
+    const { topic, partition } = await this.#locate(orderLog)
+    const name = { scope: topic.scope, topic: topic.name, partition }
+    const opened = await this.#broker.partitions.open(name)
+    if (opened.log.entries.segment.name !== orderLog) throw unknownTopic(topic.name)
+    this.#names.set(opened.log.entries.segment, name)
+    return opened
+  }
+
+  /** A former mirror with another number of containers may have a home apart from its order log. */
+  #isApart(segment: Segment): boolean {
+    const { store } = this.#broker.env
+    return store.containerOf(orderLogOf(segment)) !== store.containerOf(segment.name)
+  }
+
+  async #replaceHome(orderLog: string): Promise<void> {
+    const { topic, partition } = await this.#locate(orderLog)
+    await this.#broker.env.topics('open', {
+      scope: topic.scope,
+      stream: topic.stream,
+      id: topic.id,
+      partition,
+    })
+  }
+
+  async #locate(orderLog: string): Promise<{ topic: Topic; partition: number }> {
+    const found = await this.#broker.partitions.locate(orderLog)
+    if (found === undefined) throw unknownTopic(orderLog)
+    return found
+  }
+}
+
+const NOTHING: HeldRange = { from: 0, to: 0 }
+
+function orderLogOf({ name, attributes }: Segment): string {
+  const [scope = '', stream = ''] = name.split('/', 2)
+  return partitionSegmentName({ scope, stream }, Number(attributes.get(ORDER_LOG)), 'log')
+}
+
+function isCorruption(error: unknown): boolean {
+  const { code } = error as { readonly code?: unknown }
+  return code === 'damaged' || code === 'data-loss' || isKafkaError(error, Code.KAFKA_STORAGE_ERROR)
+}
+
+/** Throws an error that it does not know. */
+function refusalOf(error: unknown): LeaderRefusal {
+  if (isMoving(error) || isNotHere(error)) return 'retry'
+  if (isCorruption(error)) return { code: 'data-loss', text: (error as Error).message }
+  throw error
+}
+
+function asUnavailable(error: unknown): never {
+  throw error instanceof KafkaError ? new ControllerError('unavailable', error.message) : error
+}

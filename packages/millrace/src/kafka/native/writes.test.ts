@@ -1,0 +1,332 @@
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { toArray } from '../../base/concurrency/queues.ts'
+import { codecs } from '../../client/codecs.ts'
+import type { Stream } from '../../client/stream.ts'
+import { withHeaders } from '../../client/write/event-queue.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { Topic } from '../../protocol/kafka/topics.ts'
+import { type Envelope, pack } from '../../protocol/segment/envelope.ts'
+import { requestIdOf } from '../../protocol/wire/request-id.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+import { range, readAll } from '../../testing/harness/values.ts'
+import { WireClient } from '../../testing/harness/wire-client.ts'
+import { batchOf } from '../../testing/kafka/batches.ts'
+import { succeeded } from '../../testing/kafka/client.ts'
+import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
+import { WRITER_ID } from '../../testing/stores/segments.ts'
+import { COMMITTER } from './writes.ts'
+
+const COMMITTED = { isCommitted: true }
+const PARTITION = { scope: 'default', topic: 't', partition: 0 }
+const HOME = 'default/t/0.#epoch.0'
+const REQUEST = { requestId: requestIdOf(1), writerId: WRITER_ID, delegationToken: '' }
+const SET_UP = { kind: 'setup-append', ...REQUEST, segment: HOME } as const
+/** Three steps of a commit. */
+const LARGE = range(0, 25).map((nth) => `${nth}`.padEnd(100_000))
+
+function streamOf({ store }: SimBroker, name = 't'): Stream<string> {
+  return store.stream(name, { key: () => 'key', codec: codecs.text })
+}
+
+function withTopic(play: (broker: SimBroker, topic: Stream<string>) => Promise<void>): () => Promise<void> {
+  return withBroker(async (broker) => {
+    const topic = streamOf(broker)
+    await topic.create({ partitions: 1 })
+    await play(broker, topic)
+  })
+}
+
+function envelope(fields: Partial<Envelope>): Buffer {
+  return pack({ key: Buffer.from('k'), timestamp: 5, headers: [], value: Buffer.from('v'), ...fields })
+}
+
+/** Pravega's Java client, as the server sees it. */
+async function connect({ world, server }: SimBroker): Promise<WireClient> {
+  return WireClient.connect(world.node('java').host.network, server.segmentStoreAddress!)
+}
+
+function appendOf(payloads: readonly Buffer[], lastEventNumber = payloads.length) {
+  const data = withHeaders(payloads)
+  return {
+    kind: 'append-block-end',
+    ...REQUEST,
+    sizeOfWholeEvents: 0,
+    data,
+    eventCount: payloads.length,
+    lastEventNumber,
+  } as const
+}
+
+/** Writes the record `kafka` in a transaction of Kafka, and returns the function that commits it. */
+async function beginKafka(broker: SimBroker, transactionalId = 'id'): Promise<() => Promise<void>> {
+  const { producerId, producerEpoch } = succeeded(
+    await broker.client.request('InitProducerId', 4, { transactionalId, transactionTimeoutMs: 600_000 }),
+  )
+  const producer = { transactionalId, producerId, producerEpoch }
+  const batch = batchOf(['kafka'], { ...producer, baseSequence: 0, isTransactional: true })
+  succeeded(await broker.client.produce('t', batch, producer))
+  return async () =>
+    void succeeded(await broker.client.request('EndTxn', 5, { ...producer, committed: true }))
+}
+
+async function topicOf({ server }: SimBroker): Promise<Topic> {
+  return (await (await server.broker()).topics.current('default', 't'))!
+}
+
+async function configure({ client }: SimBroker, name: string, value: string): Promise<void> {
+  const resources = [{ resourceType: 2, resourceName: 't', configs: [{ name, configOperation: 0, value }] }]
+  succeeded((await client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
+}
+
+async function grow(broker: SimBroker): Promise<void> {
+  await (await broker.server.broker()).env.topics('addPartitions', { ...(await topicOf(broker)), count: 2 })
+}
+
+async function checkBoth(broker: SimBroker, values: readonly string[], name = 't'): Promise<void> {
+  const short = (all: readonly (string | null)[]): unknown => all.map((value) => value?.trimEnd())
+  deepStrictEqual(short(await readAll(streamOf(broker, name))), short(values))
+  deepStrictEqual(short(await broker.client.values(name, COMMITTED)), short(values))
+}
+
+test(
+  'native writes: envelopes and bare values become records, and the home grows by their values',
+  withTopic(async (broker) => {
+    const java = await connect(broker)
+    await java.call(SET_UP, 'append-setup')
+    const headers = [
+      { key: Buffer.from('trace'), value: Buffer.from('1') },
+      { key: Buffer.from('none'), value: null },
+    ]
+    const events = [envelope({ headers }), Buffer.from('bare'), envelope({ value: null })]
+    strictEqual((await java.call(appendOf(events), 'data-appended')).segmentWriteOffset, 9 + 12 + 12)
+    const [first, bare, tombstone] = await broker.client.readAll('t')
+    deepStrictEqual(first, {
+      offset: 0,
+      timestamp: 5,
+      key: 'k',
+      value: 'v',
+      headers: { trace: '1', none: null },
+    })
+    deepStrictEqual([bare!.key, bare!.value, tombstone!.value], [null, 'bare', null])
+    strictEqual(await broker.client.offsetAt('t', 6), 1)
+
+    await configure(broker, 'message.timestamp.type', 'LogAppendTime')
+    await java.call(appendOf([envelope({})], 4), 'data-appended')
+    ok((await broker.client.readAll('t'))[3]!.timestamp >= bare!.timestamp)
+  }),
+)
+
+test(
+  'native writes: a large append becomes batches that fit a fetch',
+  withTopic(async (broker, topic) => {
+    await topic.writeAll(LARGE, { ifTail: (await topic.info()).tail })
+    strictEqual((await broker.client.fetch('t', 0, { maxBytes: 1 })).records.length, 2)
+    await checkBoth(broker, LARGE)
+  }),
+)
+
+test(
+  'native writes: a held event is stored once through a crash, and conditional writes conflict meanwhile',
+  withTopic(async (broker, topic) => {
+    const commit = await beginKafka(broker)
+    const before = await connect(broker)
+    await before.call(SET_UP, 'append-setup')
+    await before.call(appendOf([Buffer.from('held')]), 'data-appended')
+    await broker.restart()
+    const after = await connect(broker)
+    strictEqual((await after.call(SET_UP, 'append-setup')).lastEventNumber, 1)
+    await after.call(appendOf([Buffer.from('held')]), 'invalid-event-number')
+    await rejects(topic.write('no', { ifTail: (await topic.info()).tail }), failsWith('conflict'))
+    await topic.write('keyed', { idempotencyKey: 'once' })
+    await checkBoth(broker, [])
+    await commit()
+    await topic.write('keyed', { idempotencyKey: 'once' })
+    await topic.write('last', { ifTail: (await topic.info()).tail })
+    await checkBoth(broker, ['kafka', 'held', 'keyed', 'last'])
+  }),
+)
+
+test(
+  "native writes: Pravega's writers learn why a topic refuses an append",
+  withTopic(async (broker) => {
+    await configure(broker, 'cleanup.policy', 'compact')
+    await configure(broker, 'message.timestamp.after.max.ms', '1000')
+    const java = await connect(broker)
+    const good = envelope({})
+    const cases = [
+      [appendOf([good, good.subarray(0, 20)]), /Event 2 of 2 has a malformed envelope/],
+      [appendOf([envelope({ timestamp: 2 ** 60 })]), /malformed envelope/],
+      [appendOf([envelope({ timestamp: 2 ** 50 })]), /message.timestamp.after.max.ms/],
+      [appendOf([envelope({ key: Buffer.alloc(65_537) })]), /65537 bytes of key and headers/],
+      [appendOf([Buffer.alloc(8 * 1024 * 1024 + 1)]), /the limit of a topic/],
+      [appendOf([Buffer.alloc(12 * 1024 * 1024)]), /an append of more than/],
+      [appendOf([Buffer.from('bare')]), /has no key/],
+      [{ ...appendOf([good]), data: Buffer.from('some bytes') }, /byte writer/],
+    ] as const
+    for (const [nth, [append, reason]] of cases.entries()) {
+      const writerId = `${nth}`.repeat(16)
+      await java.call({ ...SET_UP, writerId }, 'append-setup')
+      await java.call({ ...append, writerId }, 'wrong-host')
+      match((await java.call({ ...SET_UP, writerId }, 'error-message')).message, reason)
+    }
+    const transient = { kind: 'create-transient-segment', ...REQUEST, parentSegment: HOME } as const
+    match((await java.call(transient, 'error-message')).message, /at most 8 MiB/)
+    const forged = batchOf([{ key: 'k', value: 'v' }], { ...COMMITTER, baseSequence: 0 })
+    strictEqual((await broker.client.produce('t', forged)).errorCode, Code.INVALID_RECORD)
+    deepStrictEqual(await broker.client.values('t'), [])
+  }),
+)
+
+test(
+  'native writes: our client learns which event is refused, also in a transaction',
+  withTopic(async (broker, topic) => {
+    await configure(broker, 'max.message.bytes', '100')
+    const values = ['a', 'b'.repeat(200), 'c']
+    const outcomes = await Promise.allSettled(values.map((value) => topic.write(value)))
+    deepStrictEqual(
+      outcomes.map(({ status }) => status),
+      ['fulfilled', 'rejected', 'fulfilled'],
+    )
+    await rejects(
+      topic.writeAll(values, { idempotencyKey: 'key' }),
+      failsWith('invalid-value', /max.message.bytes/),
+    )
+    await checkBoth(broker, ['a', 'c'])
+  }),
+)
+
+test(
+  'native commits: one that a crash interrupts is invisible, and then continues',
+  withTopic(async (broker, topic) => {
+    const { log } = await (await broker.server.broker()).partitions.open(PARTITION)
+    const writing = topic.writeAll(LARGE, { idempotencyKey: 'key' })
+    await log.changes.next()
+    ok(log.visible.stable === 0 && log.state.end < LARGE.length)
+    await broker.restart()
+    await writing
+    await checkBoth(broker, LARGE)
+    strictEqual(await broker.client.offsetAt('t', -1), LARGE.length + 1)
+  }),
+)
+
+test(
+  'native commits: a full disk takes a small one, and a large one waits without blocking truncation',
+  withTopic(async (broker, topic) => {
+    const [small, large] = [await topic.transaction(), await topic.transaction()]
+    await small.write('small')
+    for (const value of LARGE) await large.write(value)
+    await Promise.all([small.flush(), large.flush()])
+    const { store } = broker.server
+    const diskSpace = store.diskSpace.bind(store)
+    store.diskSpace = () => 'full'
+    await rejects(topic.write('no'), failsWith('disk-full'))
+    await small.commit()
+    const committing = large.commit()
+    await broker.world.sleep(1000)
+    await checkBoth(broker, ['small'])
+    await topic.truncate((await topic.info()).tail)
+    store.diskSpace = diskSpace
+    await committing
+    await checkBoth(broker, LARGE)
+    ok(broker.events.splice(0).some(({ kind }) => kind === 'task-failed'))
+  }),
+)
+
+test(
+  'native writes: sealing aborts the transaction that holds events back',
+  withTopic(async (broker, topic) => {
+    const commit = await beginKafka(broker)
+    await topic.write('held')
+    await broker.restart()
+    await topic.seal()
+    await checkBoth(broker, ['held'])
+    await rejects(commit())
+    await rejects(beginKafka(broker, 'later'), { code: Code.POLICY_VIOLATION })
+  }),
+)
+
+test(
+  'native writes: no transaction begins between the drain and the seal, even at a new leader',
+  withTopic(async (broker, topic) => {
+    const { leaders, partitions } = await broker.server.broker()
+    const drain = leaders.drain.bind(leaders)
+    let refused: Promise<void> | undefined
+    leaders.drain = async (...call) => {
+      await drain(...call)
+      partitions.find(PARTITION)!.log.close(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'Moved'))
+      refused = rejects(beginKafka(broker), { code: Code.POLICY_VIOLATION })
+      await broker.world.sleep(500)
+      await topic.write('late')
+      return true
+    }
+    await topic.seal()
+    await refused
+    await checkBoth(broker, ['late'])
+  }),
+)
+
+test(
+  "native writes: a switch keeps held events, and the new topic's open transaction",
+  withTopic(async (broker, topic) => {
+    const [alias, next] = [broker.store.alias('a'), streamOf(broker, 'next')]
+    await next.create({ partitions: 1 })
+    await alias.point(topic.name)
+    await beginKafka(broker)
+    const writer = streamOf(broker, 'a')
+    await writer.write('held')
+    const transaction = await next.transaction()
+    await transaction.write('committed')
+    await alias.switch(next.name)
+    await writer.write('switched')
+    await transaction.commit()
+    await checkBoth(broker, ['held', 'switched', 'committed'], 'a')
+  }),
+)
+
+test(
+  'native writes: a topic grows only without open transactions',
+  withTopic(async (broker, topic) => {
+    const transaction = await topic.transaction()
+    await rejects(grow(broker), /open transaction/)
+    await transaction.abort()
+    const commit = await beginKafka(broker)
+    await topic.write('held')
+    await rejects(grow(broker), /open transaction/)
+    const growing = grow(broker)
+    await broker.world.sleep(100)
+    const beginning = topic.transaction()
+    strictEqual(await Promise.race([beginning, broker.world.sleep(500)]), undefined)
+    await Promise.all([commit(), growing, beginning])
+    await topic.write('after')
+    deepStrictEqual(await readAll(topic), ['kafka', 'held', 'after'])
+    await beginKafka(broker, 'later')
+  }),
+)
+
+test(
+  'native writes: a watermark waits for held events, but not for later ones',
+  withTopic(async (broker) => {
+    const timed = broker.store.stream('t', {
+      key: () => 'key',
+      codec: codecs.text,
+      time: (ms) => new Date(Number(ms) || 0),
+    })
+    const reader = timed.read()
+    const watermarkSoon = async (): Promise<number | undefined> => {
+      reader.timeWindow()
+      await broker.world.sleep(8000)
+      return reader.timeWindow().from?.getTime()
+    }
+    const reading = toArray(reader)
+    const commit = await beginKafka(broker)
+    await timed.write('1000')
+    strictEqual(await watermarkSoon(), undefined)
+    await beginKafka(broker, 'later')
+    await timed.write('2000')
+    await commit()
+    strictEqual(await watermarkSoon(), 1000)
+    await reader.close()
+    strictEqual((await reading).length, 2)
+  }),
+)
