@@ -12,6 +12,8 @@ export interface Host {
   readonly random: Random
   readonly processes: Processes
   readonly objectStores: ObjectStores
+  /** Only the simulator has it: its time stands still while a module is loaded, which takes real time. */
+  readonly whileLoading?: <T>(loading: Promise<T>) => Promise<T>
 }
 
 export interface Clock {

@@ -124,7 +124,9 @@ export class Broker {
         }),
     )
     this.#tick()
-    tasks.every({ name: 'kafka-coordinator', part: 'tick' }, TICK_MS, () => this.#tick())
+    // An embedded store has no sessions to expire, and should rarely wake its process.
+    const tickMs = env.hasPort || store.isNode ? TICK_MS : CLEAN_MS
+    tasks.every({ name: 'kafka-coordinator', part: 'tick' }, tickMs, () => this.#tick())
     tasks.every({ name: 'kafka-cleaner' }, CLEAN_MS, () => this.partitions.clean())
     tasks.every({ name: 'kafka-coordinator', part: 'offsets' }, CLEAN_GROUPS_MS, async () => {
       const errors = new FirstError()

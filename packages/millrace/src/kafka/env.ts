@@ -25,6 +25,8 @@ export interface BrokerEnv {
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */
   readonly transactionMsMax: number
+  /** Whether Kafka's clients can reach this server. */
+  readonly hasPort: boolean
   /** The broker closes it. */
   readonly tasks: Tasks
   /** Reports work that failed through no fault of a client. */

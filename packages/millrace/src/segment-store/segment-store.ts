@@ -151,6 +151,7 @@ export class SegmentStore {
     this.#parts.containers[container.id] = container
     this.#containerOf.clear()
     this.archive?.add(container)
+    for (const segment of container.segments) this.topics?.onSegment(segment)
     dropTransients(container)
   }
 

@@ -4,6 +4,7 @@ import { Broker } from '../kafka/broker.ts'
 import type { Cluster, BrokerEnv } from '../kafka/env.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 
+export { CRC_LOADED }
 export { figuresOf, groupFigures } from '../kafka/figures.ts'
 export { groupResource } from '../kafka/groups/names.ts'
 export { listenForKafka, settingsOf } from '../kafka/listener.ts'

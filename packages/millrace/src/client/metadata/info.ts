@@ -2,7 +2,9 @@
 import { dateOf } from '../../base/date.ts'
 import { leastOf } from '../../base/collections/extremes.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
+import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { scopedName, shownName, showSegmentId } from '../../protocol/names.ts'
+import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
 import { showCut, type StreamCut, tailOf } from '../read/cuts.ts'
 import { type Counted, countEvents, type Part } from './counts.ts'
 import { policyOf, type StreamPolicy } from './policy.ts'
@@ -30,7 +32,10 @@ export interface StreamInfo {
   readonly head: StreamCut
   /** The position after the newest event. */
   readonly tail: StreamCut
-  /** The size between head and tail, including an 8-byte header per event. */
+  /**
+   * The size between head and tail, including an 8-byte header per event. For a topic it is the size of the stored batches,
+   * which may be compressed. Those are freed some seconds after a truncation.
+   */
   readonly bytes: number
   /** Where those bytes are. Absent if the store has no archive. */
   readonly tiers?: Tiers
@@ -94,8 +99,11 @@ async function describeOnce(
     })),
   )
   const oldestMs = leastOf(found.map(({ sinceMs }) => sinceMs ?? Infinity))
-  const sumOf = (name: 'bytes' | 'events' | keyof Archived): number =>
-    found.reduce((sum, content) => sum + content[name], 0)
+  const stored =
+    config.kind === 'topic'
+      ? await batchesOf(segments, metadata, { homes: between, hasArchive }, wait)
+      : found
+  const sumOf = (name: keyof Stored): number => stored.reduce((sum, content) => sum + content[name], 0)
   const [bytes, archived, policy] = [sumOf('bytes'), sumOf('archived'), policyOf(config)]
   const waiting = policy.tiering?.archiveAfterMs === 'never' ? 0 : bytes - archived
   // The highest id is that of one of the last segments.
@@ -112,7 +120,7 @@ async function describeOnce(
     tail: showCut(metadata.info, tail),
     bytes,
     ...(hasArchive && { tiers: { local: bytes - sumOf('evicted'), archived, waiting } }),
-    events: sumOf('events'),
+    events: found.reduce((sum, { events }) => sum + events, 0),
     oldest: oldestMs === Infinity ? undefined : dateOf(oldestMs),
     damaged: found.filter(({ isCorrupt }) => isCorrupt).map(({ id }) => showSegmentId(id)),
     policy,
@@ -128,8 +136,11 @@ interface Archived {
 
 const NOT_ARCHIVED: Archived = { archived: 0, evicted: 0 }
 
-interface Content extends Counted, Archived {
+interface Stored extends Archived {
   readonly bytes: number
+}
+
+interface Content extends Counted, Stored {
   readonly isCorrupt: boolean
 }
 
@@ -151,6 +162,39 @@ async function contentOf(
   return { bytes: to - from, isCorrupt, ...counted, ...archived }
 }
 
+/** What the order logs and bases of a topic store. */
+async function batchesOf(
+  segments: SegmentCalls,
+  metadata: StreamMetadata,
+  { homes, hasArchive }: { homes: Iterable<bigint>; hasArchive: boolean },
+  wait: Wait,
+): Promise<Stored[]> {
+  const logs = await Promise.all(
+    Array.from(homes, (id) => segments.attribute(metadata.nameOf(id), ORDER_LOG, wait).catch(unlessGone)),
+  )
+  const names = [...new Set(logs)].flatMap((log) =>
+    log === undefined
+      ? []
+      : PARTITION_SEGMENTS.map((which) => partitionSegmentName(metadata.info, Number(log), which)),
+  )
+  return Promise.all(
+    names.map(async (segment) => {
+      const bytes = (await segments.ask(segment, { about: 'stored', value: 0 }, wait).catch(unlessGone)) ?? 0
+      return {
+        bytes,
+        ...(hasArchive && bytes > 0
+          ? await archivedOf(segments, { segment, from: 0, to: bytes }, wait)
+          : NOT_ARCHIVED),
+      }
+    }),
+  )
+}
+
+function unlessGone(error: unknown): undefined {
+  if (isSegmentError(error, 'no-such-segment') || isSegmentError(error, 'data-loss')) return undefined
+  throw error
+}
+
 /** Counts nothing if the segment is deleted or its container is corrupt. */
 async function archivedOf(
   segments: SegmentCalls,
@@ -165,7 +209,6 @@ async function archivedOf(
     const [evicted, archived] = await Promise.all([ask('evicted'), ask('archived')])
     return { archived, evicted }
   } catch (error) {
-    if (isSegmentError(error, 'no-such-segment') || isSegmentError(error, 'data-loss')) return NOT_ARCHIVED
-    throw error
+    return unlessGone(error) ?? NOT_ARCHIVED
   }
 }

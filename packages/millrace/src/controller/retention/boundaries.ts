@@ -33,7 +33,14 @@ export async function eventAt(
   let read = { offset: boundary, data: Buffer.alloc(0) as Buffer }
   while (boundary + EVENT_HEADER_BYTES <= offset) {
     if (boundary + EVENT_HEADER_BYTES > read.offset + read.data.length) {
-      const data = await unlessGone(headerAndMore(stream.segments, stream.nameOf(id), boundary))
+      const data = await unlessGone(
+        readAtLeast(
+          stream.segments,
+          stream.nameOf(id),
+          { offset: boundary, bytes: EVENT_HEADER_BYTES },
+          READ_BYTES,
+        ),
+      ).catch(unlessCompacted)
       if (data === undefined) break
       read = { offset: boundary, data }
     }
@@ -44,15 +51,22 @@ export async function eventAt(
   return boundary
 }
 
-/** Reads at least an event header, because the store may return a short read. */
-async function headerAndMore(
+/** A compacted topic refuses to be read as bytes, so only its index has boundaries. */
+function unlessCompacted(error: unknown): undefined {
+  if (!isSegmentError(error, 'invalid')) throw error
+  return undefined
+}
+
+/** The store may return a short read. */
+export async function readAtLeast(
   segments: SegmentReads,
   segment: string,
-  offset: number,
+  { offset, bytes }: { readonly offset: number; readonly bytes: number },
+  bytesMax: number = bytes,
 ): Promise<Buffer | undefined> {
   let data: Buffer = Buffer.alloc(0)
-  while (data.length < EVENT_HEADER_BYTES) {
-    const more = await segments.readSegment(segment, { offset: offset + data.length, bytes: READ_BYTES })
+  while (data.length < bytes) {
+    const more = await segments.readSegment(segment, { offset: offset + data.length, bytes: bytesMax })
     if (more.length === 0) return undefined
     data = Buffer.concat([data, more])
   }
@@ -68,7 +82,7 @@ export function askIndex(
   return unlessGone(segments.ask(nameOf(id), question))
 }
 
-async function unlessGone<T>(call: Promise<T>): Promise<T | undefined> {
+export async function unlessGone<T>(call: Promise<T>): Promise<T | undefined> {
   try {
     return await call
   } catch (error) {

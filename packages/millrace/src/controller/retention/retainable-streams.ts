@@ -39,6 +39,7 @@ import {
 } from './decide.ts'
 import { cutsKeeping } from './scope-size.ts'
 import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
+import { measureTopic } from './topic-bytes.ts'
 
 export interface EnforcementResult {
   readonly next: NextCheck
@@ -410,23 +411,40 @@ class RetainedStream {
       return {
         head: cutOf(from),
         tail: currentSegments(known).map(({ id }) => id),
-        live: between.map(({ id }) => id),
+        live: between,
       }
     })
-    await inParallel(live, CALL_CONCURRENCY, async (id) => void extents.set(id, await this.#extentOf(id)))
+    await inParallel(live, CALL_CONCURRENCY, async ({ id }) => void extents.set(id, await this.#extentOf(id)))
+    const { settings, topic } = this.#record
+    const name = {
+      scope: this.#open.scope,
+      stream: this.#stream,
+      partitions: topic?.layout?.partitions ?? [],
+    }
+    const storedBytesOf =
+      settings.kind === 'topic'
+        ? await measureTopic(
+            this.#controlled.segments,
+            name,
+            live.map(({ id, low }) => ({ id, low, end: extents.get(id)!.end })),
+          )
+        : undefined
     return {
       ...this.#searched,
       head,
       tail: new Map(tail.map((id) => [id, extents.get(id)!.end])),
       extents,
-      bytesAfter: (cut) =>
-        this.#ask((known) => {
-          const after = segmentsBetween(known, { from: positionOf(known, cut), to: tailFrontier(known) })
-          return after.reduce((sum, { id }) => {
-            const { start, end } = extents.get(id) ?? NOTHING
-            return sum + Math.max(0, end - Math.max(start, cut.get(id) ?? 0))
-          }, 0)
-        }),
+      hasTopics: storedBytesOf !== undefined,
+      bytesAfter: async (cut) => {
+        const after = await this.#ask((known) =>
+          segmentsBetween(known, { from: positionOf(known, cut), to: tailFrontier(known) }),
+        )
+        const left = after.map(({ id }) => {
+          const { start, end } = extents.get(id) ?? NOTHING
+          return [id, Math.max(0, end - Math.max(start, cut.get(id) ?? 0))] as const
+        })
+        return storedBytesOf?.(new Map(left)) ?? left.reduce((sum, [, bytes]) => sum + bytes, 0)
+      },
     }
   }
 

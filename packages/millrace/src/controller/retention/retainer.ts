@@ -11,6 +11,7 @@
 import type { Clock, Timer } from '../../base/host.ts'
 import type { Task, Tasks } from '../../base/concurrency/tasks.ts'
 import { isSegmentError } from '../../client/wire/segment-calls.ts'
+import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import {
   isInternalName,
   isTransactionSegment,
@@ -379,11 +380,11 @@ function afterReportsMs({ checkMs }: Watched): number {
   return Math.max(REPORTS_MS, Math.min(checkMs / REPORTS_FRACTION, REPORTS_MS_MAX))
 }
 
-/** The stream of a user segment. Undefined for internal and transaction segments. */
+/** The stream of a user segment or an order log. Undefined for internal and transaction segments. */
 function streamOf(segment: string): StreamName | undefined {
   if (isTransactionSegment(segment)) return undefined
   try {
-    const { scope, stream } = parseSegmentName(segment)
+    const { scope, stream } = parsePartitionSegment(segment) ?? parseSegmentName(segment)
     return isInternalName(scope) || isInternalName(stream) ? undefined : { scope, stream }
   } catch (error) {
     if (!(error instanceof ProtocolError)) throw error

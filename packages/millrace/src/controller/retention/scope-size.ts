@@ -44,6 +44,7 @@ function together(streams: readonly MeasuredStream[]): MeasuredStream {
     head: union(({ head }) => head),
     tail: union(({ tail }) => tail),
     extents: union<Extent>(({ extents }) => extents),
+    hasTopics: streams.some(({ hasTopics }) => hasTopics),
     async bytesAfter(cut) {
       const cuts = parted(cut, streams.length)
       const left = await Promise.all(streams.map((stream, index) => stream.bytesAfter(cuts[index]!)))

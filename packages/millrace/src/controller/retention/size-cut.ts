@@ -18,6 +18,8 @@ export interface MeasuredStream extends SearchedStream {
   readonly tail: Cut
   /** The segments between head and tail. */
   readonly extents: ReadonlyMap<bigint, Extent>
+  /** The bytes that a topic stores are not proportional to its offsets. */
+  readonly hasTopics?: boolean
   bytesAfter(cut: Cut): Promise<number>
 }
 
@@ -41,7 +43,7 @@ export async function cutKeeping(whole: MeasuredStream, bytes: number): Promise<
   if (total <= bytes) return head
   const found = isSimple ? { from: head, to: tail } : await searchByTime(stream, { bytes, total })
   const excess = (await stream.bytesAfter(found.from)) - bytes
-  return isSimple || excess > bytes * EXCESS_MAX ? advance(stream, found, excess) : found.from
+  return isSimple || excess > bytes * EXCESS_MAX ? advance(stream, found, { bytes, excess }) : found.from
 }
 
 /**
@@ -70,12 +72,15 @@ async function searchByTime(
   const { head, tail, extents } = stream
   const { bytes, total } = wanted
   // Cutting the same fraction from every segment would meet the target. The wanted time therefore lies between the
-  // earliest and the latest of those positions.
-  const part = 1 - bytes / total
-  const times = await mapInParallel([...extents], SEGMENTS_AT_ONCE, async ([id, { start, end }]) =>
+  // earliest and the latest of those positions. With topics, it may be any time.
+  const parts = stream.hasTopics === true ? [0, 1] : [1 - bytes / total]
+  const offsets = [...extents].flatMap(([id, { start, end }]) =>
     end === start
-      ? undefined
-      : askIndex(stream, id, { about: 'arrival', value: start + Math.floor(part * (end - start)) }),
+      ? []
+      : parts.map((part) => ({ id, value: Math.min(end - 1, start + Math.floor(part * (end - start))) })),
+  )
+  const times = await mapInParallel(offsets, SEGMENTS_AT_ONCE, ({ id, value }) =>
+    askIndex(stream, id, { about: 'arrival', value }),
   )
   const known = times.filter((ms) => ms !== undefined)
   let bounds: Bounds = { from: head, to: tail }
@@ -101,17 +106,41 @@ async function searchByTime(
 }
 
 /** Advances proportionally within the segments of `from`, at most to their ends. */
-async function advance(stream: MeasuredStream, { from, to }: Bounds, excess: number): Promise<Cut> {
+async function advance(
+  stream: MeasuredStream,
+  { from, to }: Bounds,
+  { bytes, excess }: { bytes: number; excess: number },
+): Promise<Cut> {
   const shared = [...from].flatMap(([id, offset]) => {
     const length = (to.get(id) ?? stream.extents.get(id)?.end ?? offset) - offset
     return offset >= 0 && length > 0 ? [{ id, offset, length }] : []
   })
   const total = shared.reduce((sum, { length }) => sum + length, 0)
-  const cut = new Map(from)
-  await inParallel(shared, SEGMENTS_AT_ONCE, async ({ id, offset, length }) => {
-    const wanted = offset + Math.min(length, Math.floor((excess * length) / total))
+  const moved = (by: number): Cut =>
+    new Map([
+      ...from,
+      ...shared.map(
+        ({ id, offset, length }) =>
+          [id, offset + Math.min(length, Math.floor((by * length) / total))] as const,
+      ),
+    ])
+  const keepsEnough = async (by: number): Promise<boolean> => (await stream.bytesAfter(moved(by))) >= bytes
+  const cut = new Map(moved(stream.hasTopics === true ? await greatestWhere(total, keepsEnough) : excess))
+  await inParallel(shared, SEGMENTS_AT_ONCE, async ({ id, offset }) => {
+    const wanted = cut.get(id)!
     const isEnd = wanted === stream.extents.get(id)?.end
     cut.set(id, isEnd ? wanted : await eventAt(stream, { id, from: offset, offset: wanted }))
   })
   return cut
+}
+
+/** The greatest integer up to `max` that passes the test, or 0. Small ones are tried first. */
+async function greatestWhere(max: number, passes: (value: number) => Promise<boolean>): Promise<number> {
+  let [low, high] = [0, max + 1]
+  while (high - low > 1) {
+    const middle = Math.min(Math.floor((low + high) / 2), Math.ceil(2 * low + max / 64))
+    if (await passes(middle)) low = middle
+    else high = middle
+  }
+  return low
 }

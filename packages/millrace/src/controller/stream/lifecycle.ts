@@ -403,9 +403,11 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
         // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
         [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record) }],
         [{ kind: 'detach-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
+        // A home without its order log would look corrupt to a reader.
+        ...(record.settings.kind === 'topic' ? [each('delete-segment', [...everySegment(record)])] : []),
         eachPartition('delete-partition', record),
         ...(record.mirror?.staged ? [eachStaging(record.mirror.staged)] : []),
-        each('delete-segment', [...everySegment(record)]),
+        ...(record.settings.kind === 'topic' ? [] : [each('delete-segment', [...everySegment(record)])]),
         ...(record.mirror?.restart
           ? [[{ kind: 'remove-pages', pages: record.past.map(({ id }) => id) } as const]]
           : []),

@@ -113,16 +113,18 @@ test(
 test(
   'computed events: a topic with the name of a deleted one gets none of its cached events',
   withBroker(async (broker) => {
-    for (const value of ['old', 'new']) {
-      await create(broker)
-      await produce(broker, [value])
-      deepStrictEqual((await readAll(broker)).map(String), [value])
-      const stream = broker.store.stream('default/t', { key: null })
-      await stream.seal()
-      await stream.delete()
-      // Otherwise the next topic gets other segment numbers.
-      await broker.server.connectController().deleteScope({ scope: 'default' })
+    await create(broker)
+    await produce(broker, ['old'])
+    deepStrictEqual((await readAll(broker)).map(String), ['old'])
+    // A mirror that starts again uses the same names.
+    const container = containerOf(broker)
+    for (const name of [HOME, LOG]) {
+      const attributes = Array.from(container.find(name)!.attributes, ([id, value]) => ({ id, value }))
+      container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+      container.submit({ kind: 'create', name, type: 'stream', attributes })
     }
+    await produce(broker, ['new'])
+    deepStrictEqual((await readAll(broker)).map(String), ['new'])
   }),
 )
 

@@ -1,7 +1,7 @@
 /** The entries of an order log, and a segment of them. See docs/formats/kafka.md. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import type { Growth } from '../../protocol/kafka/batch-events.ts'
-import { countOfEntry, offsetOfEntry } from '../../protocol/kafka/mirrors.ts'
+import { countOfEntry, KINDS_WITHOUT_PLACE, offsetOfEntry } from '../../protocol/kafka/mirrors.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import type { ReadRequest } from '../../segment-store/container/reader.ts'
@@ -95,7 +95,7 @@ export function batchBytesOf({ kind, body, length }: Entry): number {
  * kinds use the fields for another purpose.
  */
 export function hasPlace({ kind }: Pick<Entry, 'kind'>): boolean {
-  return kind !== Kind.finished && kind !== Kind.truncated
+  return !KINDS_WITHOUT_PLACE.includes(kind)
 }
 
 /** The body of a topic's `copied` entry with events. */

@@ -71,3 +71,14 @@ export interface MirroredTopics {
    */
   copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number): Promise<void>
 }
+
+/** The bytes of an entry that `placeOfEntry` needs. */
+export const PLACE_END = 57
+/** The kinds finished and truncated. */
+export const KINDS_WITHOUT_PLACE: readonly number[] = [6, 7]
+
+/** Where the events of a topic's entry begin, or where the last events before it ended. */
+export function placeOfEntry(entry: Buffer): { segment: bigint; from: number } | undefined {
+  if (KINDS_WITHOUT_PLACE.includes(entry[8]! & 0x7f)) return undefined
+  return { segment: entry.readBigUInt64BE(41), from: entry.readDoubleBE(49) }
+}

@@ -20,6 +20,8 @@ export type IndexQuery =
   | { readonly about: 'age'; readonly value: number }
   /** The offset of the first event that arrived at or after this `moment`. */
   | { readonly about: 'since'; readonly value: number }
+  /** How many bytes from this offset on are stored, in any tier. */
+  | { readonly about: 'stored'; readonly value: number }
   /** How many bytes from this offset on are in the archive. */
   | { readonly about: 'archived'; readonly value: number }
   /** How many bytes from this offset on are only in the archive. */
@@ -43,6 +45,7 @@ const CODES: Readonly<Record<IndexQuery['about'], string>> = {
   younger: 'Y',
   age: 'G',
   since: 'S',
+  stored: 'B',
   archived: 'R',
   evicted: 'V',
   clock: 'C',

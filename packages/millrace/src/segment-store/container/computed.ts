@@ -2,6 +2,9 @@
  * The homes of a topic are computed segments: they have offsets, but store no bytes. The broker computes their events from the
  * batches of an order log. This is what a container needs from it.
  */
+import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { parseSegmentName } from '../../protocol/names.ts'
+import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
 import type { Segment } from '../state/segment.ts'
 
 export interface ComputedRead {
@@ -21,7 +24,14 @@ export interface ComputedPiece {
   take(range: { from: number; to: number }, bytesMax: number): { slices: Buffer[]; next: number }
 }
 
+/** The name of the segment with a home's batches. */
+export function orderLogOf({ name, attributes }: Segment): string {
+  return partitionSegmentName(parseSegmentName(name), Number(attributes.get(ORDER_LOG)), 'log')
+}
+
 export interface TopicHooks {
+  /** Called for each segment that is created, or that arrives with its container. */
+  onSegment(segment: Segment): void
   /** The piece with the read's offset, which must be durable. Rejects with `LogError`, also if it is truncated meanwhile. */
   decode(read: ComputedRead): Promise<ComputedPiece>
 }

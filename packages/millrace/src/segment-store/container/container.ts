@@ -130,6 +130,7 @@ export class Container implements FrameSource {
   readonly #onMemoryReleased: () => void
   readonly #onBroken: (error: LogError) => void
   readonly #onCorruptRead: ContainerOptions['onCorruptRead']
+  readonly #topics: ContainerOptions['topics']
   readonly #loads: SegmentLoads | undefined
   readonly #onCheckpoint: () => void
   readonly #onReleased: () => void
@@ -166,6 +167,7 @@ export class Container implements FrameSource {
     this.#state = new ContainerState(options.stateMemory)
     this.#cache = options.cache
     this.#inFlight = options.inFlight
+    this.#topics = options.topics
     this.#loads = options.loads
     this.#onCorruptRead = options.onCorruptRead
     this.#onBroken = options.onBroken ?? ((): void => undefined)
@@ -368,6 +370,7 @@ export class Container implements FrameSource {
     this.#add(frame, operation)
     this.#inFlight.bytes += frame.cost - costBefore
     if (this.#sharedFrame === undefined) this.#log?.wake()
+    if (operation.kind === 'create') this.#topics?.()?.onSegment(this.#state.byId(operation.id)!)
     return { operation }
   }
 

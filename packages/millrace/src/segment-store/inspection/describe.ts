@@ -1,6 +1,7 @@
 /** The records that `millrace inspect` prints. docs/cli.md describes their fields. */
 import { showUuid } from '../../protocol/uuid.ts'
 import { ChunkFormat } from '../archive/chunk-format.ts'
+import { orderLogOf } from '../container/computed.ts'
 import { readFrame } from '../container/frame.ts'
 import { BlockReader } from '../log/block-reader.ts'
 import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
@@ -12,6 +13,7 @@ import { FrameScanner } from '../log/recovery/frame-scanner.ts'
 import { isIntact } from '../log/recovery/tail.ts'
 import { eventsIn } from '../state/attributes.ts'
 import { locate } from '../state/merged-runs.ts'
+import { isComputed } from '../state/segment.ts'
 import { type ArchiveAccess, archiveFileOf, ChunkReader } from './chunk-reader.ts'
 import {
   type Contents,
@@ -112,6 +114,7 @@ export function describeSegment(stored: StoredSegment): Row {
   return {
     ...summarizeSegment(stored),
     ...(table === undefined ? { events: eventsIn(attributes), localFrom } : { entries: table.size }),
+    ...(isComputed(stored.segment) && { computedFrom: orderLogOf(stored.segment) }),
     lastModifiedMs,
     attributes: [...attributes].map(([id, value]) => ({ attribute: showUuid(id), value })),
     writers: [...new Map([...writers.earlier, ...writers.recent])].map(([id, eventNumber]) => ({

@@ -3,7 +3,7 @@ import { unreachable } from '../../base/assert.ts'
 import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
-import type { Segment } from './segment.ts'
+import { isComputed, type Segment } from './segment.ts'
 
 export function answerOfTime({ about, value }: TimeQuery, time: StoreTime): number {
   return about === 'clock' ? time.toWall(time.now()) : time.before(Math.max(0, value))
@@ -36,6 +36,8 @@ export function answerOfIndex(
       return arrivedMs === undefined ? undefined : time.toWall(sparseIndex.at(value)!.untilMs)
     case 'age':
       return arrivedMs === undefined ? undefined : time.ageOf(arrivedMs)
+    case 'stored':
+      return isComputed(segment) ? 0 : Math.max(0, length - Math.max(value, startOffset))
     case 'archived':
       return Math.max(0, (segment.chunks?.last?.to ?? 0) - Math.max(value, startOffset))
     case 'evicted':

@@ -10,7 +10,10 @@ import type { Caller } from '../../frontends/backend.ts'
 import type { Broker } from '../../kafka/broker.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
+import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
+import { orderLogOf } from '../../segment-store/container/computed.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
+import { isComputed, type Segment } from '../../segment-store/state/segment.ts'
 import { closeController, envOf, startController } from '../controller.ts'
 import type { Listeners } from '../listeners.ts'
 import { CONTROLLER_ADDRESS } from '../locate.ts'
@@ -124,9 +127,13 @@ function lazyBroker(
   const { options, host, admission, modules, shutdown, onFailure } = context
   let broker: Promise<Broker> | undefined
   shutdown.add('broker', async () => (await broker?.catch(() => undefined))?.close())
+  const loadKafka = (): Promise<NonNullable<typeof modules.kafka>> => {
+    const loading = import('../kafka.ts').then((kafka) => kafka.CRC_LOADED.then(() => kafka))
+    return host.whileLoading?.(loading) ?? loading
+  }
   const loadBroker = (): Promise<Broker> =>
     (broker ??= (async () => {
-      const { openBroker } = modules.kafka ?? (await import('../kafka.ts'))
+      const { openBroker } = modules.kafka ?? (await loadKafka())
       shutdown.requireRunning()
       const transactionMsMax = transactionLimits(options.transactions).leaseMsMax
       const { tenants } = admission
@@ -138,12 +145,28 @@ function lazyBroker(
         tenants,
         validator,
         transactionMsMax,
+        hasPort: options.listen?.kafka !== undefined,
         tasks: context.tasks.child(),
         onFailure,
       }
       return openBroker(env, node)
     })())
+  /** Only the broker frees and compacts a topic's batches, so it runs wherever a topic is. */
+  const onSegment = (segment: Segment): void => {
+    // At a mirror, a node may have an order log without its homes.
+    const isOrderLog = store.isNode && parsePartitionSegment(segment.name) !== undefined
+    if (!isOrderLog && !isComputed(segment)) return
+    const adopt = async (): Promise<void> =>
+      (await loadBroker()).partitions.adopt(isOrderLog ? segment.name : orderLogOf(segment))
+    const task = { name: 'kafka-cleaner', part: 'start', isObsolete: () => shutdown.hasBegun } as const
+    context.running.promise.then(
+      () => context.tasks.run(task, adopt),
+      () => undefined,
+    )
+  }
+  for (const container of store.containers) for (const segment of container.segments) onSegment(segment)
   store.topics = {
+    onSegment,
     async decode(read) {
       const { partitions } = await loadBroker().catch((cause: unknown) => {
         throw new LogError('closed', `The events of ${read.segment.name} cannot be computed now`, { cause })

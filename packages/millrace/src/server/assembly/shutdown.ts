@@ -22,6 +22,10 @@ export class Shutdown {
   readonly #steps: { readonly phase: Phase; readonly close: () => unknown }[] = []
   #done: Promise<void> | undefined
 
+  get hasBegun(): boolean {
+    return this.#done !== undefined
+  }
+
   /** Within a phase, what was added last closes first. */
   add(phase: Phase, close: () => unknown): void {
     this.#steps.unshift({ phase, close })
@@ -29,7 +33,7 @@ export class Shutdown {
 
   /** Call before starting a part on demand, because nothing would close it later. */
   requireRunning(): void {
-    if (this.#done !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
+    if (this.hasBegun) throw new ControllerError('unavailable', 'The server is stopping')
   }
 
   /** Runs every step once, even if one fails. Rejects with the first failure. */

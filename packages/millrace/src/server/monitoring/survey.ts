@@ -3,10 +3,17 @@
  * is maintained on the write path. It yields to the event loop between time slices.
  */
 import { visitInSlices } from '../../base/concurrency/slices.ts'
-import { groupOfSegment, isInternalName, streamOfMarks, userStreamOf } from '../../protocol/names.ts'
+import { isBrokerSegment, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
+import {
+  groupOfSegment,
+  isInternalName,
+  scopedName,
+  streamOfMarks,
+  userStreamOf,
+} from '../../protocol/names.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
-import type { Segment } from '../../segment-store/state/segment.ts'
+import { isComputed, type Segment } from '../../segment-store/state/segment.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { STREAMS_MAX } from '../../segment-store/load/traffic.ts'
 
@@ -63,11 +70,13 @@ export async function scan(store: SegmentStore): Promise<Scan> {
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
     if (type !== 'stream') return
-    const stream = userStreamOf(name)
+    const partition = isBrokerSegment(name) ? parsePartitionSegment(name) : undefined
+    const stream =
+      partition === undefined ? userStreamOf(name) : scopedName(partition.scope, partition.stream)
     if (stream !== undefined) {
       let size = sizes.get(stream)
       if (size === undefined) sizes.set(stream, (size = nothing()))
-      return add(size, sizeOf(segment))
+      return add(size, partition === undefined ? sizeOf(segment) : { ...nothing(), ...bytesOf(segment) })
     }
     const group = groupOfSegment(name)
     if (group === undefined) {
@@ -113,16 +122,24 @@ function holdsMarks(segment: string): boolean {
 }
 
 function sizeOf(segment: Segment): StreamSize {
-  const { startOffset, localFrom, length, attributes, sparseIndex, chunks } = segment
+  const { startOffset, length, attributes, sparseIndex } = segment
   const segments = segment.sealed ? 0 : 1
   if (startOffset === length) return { ...nothing(), segments }
   return {
     segments,
+    ...bytesOf(segment),
+    events: Math.round(eventsIn(attributes) - eventsBefore(segment, startOffset)),
+    oldestMs: sparseIndex.at(startOffset)?.fromMs ?? Infinity,
+  }
+}
+
+function bytesOf(segment: Segment): Pick<StreamSize, 'bytes' | 'localBytes' | 'archivedBytes'> {
+  const { startOffset, localFrom, length, chunks } = segment
+  if (isComputed(segment)) return { bytes: 0, localBytes: 0, archivedBytes: 0 }
+  return {
     bytes: length - startOffset,
     localBytes: length - localFrom,
     archivedBytes: Math.max(0, (chunks?.last?.to ?? 0) - startOffset),
-    events: Math.round(eventsIn(attributes) - eventsBefore(segment, startOffset)),
-    oldestMs: sparseIndex.at(startOffset)?.fromMs ?? Infinity,
   }
 }
 

@@ -45,6 +45,7 @@ export class LiveTime {
 
   #iterate(): void {
     this.#awake = false
+    if (this.#timeline.isHeld) return this.#wake()
     const { nextUs } = this.#timeline
     const targetUs = this.#advances[0]?.targetUs
     const due = nextUs !== undefined && nextUs <= Math.max(this.#timeline.nowUs, targetUs ?? 0)

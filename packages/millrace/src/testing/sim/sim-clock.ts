@@ -82,6 +82,7 @@ export class Timeline {
   readonly #urgent = new Set<Event>()
   #nowUs = 0
   #orderLast = 0
+  #holds = 0
 
   constructor(trace: Trace) {
     this.#trace = trace
@@ -131,6 +132,19 @@ export class Timeline {
     }
   }
 
+  /** No event may run while this is true. */
+  get isHeld(): boolean {
+    return this.#holds > 0
+  }
+
+  /** Waits for real work. It ends as an event, so its duration cannot change the order of events. */
+  holdFor<T>(process: SimProcess, work: Promise<T>): Promise<T> {
+    const release = (): void => void this.#holds--
+    this.#holds++
+    work.then(release, release)
+    return new Promise((resolve) => this.schedule('load', process, 0, () => resolve(work)))
+  }
+
   /** Describes the pending events of a process, for the leak check. Network deliveries are excluded. */
   pendingOf(process: SimProcess): string[] {
     return this.#queue
@@ -164,7 +178,7 @@ export class Timeline {
       const limitUs = this.#nowUs + limitMs * 1000
       const step = (): void => {
         if (settled) return resolve(main)
-        if (isHeld()) return nextLoopIteration(step)
+        if (this.isHeld || isHeld()) return nextLoopIteration(step)
         const event = this.#pop()
         if (event === undefined)
           return reject(new DeadlockError('No event is left, and the scenario is still waiting'))

@@ -205,6 +205,7 @@ export class SimNode {
       network: network.attach(process),
       random: processRandom.fork('host'),
       processes: processTable.attach(process, () => timeline.nowUs / 1000),
+      whileLoading: <T>(loading: Promise<T>) => timeline.holdFor(process, loading),
       objectStores: simObjectStores(this.#options.bucket, clock),
     }
     return { process, clock, host }

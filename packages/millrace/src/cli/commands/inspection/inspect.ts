@@ -99,6 +99,12 @@ export function inspectCommand(terminal: Terminal): Command {
       const contents = await contentsOf(call)
       const stored = find(contents, call.argument)
       if (call.raw === true) {
+        const { computedFrom } = describeSegment(stored)
+        if (typeof computedFrom === 'string')
+          throw new CommandError(
+            Exit.failed,
+            `${call.argument} belongs to a topic, and stores no bytes. Its batches are in ${computedFrom}. \`millrace read\` prints the events`,
+          )
         for await (const bytes of readSegment(call.snapshot, contents, stored, call.source)) {
           if (terminal.outputClosed.aborted) break
           await terminal.write(bytes)

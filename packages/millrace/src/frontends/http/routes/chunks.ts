@@ -53,6 +53,12 @@ export function chunkRoutes(app: Router, { backend }: RouteContext): void {
       const { identity } = caller
       const wait = { signal: signalOf(reply) }
       const metadata = new StreamMetadata(session.controller, { scope, stream })
+      if ((await metadata.config(wait)).kind === 'topic')
+        throw new HttpError(
+          501,
+          `${scope}/${stream} is a topic. Its archive holds Kafka's batches, not events. Read its events instead`,
+          'unsupported',
+        )
       const ids = await metadata.between(await metadata.head(wait), new Map(), wait)
       const [lastId = 0n, lastTo = 0n] = query.after?.split('-').map(BigInt) ?? []
       async function* chunks(): AsyncGenerator<ArchivedChunk & { id: bigint }> {
