@@ -8,7 +8,7 @@ import { type RetentionPolicy, ScaleType } from '../protocol/controller/messages
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
   type PartitionRange,
-  type PartitionSegment,
+  isCompacted,
   partitionSegmentName,
   streamOfTopic,
   type Topic,
@@ -31,17 +31,10 @@ import {
 import { settingsOf } from './requests.ts'
 import { CALL_CONCURRENCY } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
+import { applyCut, planCut, retainedPart } from './retention/requested-cuts.ts'
 import type { Scopes } from './scopes.ts'
-import { cutOf, END, type Frontier, segmentsBetween, tailFrontier } from './stream/cut.ts'
-import {
-  currentEpoch,
-  currentSegments,
-  findSegment,
-  firstNumber,
-  overlapping,
-  segmentsBetweenEpochs,
-  successorsOf,
-} from './stream/history.ts'
+import { segmentsBetween, tailFrontier } from './stream/cut.ts'
+import { currentEpoch, currentSegments, firstNumber, segmentsBetweenEpochs } from './stream/history.ts'
 import {
   type ChangeKind,
   changeStream,
@@ -56,6 +49,8 @@ import type { StreamSegment } from './stream/segment.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import { configsOf, firstRetention, retentionMsOf, withConfigs } from './stream/topic-configs.ts'
 import { assert } from '../base/assert.ts'
+
+const KIND_NAMES = { plain: 'a plain stream', metadata: 'a stream with metadata', topic: 'a topic' }
 
 export interface TopicParts {
   readonly scopes: Pick<Scopes, 'open'>
@@ -108,23 +103,6 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     return { ...record, topic: { configs: {}, ...record.topic, layout } }
   }
 
-  /** Replaces the current segments that overlap the ranges, and divides them at the borders. */
-  function rescaled(
-    record: StreamRecord,
-    ranges: readonly KeyRange[],
-    borders: readonly number[],
-  ): StreamChange {
-    const old = currentSegments(record).filter((segment) => ranges.some((range) => overlap(range, segment)))
-    return changeStream(record, {
-      kind: 'scale',
-      seal: old.map(({ id }) => id),
-      into: old.flatMap((segment) => cutAt(borders, segment)),
-      nowMs: clock.now(),
-      cause: 'policy',
-      detail: `${borders.length} partitions`,
-    })
-  }
-
   const describe: TopicCalls['describe'] = async ({ scope, streams: named }) => {
     const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
     if (open === undefined) return { topics: [] }
@@ -169,6 +147,8 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         },
         timestampAggregationTimeout: 0n,
         rolloverSizeBytes: 0n,
+        kind: 'topic',
+        compact: isCompacted(configs),
         validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
       })
       const outcome = await streams.create(
@@ -201,38 +181,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     },
 
     addPartitions: ({ count, ...key }) =>
-      change(key, 'addPartitions', (before) => {
-        const record = withLayout(key, before)
-        const { layout } = record.topic
-        if (count <= layout.partitions.length) return { record }
-        const added = halves(bordersOf(layout), count)
-        const borders = [...bordersOf(layout), ...added.map(({ low }) => low)].toSorted((a, b) => a - b)
-        // All homes of a topic are replaced, so that every writer routes its keys again.
-        const scaled = rescaled(
-          record,
-          record.settings.kind === 'topic' ? [{ low: 0, high: 1 }] : added,
-          borders,
-        )
-        if ('refused' in scaled) return scaled
-        const [open, sinceEpoch] = [currentSegments(scaled.record), currentEpoch(scaled.record)]
-        const numbers = new Map(open.map(({ low, number }) => [low, number]))
-        const partitions = [
-          ...layout.partitions,
-          ...added.map(({ low }) => ({ low, home: numbers.get(low)!, sinceEpoch })),
-        ]
-        const { scalingPolicy } = record.settings
-        const minNumSegments =
-          scalingPolicy.scaleType === ScaleType.FIXED_NUM_SEGMENTS
-            ? open.length
-            : Math.max(count, scalingPolicy.minNumSegments)
-        return {
-          record: {
-            ...scaled.record,
-            settings: { ...record.settings, scalingPolicy: { ...scalingPolicy, minNumSegments } },
-            topic: { ...record.topic, layout: { ...layout, partitions } },
-          },
-        }
-      }),
+      change(key, 'addPartitions', (record) => withPartitions(withLayout(key, record), count, clock.now())),
 
     settle: async ({ scope, stream }) => streams.hold(await scopeOf(scope), stream, async () => ({})),
 
@@ -263,7 +212,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         // An earlier release, which knows nothing of partitions, may have scaled the stream.
         return isInPlace(record, partition) || record.state.kind === 'sealed'
           ? { record }
-          : rescaled(record, [first], bordersOf(layout))
+          : rescaled(record, [first], bordersOf(layout), clock.now())
       })
       if (awaits === 'source')
         throw new ControllerError(
@@ -306,26 +255,68 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         }
       }),
 
-    async truncate({ offsets: asked, ...key }) {
-      const offsets = new Map(asked)
-      // The last segments of a sealed stream have no successors for the head to move to, so it stops at their ends.
-      const last = await ask(key, (record) => (record.state.kind === 'sealed' ? currentSegments(record) : []))
-      for (const { id } of last)
-        if (offsets.get(id) === -1)
-          offsets.set(
-            id,
-            (await segments.segmentState(segmentNameOfId(key.scope, key.stream, id))).writeOffset,
-          )
-      let isDone = true
-      await change(key, 'progress', (record) => {
-        const [head, cut] = [cutOf(headOf(record)), advanced(record, offsets)]
-        isDone = [...offsets.keys()].every((id) => cut.has(id) || isBeforeHead(record, id))
-        if ([...cut].every(([id, offset]) => head.get(id) === offset)) return { record }
-        return changeStream(record, { kind: 'truncate', cut, inUseSince: parts.inUseSince(key) })
-      })
-      return { isDone }
+    async truncate({ offsets, ...key }) {
+      const held = await streams.readByAll(await scopeOf(key.scope), key.stream, 'readByMirrors')
+      const nameOf = (id: bigint): string => segmentNameOfId(key.scope, key.stream, id)
+      const plan = await planCut({ segments, nameOf, ask: (question) => ask(key, question) }, offsets, held)
+      const { topic } = await change(key, 'truncate', (record) =>
+        applyCut(record, plan, parts.inUseSince(key)),
+      )
+      return { isDone: !topic.hasPendingCut }
     },
   }
+}
+
+/** Halves the widest partitions until there are `count`. The record must have its layout. */
+export function withPartitions(record: StreamRecord, count: number, nowMs: number): StreamChange {
+  const layout = record.topic!.layout!
+  if (count <= layout.partitions.length) return { record }
+  const added = halves(bordersOf(layout), count)
+  const borders = [...bordersOf(layout), ...added.map(({ low }) => low)].toSorted((a, b) => a - b)
+  // All homes of a topic are replaced, so that every writer routes its keys again.
+  const scaled = rescaled(
+    record,
+    record.settings.kind === 'topic' ? [{ low: 0, high: 1 }] : added,
+    borders,
+    nowMs,
+  )
+  if ('refused' in scaled) return scaled
+  const [open, sinceEpoch] = [currentSegments(scaled.record), currentEpoch(scaled.record)]
+  const numbers = new Map(open.map(({ low, number }) => [low, number]))
+  const partitions = [
+    ...layout.partitions,
+    ...added.map(({ low }) => ({ low, home: numbers.get(low)!, sinceEpoch })),
+  ]
+  const { scalingPolicy } = record.settings
+  const minNumSegments =
+    scalingPolicy.scaleType === ScaleType.FIXED_NUM_SEGMENTS
+      ? open.length
+      : Math.max(count, scalingPolicy.minNumSegments)
+  return {
+    record: {
+      ...scaled.record,
+      settings: { ...record.settings, scalingPolicy: { ...scalingPolicy, minNumSegments } },
+      topic: { ...record.topic!, layout: { ...layout, partitions } },
+    },
+  }
+}
+
+/** Replaces the current segments that overlap the ranges, and divides them at the borders. */
+function rescaled(
+  record: StreamRecord,
+  ranges: readonly KeyRange[],
+  borders: readonly number[],
+  nowMs: number,
+): StreamChange {
+  const old = currentSegments(record).filter((segment) => ranges.some((range) => overlap(range, segment)))
+  return changeStream(record, {
+    kind: 'scale',
+    seal: old.map(({ id }) => id),
+    into: old.flatMap((segment) => cutAt(borders, segment)),
+    nowMs,
+    cause: 'policy',
+    detail: `${borders.length} partitions`,
+  })
 }
 
 /**
@@ -340,6 +331,12 @@ export function continuingTopic(
   const { record } = next
   const { name, stream, id, continues } = topicOf(old, old.record)
   const [from, to] = [scopedName(old.scope, stream), scopedName(next.scope, next.stream)]
+  const [oldKind, newKind] = [old.record, record].map(({ settings }) => KIND_NAMES[settings.kind ?? 'plain'])
+  if (oldKind !== newKind)
+    return refuse(
+      'conflict',
+      `${from} is ${oldKind}, and ${to} is ${newKind}. Switch to ${oldKind}, or point the alias instead`,
+    )
   const other = record.topic?.continues?.earlier[0]
   if (other !== undefined && other.id !== id)
     return refuse('is-topic', `It already continues the Kafka topic ${other.name}. Use a new stream`)
@@ -404,6 +401,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     isFixed: record.topic?.layout !== undefined,
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
+    ...(record.pendingCut && { hasPendingCut: true }),
     ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),
     ...(record.topic?.continues && { continues: record.topic.continues }),
     ...(record.mirror && { mirrorOf: record.mirror.site }),
@@ -465,35 +463,4 @@ function halves(borders: readonly number[], count: number): KeyRange[] {
     ranges.splice(ranges.indexOf(widest), 1, { low: widest.low, high: middle }, added.at(-1)!)
   }
   return added
-}
-
-/** Undefined if the segment is wholly before the head. */
-function retainedPart(head: Frontier, segment: StreamSegment): PartitionSegment | undefined {
-  const { id, low, high, sealedIn } = segment
-  const pieces = overlapping(head, segment)
-  const startOffset =
-    pieces.find((piece) => piece.id === id)?.offset ?? (pieces.some((piece) => piece.id < id) ? 0 : END)
-  return startOffset === END ? undefined : { id, low, high, sealedIn, startOffset }
-}
-
-function isBeforeHead(record: StreamRecord, id: bigint, head = headOf(record)): boolean {
-  const segment = findSegment(record, id)
-  return segment === undefined || retainedPart(head, segment) === undefined
-}
-
-/** The head, moved to the offsets. A segment joins the cut once all its predecessors are at their ends. */
-function advanced(record: StreamRecord, offsets: ReadonlyMap<bigint, number>): Map<bigint, number> {
-  const head = headOf(record)
-  const cut = new Map(cutOf(head))
-  const isPassed = (id: bigint): boolean => cut.get(id) === -1 || isBeforeHead(record, id, head)
-  // The iteration also visits the entries that it adds.
-  for (const [id, present] of cut) {
-    const wanted = present === -1 ? -1 : (offsets.get(id) ?? 0)
-    const successors = wanted === -1 ? successorsOf(record, id) : []
-    cut.set(id, successors.length > 0 ? -1 : Math.max(present, wanted))
-    for (const { segment, predecessors } of successors)
-      if (!cut.has(segment.id) && predecessors.every(isPassed) && retainedPart(head, segment) !== undefined)
-        cut.set(segment.id, 0)
-  }
-  return cut
 }

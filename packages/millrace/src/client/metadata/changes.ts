@@ -10,7 +10,16 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { invalidArgument, MillraceError, streamNotFound, streamSealed } from '../errors.ts'
 import { isTruncatedTo } from '../read/cuts.ts'
 import type { Cut, StreamMetadata } from './metadata.ts'
-import { configOf, hasTiering, hasTwoLimits, isInForce, policyOf, type StreamPolicy } from './policy.ts'
+import {
+  configOf,
+  hasTiering,
+  hasTwoLimits,
+  isInForce,
+  kindOf,
+  kindProblem,
+  policyOf,
+  type StreamPolicy,
+} from './policy.ts'
 import { checkFinite, type PolicyUpdate, updatedConfig } from './policy-patch.ts'
 import { spellingField } from '../../protocol/names.ts'
 
@@ -34,13 +43,17 @@ export class StreamChanges {
       ...spellingField(this.#metadata.info.stream, this.#metadata.spelling),
       ...(policy.retention === null && { hasUnlimitedRetention: true }),
     }
+    if (config.kind !== undefined) await this.#requireKinds()
     let { status } = await this.#controller.createStream(config)
     // Create the scope only on demand: permission to create streams does not imply permission to create scopes.
     if (status === CreateStreamStatus.SCOPE_NOT_FOUND) {
       await this.#controller.createScope({ scope: config.streamInfo.scope })
       status = (await this.#controller.createStream(config)).status
     }
-    if (status === CreateStreamStatus.STREAM_EXISTS) return false
+    if (status === CreateStreamStatus.STREAM_EXISTS) {
+      await this.#requireKindOf(policy)
+      return false
+    }
     if (status !== CreateStreamStatus.SUCCESS)
       throw new MillraceError('internal', `The controller failed to create ${this.#name}`, {
         stream: this.#name,
@@ -48,6 +61,30 @@ export class StreamChanges {
     if (hasTwoLimits(policy) || hasTiering(policy) || policy.guarantee || policy.validate)
       this.#checkSupported(policy, await this.#metadata.config())
     return true
+  }
+
+  /** Asks first, because Pravega's server would create a plain stream, and no update could correct that. */
+  async #requireKinds(): Promise<void> {
+    // The creation reports any other failure.
+    const answer = await unlessPravega(this.#controller.describeName(this.#metadata.info)).catch(
+      () => 'failed',
+    )
+    if (answer === undefined) throw this.#noKinds()
+  }
+
+  #noKinds(): MillraceError {
+    const problem = `Pravega's server has no metadata and no topics. Omit \`metadata\`, \`partitions\` and \`compact\` from the policy of ${this.#name}`
+    return new MillraceError('unsupported', problem, { stream: this.#name })
+  }
+
+  /** A policy that says nothing about the kind accepts any stream. */
+  async #requireKindOf(policy: StreamPolicy): Promise<void> {
+    if ((policy.metadata ?? kindOf(policy)) === undefined) return
+    const problem = kindProblem(policy, (await this.#metadata.config()).kind)
+    if (problem !== undefined)
+      throw new MillraceError('conflict', `${this.#name} already exists, but ${problem}`, {
+        stream: this.#name,
+      })
   }
 
   async truncate(cut: Cut): Promise<void> {
@@ -101,6 +138,7 @@ export class StreamChanges {
 
   /** Pravega's controller replaces the whole, unversioned policy, so verify that no concurrent update undid the change. */
   async #replace(update: PolicyUpdate): Promise<void> {
+    if (kindOf(update.policy) !== undefined) throw this.#noKinds()
     let present = await this.#presentConfig(update)
     for (let tries = 0; tries < UPDATE_TRIES_MAX; tries++) {
       const config = updatedConfig(present, update)

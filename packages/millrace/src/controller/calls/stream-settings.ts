@@ -2,14 +2,19 @@
 import type { PolicyUpdate } from '../../client/metadata/policy-patch.ts'
 import type { RetentionPolicy, StreamConfig, StreamInfo } from '../../protocol/controller/messages.ts'
 import { joinRetention, splitRetention } from '../../protocol/controller/retention-limits.ts'
-import { isCompacted } from '../../protocol/kafka/topics.ts'
+import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
 import {
   isSameRetention,
   retentionInForce,
   type SettingsPatch,
+  type StreamChange,
   type StreamRecord,
   type StreamSettings,
+  withSettings,
 } from '../stream/lifecycle.ts'
+import { refuse } from '../stream/refusal.ts'
+import { withConfigs } from '../stream/topic-configs.ts'
+import { withPartitions } from '../topics.ts'
 
 export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): StreamConfig {
   const { tags, hasDefaultAge: _, ...rest } = record.settings
@@ -29,7 +34,7 @@ export function patchedSettings({ policy, merge }: PolicyUpdate, settings: Strea
   const { retention } = policy
   const setsAge = (merge && retention ? retention.ageMs : retention) !== undefined
   return {
-    ...(policy.scaling !== undefined && { scalingPolicy }),
+    ...(policy.scaling !== undefined && settings.kind !== 'topic' && { scalingPolicy }),
     ...(retention !== undefined && { retentionPolicy }),
     ...(setsAge && { hasDefaultAge: undefined }),
     ...(policy.tags !== undefined && { tags }),
@@ -37,6 +42,52 @@ export function patchedSettings({ policy, merge }: PolicyUpdate, settings: Strea
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond }),
     ...(policy.validate !== undefined && { validate }),
   }
+}
+
+/** Applies `compact` and `partitions`, after the other settings. `before` is the record without the update. */
+export function patchedTopic(
+  before: StreamRecord,
+  patched: StreamRecord,
+  { policy }: PolicyUpdate,
+  nowMs: number,
+): StreamChange {
+  if (before.settings.kind !== 'topic') return { record: patched }
+  const record = withCompaction(before, patched, policy)
+  const { length } = record.topic!.layout!.partitions
+  const { partitions = length } = policy
+  if (partitions >= length) return withPartitions(record, partitions, nowMs)
+  return refuse(
+    'is-topic',
+    `The topic has ${length} partitions, and cannot have fewer. Create a new topic instead`,
+  )
+}
+
+/** Never puts a retention in force that the policy did not show. The server's default does not apply to a compacted topic. */
+function withCompaction(
+  before: StreamRecord,
+  record: StreamRecord,
+  { compact, retention }: PolicyUpdate['policy'],
+): StreamRecord {
+  const { configs } = before.topic!
+  if (compact === undefined || (compact === isCompacted(configs) && (!compact || retention === undefined)))
+    return record
+  const isDefault = compact && before.settings.hasDefaultAge
+  const kept =
+    isDefault && splitRetention(before.settings.retentionPolicy).size === undefined
+      ? undefined
+      : retentionInForce(before)
+  const retentionPolicy = retention === undefined ? kept : record.settings.retentionPolicy
+  const hasSizeLimit = isDeleting(configs) && Number(configs['retention.bytes']) >= 0
+  const compacted = retentionPolicy === undefined && !hasSizeLimit ? 'compact' : 'compact,delete'
+  const changes = {
+    'cleanup.policy': compact ? compacted : 'delete',
+    ...(!isDeleting(configs) && { 'retention.bytes': null }),
+  }
+  return withConfigs(
+    withSettings(record, { retentionPolicy, hasDefaultAge: undefined }),
+    { changes, replaces: false },
+    undefined,
+  )
 }
 
 /** For `updateStream`, without the retention: all that Pravega knows, and those of our additions that the request has. */

@@ -37,7 +37,13 @@ import type { Aliases } from '../aliases/aliases.ts'
 import { streamsBefore } from '../names/chain.ts'
 import { NoTableError } from '../records/records.ts'
 import { cutFromJson, orInvalid, settingsOf } from '../requests.ts'
-import { configOfRecord, patchedSettings, replacedRetention, replacedSettings } from './stream-settings.ts'
+import {
+  configOfRecord,
+  patchedSettings,
+  patchedTopic,
+  replacedRetention,
+  replacedSettings,
+} from './stream-settings.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Sets } from '../sets/sets.ts'
 import { rangeOf } from './segments.ts'
@@ -118,16 +124,29 @@ export function streamCalls(
     name: StreamInfo,
     call: CallContext | undefined,
     patchOf: (record: StreamRecord) => SettingsPatch | Refused,
+    update?: PolicyUpdate,
   ): Promise<UpdateStreamStatus> {
     const checkTags = await sets.tagCheck(name, call)
     const to = (record: StreamRecord): StreamChange => {
       const settings = patchOf(record)
       if ('refused' in settings) return settings
       if (settings.tags !== undefined) checkTags?.(record.settings.tags, settings.tags)
-      return changeStream(record, { kind: 'configure', settings, nowMs: clock.now() })
+      const nowMs = clock.now()
+      const changed = changeStream(record, { kind: 'configure', settings, nowMs })
+      return 'refused' in changed || update === undefined
+        ? changed
+        : patchedTopic(record, changed.record, update, nowMs)
     }
+    const partitions = update?.policy.partitions
+    const grows =
+      partitions !== undefined && partitions > ((await read(name))?.topic?.layout?.partitions.length ?? 0)
     const outcome = await change(name, call, (open, stream, which) =>
-      streams.apply(open, stream, { ...which, kind: 'change', as: 'configure', to }),
+      streams.apply(open, stream, {
+        ...which,
+        kind: 'change',
+        as: grows ? 'addPartitions' : 'configure',
+        to,
+      }),
     )
     return { status: updateStatus(outcome) }
   }
@@ -241,10 +260,15 @@ export function streamCalls(
       const update: PolicyUpdate = asked
       orInvalid(() => checkPolicy(update.policy))
       if (update.policy.guarantee) await tenants.prepareGuarantee(scope)
-      return configure({ scope, stream }, call, (record) => {
-        const config = orInvalid(() => updatedConfig(configOfRecord({ scope, stream }, record), update))
-        return patchedSettings(update, supportedSettingsOf(config))
-      })
+      return configure(
+        { scope, stream },
+        call,
+        (record) => {
+          const config = orInvalid(() => updatedConfig(configOfRecord({ scope, stream }, record), update))
+          return patchedSettings(update, supportedSettingsOf(config))
+        },
+        update,
+      )
     },
 
     async truncateStream({ streamInfo, cut }, call) {

@@ -5,7 +5,6 @@ import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { RetentionType } from '../../protocol/controller/messages.ts'
-import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
@@ -23,7 +22,13 @@ import {
   withFinished,
 } from '../stream/cut.ts'
 import { currentSegments, firstNumber, successorsSince } from '../stream/history.ts'
-import { haveSameRetention, headOf, isSealed, type StreamRecord } from '../stream/lifecycle.ts'
+import {
+  appliesRetention,
+  haveSameRetention,
+  headOf,
+  isSealed,
+  type StreamRecord,
+} from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -156,7 +161,7 @@ function isRetained(record: StreamRecord | undefined): record is Retained {
 
 /** Whether a limit that covers several streams applies to this one. A compacted topic keeps its old events. */
 export function losesOldEvents(record: StreamRecord): boolean {
-  return isDeleting(record.topic?.configs ?? {}) && record.state.kind !== 'deleting'
+  return appliesRetention(record) && record.state.kind !== 'deleting'
 }
 
 /** About how many bytes of the streams are beyond their policies, or beyond a total of `bytesMax`. */

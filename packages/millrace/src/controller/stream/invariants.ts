@@ -1,6 +1,7 @@
 /** What holds for every write of a stream's record, whichever feature makes it. */
 import { assert } from '../../base/assert.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
+import { isCompacted } from '../../protocol/kafka/topics.ts'
 import { currentEpoch, currentSegments, nextSegmentNumber } from './history.ts'
 import { isSealed, type StreamRecord } from './lifecycle.ts'
 import { bordersOf, cutAt } from './partitions.ts'
@@ -18,10 +19,22 @@ export function checkRecord(before: StreamRecord, after: StreamRecord): void {
     before.continuedIn === undefined || isDeepStrictEqual(after.continuedIn, before.continuedIn),
     'A switched stream keeps its successor',
   )
+  const { kind, wasCompacted } = after.settings
+  assert(kind === before.settings.kind, 'A stream keeps its kind')
+  assert(wasCompacted === true || !before.settings.wasCompacted, 'A topic that was compacted stays marked')
+  assert(
+    !isCompacted(after.topic?.configs ?? {}) || (kind === 'topic' && wasCompacted === true),
+    'Only a marked topic is compacted',
+  )
   const layout = after.topic?.layout
+  assert(kind !== 'topic' || layout !== undefined, 'A topic has partitions')
   // A mirror learns of new partitions before it has copied their epoch.
   if (layout === undefined || after.mirror !== undefined) return
   const borders = bordersOf(layout)
+  assert(
+    kind !== 'topic' || currentSegments(after).length === borders.length,
+    'A topic has one segment for each partition',
+  )
   assert(
     currentSegments(after).every((segment) => cutAt(borders, segment).length === 1),
     'No open segment spans two partitions',

@@ -32,7 +32,7 @@ import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import type { StreamKind } from '../../protocol/admin/policy.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
-import { isDeleting } from '../../protocol/kafka/topics.ts'
+import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, type Layout, numbering, splitWithin, type TopicRecord } from './partitions.ts'
 import type { MirrorRecord, StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
@@ -136,6 +136,8 @@ export interface StreamRecord extends History {
   readonly isOfClient?: boolean
   /** The head of the stream. Undefined if it was never truncated, and during a truncation. */
   readonly truncatedAt: CutMap | undefined
+  /** What DeleteRecords or `retention.bytes` has asked to truncate, while it waits. It is never mirrored. See `TopicCalls.truncate`. */
+  readonly pendingCut?: CutMap | undefined
   /** Some segments may still have an earlier tiering policy, `validate` or read-only state. */
   readonly hasPendingAttributes?: true
   /** Present for the kind `topic`, and for another stream once Kafka's clients have used it. */
@@ -207,7 +209,7 @@ export type StreamUpdate =
     }
   | ({ readonly kind: 'scale'; readonly nowMs: number } & Scale)
   | ({ readonly kind: 'roll'; readonly nowMs: number } & Roll)
-  /** Composes other events, and changes of `topic` and `mirror`. No rule refuses `progress`: a mirror's bookkeeping, a fence, Kafka's cleaner. */
+  /** Composes other events, and changes of `topic` and `mirror`. No rule refuses `progress`: a mirror's bookkeeping, or a fence. */
   | {
       readonly kind: 'change'
       readonly as: ChangeKind | 'progress'
@@ -290,9 +292,17 @@ export function matchesIncarnation(
   return firstNumber(record) <= segmentNumber
 }
 
-/** As in Kafka, the retention of a topic that is only compacted is stored, but applies only once the topic deletes too. */
-export function retentionInForce({ settings, topic }: StreamRecord): RetentionPolicy | undefined {
-  return isDeleting(topic?.configs ?? {}) ? settings.retentionPolicy : undefined
+/**
+ * As in Kafka, the retention of a topic that is only compacted is stored, but applies only once the topic deletes too. The
+ * mirror of a compacted topic has the head of its source.
+ */
+export function appliesRetention({ topic, mirror }: StreamRecord): boolean {
+  const configs = topic?.configs ?? {}
+  return isDeleting(configs) && (mirror === undefined || !isCompacted(configs))
+}
+
+export function retentionInForce(record: StreamRecord): RetentionPolicy | undefined {
+  return appliesRetention(record) ? record.settings.retentionPolicy : undefined
 }
 
 export function haveSameRetention(one: StreamRecord, other: StreamRecord): boolean {

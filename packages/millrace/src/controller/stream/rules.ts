@@ -4,7 +4,7 @@
  * docs/guide/combinations.md shows the table, and rules.test.ts tries every cell through the public API.
  */
 import { isDeepStrictEqual } from '../../base/equal.ts'
-import { hasEvents, isCompacted, isDeleting, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
+import { isCompacted, isDeleting, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
 import {
   type ChangeKind,
   changeStream,
@@ -30,6 +30,9 @@ interface Roles extends NamedRoles {
   readonly open: boolean
   readonly sealed: boolean
   readonly topic: boolean
+  readonly notTopic: boolean
+  /** Its head is behind Kafka's log start, because a truncation waits. */
+  readonly pendingCut: boolean
   readonly compacted: boolean
   /** Its `cleanup.policy` lacks `delete`. */
   readonly compactedOnly: boolean
@@ -38,7 +41,7 @@ interface Roles extends NamedRoles {
   /** The site of its source. */
   readonly mirror: string | undefined
   readonly incompleteMirror: boolean
-  /** A mirror with a retention, whose stream lacks records of its topic. It always loses the records that its source deletes. */
+  /** The mirror of a compacted topic. It has the base, the head and the retention of its source. */
   readonly replica: boolean
   /** A source's record does not know its mirrors, so it can refuse nothing for them. A mirror that cannot follow stops. */
   readonly mirrorSource?: never
@@ -49,18 +52,19 @@ export type Role = keyof Roles
 function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
   const { topic, mirror, continuedIn, settings } = record
   const configs = topic?.configs ?? {}
-  const hasRetention = settings.retentionPolicy !== undefined || Number(configs['retention.bytes']) >= 0
   return {
     ...named,
     open: !isSealed(record),
     sealed: isSealed(record),
-    topic: topic !== undefined,
+    topic: settings.kind === 'topic',
+    notTopic: settings.kind !== 'topic',
+    pendingCut: record.pendingCut !== undefined,
     compacted: isCompacted(configs),
     compactedOnly: !isDeleting(configs),
     continued: continuedIn !== undefined,
     mirror: mirror?.site,
     incompleteMirror: mirror?.isComplete === false,
-    replica: mirror !== undefined && hasRetention && (isCompacted(configs) || !hasEvents(configs)),
+    replica: mirror !== undefined && isCompacted(configs),
   }
 }
 
@@ -95,13 +99,26 @@ const SWITCHED: Refusal = [
 const LAST_VALUES: Refusal = [
   'is-topic',
   () =>
-    'it is a compacted Kafka topic, and would lose the last values of its keys. To allow that, first set cleanup.policy=compact,delete',
+    'it is a compacted Kafka topic, and would lose the last values of its keys. To allow that, first set cleanup.policy=compact,delete, or update `compact` and `retention` together',
 ]
 const GOVERNED: Refusal = ['conflict', (set) => `the set ${set} sets the retention. Update the set instead`]
 const REPLICA: Refusal = [
   'is-mirror',
   () =>
-    'it is the mirror of a topic that is compacted or has no events. After a promotion, its retention would delete records at both sites. Set the retention at the source',
+    'it is the mirror of a compacted topic, and keeps exactly what its source keeps. Change the source instead',
+]
+const PARTITIONED: Refusal = [
+  'is-topic',
+  () => 'it is a topic, which has one segment for each partition. Add partitions instead',
+]
+const NO_TOPIC: Refusal = [
+  'conflict',
+  () => "only a topic can be compacted. Create one with the policy `compact`, or through Kafka's API",
+]
+const PENDING_CUT: Refusal = [
+  'conflict',
+  () =>
+    'some deleted records still wait for a mirror or for an older segment. Let the mirror catch up, or truncate the stream',
 ]
 
 type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
@@ -161,11 +178,21 @@ export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSo
   },
   replica: {
     configure: OK, setRetention: REPLICA, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: REPLICA, seal: OK, delete: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   topic: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: PARTITIONED, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  notTopic: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: NO_TOPIC,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  pendingCut: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: PENDING_CUT,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
@@ -209,8 +236,11 @@ export async function decideChange(
 ): Promise<StreamChange> {
   const stated = changesOf(event)
   const change = (await refusalOf(subject, record, stated)) ?? changeStream(record, event)
-  if ('refused' in change || !stated.includes('configure')) return change
-  return (await refusalOf(subject, change.record, changesBetween(record, change.record))) ?? change
+  const grows = stated.includes('addPartitions')
+  if ('refused' in change || !(grows || stated.includes('configure'))) return change
+  // One update can add partitions and change other settings.
+  const implied = changesBetween(record, change.record).filter((one) => !grows || one !== 'scale')
+  return (await refusalOf(subject, change.record, implied)) ?? change
 }
 
 /** Undefined if the stream allows all of these changes. */

@@ -10,7 +10,7 @@ import {
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
-import { CREATION_TIME, Form, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
+import { CREATION_TIME, FORM, Form, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
 import { LONG_MIN, type Long, type WireTiering } from '../../protocol/wire/commands.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
@@ -41,17 +41,7 @@ export class SegmentWorker {
     const name = segmentNameOfId(stream.scope, stream.stream, work.id)
     switch (work.kind) {
       case 'create-segment':
-        if (work.orderLog !== undefined)
-          await this.#segments.createSegment(partitionSegmentName(stream, work.orderLog, 'log'), {
-            tiering: firstAttributesOf(settings),
-          })
-        // The segment has its attributes from the start, so no byte is archived against them, or stored unchecked.
-        await this.#segments.createSegment(name, {
-          ...segmentOptions(settings),
-          tiering:
-            settings.kind === undefined ? firstAttributesOf(settings) : withForm(settings, work.orderLog),
-        })
-        return
+        return this.#create(stream, name, settings, work.orderLog)
       // A deleted segment need not be changed.
       case 'set-tiering':
         return unlessMissing(this.#segments.setTiering(name, withForm(settings)))
@@ -70,6 +60,30 @@ export class SegmentWorker {
       default:
         return unreachable(work)
     }
+  }
+
+  /** The segment has its attributes from the start, so no byte is archived against them, or stored unchecked. */
+  async #create(
+    stream: StreamName,
+    name: string,
+    settings: SegmentSettings,
+    orderLog?: number,
+  ): Promise<void> {
+    const segments = this.#segments
+    const tiering = firstAttributesOf(settings)
+    if (orderLog !== undefined)
+      await segments.createSegment(partitionSegmentName(stream, orderLog, 'log'), { tiering })
+    const options = {
+      ...segmentOptions(settings),
+      tiering: settings.kind ? withForm(settings, orderLog) : tiering,
+    }
+    // A client may have taken the name in advance. Its segment has no form.
+    while (
+      (await segments.createSegment(name, options)) === 'exists' &&
+      settings.kind &&
+      (await segments.attribute(name, FORM)) === undefined
+    )
+      await segments.deleteSegment(name)
   }
 
   async deleteStaging(segment: string, transaction: string): Promise<void> {

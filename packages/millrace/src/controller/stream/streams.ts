@@ -501,11 +501,15 @@ export class Streams {
     )
   }
 
-  async readByAll(scope: ScopeTable, stream: string): Promise<ReadByAll> {
+  async readByAll(
+    scope: ScopeTable,
+    stream: string,
+    by: 'readByAll' | 'readByMirrors' = 'readByAll',
+  ): Promise<ReadByAll> {
     const key = keyOf(scope, stream)
     const record = await this.#workflow.read(key)
     if (record === undefined) return 'no-subscribers'
-    return this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
+    return this.#records.ask(key, record, (known) => this.#subscribers.of(key, known)[by](this.#clock))
   }
 
   /** False if there is no such stream. Rejects if its subscriber table is corrupt. */

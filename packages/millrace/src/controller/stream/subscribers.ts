@@ -185,6 +185,11 @@ export class StreamSubscribers {
     return read ?? ((await this.#hasNoGroups()) ? 'no-subscribers' : 'nothing')
   }
 
+  /** Like `readByAll`, for the holds of mirrors alone. An unreliable table has none. */
+  async readByMirrors(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
+    return (await this.#ifReliable(() => this.#earliest(clock, MIRROR_SUBSCRIBER))) ?? 'no-subscribers'
+  }
+
   /** Undefined if the table is corrupt or stale. */
   async #ifReliable<T>(read: () => Promise<T>): Promise<T | undefined> {
     return (await this.#stale.has(this.#table)) ? undefined : unlessCorrupt(read())
@@ -197,9 +202,10 @@ export class StreamSubscribers {
     return isEmpty
   }
 
-  async #earliest(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
+  async #earliest(clock: Pick<Clock, 'defer'>, prefix = ''): Promise<ReadByAll> {
     let earliest: Frontier | undefined
-    for await (const { cut } of this.#each()) {
+    for await (const { name, cut } of this.#each()) {
+      if (!name.startsWith(prefix)) continue
       const read = this.#frontierOf(cut)
       if (read === undefined) return 'nothing'
       earliest = earliest === undefined ? read : earlierOf(earliest, read)

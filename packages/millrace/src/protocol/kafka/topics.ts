@@ -67,6 +67,8 @@ export interface Topic extends StreamName {
   readonly configs: Readonly<Record<string, string>>
   /** Set if `retention.ms` is not the topic's own, but the default that the server had when the topic got it. */
   readonly hasDefaultAge?: true
+  /** Part of a `truncate` is still waiting. */
+  readonly hasPendingCut?: true
   readonly continues?: Continuation
   /** The site from which the stream is mirrored. */
   readonly mirrorOf?: string
@@ -149,8 +151,9 @@ export interface TopicCalls {
     segments: PartitionSegment[]
   }>
   /**
-   * Moves the stream's head in these segments. -1 is a segment's end. `isDone` is false if one of them has a predecessor that
-   * still has events, such as those of the partition from which this one was split.
+   * Moves the stream's head in these segments. -1 is a segment's end. A segment waits for a mirror's hold, and for a predecessor
+   * that still has events, such as those of the partition from which this one was split. The stream's record then keeps the
+   * request, and `isDone` is false. Each later call continues it, also one without offsets.
    */
   truncate(request: TopicKey & { offsets: ReadonlyMap<bigint, number> }): Promise<{ isDone: boolean }>
 }

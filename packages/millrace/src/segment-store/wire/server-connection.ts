@@ -46,6 +46,7 @@ import {
 } from './replies.ts'
 import { addsToMemory, waitsForDiskSpace, isDiskFull } from './disk-full.ts'
 import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
+import { serverOwnedReply } from './server-owned.ts'
 import { answerTableRequest } from './table-requests.ts'
 
 /** The token of a longer request is checked before the rest is decoded. */
@@ -550,7 +551,9 @@ export class ServerConnection implements ClientConnection {
       const final = finalAnswer(container, message)
       if (final !== undefined) return this.reply(final)
       if (this.refuseIfFailed(container, requestId, segment)) return
-      const readOnly = this.isInside ? undefined : readOnlyReply(container, message)
+      const readOnly = this.isInside
+        ? undefined
+        : (readOnlyReply(container, message) ?? serverOwnedReply(container, message))
       const refusal = readOnly ?? quotaReply(this, container, message)
       if (refusal !== undefined) return this.reply(refusal)
       if (isDiskFull(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
