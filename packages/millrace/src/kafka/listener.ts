@@ -20,8 +20,8 @@ export interface KafkaListener {
 
 /** With the defaults. */
 export function settingsOf(options: Partial<KafkaOptions> = {}): KafkaSettings {
-  const { scope = 'default', createsTopics = true, partitions = 1, hasEvents = true } = options
-  return { scope, createsTopics, partitions, hasEvents }
+  const { scope = 'default', createsTopics = true, partitions = 1 } = options
+  return { scope, createsTopics, partitions }
 }
 
 export async function listenForKafka(

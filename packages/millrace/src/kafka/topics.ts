@@ -11,7 +11,6 @@ const CACHE_BYTES = 32 * 1024 * 1024
 interface Creator {
   readonly backend: Pick<Backend, 'controller'>
   readonly caller: Caller
-  readonly settings: { readonly hasEvents: boolean }
 }
 
 export class Topics {
@@ -82,14 +81,12 @@ export class Topics {
 
   /** Creates the scope too. Resolves with undefined if the stream exists. The caller has checked the rights and the request. */
   async create(
-    asked: Pick<Topic, 'scope' | 'name' | 'configs'> & { readonly partitions: number },
-    { backend, caller, settings }: Creator,
+    request: Pick<Topic, 'scope' | 'name' | 'configs'> & { readonly partitions: number },
+    { backend, caller }: Creator,
   ): Promise<Topic | undefined> {
-    const defaults = settings.hasEvents ? {} : { 'millrace.events': 'false' }
-    const request = { ...asked, configs: { ...defaults, ...asked.configs } }
     const { topic } = await this.#env.topics('create', request).catch(async (error: unknown) => {
       if (!isGone(error)) throw error
-      await backend.controller.createScope({ scope: asked.scope }, caller)
+      await backend.controller.createScope({ scope: request.scope }, caller)
       return this.#env.topics('create', request)
     })
     return topic && this.learn(topic)

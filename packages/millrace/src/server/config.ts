@@ -34,7 +34,6 @@ export interface ServerConfig extends ClusterConfig {
   readonly kafkaScope: string
   readonly kafkaPartitions: number
   readonly kafkaAutoCreate: boolean
-  readonly kafkaEvents: boolean
   /** The address of the segment store that clients are given, instead of the host that they connected to. */
   readonly advertise: { readonly host: string; readonly port: number | undefined } | undefined
   /** Undefined: the archive that the store already has, if any. */
@@ -239,15 +238,6 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     key: 'kafkaAutoCreate',
     argument: 'BOOLEAN',
     help: 'whether using a missing topic creates it',
-    fallback: true,
-    parse: parseBoolean,
-  },
-  kafkaEvents: {
-    flag: '--kafka-events',
-    env: 'MILLRACE_KAFKA_EVENTS',
-    key: 'kafkaEvents',
-    argument: 'BOOLEAN',
-    help: 'whether the values of a new topic are also events of its stream (the topic config millrace.events)',
     fallback: true,
     parse: parseBoolean,
   },
@@ -683,7 +673,6 @@ export function readConfig(sources: {
     kafkaScope: value('kafkaScope'),
     kafkaPartitions: value('kafkaPartitions'),
     kafkaAutoCreate: value('kafkaAutoCreate'),
-    kafkaEvents: value('kafkaEvents'),
     advertise: value('advertise'),
     archive: archiveOf(value('archive'), value('data')),
     localSize: value('localSize'),

@@ -73,7 +73,6 @@ test(
   withBroker(async (broker) => {
     const topics = {
       aged: { 'retention.ms': '60000' },
-      hidden: { 'retention.ms': '60000', 'millrace.events': 'false' },
       sized: { 'retention.bytes': '1' },
       deleted: {},
     }

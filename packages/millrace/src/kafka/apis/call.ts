@@ -29,8 +29,6 @@ export interface KafkaSettings {
   readonly createsTopics: boolean
   /** The partitions of a new topic, unless its creator chooses. */
   readonly partitions: number
-  /** The default of the config `millrace.events`. */
-  readonly hasEvents: boolean
 }
 
 /** See `Login`. */

@@ -8,14 +8,14 @@ import { envelopesOf, eventsOf } from '../../protocol/kafka/batch-events.ts'
 import { KafkaError } from '../../protocol/kafka/errors.ts'
 import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { parseSegmentName, segmentIdOfName } from '../../protocol/names.ts'
-import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
+import { Form, ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
 import type { ComputedRead } from '../../segment-store/container/computed.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
-import type { Segment } from '../../segment-store/state/segment.ts'
+import { formOf, type Segment } from '../../segment-store/state/segment.ts'
 import type { BrokerEnv } from '../env.ts'
 import {
+  batchPositionOf,
   hasPlace,
-  heldPositionOf,
   Kind,
   type Place,
   readEntries,
@@ -23,8 +23,9 @@ import {
   TruncatedError,
 } from '../partition/entries.ts'
 import type { BatchMemory, Reads, Reserve } from '../partition/memory.ts'
+import { Bases, unlessTruncated } from './bases.ts'
 import { type DecodedBatch, Piece } from './piece.ts'
-import { isAfter, openStoredLog, search, type StoredLog } from './stored-log.ts'
+import { beginsAfter, isAfter, openStoredLog, search, type StoredLog } from './stored-log.ts'
 
 const PIECE_BYTES = { min: 64 * 1024, max: 1024 * 1024 }
 /** The part of the store's cache that decoded batches may take. */
@@ -38,11 +39,14 @@ const MISSING = { attempts: 5, pauseMs: 50 }
 interface Cursor extends Pick<Piece, 'from' | 'to'>, Pick<StoredEntry, 'position' | 'end'> {
   /** Stored bytes per decoded byte. */
   readonly ratio: number
+  /** Where its first batch is. */
+  readonly batchAt: number
 }
 
 export class Decoder {
   readonly #env: BrokerEnv
   readonly #memory: BatchMemory
+  readonly #bases: Bases
   /** Newest first. The key is not the name, which a later topic may have too. */
   readonly #cursors = new LruCache<Segment, readonly Cursor[]>(CURSORS.max)
   /** Least recently used first. */
@@ -54,12 +58,19 @@ export class Decoder {
   constructor(env: BrokerEnv, memory: BatchMemory) {
     this.#env = env
     this.#memory = memory
+    this.#bases = new Bases(env, memory)
   }
 
   /** See `TopicHooks`. */
   async decode(read: ComputedRead): Promise<Piece> {
     const { segment: home, offset, asRecords = false } = read
+    // A piece from before a compaction could bring back a key whose tombstone has expired.
+    const log =
+      formOf(home) === Form.compacted
+        ? await openStoredLog(this.#env, nameBeside(home, 'log')).catch(unlessTruncated)
+        : undefined
     for (const cursor of this.#cursors.get(home) ?? []) {
+      if (cursor.batchAt < (log?.start ?? 0)) this.#forget(cursor)
       const piece = cursor.from <= offset && offset < cursor.to ? this.#pieces.get(cursor) : undefined
       if (piece?.asRecords !== asRecords) continue
       this.#pieces.delete(cursor)
@@ -80,7 +91,15 @@ export class Decoder {
       if (home.deleted || offset < home.startOffset)
         throw new LogError('not-found', `${home.name} was truncated`)
       try {
-        return await this.#fromLog(read, await openStoredLog(this.#env, nameBeside(home, 'log')))
+        const log = await openStoredLog(this.#env, nameBeside(home, 'log'))
+        if (formOf(home) !== Form.compacted || read.asRecords !== true) return await this.#fromLog(read, log)
+        const isInBase = await beginsAfter(log, log.start, {
+          segment: segmentIdOfName(home.name),
+          from: offset,
+        })
+        const piece = isInBase ? undefined : await this.#fromLog(read, log).catch(unlessTruncated)
+        const names = [nameBeside(home, 'base0'), nameBeside(home, 'base1')]
+        return piece ?? (await this.#bases.read(read, names, pieceBytesOf(read)))
       } catch (error) {
         if (error instanceof KafkaError) throw lost(read, error.message)
         if (!(error instanceof TruncatedError)) throw error
@@ -169,7 +188,11 @@ export class Decoder {
     const range = { from: batches[0]!.from, to: batches.at(-1)!.to }
     const piece = new Piece(batches, { ...range, asRecords })
     const [{ position }, { end }] = [entries[0]!, entries[batches.length - 1]!]
-    this.#remember(read.segment, { ...range, position, end, ratio: storedBytes / decodedBytes }, piece)
+    this.#remember(
+      read.segment,
+      { ...range, position, end, batchAt: batchPositionOf(entries[0]!), ratio: storedBytes / decodedBytes },
+      piece,
+    )
     return piece
   }
 
@@ -204,10 +227,6 @@ function nameBeside(
 
 function pieceBytesOf({ suggested = Infinity }: ComputedRead): number {
   return Math.min(Math.max(suggested, PIECE_BYTES.min), PIECE_BYTES.max)
-}
-
-function batchPositionOf(entry: StoredEntry): number {
-  return entry.kind === Kind.copied ? heldPositionOf(entry) : entry.position
 }
 
 /** Like `readEntries`, but the entries before a corrupt block stay readable. */

@@ -3,6 +3,8 @@
  * than its homes.
  */
 import { SegmentError } from '../../client/wire/segment-calls.ts'
+import { BASE_ID_ATTRIBUTE } from '../../protocol/kafka/mirrors.ts'
+import type { Long } from '../../protocol/wire/commands.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { BrokerEnv } from '../env.ts'
 import {
@@ -22,6 +24,8 @@ export interface StoredLog extends EntryBytes {
   readonly localFrom: number
   /** Some positions at which entries begin, ascending. */
   boundaries(): Promise<number[]>
+  /** The `BASE_ID_ATTRIBUTE` that the segment has now. */
+  baseId(): Promise<Long | undefined>
 }
 
 /** Throws `TruncatedError` if there is no such segment. */
@@ -39,6 +43,7 @@ export async function openStoredLog(
       end: segment.durableLength,
       localFrom: segment.localFrom,
       read: (from, to) => readLocal(container, segment, from, to),
+      baseId: async () => segment.attributes.get(BASE_ID_ATTRIBUTE),
       boundaries: async () => segment.sparseIndex.numbers.filter((_, nth) => nth % 4 === 0),
     }
   }
@@ -48,6 +53,7 @@ export async function openStoredLog(
     start,
     end,
     localFrom: Infinity,
+    baseId: () => segments.attribute(name, BASE_ID_ATTRIBUTE).catch(asLocalError),
     async read(from, to) {
       const bytes = Buffer.allocUnsafe(to - from)
       for (let offset = from; offset < to; ) {
@@ -93,7 +99,7 @@ export async function search(log: StoredLog, place: Place, first: number = log.s
   return positions[low - 1] ?? first
 }
 
-async function beginsAfter(log: StoredLog, position: number, place: Place): Promise<boolean> {
+export async function beginsAfter(log: StoredLog, position: number, place: Place): Promise<boolean> {
   for (let at = position; at < log.end; ) {
     const entry = entryAt(await log.read(at, at + ENTRY_HEADER_BYTES), 0, at)
     if (hasPlace(entry)) return isAfter(entry, place)

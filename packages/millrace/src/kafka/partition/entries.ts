@@ -34,6 +34,8 @@ export const Kind = {
   inherited: 11,
   /** A promotion has begun the term `mark`. After a forced one, it takes the offsets that lost records may have. */
   promoted: 12,
+  /** Only in a base. The body is a batch, and then the gap in the home before each of its records. */
+  compacted: 13,
 } as const
 
 export interface Entry {
@@ -107,6 +109,27 @@ export function referenceTo(held: Pick<StoredEntry, 'position'>): Buffer {
 
 export function heldPositionOf(copied: Entry): number {
   return copied.body.readUIntBE(0, 6)
+}
+
+/** Where the batch is that has the entry's events. Only for a topic. */
+export function batchPositionOf(entry: StoredEntry): number {
+  return entry.kind === Kind.copied ? heldPositionOf(entry) : entry.position
+}
+
+/** The offset after the records that the entry takes or copies. */
+export function endOffsetOf({ kind, offset, count, mark }: Entry): number {
+  return kind === Kind.copied ? mark : offset + count
+}
+
+/** For an entry whose body has a whole batch. */
+export function batchIn({ kind, body }: Entry): Buffer {
+  return kind === Kind.compacted ? body.subarray(0, 12 + body.readInt32BE(8)) : body
+}
+
+/** The bytes of the home that compaction has removed between each record of the batch and the one before it. */
+export function gapsIn(entry: Entry): (nth: number) => number {
+  const gaps = entry.body.subarray(batchIn(entry).length)
+  return (nth) => (gaps.length === 0 ? 0 : gaps.readUInt32BE(4 * nth))
 }
 
 /** `input` begins at `position` of its log. The body is cut short if `input` is. */
@@ -284,8 +307,8 @@ export class EntryLog {
     this.#cursors.set(offset, position)
   }
 
-  /** A position before which every entry has only timestamps below this one. */
-  async positionOfTime(timestamp: number): Promise<number> {
+  /** A position at or before the first entry that is late. All entries after a late one must be late too. */
+  async positionBefore(test: (entry: StoredEntry) => boolean): Promise<number> {
     const { sparseIndex, startOffset, durableLength } = this.segment
     const positions = sparseIndex.numbers.filter(
       (at, nth) => nth % 4 === 0 && at > startOffset && at < durableLength,
@@ -297,7 +320,7 @@ export class EntryLog {
       const first = firstIndexWhere(positions.length, (nth) => isLate.get(nth) ?? ((unread ??= nth), true))
       if (unread === undefined) return positions[first - 1] ?? startOffset
       const [entry] = await this.read(positions[unread]!, 0)
-      isLate.set(unread, entry!.timestampMax >= timestamp)
+      isLate.set(unread, test(entry!))
     }
   }
 

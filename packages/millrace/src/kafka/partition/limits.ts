@@ -10,8 +10,6 @@ export const DEFAULT_CONFIGS = {
   'message.timestamp.after.max.ms': '3600000',
   'message.timestamp.before.max.ms': '9223372036854775807',
   'message.timestamp.type': 'CreateTime',
-  /** With false, records are kept only for Kafka's consumers, and the stream stays empty. */
-  'millrace.events': 'true',
   'min.cleanable.dirty.ratio': '0.5',
   'min.compaction.lag.ms': '0',
   'retention.bytes': '-1',
@@ -26,7 +24,6 @@ export const BATCH_BYTES_MAX: number = 8 * 1024 * 1024
 
 export interface Limits {
   readonly batchBytesMax: number
-  readonly hasEvents: boolean
   readonly usesAppendTime: boolean
   readonly timestampMs: { readonly before: number; readonly after: number }
   /** Infinite without a limit. */
@@ -56,7 +53,6 @@ export function limitsOf({ configs }: Pick<Topic, 'configs'>): Limits {
   }
   return {
     batchBytesMax: Math.min(number('max.message.bytes'), BATCH_BYTES_MAX),
-    hasEvents: all['millrace.events'] === 'true',
     usesAppendTime: all['message.timestamp.type'] === 'LogAppendTime',
     timestampMs: {
       before: number('message.timestamp.before.max.ms'),

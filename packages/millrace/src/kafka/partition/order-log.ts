@@ -336,8 +336,6 @@ export class OrderLog {
     const base = source.base?.id !== state.base?.id && source.base && this.#copyOf(source.base)
     if (!base) return
     ;[state.base, this.base] = [source.base, base]
-    // A gap truncates events before their base arrives, and the log start may have followed them. Loading corrects it.
-    if (state.start > source.start) this.close(beingCopied(this.name))
   }
 
   #showWhenDurable(): void {

@@ -10,7 +10,15 @@ import {
 import { batchOfEnvelopes } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
-import { batchBytesOf, type Entry, type EntryLog, Kind, type StoredEntry, TruncatedError } from './entries.ts'
+import {
+  batchBytesOf,
+  batchIn,
+  type Entry,
+  type EntryLog,
+  Kind,
+  type StoredEntry,
+  TruncatedError,
+} from './entries.ts'
 import type { Reads, Reserve } from './memory.ts'
 import type { OrderLog } from './order-log.ts'
 
@@ -110,10 +118,24 @@ async function select(
   const last = selected.at(-1)
   if (last !== undefined) entries.remember(last.offset + last.count, last.end)
   else if (atLeastOne) throw new TruncatedError(`The order log of ${log.name} lacks offset ${from}`)
-  if (entries !== log.base || last?.end !== entries.segment.length) return selected
-  // The base's last batch may have nothing for the consumer, and kafkajs moves on only when it gets a later record.
-  const rest = { from: last.offset + last.count, until, bytesMax: bytesMax - bytes, atLeastOne: false }
-  return [...selected, ...(await select(log, rest, reserve))]
+  const end = last === undefined ? until : last.offset + last.count
+  if (end >= until || !(isEmpty(last!) || (entries === log.base && end === state.base!.to))) return selected
+  // Some clients move on only when they get a record, so a read does not end in an empty batch.
+  const filled = selected.findLastIndex((entry) => !isEmpty(entry)) + 1
+  const rest = { from: end, until, bytesMax: bytesMax - bytes, atLeastOne: atLeastOne && filled === 0 }
+  const later = await select(log, rest, reserve)
+  return later.length > 0 ? [...selected, ...later] : selected.slice(0, filled)
+}
+
+function isEmpty({ kind, length }: Entry): boolean {
+  return kind === Kind.promoted || (kind === Kind.compacted && length === 0)
+}
+
+/** Whether the head of a topic may have passed the entry. */
+function mayBeTruncated({ env, source, range }: OrderLog, { segment, from, length }: Entry): boolean {
+  // An entry before a partition's first events names no home.
+  const name = source.nameOf(from + length === 0 ? BigInt(range.home) : segment)
+  return (env.store.containerOf(name).find(name)?.startOffset ?? Infinity) > from
 }
 
 async function batchesOf(
@@ -149,6 +171,7 @@ async function batchesOf(
   }
   const batches: Buffer[] = []
   let isTruncated = entries.some(({ kind }) => kind === Kind.truncated)
+  isTruncated ||= log.isTopic && entries.length > 0 && mayBeTruncated(log, entries[0]!)
   for (const [nth, entry] of entries.entries()) {
     const span = spanOf[nth]
     const at = entry.from - (span?.from ?? 0)
@@ -158,7 +181,7 @@ async function batchesOf(
       batches.push(
         encodeBatch(await retainedRecords(log, entry), { baseOffset: entry.offset, count: entry.count }),
       )
-    } else batches.push(entry.body.length > 0 ? entry.body : placeholderOf(entry))
+    } else batches.push(entry.body.length > 0 ? batchIn(entry) : placeholderOf(entry))
   }
   return { entries, batches, isTruncated }
 }
@@ -219,7 +242,7 @@ export async function findByTime(
   let isReached = false
   for (const entries of [log.base, log.entries])
     if (!isReached && entries !== undefined && entries.segment.durableLength > entries.segment.startOffset) {
-      const position = await entries.positionOfTime(timestamp)
+      const position = await entries.positionBefore(({ timestampMax }) => timestampMax >= timestamp)
       for await (const page of entries.pages(position)) {
         const reached = page.find(({ timestampMax }) => timestampMax >= timestamp)
         from = Math.max(from, reached?.offset ?? page.at(-1)!.offset)

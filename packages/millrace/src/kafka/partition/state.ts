@@ -49,6 +49,10 @@ export interface Base {
   /** See `BASE_ID_ATTRIBUTE`. */
   readonly id: number
   readonly to: number
+  /** Where the batch at `to` is in the order log. */
+  readonly position: number
+  /** The keys of the records before this offset have been applied. It may be after `to`. */
+  readonly cleanTo: number
   /** The order log's `size` at `to`. */
   readonly size: number
   /** When its oldest tombstone was first compacted. */
@@ -95,17 +99,13 @@ export class PartitionState {
   finished: Map<bigint, true> = new Map()
   epoch = 0
   switched: Switched | undefined
-  /** The term of the last promotion, the offset at which it began, and the log start that the former source left. */
-  promoted: Readonly<Record<'term' | 'offset' | 'start', number>> = { term: 0, offset: 0, start: 0 }
+  /** The term of the last promotion, and the offset at which it began. */
+  promoted: Readonly<Record<'term' | 'offset', number>> = { term: 0, offset: 0 }
   /** The offsets that forced promotions have skipped. */
   gaps: (readonly [from: number, to: number])[] = []
 
   // The cleaner changes `start` and the following without an entry, and then writes a snapshot.
   base: Base | undefined
-  /** Up to where the stream has only events of removed entries. See `TopicCalls.truncate`. */
-  removed: Map<bigint, number> = new Map()
-  /** An earlier `removed` of a compacted topic, which Pravega's readers still get some time for. */
-  aging: { readonly sinceMs: number; readonly removed: Map<bigint, number> } | undefined
 
   /** The last stable offset. */
   get stable(): number {
@@ -243,11 +243,8 @@ export class PartitionState {
   }
 
   #promote({ mark: term, offset, count }: Entry): void {
-    this.promoted = { term, offset, start: this.start }
+    this.promoted = { term, offset }
     if (count > 0) this.gaps.push([offset, this.end])
-    // The former source has decided these deletions, and this site may keep a longer history.
-    this.removed = new Map()
-    this.aging = undefined
   }
 
   #inherit({ shifts, producers }: Inheritance): void {

@@ -2,6 +2,7 @@
  * Record batches of format 2 (KIP-98), and their conversion to and from the events of a stream. See
  * https://kafka.apache.org/documentation/#recordbatch. Functions that get a client's bytes throw `KafkaError`.
  */
+import { gzipSync } from 'node:zlib'
 import { createCRC32, type IHasher } from 'hash-wasm'
 import { EVENT_HEADER_BYTES } from '../limits.ts'
 import { decompress } from './compression.ts'
@@ -28,6 +29,7 @@ const AT = {
   records: 57,
 } as const
 const BIT = { codec: 0x07, appendTime: 0x08, transactional: 0x10, control: 0x20 } as const
+const GZIP = 1
 
 let crc32c: IHasher
 /** Await it before the first call that makes or checks a batch. The CommonJS build cannot have a top-level await. */
@@ -263,6 +265,18 @@ export function encodeBatch(
     for (const one of headers) [one.key, one.value].forEach(write)
   }
   return withHeader(batch, { ...header, records: records.length, baseTimestamp, maxTimestamp })
+}
+
+/** The same batch with its records compressed. It must be uncompressed. */
+export function gzipBatch(batch: Buffer): Buffer {
+  const packed = Buffer.concat([
+    batch.subarray(0, BATCH_HEADER_BYTES),
+    gzipSync(batch.subarray(BATCH_HEADER_BYTES)),
+  ])
+  packed.writeInt32BE(packed.length - AT.leaderEpoch, AT.length)
+  packed.writeInt16BE(packed.readInt16BE(AT.attributes) | GZIP, AT.attributes)
+  packed.writeUInt32BE(crcOf(packed), AT.crc)
+  return packed
 }
 
 /** The control batch that ends a transaction in a partition. */

@@ -201,8 +201,3 @@ export const RETENTION_CONFIG = 'retention.ms'
 
 /** The configs that each site sets for itself. A mirror copies all others from its source. */
 export const OWN_CONFIGS: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
-
-/** False if the records are kept only for Kafka's consumers. */
-export function hasEvents(configs: Topic['configs']): boolean {
-  return configs['millrace.events'] !== 'false'
-}

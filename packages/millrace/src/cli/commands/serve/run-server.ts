@@ -186,7 +186,6 @@ async function start(
               scope: config.kafkaScope,
               partitions: config.kafkaPartitions,
               createsTopics: config.kafkaAutoCreate,
-              hasEvents: config.kafkaEvents,
             },
       advertise: config.advertise,
       tls,

@@ -6,9 +6,6 @@ import { DEFAULT_CONFIGS } from '../../partition/limits.ts'
 export const ConfigType = { boolean: 1, string: 2, int: 3, long: 5, double: 6, list: 7 } as const
 export const ConfigSource = { topic: 1, staticBroker: 4, default: 5 } as const
 
-/** The one config that cannot change after the topic is created. */
-export const EVENTS = 'millrace.events'
-
 const INT_MAX = 2n ** 31n - 1n
 const LONG_MAX = 2n ** 63n - 1n
 /** Configs are part of the stream's record, which must stay small. */
@@ -72,7 +69,6 @@ const EFFECTIVE: Record<keyof typeof DEFAULT_CONFIGS, [Values, synonym?: string]
   'message.timestamp.after.max.ms': [long(0), 'log.message.timestamp.after.max.ms'],
   'message.timestamp.before.max.ms': [long(0), 'log.message.timestamp.before.max.ms'],
   'message.timestamp.type': [oneOf('CreateTime', 'LogAppendTime'), 'log.message.timestamp.type'],
-  [EVENTS]: [BOOLEAN],
   'min.cleanable.dirty.ratio': [RATIO, 'log.cleaner.min.cleanable.ratio'],
   'min.compaction.lag.ms': [long(0), 'log.cleaner.min.compaction.lag.ms'],
   'retention.bytes': [long(-LONG_MAX - 1n), 'log.retention.bytes'],

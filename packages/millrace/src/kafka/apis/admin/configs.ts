@@ -6,7 +6,6 @@ import {
   checkedConfigs,
   ConfigSource,
   ConfigType,
-  EVENTS,
   itemsOf,
   TOPIC_CONFIGS,
   topicConfig,
@@ -52,13 +51,7 @@ export const CONFIG_APIS: Handlers = {
         call,
         resource,
         { validateOnly, replaces: true },
-        (present) =>
-          new Map([
-            ...Object.entries(present).filter(([name]) => name === EVENTS),
-            ...resource.configs.flatMap(({ name, value }) =>
-              value === null && name === EVENTS ? [] : [[name, value] as const],
-            ),
-          ]),
+        () => new Map(resource.configs.map(({ name, value }) => [name, value])),
       ),
     )
     return { responses }
@@ -113,7 +106,7 @@ export function describeTopicConfigs(
       ...(own === undefined ? [] : [{ name, value, source }]),
       ...(synonym === undefined ? [] : [{ name: synonym, ...inherited }]),
     ]
-    return { name, value, readOnly: name === EVENTS, configSource: source, configType, synonyms }
+    return { name, value, readOnly: false, configSource: source, configType, synonyms }
   })
 }
 
@@ -191,8 +184,6 @@ async function alter(
     const given = change(present)
     const all = new Map([...(replaces ? [] : Object.entries(present)), ...given])
     const wanted = checkedConfigs([...all].filter(([, value]) => value !== null))
-    if ((wanted[EVENTS] === 'false') !== (present[EVENTS] === 'false'))
-      throw new KafkaError(Code.INVALID_CONFIG, `${EVENTS} is fixed when a topic is created`)
     const names = [...given.keys()].filter((name) => TOPIC_CONFIGS.has(name))
     const changes = Object.fromEntries(names.map((name) => [name, wanted[name] ?? null]))
     return { scope, stream, id, change: { changes, replaces }, ifConfigs: present }

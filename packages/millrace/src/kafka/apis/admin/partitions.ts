@@ -28,7 +28,7 @@ export const PARTITION_APIS: Handlers = {
       if (offset < 0 || offset > log.visible.end)
         throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} ends at offset ${log.visible.end}`)
       await orAborted(
-        call.audited('topic', topic, () => cleaner.trim(offset)),
+        call.audited('topic', topic, () => cleaner.deleteBefore(offset)),
         signal,
       )
       return { lowWatermark: log.state.start }

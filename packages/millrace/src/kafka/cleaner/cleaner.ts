@@ -1,0 +1,266 @@
+/**
+ * Removes records from a partition. The controller owns the stream's head, and the order log follows it. DeleteRecords and
+ * `retention.bytes` ask the controller to move the head. The log start only hides records: no truncation is derived from it.
+ */
+import { assert } from '../../base/assert.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import {
+  batchBytesOf,
+  type EntryLog,
+  hasPlace,
+  type StoredEntry,
+  TruncatedError,
+} from '../partition/entries.ts'
+import type { OrderLog } from '../partition/order-log.ts'
+import { baseBytesOf, Compactor } from './compactor.ts'
+import { HeadCursor } from './head-cursor.ts'
+import { cutBefore, headIn } from './places.ts'
+
+/** A mirror that takes no cut for this long is not waited for. */
+const MIRROR_MS = 10_000
+/** The mirror of a topic stops if it misses an entry. So this many bytes without events wait for the next events to go. */
+const TRAILING_BYTES_MAX = 16 * 1024 * 1024
+
+export class Cleaner {
+  readonly #log: OrderLog
+  readonly #turns = new Mutex()
+  readonly #compactor: Compactor
+  readonly #inLog: HeadCursor
+  #inBase: HeadCursor | undefined
+  /** The log start in the last snapshot. */
+  #storedStart: number
+  /** What the last search for entries to drop, and that for too many bytes, depended on. An idle partition repeats neither. */
+  readonly #checked = { drop: '', size: '' }
+  /** The controller was asked to truncate the events of all records before this offset. */
+  #requestedTo = 0
+  #hasPendingCut: boolean
+  #isCompacting = false
+
+  constructor(log: OrderLog) {
+    this.#log = log
+    this.#compactor = new Compactor(log)
+    this.#inLog = new HeadCursor(log, log.entries)
+    this.#storedStart = log.state.start
+    this.#hasPendingCut = log.topic.hasPendingCut === true
+  }
+
+  /** Moves the log start to the stream's head, and drops the entries that nothing needs. Resolves when that is durable. */
+  trim(): Promise<void> {
+    return this.#turns.run(() =>
+      this.#trim().catch((error: unknown) => {
+        // The controller truncates the copy of a compacted topic.
+        if (!this.#log.isCopy || !(error instanceof TruncatedError)) throw error
+      }),
+    )
+  }
+
+  /** For DeleteRecords. Records that are still held have no events to truncate, and are only hidden. */
+  async deleteBefore(offset: number): Promise<void> {
+    this.#log.requireWritable()
+    await this.#deleteBefore(offset)
+  }
+
+  /** Call periodically. */
+  async run(): Promise<void> {
+    const log = this.#log
+    log.state.expire((atMs) => log.container.time.ageOf(atMs))
+    log.chargeProducers()
+    await this.trim()
+    if (this.#isReplica) return
+    if (log.limits.isDeleting) {
+      if (this.#hasPendingCut) await this.#request(new Map())
+      await this.#limitSize()
+    }
+    if (!log.isCopy && !log.env.store.isDiskFull && (await this.#turns.run(() => this.#compactor.isDue())))
+      await this.#compact()
+  }
+
+  /** About the bytes of the batches that are retained. */
+  size(): Promise<number> {
+    const { entries, state } = this.#log
+    return this.#turns.run(async () => {
+      for await (const page of entries.pages(entries.segment.startOffset)) {
+        const first = page.find(({ count }) => count > 0)
+        if (first !== undefined) return baseBytesOf(this.#log) + state.size - first.size + batchBytesOf(first)
+      }
+      return baseBytesOf(this.#log)
+    })
+  }
+
+  /** The mirror of a compacted topic removes nothing by itself. */
+  get #isReplica(): boolean {
+    return this.#log.isCopy && this.#log.limits.compaction !== undefined
+  }
+
+  async #deleteBefore(offset: number): Promise<void> {
+    const log = this.#log
+    const { state } = log
+    const copied = Math.min(offset, state.copiedTo)
+    if (copied > this.#requestedTo) {
+      await log.durable()
+      await this.#request(await this.#turns.run(() => this.#trim().then(() => cutBefore(log, copied))))
+      this.#requestedTo = copied
+    }
+    state.start = Math.max(state.start, offset)
+    await this.trim()
+  }
+
+  async #request(offsets: ReadonlyMap<bigint, number>): Promise<void> {
+    const { scope, stream, id } = this.#log.topic
+    // The controller may store the request, and its answer be lost.
+    this.#hasPendingCut = true
+    const { isDone } = await this.#log.env
+      .topics('truncate', { scope, stream, id, offsets })
+      .catch((error: unknown) => {
+        const isRefused = error instanceof ControllerError && error.code === 'failed-precondition'
+        throw isRefused ? new KafkaError(Code.POLICY_VIOLATION, error.message) : error
+      })
+    this.#hasPendingCut = !isDone
+  }
+
+  async #limitSize(): Promise<void> {
+    const { state, limits, visible } = this.#log
+    const { bytes } = limits.retention
+    const inputs = [bytes, state.size, state.copiedTo, visible.stable].join()
+    if (state.size < bytes || inputs === this.#checked.size) return
+    const offset = await this.#turns.run(() => this.#offsetKeeping(Math.max(bytes, 1)))
+    await this.#deleteBefore(Math.min(offset, visible.stable, state.copiedTo))
+    this.#checked.size = inputs
+  }
+
+  /** The offset of the last batch from which on the partition has that many bytes. */
+  async #offsetKeeping(bytes: number): Promise<number> {
+    const { state, base, entries } = this.#log
+    const { size } = state
+    const inLog = size - (state.base?.size ?? 0)
+    const stored = base !== undefined && inLog < bytes ? base : entries
+    const isKept = (entry: StoredEntry): boolean =>
+      (stored === base ? inLog + base.segment.length - entry.end : size - entry.size) < bytes
+    await this.#log.durable()
+    return (await firstEntry(stored, await stored.positionBefore(isKept), isKept))?.offset ?? 0
+  }
+
+  async #trim(): Promise<void> {
+    const log = this.#log
+    const { state, base } = log
+    if (this.#inBase?.entries !== base) this.#inBase = base && new HeadCursor(log, base)
+    const { copiedTo } = state
+    const isInBase = (await this.#inBase?.advance()) === true
+    const hasEvents = isInBase || (await this.#inLog.advance())
+    if (!hasEvents) {
+      // The cursor sees only durable entries, and must have seen each one that has copied a batch before `copiedTo`.
+      await log.durable()
+      if (!(await this.#inLog.advance())) await this.#hideExpired(copiedTo)
+    }
+    if (!this.#isCompacting && !this.#isReplica)
+      await this.#drop(isInBase ? 0 : Math.min(state.start, copiedTo, log.visible.stable))
+    if (state.start > this.#storedStart) await this.#commit([])
+  }
+
+  /** The stream's policy cannot expire records without events, such as aborted ones. */
+  async #hideExpired(until: number): Promise<void> {
+    const { state, entries, container, limits } = this.#log
+    if (limits.retention.ms === Infinity || state.start >= until || this.#isReplica) return
+    const isKept = ({ offset, count, atMs }: StoredEntry): boolean =>
+      offset + count > until ||
+      (count > 0 && offset + count > state.start && container.time.ageOf(atMs) <= limits.retention.ms)
+    const kept = await firstEntry(entries, entries.positionOf(state.start), isKept)
+    state.start = Math.max(state.start, Math.min(kept?.offset ?? until, until))
+  }
+
+  /** Drops the entries that the base replaces, and those before the offset whose events are before the head. */
+  async #drop(offset: number): Promise<void> {
+    const log = this.#log
+    const { state, entries } = log
+    const [{ passedTo, neededFrom }, inBase] = [this.#inLog, this.#inBase]
+    const inputs = [offset, passedTo, inBase?.passedTo, state.base?.id, log.isCopy && log.snapshotAt].join()
+    if (inputs === this.#checked.drop) return
+    let unused = neededFrom
+    if (unused > entries.segment.startOffset) {
+      const kept = await firstEntry(
+        entries,
+        Math.min(unused, entries.positionOf(offset)),
+        (entry) => entry.position >= neededFrom || entry.offset + entry.count > offset,
+      )
+      unused = kept?.position ?? neededFrom
+    }
+    if (log.isTopic && unused - passedTo < TRAILING_BYTES_MAX) unused = Math.min(unused, passedTo)
+    // A copy is loaded from its source's last snapshot.
+    const wanted = Math.min(
+      Math.max(unused, state.base?.position ?? 0),
+      log.isCopy ? (log.snapshotAt ?? 0) : Infinity,
+    )
+    const [mirrored] = log.cuts.filter(({ atMs }) => log.env.host.clock.monotonicMs() - atMs < MIRROR_MS)
+    const position = Math.min(wanted, mirrored?.position ?? wanted)
+    const cuts = [
+      { entries, position },
+      ...(inBase ? [{ entries: inBase.entries, position: inBase.passedTo }] : []),
+    ].filter((cut) => cut.position > cut.entries.segment.startOffset)
+    if (position > Math.max(entries.segment.startOffset, state.base?.position ?? 0))
+      await this.#assertUnused(position)
+    if (cuts.length > 0) await this.#commit(cuts)
+    if (position === wanted) this.#checked.drop = inputs
+  }
+
+  /** A topic has no other copy of its events. The first entry that stays tells where those of the earlier ones end. */
+  async #assertUnused(position: number): Promise<void> {
+    const log = this.#log
+    const { state, entries } = log
+    const [next] = position < entries.segment.durableLength ? await entries.read(position, 0) : []
+    assert(position <= this.#inLog.neededFrom, 'A held batch stays until its events are before the head')
+    if (next === undefined) return
+    assert(next.offset <= Math.min(state.start, state.copiedTo), 'A dropped entry is before the log start')
+    if (log.isTopic && hasPlace(next) && next.from > 0)
+      assert(
+        next.from <= (await headIn(log, next.segment)),
+        'The events of a dropped entry are before the head',
+      )
+  }
+
+  /** The snapshot comes first, because the entries before it are needed until it is stored. */
+  async #commit(cuts: readonly { entries: EntryLog; position: number }[]): Promise<void> {
+    const log = this.#log
+    if (!log.isCopy) log.snapshot()
+    this.#storedStart = log.state.start
+    for (const { entries, position: offset } of cuts)
+      log.container.submit({ kind: 'truncate', name: entries.segment.name, offset })
+    await log.durable()
+  }
+
+  /** No entry is dropped meanwhile, because the compactor may still have to read it. */
+  async #compact(): Promise<void> {
+    const log = this.#log
+    if (this.#isCompacting) return
+    this.#isCompacting = true
+    try {
+      await this.trim()
+      const written = await this.#compactor.compact()
+      if (written === undefined) return
+      await this.#turns.run(async () => {
+        const name = log.base?.segment.name
+        ;[log.state.base, log.base] = [written.base, written.entries]
+        log.snapshot()
+        if (name !== undefined)
+          log.container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+        await log.durable()
+      })
+    } finally {
+      this.#isCompacting = false
+    }
+    await this.trim()
+  }
+}
+
+async function firstEntry(
+  entries: EntryLog,
+  position: number,
+  test: (entry: StoredEntry) => boolean,
+): Promise<StoredEntry | undefined> {
+  for await (const page of entries.pages(position)) {
+    const found = page.find(test)
+    if (found !== undefined) return found
+  }
+  return undefined
+}

@@ -1,0 +1,175 @@
+/**
+ * Rewrites a topic's committed records into a base, which has the last record of each key. The head stays. As in Kafka, the end
+ * of the log is never rewritten: the last committed batch and all after it stay, so that every client reaches the end offset.
+ */
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
+import { headerOf } from '../../protocol/kafka/batch.ts'
+import {
+  batchBytesOf,
+  batchPositionOf,
+  endOffsetOf,
+  type EntryLog,
+  Kind,
+  type StoredEntry,
+} from '../partition/entries.ts'
+import type { OrderLog } from '../partition/order-log.ts'
+import type { Base } from '../partition/state.ts'
+import { BaseWriter } from './base-writer.ts'
+import { headIn, type PlacedRecord, placedRecords } from './places.ts'
+
+/** The memory for the keys of one compaction. More keys take several. */
+const KEYS_BYTES_MAX = 32 * 1024 * 1024
+const KEY_BYTES = 80
+const HELD_READ_BYTES = 64 * 1024
+/** Other work runs after this many bytes of events. */
+const TURN_BYTES = 1024 * 1024
+
+interface Committed {
+  /** The entry with the events, and that with their batch. */
+  readonly entry: StoredEntry
+  readonly stored: StoredEntry
+  /** Those after the head. The log start does not count, because stream readers still get the records that it hides. */
+  readonly records: readonly PlacedRecord[]
+}
+
+export function baseBytesOf({ base }: OrderLog): number {
+  return base === undefined ? 0 : base.segment.length - base.segment.startOffset
+}
+
+export class Compactor {
+  readonly #log: OrderLog
+  /** The last entry that was found to be older than `min.compaction.lag.ms`. */
+  #aged = { end: 0, size: 0 }
+  /** An earlier compaction has found nothing to rewrite before this offset. */
+  #emptyTo = 0
+
+  constructor(log: OrderLog) {
+    this.#log = log
+  }
+
+  async isDue(): Promise<boolean> {
+    const log = this.#log
+    if (log.limits.compaction === undefined) return false
+    const { dirtyRatio, lagMs, segment, tombstoneMs } = log.limits.compaction
+    const { state, container, entries } = log
+    const { base } = state
+    const [from, until] = this.#dirtyRange()
+    if (from > until) return false
+    if (base?.tombstoneMs !== undefined && container.time.ageOf(base.tombstoneMs) > tombstoneMs) return true
+    if (from === until) return false
+    for await (const page of entries.pages(entries.positionOf(from))) {
+      const first = page.find(({ offset, count }) => offset + count > from)
+      if (first === undefined) continue
+      const ageMs = container.time.ageOf(first.atMs)
+      if (ageMs < lagMs.min) return false
+      const before = first.size - batchBytesOf(first)
+      const hasRolled = state.size - before >= segment.bytes || ageMs >= segment.ms
+      const dirty = (await this.#sizeAtAge(lagMs.min)) - before
+      return ageMs >= lagMs.max || (hasRolled && dirty >= dirtyRatio * (dirty + baseBytesOf(log)))
+    }
+    return false
+  }
+
+  /** The `size` of the last entry of that age. Counting younger ones as dirty would rewrite the base in every round. */
+  async #sizeAtAge(ms: number): Promise<number> {
+    const { entries, container, state } = this.#log
+    if (ms === 0) return state.size
+    for await (const page of entries.pages(Math.max(this.#aged.end, entries.segment.startOffset)))
+      for (const { count, atMs, end, size } of page) {
+        if (count > 0 && container.time.ageOf(atMs) < ms) return this.#aged.size
+        this.#aged = { end, size }
+      }
+    return this.#aged.size
+  }
+
+  #dirtyRange(): [from: number, until: number] {
+    const { state, visible } = this.#log
+    return [
+      Math.max(state.start, state.base?.cleanTo ?? 0, this.#emptyTo),
+      Math.min(visible.stable, state.copiedTo),
+    ]
+  }
+
+  /** Writes a new base, which takes effect with the snapshot that names it. Undefined if there is nothing to rewrite. */
+  async compact(): Promise<{ base: Base; entries: EntryLog } | undefined> {
+    const log = this.#log
+    const { state, container } = log
+    if (log.limits.compaction === undefined) return undefined
+    const { lagMs, tombstoneMs } = log.limits.compaction
+    const { latest, last, cleanTo } = await this.#latestOffsets(lagMs.min)
+    if (last === undefined || last.stored.offset === 0) {
+      this.#emptyTo = cleanTo
+      return undefined
+    }
+    const { offset: to, position } = last.stored
+    const slot = state.base?.slot === 0 ? 1 : 0
+    const writer = new BaseWriter(log, slot)
+    const nowMs = container.time.now()
+    for (const entries of log.base ? [log.base, log.entries] : [log.entries])
+      for await (const { stored, records } of this.#committed(entries, to)) {
+        const sinceMs = stored.kind === Kind.compacted && stored.mark > 0 ? stored.mark : nowMs
+        const keepsTombstones = sinceMs === nowMs || container.time.ageOf(sinceMs) <= tombstoneMs
+        const survives = ({ record: { key, value, offset } }: PlacedRecord): boolean =>
+          key === null ||
+          ((latest.get(key.toString('latin1')) ?? offset) === offset && (value !== null || keepsTombstones))
+        await writer.add(records.filter(survives), {
+          sinceMs,
+          isCompressed: headerOf(stored.body).isCompressed,
+        })
+      }
+    await writer.finish(to, last.entry)
+    const size = last.stored.size - batchBytesOf(last.stored)
+    return {
+      base: { slot, id: writer.id, to, position, cleanTo, size, tombstoneMs: writer.tombstoneMs },
+      entries: writer.entries,
+    }
+  }
+
+  /** By key, for the records from the base up to `cleanTo`. `last` is the batch that stays in the order log. */
+  async #latestOffsets(
+    lagMs: number,
+  ): Promise<{ latest: Map<string, number>; last: Committed | undefined; cleanTo: number }> {
+    const log = this.#log
+    const [, until] = this.#dirtyRange()
+    await log.durable()
+    const latest = new Map<string, number>()
+    let last: Committed | undefined
+    let keyBytes = 0
+    for await (last of this.#committed(log.entries, until)) {
+      if (keyBytes > KEYS_BYTES_MAX || log.container.time.ageOf(last.stored.atMs) < lagMs)
+        return { latest, last, cleanTo: last.stored.offset }
+      for (const { record } of last.records) {
+        const known = latest.size
+        if (record.key !== null && latest.set(record.key.toString('latin1'), record.offset).size > known)
+          keyBytes += KEY_BYTES + record.key.length
+      }
+    }
+    return { latest, last, cleanTo: until }
+  }
+
+  /** The batches before an offset that have events after the head. Only committed batches have events. */
+  async *#committed(entries: EntryLog, until: number): AsyncGenerator<Committed> {
+    const log = this.#log
+    const { to = 0, position = 0 } = (entries === log.entries && log.state.base) || {}
+    const heads = new Map<bigint, number>()
+    let held = new Map<number, StoredEntry>()
+    let bytes = 0
+    for await (const page of entries.pages(Math.max(position, entries.segment.startOffset)))
+      for (const entry of page) {
+        const { kind, segment, from, length } = entry
+        if (length === 0 || endOffsetOf(entry) <= to) continue
+        if (endOffsetOf(entry) > until) return
+        const head = heads.get(segment) ?? (await headIn(log, segment))
+        heads.set(segment, head)
+        if (from + length <= head) continue
+        const at = batchPositionOf(entry)
+        if (kind === Kind.copied && !held.has(at))
+          held = new Map((await entries.read(at, HELD_READ_BYTES)).map((one) => [one.position, one]))
+        const stored = kind === Kind.copied ? held.get(at)! : entry
+        yield { entry, stored, records: placedRecords(entry, stored).filter((one) => one.from >= head) }
+        if ((bytes += length) < TURN_BYTES) continue
+        bytes = 0
+        await nextLoopIteration(log.env.host.clock)
+      }
+  }
+}

@@ -1,0 +1,128 @@
+/** Converts between the offsets of a partition and places in its stream. */
+import { eventBytesOf } from '../../protocol/kafka/batch-events.ts'
+import { decodeRecords, type KafkaRecord } from '../../protocol/kafka/batch.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import { splitSegmentId } from '../../protocol/names.ts'
+import {
+  batchIn,
+  endOffsetOf,
+  type Entry,
+  gapsIn,
+  heldPositionOf,
+  Kind,
+  type Place,
+} from '../partition/entries.ts'
+import type { OrderLog } from '../partition/order-log.ts'
+import { readBatches } from '../partition/reader.ts'
+
+export interface PlacedRecord extends Place {
+  readonly record: KafkaRecord
+}
+
+/** The records of a topic's entry with events. `stored` has their batch. */
+export function placedRecords(entry: Entry, stored: Entry): PlacedRecord[] {
+  const gapBefore = gapsIn(stored)
+  let end = entry.from
+  return decodeRecords(batchIn(stored)).map((record, nth) => {
+    const from = end + gapBefore(nth)
+    end = from + eventBytesOf(record.value?.length ?? -1)
+    return { record, segment: entry.segment, from }
+  })
+}
+
+/** Like `placedRecords`, and reads the batch if it was held. */
+export async function readPlaced({ entries }: OrderLog, entry: Entry): Promise<PlacedRecord[]> {
+  const [held] = entry.kind === Kind.copied ? await entries.read(heldPositionOf(entry), 0) : []
+  return placedRecords(entry, held ?? entry)
+}
+
+/** Where the stream's head is in a segment, or Infinity if it has passed the segment. */
+export async function headIn(log: OrderLog, segment: bigint): Promise<number> {
+  const state = await log.source.state(segment)
+  if (state !== undefined || !log.isTopic) return state?.startOffset ?? Infinity
+  // A mirror gets entries before their home exists, so a missing home proves nothing.
+  const { epoch, ids } = await retainedSegments(log)
+  return epoch < splitSegmentId(segment).epoch || ids.includes(segment) ? 0 : Infinity
+}
+
+async function retainedSegments({
+  env,
+  topic: { scope, stream, id },
+  index: partition,
+}: OrderLog): Promise<{ epoch: number; ids: bigint[] }> {
+  const { epoch, segments } = await env.topics('segments', { scope, stream, id, partition, afterEpoch: 0 })
+  return { epoch, ids: segments.map((one) => one.id) }
+}
+
+/** The truncation that removes the events of the records before an offset, and no others. See `TopicCalls.truncate`. */
+export async function cutBefore(log: OrderLog, offset: number): Promise<Map<bigint, number>> {
+  if (!log.isTopic) return cutOfStream(log, offset)
+  const place = await placeOf(log, offset)
+  const state = place && (await log.source.state(place.segment))
+  if (place === undefined || state === undefined) return new Map()
+  const earlier = (await retainedSegments(log)).ids.filter((id) => id < place.segment)
+  // A mirror's home may be behind its order log.
+  return new Map(earlier.map((id) => [id, -1])).set(place.segment, Math.min(place.from, state.writeOffset))
+}
+
+/** Where a topic's first event from this offset on is, or will be. Undefined if it has never had an event. */
+async function placeOf(log: OrderLog, offset: number): Promise<Place | undefined> {
+  const { base, entries, state } = log
+  const compactedTo = state.base?.to ?? 0
+  const { tail } = state
+  await log.durable()
+  for (const stored of offset < compactedTo ? [base!, entries] : [entries]) {
+    const first = stored === base ? offset : Math.max(offset, compactedTo)
+    for await (const page of stored.pages(stored.positionOf(first))) {
+      const entry = page.find((one) => one.length > 0 && endOffsetOf(one) > first)
+      if (entry !== undefined)
+        return (await readPlaced(log, entry)).find(({ record }) => record.offset >= first)
+    }
+  }
+  return tail.from > 0 ? tail : undefined
+}
+
+async function cutOfStream(log: OrderLog, offset: number): Promise<Map<bigint, number>> {
+  const cut = new Map<bigint, number>()
+  /** The segments with an event that stays. */
+  const blocked = new Set<bigint>()
+  let [heldTo, copiedTo] = [0, 0]
+  for await (const page of log.entries.pages(log.entries.segment.startOffset))
+    for (const entry of page) {
+      const { kind, segment, from, length, isAhead } = entry
+      if (entry.offset > offset && copiedTo >= heldTo) return cut
+      if (kind === Kind.held && entry.offset < offset) heldTo = endOffsetOf(entry)
+      if (kind === Kind.copied) copiedTo = entry.mark
+      if (blocked.has(segment)) continue
+      if (kind === Kind.finished) cut.set(segment, -1)
+      if (length === 0) continue
+      if (endOffsetOf(entry) > offset) blocked.add(segment)
+      if (!isAhead)
+        cut.set(segment, blocked.has(segment) ? await firstKept(log, entry, offset) : from + length)
+    }
+  return cut
+}
+
+/** Where the entry's first event from this offset on begins. It counts from the end, because its first events may be gone. */
+async function firstKept(log: OrderLog, entry: Entry, offset: number): Promise<number> {
+  const { kind, segment, from, length } = entry
+  if ((kind !== Kind.copied && entry.offset >= offset) || offset < log.state.start) return from
+  const until = endOffsetOf(entry)
+  const { batches, end } = await readBatches(log, { from: offset, until, bytesMax: 0, atLeastOne: true })
+  const start = Math.max(from, await headIn(log, segment))
+  const events =
+    end === until && start < from + length && (await log.source.read(segment, start, from + length))
+  if (!events) return from
+  // Only an envelope can hold a tombstone.
+  const kept = decodeRecords(batches.at(-1)!).filter(
+    (one) => one.offset >= offset && (one.value !== null || log.topic.kind !== undefined),
+  )
+  const starts = []
+  for (
+    let at = 0;
+    at + EVENT_HEADER_BYTES <= events.length;
+    at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
+  )
+    starts.push(start + at)
+  return kept.length === 0 ? from + length : (starts.at(-kept.length) ?? from)
+}

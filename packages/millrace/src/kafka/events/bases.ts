@@ -1,0 +1,98 @@
+/** Reads the records of a home that compaction has moved into a base. They are not cached, so no reader gets a removed record. */
+import { envelopesOf } from '../../protocol/kafka/batch-events.ts'
+import { segmentIdOfName } from '../../protocol/names.ts'
+import type { ComputedRead } from '../../segment-store/container/computed.ts'
+import type { Segment } from '../../segment-store/state/segment.ts'
+import type { BrokerEnv } from '../env.ts'
+import { batchIn, gapsIn, readEntries, type StoredEntry, TruncatedError } from '../partition/entries.ts'
+import type { BatchMemory } from '../partition/memory.ts'
+import { type DecodedBatch, Piece } from './piece.ts'
+import { isAfter, openStoredLog, search, type StoredLog } from './stored-log.ts'
+
+interface OpenBase extends StoredLog {
+  readonly id: number
+}
+
+export class Bases {
+  readonly #env: BrokerEnv
+  readonly #memory: BatchMemory
+  /** The last entry that was read for a home. It saves a sequential reader the search. */
+  readonly #last = new WeakMap<Segment, Readonly<Record<'id' | 'from' | 'to' | 'position', number>>>()
+
+  constructor(env: BrokerEnv, memory: BatchMemory) {
+    this.#env = env
+    this.#memory = memory
+  }
+
+  /** Decodes about `bytes`. Throws `TruncatedError` if neither base covers the offset, or if one is replaced meanwhile. */
+  async read(read: ComputedRead, names: readonly string[], bytes: number): Promise<Piece> {
+    const bases = await Promise.all(names.map((name) => this.#open(name).catch(unlessTruncated)))
+    // The older one comes first. At a mirror, the newer one may lack a record whose replacement has not arrived.
+    for (const base of bases.filter((one) => one !== undefined).toSorted((a, b) => a.id - b.id)) {
+      const piece = await this.#readIn(base, read, bytes).catch(unlessTruncated)
+      if (piece !== undefined) return piece
+    }
+    throw new TruncatedError('neither the order log nor a base has them')
+  }
+
+  /** Undefined while a mirror is still copying it. */
+  async #open(name: string): Promise<OpenBase | undefined> {
+    const id = await (await openStoredLog(this.#env, name)).baseId()
+    if (id === undefined) return undefined
+    const base = await openStoredLog(this.#env, name)
+    // Another node knows it only by its name, which a later base has too.
+    const read = async (from: number, to: number): Promise<Buffer> => {
+      const found = await base.read(from, to)
+      if ((await base.baseId()) !== id) throw new TruncatedError(`${name} was replaced`)
+      return found
+    }
+    return { ...base, id: Number(id), read }
+  }
+
+  async #readIn(base: OpenBase, read: ComputedRead, bytes: number): Promise<Piece> {
+    const { segment: home, offset } = read
+    const place = { segment: segmentIdOfName(home.name), from: offset }
+    const last = this.#last.get(home)
+    const isNear = last?.id === base.id && last.from <= offset && offset <= last.to
+    let position = isNear ? Math.max(base.start, last.position) : await search(base, place)
+    for (;;) {
+      const reads = position < base.localFrom ? this.#memory.remoteReads : this.#memory.localReads
+      const piece = await reads.run(async (reserve) => {
+        const page = await readEntries(base, position, bytes, reserve)
+        position = page.at(-1)!.end
+        const entries = page.filter(({ segment, from, length }) =>
+          isAfter({ segment, from: from + length }, place),
+        )
+        if (entries.length === 0) return undefined
+        await reserve(bytes)
+        return this.#decode(base, read, entries, bytes)
+      })
+      if (piece !== undefined) return piece
+    }
+  }
+
+  #decode({ id }: OpenBase, read: ComputedRead, entries: readonly StoredEntry[], bytesMax: number): Piece {
+    const { segment: home, offset } = read
+    const { clock } = this.#env.host
+    const [segment, startMs] = [segmentIdOfName(home.name), clock.monotonicMs()]
+    const batches: DecodedBatch[] = []
+    let [to, decoded] = [offset, 0]
+    for (const entry of entries) {
+      const { from, length, position } = entry
+      // An entry of a later home shows that the rest of this one was removed.
+      to = entry.segment === segment ? from + length : Infinity
+      if (to === Infinity) break
+      if (length === 0) continue
+      const { bytes } = envelopesOf(batchIn(entry), gapsIn(entry))
+      batches.push({ from, to, bytes })
+      this.#last.set(home, { id, from, to, position })
+      if ((decoded += bytes.length) >= bytesMax) break
+    }
+    read.spend?.(clock.monotonicMs() - startMs)
+    return new Piece(batches, { from: offset, to, asRecords: true })
+  }
+}
+
+export function unlessTruncated(error: unknown): undefined {
+  if (!(error instanceof TruncatedError)) throw error
+}
