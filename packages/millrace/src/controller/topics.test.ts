@@ -87,7 +87,7 @@ test(
   withBroker(async (broker) => {
     const { world, client } = broker
     const stream = streamOf(broker)
-    await broker.createTopic('t')
+    await stream.create({ scaling: { segments: 1 } })
     const values = range(0, 200).map(String)
     // Its commit brings back a segment that spans all partitions.
     const transaction = await stream.transaction()
@@ -110,5 +110,57 @@ test(
     ok(partitions.every(({ length }) => length > 0))
     deepStrictEqual(partitions.flat().map(String).toSorted(), values.toSorted())
     deepStrictEqual((await readAll(stream)).toSorted(), values.toSorted())
+  }),
+)
+
+test(
+  'topics: a policy creates, grows and compacts a topic, and nothing changes its kind or its segments',
+  withBroker(async (broker) => {
+    const stream = streamOf(broker)
+    const policy = async () => (await stream.info()).policy
+    const retention = { ageMs: 1e9 }
+    await stream.create({ partitions: 2, retention })
+    await stream.update({ ...(await policy()), partitions: 3, compact: true })
+    const expected = { scaling: { segments: 3 }, metadata: true, partitions: 3, compact: true, retention }
+    deepStrictEqual([await policy(), await lowsOf(broker)], [expected, [0, 0.5, 0.25]])
+    for (const change of [{ partitions: 2, tags: { a: 'b' } }, { metadata: false }, { scaling: { eventsPerSecond: 1 } }])
+      await rejects(stream.update(change), { code: 'invalid-argument' })
+    const controller = broker.server.connectController()
+    const { kind: _, compact: _compact, ...config } = await controller.getStreamConfiguration({ scope: 'default', stream: 't' })
+    await controller.updateStream(config)
+    await rejects(controller.updateStream({ ...config, scalingPolicy: { ...config.scalingPolicy, minNumSegments: 6 } }), /Add partitions/)
+    deepStrictEqual(await policy(), expected)
+  }),
+)
+
+test(
+  'topics: turning compaction off puts no hidden retention in force',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { 'cleanup.policy': 'compact', 'retention.ms': '1', 'retention.bytes': '1' })
+    const stream = streamOf(broker)
+    for (const value of ['a', 'b']) await stream.write(value)
+    await stream.update({ compact: false })
+    await broker.world.sleep(60_000)
+    deepStrictEqual([(await stream.info()).policy.compact, await readAll(stream)], [false, ['a', 'b']])
+  }),
+)
+
+test(
+  'topics: a stream keeps its kind through create, update and a switch, and an internal stream has none',
+  withBroker(async (broker) => {
+    const { store, server } = broker
+    const stream = streamOf(broker)
+    await stream.create()
+    await store.alias('default/alias').point('default/t')
+    for (const [name, policy] of Object.entries({ a: { metadata: true }, b: { partitions: 1 } })) {
+      await rejects(stream.create(policy), { code: 'conflict', message: /fixed at creation/ })
+      await rejects(stream.update(policy), { code: 'invalid-argument', message: /fixed at creation/ })
+      const other = store.stream(`default/${name}`)
+      deepStrictEqual([await other.create(policy), await other.create(policy), await other.create()], [true, false, false])
+      await rejects(store.alias('default/alias').switch(`default/${name}`), /is a plain stream/)
+    }
+    const controller = server.connectController()
+    const config = await controller.getStreamConfiguration({ scope: 'default', stream: 'a' })
+    await rejects(controller.createStream({ ...config, streamInfo: { scope: 'default', stream: '_RGa' } }), /internal stream/)
   }),
 )

@@ -80,7 +80,6 @@ function Edit({ stream, onClose }: Props) {
             </p>
           )}
           {oldest && <Loss name={stream.name} before={oldest} />}
-          {changes.retention && <Records name={stream.name}>Retention by age deletes those too.</Records>}
           {bytes < stream.bytes && (
             <p>The size limit deletes about {format.bytes(stream.bytes - bytes)} of the oldest events.</p>
           )}
@@ -270,7 +269,6 @@ function Truncate({ stream: { name, oldest }, onClose }: Props) {
       preview={
         <>
           <Loss name={name} before={previewed} />
-          <Records name={name}>Truncating the stream may not delete them.</Records>
         </>
       }
       run={() => change('Truncated', 'POST', name, '/truncate', { before })}
@@ -291,21 +289,6 @@ function Truncate({ stream: { name, oldest }, onClose }: Props) {
         </Field>
       )}
     </ActionDialog>
-  )
-}
-
-/** Warns of a topic whose records are not events, and so are missing from every count of the stream. */
-function Records({ name, children }: { name: string; children: string }) {
-  const { topic } = useGet<{ topic?: TopicInfo }>(`streams/${name}/topic`).data ?? {}
-  const isHidden =
-    topic?.configs['millrace.events'] === 'false' || topic?.configs['cleanup.policy']?.includes('compact')
-  if (topic === undefined || !isHidden) return null
-  const count = topic.partitions.reduce((sum, { start, end }) => sum + end - start, 0)
-  return (
-    <Notice tone="warning">
-      The Kafka topic {topic.topic} has up to {format.plural(count, 'record')} that are not counted here.{' '}
-      {children}
-    </Notice>
   )
 }
 
@@ -371,7 +354,6 @@ function Delete({ stream: { name, events, bytes }, onClose }: Props) {
             Deletes the stream with its <b>{format.plural(events, 'event')}</b> ({format.bytes(bytes)}) for
             good.
           </p>
-          <Records name={name}>They are deleted too.</Records>
           <Users name={name} ofGroups />
         </>
       }

@@ -20,6 +20,8 @@ const ROW_IN_GUIDE: Record<Role, string> = {
   open: 'open',
   sealed: 'sealed',
   topic: 'a topic',
+  notTopic: 'not a topic',
+  pendingCut: 'waiting to delete records',
   compacted: 'compacted',
   compactedOnly: 'only compacted',
   aliasTarget: "an alias's target",
@@ -44,7 +46,7 @@ function refusedBy(role: Role): string[] {
 
 /** A stream takes at most one entry from each of these lists. */
 const TRAITS: readonly (readonly (readonly Role[])[])[] = [
-  [['topic'], ['topic', 'compacted'], ['topic', 'compacted', 'compactedOnly']],
+  [['topic'], ['topic', 'pendingCut'], ['topic', 'compacted'], ['topic', 'compacted', 'compactedOnly']],
   [
     ['sealed'],
     ['aliasTarget'],
@@ -57,6 +59,8 @@ const TRAITS: readonly (readonly (readonly Role[])[])[] = [
 ]
 
 function isReachable(roles: readonly Role[]): boolean {
+  // A pending cut is never mirrored.
+  if (roles.includes('pendingCut') && roles.includes('mirror')) return false
   // A mirror gets its topic, its seal and its aliases with the first complete copy.
   if (roles.includes('incompleteMirror'))
     return !roles.some((role) => TRAITS.slice(0, 2).flat(2).includes(role))
@@ -101,7 +105,13 @@ class Scene {
     const { has } = this
     const origin = this.sites.at(has('mirror') ? 'source' : 'here')
     const alias = origin.store.alias('default/alias')
+    const kind = has('topic') ? { partitions: 1 } : {}
+    await this.stream(NAME, origin).create(kind)
     await this.stream(NAME, origin).write('kept')
+    if (has('pendingCut')) {
+      await origin.controller.holdForMirror({ scope: 'default', stream: 's', holder: 'away', cut: 'head' })
+      await (await this.kafka()).request('DeleteRecords', 2, { topics: [{ name: 's', partitions: [{ offset: 1 }] }] })
+    }
     const policy = has('compactedOnly') ? 'compact' : has('compacted') ? 'compact,delete' : 'delete'
     if (has('topic')) await this.configure('cleanup.policy', policy, origin)
     const chain = [
@@ -110,7 +120,7 @@ class Scene {
       ...(has('continued') ? ['default/after'] : []),
     ]
     for (const name of has('aliasTarget') || has('continued') ? chain : []) {
-      await this.stream(name, origin).create()
+      await this.stream(name, origin).create(kind)
       await (name === chain[0] ? alias.point(name) : alias.switch(name))
     }
     if (has('sealed')) await this.stream(NAME, origin).seal()
@@ -118,7 +128,7 @@ class Scene {
     if (has('mirrorSource')) await this.mirror('here', 'copy')
     if (has('setMember'))
       await this.here.store.set('default/all').create({ prefix: 's', policy: { retention: { ageMs: 1e9 } } })
-    for (const name of ['default/fresh', 'default/other']) await this.stream(name).create()
+    for (const name of ['default/fresh', 'default/other']) await this.stream(name).create(kind)
     await this.here.store.alias('default/second').point('default/other')
   }
 
@@ -214,7 +224,7 @@ async function attempt(
     await scene.prepare()
     const before = await scene.snapshot()
     for (const change of refused)
-      match(`${change}: ${await errorOf(change)}`, /: .*(sealed|compacted|alias|the set|mirror|not complete)/)
+      match(`${change}: ${await errorOf(change)}`, /: .*(sealed|compacted|alias|the set|mirror|not complete|a topic)/)
     deepStrictEqual(await scene.snapshot(), before)
     for (const change of allowed) deepStrictEqual([change, await errorOf(change)], [change, 'allowed'])
     for (const { store } of sites.all)
@@ -275,6 +285,7 @@ const pairs = TRAITS.flatMap((own, nth) =>
 let fresh = 0
 for (const pair of [[], ...pairs].filter(isReachable)) {
   const roles: Role[] = pair.includes('sealed') ? [...pair] : ['open', ...pair]
+  if (!pair.includes('topic')) roles.push('notTopic')
   if (pair.includes('mirror') && pair.includes('compacted')) roles.push('replica')
   test(`stream rules: every change works or is refused for ${roles.join(' + ')}`, async () => {
     const changes = (Object.keys(ATTEMPTS) as ChangeKind[]).filter(

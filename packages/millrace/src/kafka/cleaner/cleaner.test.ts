@@ -1,7 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { toArray } from '../../base/concurrency/queues.ts'
 import type { Stream } from '../../client/stream.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
+import { isComputed } from '../../segment-store/state/segment.ts'
 import { range, readAll } from '../../testing/harness/values.ts'
 import { batchOf, type NewRecord } from '../../testing/kafka/batches.ts'
 import { type FetchOptions, succeeded, type Where } from '../../testing/kafka/client.ts'
@@ -77,21 +79,39 @@ function segmentsOf({ server }: SimBroker): { name: string; bytes: number }[] {
   return server.store.containers
     .flatMap(({ segments }) => [...segments])
     .filter(({ name }) => name.startsWith('default/t/'))
-    .map(({ name, length, startOffset }) => ({ name, bytes: length - startOffset }))
+    .map((one) => ({ name: one.name, bytes: isComputed(one) ? 0 : one.length - one.startOffset }))
 }
 
 function storedBytes(broker: SimBroker): number {
   return segmentsOf(broker).reduce((sum, { bytes }) => sum + bytes, 0)
 }
 
-for (const hasEvents of [true, false]) {
-  const configs = { 'millrace.events': String(hasEvents) }
-  const variant = hasEvents ? '' : ', without events'
+const KINDS = ['topic', 'plain', 'metadata'] as const
+
+async function create(broker: SimBroker, kind: (typeof KINDS)[number], segments = 1, configs: Record<string, string> = {}): Promise<void> {
+  if (kind === 'topic') return void (await broker.createTopic('t', segments, configs))
+  await streamOf(broker).create({ scaling: { segments }, metadata: kind === 'metadata' })
+  const resources = [{ resourceType: 2, resourceName: 't', configs: Object.entries(configs).map(([name, value]) => ({ name, value })) }]
+  succeeded((await broker.client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
+}
+
+/** What our client reads, in order and in the form of `recordsOf`. */
+async function records(broker: SimBroker): Promise<string> {
+  const all = await toArray(streamOf(broker).read({ until: 'tail', tombstones: true }))
+  return all.map(({ key, value }) => `${key}=${value ?? ''}`).join(' ')
+}
+
+async function grow({ client }: SimBroker, count: number): Promise<void> {
+  succeeded((await client.request('CreatePartitions', 3, { topics: [{ name: 't', count, assignments: null }] })).results[0]!)
+}
+
+for (const kind of ['topic', 'plain'] as const) {
+  const variant = ` (${kind})`
 
   test(
     `retention: retention.ms removes old records, also after a restart without any request${variant}`,
     withBroker(async (broker) => {
-      await broker.createTopic('t', 1, { ...configs, 'retention.ms': String(2 * MINUTE) })
+      await create(broker, kind, 1, { 'retention.ms': String(2 * MINUTE) })
       await produce(broker, `a=${'x'.repeat(50_000)} b=2`)
       await broker.world.sleep(1.5 * MINUTE)
       await produce(broker, 'c=3')
@@ -115,7 +135,7 @@ for (const hasEvents of [true, false]) {
   test(
     `retention: retention.bytes keeps that much of each partition, and frees the rest${variant}`,
     withBroker(async (broker) => {
-      await broker.createTopic('t', 2, { ...configs, 'retention.bytes': '30000' })
+      await create(broker, kind, 2, { 'retention.bytes': '30000' })
       const second = { topic: 't', partition: 1 }
       for (let nth = 0; nth < 20; nth++) await produce(broker, 'x'.repeat(10_000))
       await produce(broker, 'small', second)
@@ -131,10 +151,12 @@ for (const hasEvents of [true, false]) {
     }),
   )
 
+}
+
   test(
-    `compaction: each key keeps its last record and that keeps its offset, round after round${variant}`,
+    'compaction: each key keeps its last record and that keeps its offset, round after round',
     withBroker(async (broker) => {
-      await broker.createTopic('t', 1, { ...configs, ...COMPACT, 'delete.retention.ms': String(2 * MINUTE) })
+      await broker.createTopic('t', 1, { ...COMPACT, 'delete.retention.ms': String(2 * MINUTE) })
       await produce(broker, 'a=1 b=1 a=2')
       succeeded(await broker.client.produce('t', batchOf(recordsOf('c=1 b=2 d=1'), { gzip: true })))
       await broker.world.sleep(ROUND)
@@ -147,23 +169,21 @@ for (const hasEvents of [true, false]) {
       await produce(broker, 'd=')
       await broker.world.sleep(MINUTE)
       strictEqual(await contents(broker), '4:b=2 6:c=2 7:a= 9:d=')
-      strictEqual(await events(broker), hasEvents ? '1 1 1 1 2 2 2 2' : '')
+      strictEqual(await records(broker), 'b=2 c=2 a= d=')
       await broker.world.sleep(4 * MINUTE)
-      strictEqual(await contents(broker), '4:b=2 6:c=2')
+      strictEqual(await contents(broker), '4:b=2 6:c=2 9:d=')
+      strictEqual(await records(broker), 'b=2 c=2 d=')
       deepStrictEqual(await bounds(broker), [0, 10])
-      const { records, next } = await broker.client.fetch('t', 7)
-      deepStrictEqual([records, next], [[], 10])
-      strictEqual(await events(broker), '')
-      await produce(broker, 'e=1')
-      strictEqual((await broker.client.fetch('t', 7)).records[0]?.offset, 10)
+      // The base ends with an empty batch, and no fetch does.
+      strictEqual((await broker.client.fetch('t', 7, { maxBytes: 1 })).records[0]?.offset, 9)
       strictEqual(segmentsOf(broker).filter(({ name }) => name.includes('.base')).length, 1)
     }),
   )
 
   test(
-    `compaction: aborted records go, and nothing from an open transaction on is touched${variant}`,
+    'compaction: aborted records go, and nothing from an open transaction on is touched',
     withBroker(async (broker) => {
-      await broker.createTopic('t', 1, { ...configs, ...COMPACT })
+      await broker.createTopic('t', 1, COMPACT)
       await produce(broker, 'a=1 b=1 c=1 d=1')
       await (await begin(broker, 'one', 'a=2'))(true)
       const endAborted = await begin(broker, 'two', 'b=aborted')
@@ -173,28 +193,26 @@ for (const hasEvents of [true, false]) {
       await broker.world.sleep(ROUND)
       await broker.restart()
       strictEqual(await contents(broker, COMMITTED), '1:b=1 2:c=1 3:d=1 4:a=2')
-      strictEqual(await contents(broker), '1:b=1 2:c=1 3:d=1 4:a=2 7:c=2 9:d=2')
+      strictEqual(await contents(broker), '1:b=1 2:c=1 3:d=1 4:a=2 6:b=aborted 7:c=2 9:d=2')
       await endOpen(true)
       await broker.world.sleep(ROUND)
       for (const options of [COMMITTED, {}])
         strictEqual(await contents(broker, options), '1:b=1 4:a=2 7:c=2 9:d=2')
-      strictEqual(await events(broker), hasEvents ? '1 1 1 1 2 2 2' : '')
+      strictEqual(await records(broker), 'b=1 a=2 c=2 d=2')
     }),
   )
-}
 
-test(
-  "retention: DeleteRecords moves the log start at once, and the stream's head by whole batches",
+for (const kind of KINDS) test(
+  `retention: DeleteRecords moves the log start and the stream's head at once, also inside a batch (${kind})`,
   withBroker(async (broker) => {
-    await broker.createTopic('t')
+    await create(broker, kind)
     for (const texts of ['a b', 'c d', 'e f']) await produce(broker, texts)
     strictEqual(await deleteRecords(broker, 7), -Code.OFFSET_OUT_OF_RANGE)
     strictEqual(await deleteRecords(broker, 3), 3)
     strictEqual(await deleteRecords(broker, 1), 3)
     await broker.restart()
     strictEqual(await contents(broker), '3:d 4:e 5:f')
-    await broker.world.sleep(ROUND)
-    strictEqual(await events(broker), 'c d e f')
+    strictEqual(await events(broker), 'd e f')
     strictEqual(await deleteRecords(broker, -1), 6)
     await broker.world.sleep(ROUND)
     strictEqual(await events(broker), '')
@@ -222,7 +240,7 @@ test(
 test(
   "retention: DeleteRecords moves the stream's head across splits, merges and new partitions",
   withBroker(async (broker) => {
-    await broker.createTopic('t')
+    await create(broker, 'plain')
     const stream = streamOf(broker)
     for (const [segments, values] of [
       [3, 'a b c d'],
@@ -237,9 +255,7 @@ test(
     await broker.world.sleep(ROUND)
     strictEqual(await events(broker), 'i j k l')
 
-    await broker.client.request('CreatePartitions', 3, {
-      topics: [{ name: 't', count: 2, assignments: null }],
-    })
+    await grow(broker, 2)
     await produce(broker, 'm', { topic: 't', partition: 1 })
     await produce(broker, 'n')
     // The older segment, which partition 0 still needs, holds the head back.
@@ -253,10 +269,10 @@ test(
   }),
 )
 
-test(
-  "retention: a stream's truncation moves the log start, also to the middle of a batch",
+for (const kind of KINDS) test(
+  `retention: a stream's truncation moves the log start, also to the middle of a batch (${kind})`,
   withBroker(async (broker) => {
-    await broker.createTopic('t')
+    await create(broker, kind)
     const stream = streamOf(broker)
     await stream.writeAll(['a', 'b'])
     await produce(broker, 'c d e')
@@ -292,7 +308,8 @@ test(
       (await broker.client.readAll('t')).map(({ offset }) => offset)
     await produce(broker, `a=1 a=2 large=${'x'.repeat(10_000)}`)
     await broker.world.sleep(1.5 * MINUTE)
-    await produce(broker, 'a=3 a=4')
+    await produce(broker, 'a=3')
+await produce(broker, 'a=4')
     deepStrictEqual(await offsets(), [0, 1, 2, 3, 4])
     await broker.world.sleep(3 * MINUTE)
     deepStrictEqual(await offsets(), [1, 2, 3, 4])
@@ -314,11 +331,12 @@ test(
     })
     succeeded(await broker.client.produce('t', batch))
     await streamOf(broker).writeAll(['same', 'same'])
+await streamOf(broker).write('last')
     await broker.world.sleep(ROUND)
     await broker.restart()
-    strictEqual(await events(broker), '')
+    strictEqual(await events(broker), '2 last same')
     strictEqual(succeeded(await broker.client.produce('t', batch)).baseOffset, 0)
-    strictEqual(await contents(broker), '1:a=2 2:same 3:same')
+    strictEqual(await contents(broker), '1:a=2 3:same=same 4:last=last')
     deepStrictEqual((await broker.client.readAll('t'))[0], { offset: 1, ...kept })
   }),
 )
@@ -350,12 +368,13 @@ test(
 /** Each key is written twice. The record at offset n has the timestamp n. */
 async function fill({ client }: SimBroker, keys: number): Promise<void> {
   for (let first = 0; first < 2 * keys; first += 50) {
-    const records = range(first, first + 50).map((n) => ({
+    const pairs = range(first, first + 50).map((n) => ({
       key: `k${n >> 1}`,
       value: Buffer.alloc(5000, n),
       timestamp: n,
     }))
-    succeeded(await client.produce('t', records))
+    // The last batch is never compacted.
+    for (const batch of [pairs.slice(0, -1), pairs.slice(-1)]) succeeded(await client.produce('t', batch))
   }
 }
 
@@ -374,6 +393,8 @@ test(
       strictEqual(await broker.client.offsetAt('t', at), next)
     }
     strictEqual(await broker.client.offsetAt('t', 5001), -1)
+    const keys = (await toArray(streamOf(broker).read({ until: 'tail' }))).map(({ key }) => key)
+    deepStrictEqual(keys, [...range(0, 500).map((n) => `k${n}`), 'new'])
   }),
 )
 
@@ -401,6 +422,7 @@ test('compaction: a power cut or a deletion at any point of it loses nothing and
         const offsets = async (): Promise<number[]> =>
           (await broker.client.readAll('t')).map(({ offset }) => offset)
         const found = new Set(await offsets())
+        strictEqual(new Set((await toArray(streamOf(broker).read({ until: 'tail' }))).map(({ key }) => key)).size, 25)
         ok(expected.every((offset) => found.has(offset)))
         await broker.world.sleep(ROUND)
         deepStrictEqual(await offsets(), expected)
@@ -439,6 +461,7 @@ test(
       ].entries()) {
         await broker.createTopic('t', 2, COMPACT)
         strictEqual(await produce(broker, 'compacted-key=secret-value'), 0)
+await produce(broker, 'last=1')
         await broker.world.sleep(ROUND)
         await begin(broker, `producer-${nth}`, 'uncommitted-key=1')
         // The policy also applies to the order log and the base, which exist already.
@@ -454,4 +477,94 @@ test(
     },
     { archive: { url: URL } },
   ),
+)
+
+test(
+  'retention: on a plain stream, retention.bytes counts a compressed batch and its events',
+  withBroker(async (broker) => {
+    await create(broker, 'plain', 1, { 'retention.bytes': '30000' })
+    for (let nth = 0; nth < 20; nth++) succeeded(await broker.client.produce('t', batchOf(['x'.repeat(10_000)], { gzip: true })))
+    await broker.world.sleep(ROUND)
+    deepStrictEqual(await bounds(broker), [17, 20])
+    ok(storedBytes(broker) < 35_000)
+  }),
+)
+
+test(
+  "retention: a deletion waits in the stream's record for a mirror's hold, and the held batches stay meanwhile",
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const hold = (cut: 'head' | 'none') => broker.server.connectController().holdForMirror({ scope: 'default', stream: 't', holder: 'other', cut })
+    await hold('head')
+    const end = await begin(broker, 'one', 'a b')
+    await produce(broker, 'c d')
+    await produce(broker, 'e f')
+    await end(true)
+    const reader = streamOf(broker).read()
+    for await (const { value } of reader) if (value === 'b') break
+    await streamOf(broker).truncate(reader.cut())
+    strictEqual(await deleteRecords(broker, 5), 5)
+    await broker.restart()
+    await broker.world.sleep(ROUND)
+    deepStrictEqual([await contents(broker), await events(broker)], ['5:f', 'c d e f'])
+    await hold('none')
+    await broker.world.sleep(ROUND)
+    deepStrictEqual([await contents(broker), await events(broker)], ['5:f', 'f'])
+  }),
+)
+
+test(
+  "retention: a new partition's deletion waits for its predecessor, and a truncation finds its place in a long order log",
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    await fill(broker, 250)
+    await grow(broker, 2)
+    const middle = await streamOf(broker).cut('tail')
+    await produce(broker, 'm n', { topic: 't', partition: 1 })
+    strictEqual(await deleteRecords(broker, 1, 1), 1)
+    strictEqual(await deleteRecords(broker, 420), 420)
+    ok(storedBytes(broker) < 520_000)
+    await broker.restart()
+    strictEqual((await readAll(streamOf(broker))).length, 82)
+    await streamOf(broker).truncate(middle)
+    await broker.world.sleep(ROUND)
+    deepStrictEqual([await bounds(broker), await events(broker)], [[500, 500], 'n'])
+    ok(storedBytes(broker) < 5000)
+  }),
+)
+
+test(
+  'compaction: pointers outlast it in every home, the base is compressed, and the last marker stays',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    succeeded(await broker.client.produce('t', batchOf(recordsOf(`a=1 large=${'x'.repeat(50_000)} b=1 c=1 d=1`), { gzip: true })))
+    await grow(broker, 2)
+    await (await begin(broker, 'one', 'a=2 b=2'))(true)
+    await (await begin(broker, 'two', 'a=3 d=2'))(true)
+    const pointers = async (): Promise<string[]> => (await toArray(streamOf(broker).read({ until: 'tail' }))).map(({ pointer }) => pointer)
+    const before = await pointers()
+    await broker.world.sleep(ROUND)
+    deepStrictEqual(await pointers(), [1, 3, 6, 7, 8].map((nth) => before[nth]))
+    ok(storedBytes(broker) < 5000)
+    const { log } = await (await broker.server.broker()).partitions.open({ scope: 'default', topic: 't', partition: 0 })
+    const { base } = log.state
+    deepStrictEqual([base?.to, log.state.end], [8, 11])
+    await broker.world.sleep(2 * ROUND)
+    strictEqual(log.state.base, base)
+  }),
+)
+
+test(
+  'compaction: with compact,delete, the base is cut exactly at the head',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { ...COMPACT, 'cleanup.policy': 'compact,delete' })
+    await fill(broker, 50)
+    await broker.world.sleep(ROUND)
+    strictEqual(await deleteRecords(broker, 60), 61)
+    ok(storedBytes(broker) < 130_000)
+    const reader = streamOf(broker).read()
+    for await (const { key } of reader) if (key === 'k44') break
+    await streamOf(broker).truncate(reader.cut())
+    deepStrictEqual([await bounds(broker), (await readAll(streamOf(broker))).length], [[91, 100], 5])
+  }),
 )
