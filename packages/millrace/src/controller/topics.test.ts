@@ -123,12 +123,23 @@ test(
     await stream.update({ ...(await policy()), partitions: 3, compact: true })
     const expected = { scaling: { segments: 3 }, metadata: true, partitions: 3, compact: true, retention }
     deepStrictEqual([await policy(), await lowsOf(broker)], [expected, [0, 0.5, 0.25]])
-    for (const change of [{ partitions: 2, tags: { a: 'b' } }, { metadata: false }, { scaling: { eventsPerSecond: 1 } }])
+    for (const change of [
+      { partitions: 2, tags: { a: 'b' } },
+      { metadata: false },
+      { scaling: { eventsPerSecond: 1 } },
+    ])
       await rejects(stream.update(change), { code: 'invalid-argument' })
     const controller = broker.server.connectController()
-    const { kind: _, compact: _compact, ...config } = await controller.getStreamConfiguration({ scope: 'default', stream: 't' })
+    const {
+      kind: _,
+      compact: _compact,
+      ...config
+    } = await controller.getStreamConfiguration({ scope: 'default', stream: 't' })
     await controller.updateStream(config)
-    await rejects(controller.updateStream({ ...config, scalingPolicy: { ...config.scalingPolicy, minNumSegments: 6 } }), /Add partitions/)
+    await rejects(
+      controller.updateStream({ ...config, scalingPolicy: { ...config.scalingPolicy, minNumSegments: 6 } }),
+      /Add partitions/,
+    )
     deepStrictEqual(await policy(), expected)
   }),
 )
@@ -136,7 +147,11 @@ test(
 test(
   'topics: turning compaction off puts no hidden retention in force',
   withBroker(async (broker) => {
-    await broker.createTopic('t', 1, { 'cleanup.policy': 'compact', 'retention.ms': '1', 'retention.bytes': '1' })
+    await broker.createTopic('t', 1, {
+      'cleanup.policy': 'compact',
+      'retention.ms': '1',
+      'retention.bytes': '1',
+    })
     const stream = streamOf(broker)
     for (const value of ['a', 'b']) await stream.write(value)
     await stream.update({ compact: false })
@@ -156,11 +171,17 @@ test(
       await rejects(stream.create(policy), { code: 'conflict', message: /fixed at creation/ })
       await rejects(stream.update(policy), { code: 'invalid-argument', message: /fixed at creation/ })
       const other = store.stream(`default/${name}`)
-      deepStrictEqual([await other.create(policy), await other.create(policy), await other.create()], [true, false, false])
+      deepStrictEqual(
+        [await other.create(policy), await other.create(policy), await other.create()],
+        [true, false, false],
+      )
       await rejects(store.alias('default/alias').switch(`default/${name}`), /is a plain stream/)
     }
     const controller = server.connectController()
     const config = await controller.getStreamConfiguration({ scope: 'default', stream: 'a' })
-    await rejects(controller.createStream({ ...config, streamInfo: { scope: 'default', stream: '_RGa' } }), /internal stream/)
+    await rejects(
+      controller.createStream({ ...config, streamInfo: { scope: 'default', stream: '_RGa' } }),
+      /internal stream/,
+    )
   }),
 )

@@ -3,7 +3,7 @@ import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { useActivity, useGet, useMay } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
-import type { KeyRange, StreamInfo, TopicInfo, TruncatePreview } from '../../api/types.ts'
+import type { KeyRange, StreamInfo, TruncatePreview } from '../../api/types.ts'
 import {
   ActionDialog,
   Choice,

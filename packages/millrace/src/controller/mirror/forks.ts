@@ -9,7 +9,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../../protocol/admin/mirror-rounds.ts'
 import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
-import { hasEvents, isCompacted } from '../../protocol/kafka/topics.ts'
+import { isCompacted } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
 import { batchesOf, wholeEventBytes } from '../../protocol/segment/segment-copy.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
@@ -111,7 +111,7 @@ export async function divergence(
   const hasOtherEpochs =
     forks.length > 0 && (last > forkEpoch || (record.state.kind === 'sealed' && !endsAsSource))
   const configs = record.topic?.configs ?? {}
-  const hasRecordsOnly = forks.length > 0 && (!hasEvents(configs) || (isCompacted(configs) && isTruncated))
+  const hasRecordsOnly = forks.length > 0 && isCompacted(configs) && isTruncated
   return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs, hasOlder, hasRecordsOnly }
 }
 

@@ -110,7 +110,9 @@ class Scene {
     await this.stream(NAME, origin).write('kept')
     if (has('pendingCut')) {
       await origin.controller.holdForMirror({ scope: 'default', stream: 's', holder: 'away', cut: 'head' })
-      await (await this.kafka()).request('DeleteRecords', 2, { topics: [{ name: 's', partitions: [{ offset: 1 }] }] })
+      await (await this.kafka()).request('DeleteRecords', 2, {
+        topics: [{ name: 's', partitions: [{ offset: 1 }] }],
+      })
     }
     const policy = has('compactedOnly') ? 'compact' : has('compacted') ? 'compact,delete' : 'delete'
     if (has('topic')) await this.configure('cleanup.policy', policy, origin)
@@ -224,7 +226,10 @@ async function attempt(
     await scene.prepare()
     const before = await scene.snapshot()
     for (const change of refused)
-      match(`${change}: ${await errorOf(change)}`, /: .*(sealed|compacted|alias|the set|mirror|not complete|a topic)/)
+      match(
+        `${change}: ${await errorOf(change)}`,
+        /: .*(sealed|compacted|alias|the set|mirror|not complete|a topic)/,
+      )
     deepStrictEqual(await scene.snapshot(), before)
     for (const change of allowed) deepStrictEqual([change, await errorOf(change)], [change, 'allowed'])
     for (const { store } of sites.all)

@@ -88,10 +88,21 @@ function storedBytes(broker: SimBroker): number {
 
 const KINDS = ['topic', 'plain', 'metadata'] as const
 
-async function create(broker: SimBroker, kind: (typeof KINDS)[number], segments = 1, configs: Record<string, string> = {}): Promise<void> {
+async function create(
+  broker: SimBroker,
+  kind: (typeof KINDS)[number],
+  segments = 1,
+  configs: Record<string, string> = {},
+): Promise<void> {
   if (kind === 'topic') return void (await broker.createTopic('t', segments, configs))
   await streamOf(broker).create({ scaling: { segments }, metadata: kind === 'metadata' })
-  const resources = [{ resourceType: 2, resourceName: 't', configs: Object.entries(configs).map(([name, value]) => ({ name, value })) }]
+  const resources = [
+    {
+      resourceType: 2,
+      resourceName: 't',
+      configs: Object.entries(configs).map(([name, value]) => ({ name, value })),
+    },
+  ]
   succeeded((await broker.client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
 }
 
@@ -102,7 +113,10 @@ async function records(broker: SimBroker): Promise<string> {
 }
 
 async function grow({ client }: SimBroker, count: number): Promise<void> {
-  succeeded((await client.request('CreatePartitions', 3, { topics: [{ name: 't', count, assignments: null }] })).results[0]!)
+  succeeded(
+    (await client.request('CreatePartitions', 3, { topics: [{ name: 't', count, assignments: null }] }))
+      .results[0]!,
+  )
 }
 
 for (const kind of ['topic', 'plain'] as const) {
@@ -150,75 +164,75 @@ for (const kind of ['topic', 'plain'] as const) {
       deepStrictEqual(sizes, [30, 0])
     }),
   )
-
 }
 
-  test(
-    'compaction: each key keeps its last record and that keeps its offset, round after round',
-    withBroker(async (broker) => {
-      await broker.createTopic('t', 1, { ...COMPACT, 'delete.retention.ms': String(2 * MINUTE) })
-      await produce(broker, 'a=1 b=1 a=2')
-      succeeded(await broker.client.produce('t', batchOf(recordsOf('c=1 b=2 d=1'), { gzip: true })))
-      await broker.world.sleep(ROUND)
-      strictEqual(await contents(broker), '2:a=2 3:c=1 4:b=2 5:d=1')
-      await produce(broker, 'c=2 a= d=2')
-      strictEqual(await contents(broker), '2:a=2 3:c=1 4:b=2 5:d=1 6:c=2 7:a= 8:d=2')
-      await broker.world.sleep(ROUND)
-      await broker.restart()
-      strictEqual(await contents(broker), '4:b=2 6:c=2 7:a= 8:d=2')
-      await produce(broker, 'd=')
-      await broker.world.sleep(MINUTE)
-      strictEqual(await contents(broker), '4:b=2 6:c=2 7:a= 9:d=')
-      strictEqual(await records(broker), 'b=2 c=2 a= d=')
-      await broker.world.sleep(4 * MINUTE)
-      strictEqual(await contents(broker), '4:b=2 6:c=2 9:d=')
-      strictEqual(await records(broker), 'b=2 c=2 d=')
-      deepStrictEqual(await bounds(broker), [0, 10])
-      // The base ends with an empty batch, and no fetch does.
-      strictEqual((await broker.client.fetch('t', 7, { maxBytes: 1 })).records[0]?.offset, 9)
-      strictEqual(segmentsOf(broker).filter(({ name }) => name.includes('.base')).length, 1)
-    }),
-  )
-
-  test(
-    'compaction: aborted records go, and nothing from an open transaction on is touched',
-    withBroker(async (broker) => {
-      await broker.createTopic('t', 1, COMPACT)
-      await produce(broker, 'a=1 b=1 c=1 d=1')
-      await (await begin(broker, 'one', 'a=2'))(true)
-      const endAborted = await begin(broker, 'two', 'b=aborted')
-      const endOpen = await begin(broker, 'three', 'c=2')
-      await endAborted(false)
-      await produce(broker, 'd=2')
-      await broker.world.sleep(ROUND)
-      await broker.restart()
-      strictEqual(await contents(broker, COMMITTED), '1:b=1 2:c=1 3:d=1 4:a=2')
-      strictEqual(await contents(broker), '1:b=1 2:c=1 3:d=1 4:a=2 6:b=aborted 7:c=2 9:d=2')
-      await endOpen(true)
-      await broker.world.sleep(ROUND)
-      for (const options of [COMMITTED, {}])
-        strictEqual(await contents(broker, options), '1:b=1 4:a=2 7:c=2 9:d=2')
-      strictEqual(await records(broker), 'b=1 a=2 c=2 d=2')
-    }),
-  )
-
-for (const kind of KINDS) test(
-  `retention: DeleteRecords moves the log start and the stream's head at once, also inside a batch (${kind})`,
+test(
+  'compaction: each key keeps its last record and that keeps its offset, round after round',
   withBroker(async (broker) => {
-    await create(broker, kind)
-    for (const texts of ['a b', 'c d', 'e f']) await produce(broker, texts)
-    strictEqual(await deleteRecords(broker, 7), -Code.OFFSET_OUT_OF_RANGE)
-    strictEqual(await deleteRecords(broker, 3), 3)
-    strictEqual(await deleteRecords(broker, 1), 3)
-    await broker.restart()
-    strictEqual(await contents(broker), '3:d 4:e 5:f')
-    strictEqual(await events(broker), 'd e f')
-    strictEqual(await deleteRecords(broker, -1), 6)
+    await broker.createTopic('t', 1, { ...COMPACT, 'delete.retention.ms': String(2 * MINUTE) })
+    await produce(broker, 'a=1 b=1 a=2')
+    succeeded(await broker.client.produce('t', batchOf(recordsOf('c=1 b=2 d=1'), { gzip: true })))
     await broker.world.sleep(ROUND)
-    strictEqual(await events(broker), '')
-    strictEqual(await produce(broker, 'g'), 6)
+    strictEqual(await contents(broker), '2:a=2 3:c=1 4:b=2 5:d=1')
+    await produce(broker, 'c=2 a= d=2')
+    strictEqual(await contents(broker), '2:a=2 3:c=1 4:b=2 5:d=1 6:c=2 7:a= 8:d=2')
+    await broker.world.sleep(ROUND)
+    await broker.restart()
+    strictEqual(await contents(broker), '4:b=2 6:c=2 7:a= 8:d=2')
+    await produce(broker, 'd=')
+    await broker.world.sleep(MINUTE)
+    strictEqual(await contents(broker), '4:b=2 6:c=2 7:a= 9:d=')
+    strictEqual(await records(broker), 'b=2 c=2 a= d=')
+    await broker.world.sleep(4 * MINUTE)
+    strictEqual(await contents(broker), '4:b=2 6:c=2 9:d=')
+    strictEqual(await records(broker), 'b=2 c=2 d=')
+    deepStrictEqual(await bounds(broker), [0, 10])
+    // The base ends with an empty batch, and no fetch does.
+    strictEqual((await broker.client.fetch('t', 7, { maxBytes: 1 })).records[0]?.offset, 9)
+    strictEqual(segmentsOf(broker).filter(({ name }) => name.includes('.base')).length, 1)
   }),
 )
+
+test(
+  'compaction: aborted records go, and nothing from an open transaction on is touched',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    await produce(broker, 'a=1 b=1 c=1 d=1')
+    await (await begin(broker, 'one', 'a=2'))(true)
+    const endAborted = await begin(broker, 'two', 'b=aborted')
+    const endOpen = await begin(broker, 'three', 'c=2')
+    await endAborted(false)
+    await produce(broker, 'd=2')
+    await broker.world.sleep(ROUND)
+    await broker.restart()
+    strictEqual(await contents(broker, COMMITTED), '1:b=1 2:c=1 3:d=1 4:a=2')
+    strictEqual(await contents(broker), '1:b=1 2:c=1 3:d=1 4:a=2 6:b=aborted 7:c=2 9:d=2')
+    await endOpen(true)
+    await broker.world.sleep(ROUND)
+    for (const options of [COMMITTED, {}])
+      strictEqual(await contents(broker, options), '1:b=1 4:a=2 7:c=2 9:d=2')
+    strictEqual(await records(broker), 'b=1 a=2 c=2 d=2')
+  }),
+)
+
+for (const kind of KINDS)
+  test(
+    `retention: DeleteRecords moves the log start and the stream's head at once, also inside a batch (${kind})`,
+    withBroker(async (broker) => {
+      await create(broker, kind)
+      for (const texts of ['a b', 'c d', 'e f']) await produce(broker, texts)
+      strictEqual(await deleteRecords(broker, 7), -Code.OFFSET_OUT_OF_RANGE)
+      strictEqual(await deleteRecords(broker, 3), 3)
+      strictEqual(await deleteRecords(broker, 1), 3)
+      await broker.restart()
+      strictEqual(await contents(broker), '3:d 4:e 5:f')
+      strictEqual(await events(broker), 'd e f')
+      strictEqual(await deleteRecords(broker, -1), 6)
+      await broker.world.sleep(ROUND)
+      strictEqual(await events(broker), '')
+      strictEqual(await produce(broker, 'g'), 6)
+    }),
+  )
 
 test(
   'retention: records that are deleted in an open transaction still reach the stream at its commit, and then go',
@@ -269,31 +283,32 @@ test(
   }),
 )
 
-for (const kind of KINDS) test(
-  `retention: a stream's truncation moves the log start, also to the middle of a batch (${kind})`,
-  withBroker(async (broker) => {
-    await create(broker, kind)
-    const stream = streamOf(broker)
-    await stream.writeAll(['a', 'b'])
-    await produce(broker, 'c d e')
-    await stream.write('f')
-    await bounds(broker)
-    for (const [start, rest] of [
-      [1, '1:b 2:c 3:d 4:e 5:f'],
-      [3, '3:d 4:e 5:f'],
-      [4, '4:e 5:f'],
-      [6, ''],
-    ] as const) {
-      const reader = stream.read({ until: 'tail' })
-      for await (const { value } of reader) if (value === 'abcdef'[start - 1]) break
-      await stream.truncate(reader.cut())
-      strictEqual((await broker.client.fetch('t', start - 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
-      strictEqual(await contents(broker), rest)
-    }
-    await broker.restart()
-    deepStrictEqual(await bounds(broker), [6, 6])
-  }),
-)
+for (const kind of KINDS)
+  test(
+    `retention: a stream's truncation moves the log start, also to the middle of a batch (${kind})`,
+    withBroker(async (broker) => {
+      await create(broker, kind)
+      const stream = streamOf(broker)
+      await stream.writeAll(['a', 'b'])
+      await produce(broker, 'c d e')
+      await stream.write('f')
+      await bounds(broker)
+      for (const [start, rest] of [
+        [1, '1:b 2:c 3:d 4:e 5:f'],
+        [3, '3:d 4:e 5:f'],
+        [4, '4:e 5:f'],
+        [6, ''],
+      ] as const) {
+        const reader = stream.read({ until: 'tail' })
+        for await (const { value } of reader) if (value === 'abcdef'[start - 1]) break
+        await stream.truncate(reader.cut())
+        strictEqual((await broker.client.fetch('t', start - 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
+        strictEqual(await contents(broker), kind === 'plain' ? rest : rest.replaceAll(/[bf]/g, '$&=$&'))
+      }
+      await broker.restart()
+      deepStrictEqual(await bounds(broker), [6, 6])
+    }),
+  )
 
 test(
   'compaction: it waits for segment.ms, min.compaction.lag.ms and min.cleanable.dirty.ratio, up to max.compaction.lag.ms',
@@ -309,7 +324,7 @@ test(
     await produce(broker, `a=1 a=2 large=${'x'.repeat(10_000)}`)
     await broker.world.sleep(1.5 * MINUTE)
     await produce(broker, 'a=3')
-await produce(broker, 'a=4')
+    await produce(broker, 'a=4')
     deepStrictEqual(await offsets(), [0, 1, 2, 3, 4])
     await broker.world.sleep(3 * MINUTE)
     deepStrictEqual(await offsets(), [1, 2, 3, 4])
@@ -331,7 +346,7 @@ test(
     })
     succeeded(await broker.client.produce('t', batch))
     await streamOf(broker).writeAll(['same', 'same'])
-await streamOf(broker).write('last')
+    await streamOf(broker).write('last')
     await broker.world.sleep(ROUND)
     await broker.restart()
     strictEqual(await events(broker), '2 last same')
@@ -422,7 +437,10 @@ test('compaction: a power cut or a deletion at any point of it loses nothing and
         const offsets = async (): Promise<number[]> =>
           (await broker.client.readAll('t')).map(({ offset }) => offset)
         const found = new Set(await offsets())
-        strictEqual(new Set((await toArray(streamOf(broker).read({ until: 'tail' }))).map(({ key }) => key)).size, 25)
+        strictEqual(
+          new Set((await toArray(streamOf(broker).read({ until: 'tail' }))).map(({ key }) => key)).size,
+          25,
+        )
         ok(expected.every((offset) => found.has(offset)))
         await broker.world.sleep(ROUND)
         deepStrictEqual(await offsets(), expected)
@@ -461,7 +479,7 @@ test(
       ].entries()) {
         await broker.createTopic('t', 2, COMPACT)
         strictEqual(await produce(broker, 'compacted-key=secret-value'), 0)
-await produce(broker, 'last=1')
+        await produce(broker, 'last=1')
         await broker.world.sleep(ROUND)
         await begin(broker, `producer-${nth}`, 'uncommitted-key=1')
         // The policy also applies to the order log and the base, which exist already.
@@ -483,7 +501,8 @@ test(
   'retention: on a plain stream, retention.bytes counts a compressed batch and its events',
   withBroker(async (broker) => {
     await create(broker, 'plain', 1, { 'retention.bytes': '30000' })
-    for (let nth = 0; nth < 20; nth++) succeeded(await broker.client.produce('t', batchOf(['x'.repeat(10_000)], { gzip: true })))
+    for (let nth = 0; nth < 20; nth++)
+      succeeded(await broker.client.produce('t', batchOf(['x'.repeat(10_000)], { gzip: true })))
     await broker.world.sleep(ROUND)
     deepStrictEqual(await bounds(broker), [17, 20])
     ok(storedBytes(broker) < 35_000)
@@ -494,7 +513,8 @@ test(
   "retention: a deletion waits in the stream's record for a mirror's hold, and the held batches stay meanwhile",
   withBroker(async (broker) => {
     await broker.createTopic('t')
-    const hold = (cut: 'head' | 'none') => broker.server.connectController().holdForMirror({ scope: 'default', stream: 't', holder: 'other', cut })
+    const hold = (cut: 'head' | 'none') =>
+      broker.server.connectController().holdForMirror({ scope: 'default', stream: 't', holder: 'other', cut })
     await hold('head')
     const end = await begin(broker, 'one', 'a b')
     await produce(broker, 'c d')
@@ -537,16 +557,29 @@ test(
   'compaction: pointers outlast it in every home, the base is compressed, and the last marker stays',
   withBroker(async (broker) => {
     await broker.createTopic('t', 1, COMPACT)
-    succeeded(await broker.client.produce('t', batchOf(recordsOf(`a=1 large=${'x'.repeat(50_000)} b=1 c=1 d=1`), { gzip: true })))
+    succeeded(
+      await broker.client.produce(
+        't',
+        batchOf(recordsOf(`a=1 large=${'x'.repeat(50_000)} b=1 c=1 d=1`), { gzip: true }),
+      ),
+    )
     await grow(broker, 2)
     await (await begin(broker, 'one', 'a=2 b=2'))(true)
     await (await begin(broker, 'two', 'a=3 d=2'))(true)
-    const pointers = async (): Promise<string[]> => (await toArray(streamOf(broker).read({ until: 'tail' }))).map(({ pointer }) => pointer)
+    const pointers = async (): Promise<string[]> =>
+      (await toArray(streamOf(broker).read({ until: 'tail' }))).map(({ pointer }) => pointer)
     const before = await pointers()
     await broker.world.sleep(ROUND)
-    deepStrictEqual(await pointers(), [1, 3, 6, 7, 8].map((nth) => before[nth]))
+    deepStrictEqual(
+      await pointers(),
+      [1, 3, 6, 7, 8].map((nth) => before[nth]),
+    )
     ok(storedBytes(broker) < 5000)
-    const { log } = await (await broker.server.broker()).partitions.open({ scope: 'default', topic: 't', partition: 0 })
+    const { log } = await (await broker.server.broker()).partitions.open({
+      scope: 'default',
+      topic: 't',
+      partition: 0,
+    })
     const { base } = log.state
     deepStrictEqual([base?.to, log.state.end], [8, 11])
     await broker.world.sleep(2 * ROUND)

@@ -132,7 +132,7 @@ export class Partition {
         const hasJoined = isSame && open !== undefined && open.firstOffset >= log.state.promoted.offset
         number = hasJoined ? open.number : await orAborted(join(header), signal)
       }
-      if (log.limits.hasEvents && !this.follower.isLevel) await this.follower.catchUp('home', signal)
+      if (!this.follower.isLevel) await this.follower.catchUp('home', signal)
       if (tenants.limitsWrites(log.entries.segment.name)) options.onLimited?.()
       if (tenants.isActive)
         turn = await tenants.turn(log.entries.segment.name, this.#costOf(batch, header), signal)
@@ -153,9 +153,6 @@ export class Partition {
       const appended = this.#append(batch, header, number)
       if (producerId >= 0) this.#namesUsed.set(log.state.producers.get(producerId)!, name)
       this.traffic.written(header.count, batch.length)
-      // Events are counted when they reach the stream.
-      if (!log.limits.hasEvents)
-        log.env.store.loads.traffic.recent?.written(log.nameOf('log'), header.count, batch.length)
       return appended
     } finally {
       this.#waiting.delete(waiting)
@@ -184,7 +181,7 @@ export class Partition {
     if (log.state.open.get(producerId)?.number === number) {
       const body = encodeMarker({ ...marker, timestamp: log.env.host.clock.now() })
       setBaseOffset(body, log.state.end)
-      log.append({ kind: log.limits.hasEvents ? Kind.held : Kind.whole, count: 1, bytes: body.length, body })
+      log.append({ kind: Kind.held, count: 1, bytes: body.length, body })
     } else await log.confirm()
     await this.copy()
   }
@@ -275,9 +272,9 @@ export class Partition {
 
   /** Except in a topic, a compressed or held batch is stored whole, and its values once more. Only a rate limit is worth measuring them. */
   #costOf(batch: Buffer, { isCompressed, isTransactional }: BatchHeader): number {
-    const { env, entries, limits, state, isTopic } = this.log
+    const { env, entries, state, isTopic } = this.log
     if (isTopic) return batch.length
-    const isStoredTwice = limits.hasEvents && (isCompressed || isTransactional || state.copiedTo < state.end)
+    const isStoredTwice = isCompressed || isTransactional || state.copiedTo < state.end
     return (
       batch.length +
       (isStoredTwice && env.tenants.limitsWrites(entries.segment.name) ? this.#split(batch).events.length : 0)
@@ -310,7 +307,7 @@ export class Partition {
     if (space === 'wait') return sleep(env.host.clock, POLL_MS, signal)
     if (space !== 'open')
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full. Delete records or topics')
-    if (!log.limits.hasEvents || isTransactional || state.open.size > 0) return undefined
+    if (isTransactional || state.open.size > 0) return undefined
     if (state.copiedTo < state.end) return orAborted(this.copy(), signal)
     if (follower.home === undefined) return this.nextHome(signal)
     return isCompressed ? this.log.memory.decompressed.obstacle(signal) : undefined
@@ -352,8 +349,8 @@ export class Partition {
         `A timestamp is more than ${before} ms old or ${after} ms ahead`,
       )
 
-    const entry = { count: header.count, bytes: batch.length, timestamp, mark, body: batch }
-    if (!limits.hasEvents) return { offset: log.append({ ...entry, kind: Kind.whole }), appendTime }
+    // `retention.bytes` counts both copies, where a stream has two.
+    const entry = { count: header.count, bytes: batch.length + events.length, timestamp, mark, body: batch }
     const fits = ENTRY_HEADER_BYTES + (skeleton ?? batch).length + events.length <= APPEND_BYTES_MAX
     if (header.isTransactional || state.copiedTo < state.end || !fits) {
       const offset = log.append({ ...entry, kind: Kind.held })
@@ -362,7 +359,9 @@ export class Partition {
       return { offset, appendTime }
     }
     const isSplit = skeleton !== undefined && events.length > 0
-    const stored = isSplit ? { ...entry, kind: Kind.split, body: skeleton } : { ...entry, kind: Kind.whole }
+    const stored = isSplit
+      ? { ...entry, kind: Kind.split, bytes: batch.length, body: skeleton }
+      : { ...entry, kind: Kind.whole }
     return { offset: this.#appendWithEvents(stored, batch, split), appendTime }
   }
 

@@ -161,7 +161,6 @@ class Scenario {
   /** How many producers have begun with each transactional id. */
   readonly #instances = new Map<string, number>()
   readonly #partitions = { orders: 1, states: 2, copies: 1 }
-  readonly #copiesHaveEvents: boolean
   readonly #isAlias: boolean
   #untilMs = Infinity
   /** When the last switch has ended. Infinity during one. */
@@ -171,7 +170,6 @@ class Scenario {
     this.#isAlias = isAlias
     this.#world = world
     this.#deployment = deployment
-    this.#copiesHaveEvents = world.random.chance(0.5)
   }
 
   async play(): Promise<Seen> {
@@ -237,7 +235,7 @@ class Scenario {
     await orders.create({ scaling, ...(isArchived && { tiering: { archiveAfterMs: 0, keepLocalMs: 0 } }) })
     if (this.#isAlias) await store.alias('default/orders').point(orders.name)
     const compact = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1' }
-    const configs = { states: compact, copies: { 'millrace.events': String(this.#copiesHaveEvents) } }
+    const configs = { states: compact, copies: {} }
     await this.#using('admin', async (router) => {
       for (const name of ['states', 'copies'] as const) {
         const topic = {
@@ -547,7 +545,6 @@ class Scenario {
         uncommitted.push(await read(partition, false))
       }
       const views = { isCompacted: topic === 'states', committed, uncommitted }
-      if (topic === 'copies' && !this.#copiesHaveEvents) return { ...views, stream: undefined }
       // The values behind a transaction that has just timed out are still being copied.
       await this.#world.sleep(30_000)
       const reader = this.#history.reader(topic)

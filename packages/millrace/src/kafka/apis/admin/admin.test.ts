@@ -125,7 +125,7 @@ test(
 test(
   "kafka admin: configs change one by one or all together, take effect at once, and retention.ms is the stream's policy",
   withBroker(async ({ client, store }) => {
-    await create(client, { configs: configsOf({ 'millrace.events': 'false', 'flush.ms': '1' }) })
+    await create(client, { configs: configsOf({ 'flush.ms': '1' }) })
     const change = async (
       configOperation: number,
       configs: Record<string, string | null>,
@@ -157,18 +157,15 @@ test(
     await change(3, { 'cleanup.policy': 'delete' })
     strictEqual(await retention(), undefined)
     strictEqual(await change(2, { 'retention.ms': '1' }), Code.INVALID_CONFIG)
-    strictEqual(await change(1, { 'millrace.events': null }), Code.INVALID_CONFIG)
     await replace([], true)
-    const fixed = { 'millrace.events': 'false' }
     deepStrictEqual(await overrides(client), {
-      ...fixed,
       'cleanup.policy': 'compact',
       'retention.ms': '60000',
     })
     // Tools send back all that they were told.
     await replace(await describe(client))
     await replace(configsOf({ 'segment.ms': '5' }))
-    deepStrictEqual(await overrides(client), { ...fixed, 'segment.ms': '5' })
+    deepStrictEqual(await overrides(client), { 'segment.ms': '5' })
 
     const broker = { resourceType: 4, resourceName: '1' }
     const [one] = await describe(client, broker, ['auto.create.topics.enable'])
