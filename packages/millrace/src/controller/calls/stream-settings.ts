@@ -19,13 +19,7 @@ import { withPartitions } from '../topics.ts'
 export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): StreamConfig {
   const { tags, hasDefaultAge: _, ...rest } = record.settings
   const config = { ...rest, retentionPolicy: retentionInForce(record), streamInfo, tags: { tag: tags } }
-  if (rest.kind !== 'topic') return config
-  const { configs, layout } = record.topic!
-  return {
-    ...config,
-    compact: isCompacted(configs),
-    partitions: { low: layout!.partitions.map(({ low }) => low) },
-  }
+  return rest.kind === 'topic' ? { ...config, compact: isCompacted(record.topic!.configs) } : config
 }
 
 /** For `patchStream`: those of the resulting settings that the update names. */
@@ -71,11 +65,9 @@ function withCompaction(
   const { configs } = before.topic!
   if (compact === undefined || (compact === isCompacted(configs) && (!compact || retention === undefined)))
     return record
-  const isDefault = compact && before.settings.hasDefaultAge
-  const kept =
-    isDefault && splitRetention(before.settings.retentionPolicy).size === undefined
-      ? undefined
-      : retentionInForce(before)
+  const shown = retentionInForce(before)
+  const isDefault = before.settings.hasDefaultAge && splitRetention(shown).size === undefined
+  const kept = compact && isDefault ? undefined : shown
   const retentionPolicy = retention === undefined ? kept : record.settings.retentionPolicy
   const hasSizeLimit = isDeleting(configs) && Number(configs['retention.bytes']) >= 0
   const compacted = retentionPolicy === undefined && !hasSizeLimit ? 'compact' : 'compact,delete'

@@ -4,6 +4,8 @@ import { toArray } from '../../base/concurrency/queues.ts'
 import type { Stream } from '../../client/stream.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { isComputed } from '../../segment-store/state/segment.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { embeddedStore } from '../../testing/stores/embedded-store.ts'
 import { range, readAll } from '../../testing/harness/values.ts'
 import { batchOf, type NewRecord } from '../../testing/kafka/batches.ts'
 import { type FetchOptions, succeeded, type Where } from '../../testing/kafka/client.ts'
@@ -75,14 +77,14 @@ async function begin(broker: SimBroker, transactionalId: string, texts: string) 
 }
 
 /** The segments of the topic in the store, with the bytes that each retains. */
-function segmentsOf({ server }: SimBroker): { name: string; bytes: number }[] {
+function segmentsOf({ server }: Pick<SimBroker, 'server'>): { name: string; bytes: number }[] {
   return server.store.containers
     .flatMap(({ segments }) => [...segments])
     .filter(({ name }) => name.startsWith('default/t/'))
     .map((one) => ({ name: one.name, bytes: isComputed(one) ? 0 : one.length - one.startOffset }))
 }
 
-function storedBytes(broker: SimBroker): number {
+function storedBytes(broker: Pick<SimBroker, 'server'>): number {
   return segmentsOf(broker).reduce((sum, { bytes }) => sum + bytes, 0)
 }
 
@@ -601,3 +603,26 @@ test(
     deepStrictEqual([await bounds(broker), (await readAll(streamOf(broker))).length], [[91, 100], 5])
   }),
 )
+
+test(
+  'compaction: it removes nothing once the policy has turned it off',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    for (const texts of ['a=1', 'a=2']) await produce(broker, texts)
+    await streamOf(broker).update({ compact: false })
+    await broker.world.sleep(ROUND)
+    strictEqual(await records(broker), 'a=1 a=2')
+  }),
+)
+
+test('retention: truncating a topic frees its order log without a Kafka port', async () => {
+  await simulate(1, async (world) => {
+    const embedded = await embeddedStore(world.node('a').host)
+    const stream = embedded.store.stream<string>('default/t')
+    await stream.create({ partitions: 1 })
+    await stream.write('x'.repeat(50_000))
+    await stream.truncate('tail')
+    await world.sleep(ROUND)
+    ok(storedBytes(embedded) < 5000)
+  })
+})

@@ -13,6 +13,7 @@ import {
   type StoredEntry,
   TruncatedError,
 } from '../partition/entries.ts'
+import type { Limits } from '../partition/limits.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import { baseBytesOf, Compactor } from './compactor.ts'
 import { HeadCursor } from './head-cursor.ts'
@@ -126,6 +127,7 @@ export class Cleaner {
     const inputs = [bytes, state.size, state.copiedTo, visible.stable].join()
     if (state.size < bytes || inputs === this.#checked.size) return
     const offset = await this.#turns.run(() => this.#offsetKeeping(Math.max(bytes, 1)))
+    if (offset > this.#requestedTo && (await this.#currentLimits()).retention.bytes !== bytes) return
     await this.#deleteBefore(Math.min(offset, visible.stable, state.copiedTo))
     this.#checked.size = inputs
   }
@@ -229,6 +231,19 @@ export class Cleaner {
     await log.durable()
   }
 
+  /** Ask before removing records. Another protocol or node may have changed the configs since the last round. */
+  async #currentLimits(): Promise<Limits> {
+    const log = this.#log
+    const { scope, stream, id } = log.topic
+    const request = { scope, stream, id, partition: log.index, afterEpoch: log.state.epoch }
+    log.setTopic((await log.env.topics('segments', request)).topic)
+    return log.limits
+  }
+
+  #deleteBase({ segment: { name } }: EntryLog): void {
+    this.#log.container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+  }
+
   /** No entry is dropped meanwhile, because the compactor may still have to read it. */
   async #compact(): Promise<void> {
     const log = this.#log
@@ -238,12 +253,13 @@ export class Cleaner {
       await this.trim()
       const written = await this.#compactor.compact()
       if (written === undefined) return
+      const { compaction } = await this.#currentLimits()
+      if (compaction === undefined) return this.#deleteBase(written.entries)
       await this.#turns.run(async () => {
-        const name = log.base?.segment.name
+        const old = log.base
         ;[log.state.base, log.base] = [written.base, written.entries]
         log.snapshot()
-        if (name !== undefined)
-          log.container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+        if (old !== undefined) this.#deleteBase(old)
         await log.durable()
       })
     } finally {

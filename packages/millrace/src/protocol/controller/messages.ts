@@ -154,8 +154,6 @@ export interface StreamConfig {
   readonly kind?: string | undefined
   /** Only for a topic. `updateStream` ignores it. */
   readonly compact?: boolean | undefined
-  /** Only in responses about a topic: the lowest key of each partition, by the partition's index. */
-  readonly partitions?: { readonly low: readonly number[] } | undefined
 }
 
 export const CreateStreamStatus = {

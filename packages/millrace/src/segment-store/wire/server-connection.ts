@@ -551,10 +551,10 @@ export class ServerConnection implements ClientConnection {
       const final = finalAnswer(container, message)
       if (final !== undefined) return this.reply(final)
       if (this.refuseIfFailed(container, requestId, segment)) return
-      const readOnly = this.isInside
+      const forbidden = this.isInside
         ? undefined
         : (readOnlyReply(container, message) ?? serverOwnedReply(container, message))
-      const refusal = readOnly ?? quotaReply(this, container, message)
+      const refusal = forbidden ?? quotaReply(this, container, message)
       if (refusal !== undefined) return this.reply(refusal)
       if (isDiskFull(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(this.store, requestId, segment))

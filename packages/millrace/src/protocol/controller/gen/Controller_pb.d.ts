@@ -593,27 +593,6 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool compact = 1008;
    */
   compact?: boolean | undefined;
-
-  /**
-   * Ours, only in responses about a topic.
-   *
-   * @generated from field: io.pravega.controller.stream.api.grpc.v1.Partitions partitions = 1009;
-   */
-  partitions?: Partitions | undefined;
-
-  /**
-   * Ours: the name with '_' and '.' as its creator wrote them. An update ignores it.
-   *
-   * @generated from field: optional string spelling = 1010;
-   */
-  spelling?: string | undefined;
-
-  /**
-   * Ours, only in responses: set if the topic has or had compaction.
-   *
-   * @generated from field: optional bool wasCompacted = 1011;
-   */
-  wasCompacted?: boolean | undefined;
 };
 
 /**
@@ -621,24 +600,6 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
  * Use `create(StreamConfigSchema)` to create a new message.
  */
 export declare const StreamConfigSchema: GenMessage<StreamConfig>;
-
-/**
- * @generated from message io.pravega.controller.stream.api.grpc.v1.Partitions
- */
-export declare type Partitions = Message<"io.pravega.controller.stream.api.grpc.v1.Partitions"> & {
-  /**
-   * The lowest key of each partition, by the partition's index.
-   *
-   * @generated from field: repeated double low = 1;
-   */
-  low: number[];
-};
-
-/**
- * Describes the message io.pravega.controller.stream.api.grpc.v1.Partitions.
- * Use `create(PartitionsSchema)` to create a new message.
- */
-export declare const PartitionsSchema: GenMessage<Partitions>;
 
 /**
  * @generated from message io.pravega.controller.stream.api.grpc.v1.CreateStreamStatus
