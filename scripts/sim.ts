@@ -17,7 +17,7 @@ import { elastic } from '../packages/millrace/src/testing/streams/elastic.ts'
 import { forgetting } from '../packages/millrace/src/testing/streams/forgetting.ts'
 import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-restarts.ts'
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
-import { playKafka } from '../packages/millrace/src/testing/kafka/scenario.ts'
+import { KINDS, playKafka } from '../packages/millrace/src/testing/kafka/scenario.ts'
 import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
 import { mirrors } from '../packages/millrace/src/testing/mirrors/mirrors.ts'
 import { positions } from '../packages/millrace/src/testing/streams/positions.ts'
@@ -53,6 +53,12 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   'kafka-cluster': async (world) => (await playKafka(world, 'cluster')).records,
   'kafka-cluster-switch': async (world) => (await playKafka(world, 'cluster', { switches: true })).switches,
   'kafka-switch': async (world) => (await playKafka(world, 'server', { switches: true })).switches,
+  ...Object.fromEntries(
+    KINDS.flatMap((kind): [string, (typeof SCENARIOS)[string]][] => [
+      [`kafka-${kind}`, async (world) => (await playKafka(world, 'server', { kind })).records],
+      [`kafka-cluster-${kind}`, async (world) => (await playKafka(world, 'cluster', { kind })).records],
+    ]),
+  ),
   late: lateAnswers,
   mirrors,
   positions,

@@ -36,6 +36,7 @@ interface Broker {
     container: number,
     name: 'heldRange',
     request: Parameters<LeaderCalls['heldRange']>[0],
+    signal: AbortSignal,
   ): Promise<HeldRange>
   abortTransactionsIn(scope: string, topic: string): Promise<void>
 }
@@ -111,12 +112,17 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     const broker = this.#broker
     return mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (partition) =>
       broker
-        .call(broker.partitions.containerOf(topic, partition).id, 'heldRange', {
-          scope: topic.scope,
-          topic: topic.name,
-          partition,
-          fences,
-        })
+        .call(
+          broker.partitions.containerOf(topic, partition).id,
+          'heldRange',
+          {
+            scope: topic.scope,
+            topic: topic.name,
+            partition,
+            fences,
+          },
+          broker.env.tasks.signal,
+        )
         .catch((error: unknown) => {
           // A corrupt partition must not keep its topic from being sealed and deleted.
           if (isCorruption(error)) return NOTHING

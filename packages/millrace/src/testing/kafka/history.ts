@@ -18,6 +18,8 @@ export interface Outcome {
 export interface Sent {
   readonly topic: string
   readonly key: string
+  /** Our writers store no key in a plain stream. */
+  readonly hasNoKey?: boolean
   /** Records with the same sequence must stay in the order of their ids. */
   readonly sequence: string
   readonly outcome: Outcome
@@ -31,11 +33,12 @@ export type View = number[]
 
 export interface FinalViews {
   readonly isCompacted: boolean
+  /** Whether both protocols also agree on the order between the records of Kafka's producers and of our writers. */
+  readonly hasOneOrder: boolean
   /** By partition. */
   readonly committed: readonly View[]
   readonly uncommitted: readonly View[]
-  /** Undefined if the topic has no events. */
-  readonly stream: View | undefined
+  readonly stream: View
 }
 
 export class KafkaHistory {
@@ -80,7 +83,7 @@ export class KafkaHistory {
     const add = ({ key, value, offset }: TextRecord): void => {
       const id = this.#seen(where.topic, JSON.parse(value!) as Value, isCommitted)
       const sent = this.sent[id]!
-      ok(key === (sent.partition === undefined ? null : sent.key), `Record ${id} has the key ${key}`)
+      ok(key === (sent.hasNoKey ? null : sent.key), `Record ${id} has the key ${key}`)
       this.place(id, where, offset)
       view.push(id)
     }
@@ -95,7 +98,7 @@ export class KafkaHistory {
 
   /** Call once no transaction is open. With `hasGrown`, partitions were added, which moves routing keys. */
   check(topic: string, final: FinalViews, { hasGrown }: { readonly hasGrown: boolean }): void {
-    const { committed, uncommitted, stream, isCompacted } = final
+    const { committed, uncommitted, stream, isCompacted, hasOneOrder } = final
     const isDeleted = (id: number): boolean => {
       const place = this.#places.get(id)
       return place !== undefined && place.offset < this.deletedTo({ topic, ...place })
@@ -106,8 +109,8 @@ export class KafkaHistory {
     )
     const kept = new Set(committed.flat())
     ok(![...kept].some(isDeleted), `${topic} has deleted records`)
-    for (const id of isCompacted ? this.#latest(expected) : expected)
-      ok(kept.has(id), `lost: ${this.#show(id)} is not in ${topic}`)
+    const surviving = isCompacted ? [...this.#latest(expected)] : expected
+    for (const id of surviving) ok(kept.has(id), `lost: ${this.#show(id)} is not in ${topic}`)
     for (const { partition, isCommitted, view } of this.#consumed.filter((one) => one.topic === topic)) {
       this.#checkOrder(view, `${topic}-${partition}`)
       const all = (isCommitted ? committed : uncommitted)[partition]!
@@ -122,11 +125,14 @@ export class KafkaHistory {
       ok(new Set(view).size === view.length, `duplicate: the stream ${topic} has an event twice`)
       this.#checkOrder(view, `the stream ${topic}`)
     }
-    if (stream === undefined) return
     const events = new Set(stream)
-    for (const id of expected) ok(events.has(id), `lost: ${this.#show(id)} is not in the stream ${topic}`)
+    for (const id of surviving) ok(events.has(id), `lost: ${this.#show(id)} is not in the stream ${topic}`)
     for (const [partition, view] of committed.entries()) {
-      const isProduced = (id: number): boolean => this.sent[id]!.partition === partition && kept.has(id)
+      // Compaction may have run between the two reads.
+      const isProduced = (id: number): boolean =>
+        kept.has(id) &&
+        (!isCompacted || events.has(id)) &&
+        (hasOneOrder ? this.#places.get(id) : this.sent[id])!.partition === partition
       deepStrictEqual(
         stream.filter(isProduced),
         view.filter(isProduced),

@@ -4,7 +4,7 @@ import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { sized, slowTest } from '../size.ts'
 import { KAFKA_BUGS } from './planted-bugs.ts'
-import { playKafka, type Seen } from './scenario.ts'
+import { KINDS, playKafka, type Seen } from './scenario.ts'
 
 /** Seeds to try before a planted bug counts as undetected. */
 const SEEDS_MAX = 30
@@ -17,8 +17,10 @@ for (const [on, scenario] of [
 
   test(`simulation: Kafka's clients and ours get each committed record once and in order, on a failing ${on}`, async () => {
     const totals = new Map<string, number>()
-    for (let seed = 0; seed < sized(1, 40); seed++) {
-      const { value } = await simulate(seed, (world) => playKafka(world, on), options)
+    for (let seed = 0; seed < sized(on === 'server' ? KINDS.length : 1, 60); seed++) {
+      const kind = KINDS[seed % KINDS.length]!
+      const command = `${options.command}-${kind}`
+      const { value } = await simulate(seed, (world) => playKafka(world, on, { kind }), { command })
       for (const [what, times] of Object.entries(value)) totals.set(what, (totals.get(what) ?? 0) + times)
     }
     // The result means nothing unless each of these happened.

@@ -1,6 +1,7 @@
 /**
  * Simulation: Kafka's clients and ours share three topics, on one server or on a cluster, under crashes and network faults.
  * `orders` scales, gets more partitions and loses old records, `states` is compacted, and a transactional copier fills `copies`.
+ * `orders` is a plain stream, a stream with metadata, or a topic.
  * With `switches`, `orders` is an alias that is switched to new streams instead of growing and losing records.
  * `KafkaHistory` has the rules. Once the faults stop, every client must finish and every transaction must end.
  */
@@ -8,6 +9,7 @@ import { ok } from 'node:assert/strict'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
+import type { StreamPolicy } from '../../client/metadata/policy.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
@@ -25,6 +27,9 @@ import { succeeded } from './client.ts'
 import { type FinalViews, KafkaHistory, type Outcome, type Sent, type Value, type View } from './history.ts'
 import { Producer } from './producer.ts'
 import { KAFKA_PORT, Router, type TopicPartition } from './router.ts'
+
+export const KINDS = ['topic', 'metadata', 'plain'] as const
+type Kind = (typeof KINDS)[number]
 
 const TOPICS = ['orders', 'states', 'copies'] as const
 const COPIED = { topic: 'orders', partition: 0 }
@@ -72,10 +77,13 @@ interface Deployment {
 export function playKafka(
   world: World,
   on: 'server' | 'cluster',
-  { switches = false }: { readonly switches?: boolean } = {},
+  {
+    switches = false,
+    kind = world.random.pick(KINDS),
+  }: { readonly switches?: boolean; readonly kind?: Kind } = {},
 ): Promise<Seen> {
   const deployment = on === 'server' ? oneServer(world) : cluster(world)
-  return deployment.checking(new Scenario(world, deployment, switches).play())
+  return deployment.checking(new Scenario(world, deployment, kind, switches).play())
 }
 
 function oneServer(world: World): Deployment {
@@ -161,15 +169,17 @@ class Scenario {
   /** How many producers have begun with each transactional id. */
   readonly #instances = new Map<string, number>()
   readonly #partitions = { orders: 1, states: 2, copies: 1 }
+  readonly #kind: Kind
   readonly #isAlias: boolean
   #untilMs = Infinity
   /** When the last switch has ended. Infinity during one. */
   #switchedMs = -1
 
-  constructor(world: World, deployment: Deployment, isAlias: boolean) {
+  constructor(world: World, deployment: Deployment, kind: Kind, isAlias: boolean) {
     this.#isAlias = isAlias
     this.#world = world
     this.#deployment = deployment
+    this.#kind = kind
   }
 
   async play(): Promise<Seen> {
@@ -197,10 +207,14 @@ class Scenario {
         this.#transact(`transactional-${nth}`, (producer, part) => this.#fill(producer, part)),
       ),
       this.#transact('copier', (...all) => this.#copy(...all)),
-      ...range(0, random.between(0, 2)).map((nth) => this.#write(`writer-${nth}`)),
+      ...range(0, random.between(this.#kind === 'plain' ? 0 : 1, 2)).map((nth) =>
+        this.#write(`writer-${nth}`),
+      ),
       ...TOPICS.flatMap((topic) => [true, false].map((isCommitted) => this.#consume(topic, isCommitted))),
       this.#follow(orders),
-      this.#every(random.pick([700, 3000]), () => this.#scale(this.#ordersIn(store))),
+      this.#every(this.#kind === 'topic' ? Infinity : random.pick([700, 3000]), () =>
+        this.#scale(this.#ordersIn(store)),
+      ),
       this.#isAlias
         ? this.#every(2000, () => this.#switch(store))
         : this.#every(random.pick([2000, 5000, Infinity]), () => this.#addPartition()),
@@ -218,7 +232,9 @@ class Scenario {
       ...this.#seen,
       records: history.sent.length,
       copies: final[2]!.committed[0]!.length,
-      compacted: final[1]!.stream!.length - final[1]!.committed.flat().length,
+      compacted:
+        history.sent.filter(({ topic, outcome }) => topic === 'states' && outcome.status === 'committed')
+          .length - final[1]!.committed.flat().length,
     }
   }
 
@@ -227,12 +243,20 @@ class Scenario {
     return streamOf(store, this.#isAlias ? `orders-${switches}` : 'orders')
   }
 
+  #policyOf(scaling: { eventsPerSecond: number; segmentsMin: number }): StreamPolicy {
+    if (this.#kind === 'topic') return { partitions: scaling.segmentsMin }
+    return this.#kind === 'metadata' ? { scaling, metadata: true } : { scaling }
+  }
+
   async #createTopics(store: Store): Promise<void> {
     const orders = this.#ordersIn(store)
     const { random } = this.#world
     const scaling = { eventsPerSecond: random.pick([10, 1_000_000]), segmentsMin: random.between(1, 3) }
     const isArchived = this.#deployment.brokers.length > 1 && random.chance(0.5)
-    await orders.create({ scaling, ...(isArchived && { tiering: { archiveAfterMs: 0, keepLocalMs: 0 } }) })
+    await orders.create({
+      ...this.#policyOf(scaling),
+      ...(isArchived && { tiering: { archiveAfterMs: 0, keepLocalMs: 0 } }),
+    })
     if (this.#isAlias) await store.alias('default/orders').point(orders.name)
     const compact = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1' }
     const configs = { states: compact, copies: {} }
@@ -368,15 +392,22 @@ class Scenario {
     while (!this.#isOver) {
       const isTransaction = random.chance(0.15)
       const shared: Outcome = { status: 'open' }
+      // A topic commits this one in several steps.
+      const isLarge = isTransaction && this.#kind === 'topic' && random.chance(0.1)
+      const hasNoKey = this.#kind === 'plain'
       const outcomes: Outcome[] = []
-      const values = range(0, random.between(1, 6)).map(() => {
-        const key = `key-${random.integer(8)}`
+      const values = range(0, isLarge ? 3 : random.between(1, 6)).map(() => {
+        const key = `key-${isLarge ? 0 : random.integer(8)}`
         const outcome: Outcome = isTransaction ? shared : { status: 'unknown' }
         outcomes.push(outcome)
-        return this.#newValue({ topic: 'orders', key, sequence: `${name}/${key}`, outcome })
+        const value = this.#newValue({ topic: 'orders', key, hasNoKey, sequence: `${name}/${key}`, outcome })
+        return isLarge ? { ...value, note: 'x'.repeat(350 * KIB) } : value
       })
       await unless(['txn-aborted', 'disk-full'], async () => {
-        if (isTransaction) {
+        if (isTransaction && random.chance(0.3)) {
+          shared.status = 'unknown'
+          await orders.writeAll(values, { idempotencyKey: String(values[0]!.id) })
+        } else if (isTransaction) {
           const transaction = await orders.transaction()
           for (const value of values) await transaction.write(value)
           await this.#pause(300)
@@ -472,7 +503,7 @@ class Scenario {
     const next = this.#ordersIn(store, this.#seen.switches + 1)
     const history = range(0, random.pick([1, 200])).map((nth) => ({ id: -1, key: `key-${nth}`, note: '' }))
     await unless(['disk-full'], async () => {
-      await next.create({ scaling: { eventsPerSecond: 1_000_000, segmentsMin: this.#partitions.orders } })
+      await next.create(this.#policyOf({ eventsPerSecond: 1_000_000, segmentsMin: this.#partitions.orders }))
       if (random.chance(0.7)) await next.writeAll(history)
       const where = { topic: next.name.split('/')[1]!, partition: 0 }
       const records = history.map((value) => JSON.stringify(value))
@@ -501,6 +532,7 @@ class Scenario {
       const blamesDisk =
         result.errorCode === Code.POLICY_VIOLATION && /\b(disk|volume)\b/.test(result.errorMessage ?? '')
       if (blamesDisk && this.#deployment.wasFullSince(startMs)) return
+      if (this.#kind === 'topic' && result.errorMessage?.includes('open transaction')) return
       // The answer to a retry.
       if (result.errorCode !== Code.INVALID_PARTITIONS) succeeded(result)
       this.#partitions.orders = count
@@ -544,7 +576,8 @@ class Scenario {
         committed.push(await read(partition, true))
         uncommitted.push(await read(partition, false))
       }
-      const views = { isCompacted: topic === 'states', committed, uncommitted }
+      const hasOneOrder = topic !== 'orders' || this.#kind === 'topic'
+      const views = { isCompacted: topic === 'states', hasOneOrder, committed, uncommitted }
       // The values behind a transaction that has just timed out are still being copied.
       await this.#world.sleep(30_000)
       const reader = this.#history.reader(topic)
