@@ -1,10 +1,13 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { unpack } from '../../protocol/segment/envelope.ts'
-import { range } from '../../testing/harness/values.ts'
+import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
+import { corruptText } from '../../testing/failures/corrupt-text.ts'
+import { range, readAll } from '../../testing/harness/values.ts'
 import { batchOf } from '../../testing/kafka/batches.ts'
 import { succeeded } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 import { appendOf } from '../partition/entries.ts'
 
 const HOME = 'default/t/0.#epoch.0'
@@ -43,7 +46,7 @@ function payloadsOf(bytes: Buffer): Buffer[] {
   return payloads
 }
 
-async function readAll(broker: SimBroker, options?: Parameters<typeof read>[2]): Promise<Buffer[]> {
+async function readHome(broker: SimBroker, options?: Parameters<typeof read>[2]): Promise<Buffer[]> {
   const replies = [await read(broker, 0, options)]
   while (!replies.at(-1)!.atTail) replies.push(await read(broker, replies.at(-1)!.next, options))
   return payloadsOf(Buffer.concat(replies.map(({ bytes }) => bytes)))
@@ -62,8 +65,8 @@ test(
     for (const gzip of [false, true]) await produce(broker, records, { gzip })
     await broker.restart()
     for (const bytesMax of [1, 7, 100, 700, 10_000]) {
-      deepStrictEqual((await readAll(broker, { bytesMax })).map(String), ['a', 'null', '', 'a', 'null', ''])
-      const envelopes = (await readAll(broker, { bytesMax, asRecords: true })).map((one) => unpack(one))
+      deepStrictEqual((await readHome(broker, { bytesMax })).map(String), ['a', 'null', '', 'a', 'null', ''])
+      const envelopes = (await readHome(broker, { bytesMax, asRecords: true })).map((one) => unpack(one))
       deepStrictEqual(
         envelopes.map(({ key, value, timestamp, headers }) => ({
           key: key && String(key),
@@ -103,7 +106,7 @@ test(
       await produce(broker, [after!])
       expected.push(...(commits ? [inside!] : []), behind!, after!)
     }
-    deepStrictEqual((await readAll(broker)).map(String), expected)
+    deepStrictEqual((await readHome(broker)).map(String), expected)
     await broker.restart()
     for (const [nth, value] of [...expected.entries()].toReversed())
       strictEqual(String((await read(broker, nth * 20_008 + 8, { bytesMax: 3 })).bytes), value.slice(0, 3))
@@ -115,7 +118,7 @@ test(
   withBroker(async (broker) => {
     await create(broker)
     await produce(broker, ['old'])
-    deepStrictEqual((await readAll(broker)).map(String), ['old'])
+    deepStrictEqual((await readHome(broker)).map(String), ['old'])
     // A mirror that starts again uses the same names.
     const container = containerOf(broker)
     for (const name of [HOME, LOG]) {
@@ -124,7 +127,7 @@ test(
       container.submit({ kind: 'create', name, type: 'stream', attributes })
     }
     await produce(broker, ['new'])
-    deepStrictEqual((await readAll(broker)).map(String), ['new'])
+    deepStrictEqual((await readHome(broker)).map(String), ['new'])
   }),
 )
 
@@ -170,10 +173,53 @@ test(
       for (const _ of range(0, 20)) await produce(broker, [' '.repeat(400_000)], { gzip: true })
       const { cache } = broker.server.store
       const before = cache.bytesUsed
-      strictEqual((await readAll(broker)).length, 20)
+      strictEqual((await readHome(broker)).length, 20)
       const bytes = cache.bytesUsed - before
       ok(bytes > 400_000 && bytes <= cache.bytesMax / 4, `${bytes}`)
     },
     { memoryBytes: 16 * 1024 * 1024 },
   ),
 )
+
+test(
+  'computed events: a corrupt batch is reported, and the events before and after it stay readable',
+  withBroker(async (broker) => {
+    await create(broker)
+    for (const value of ['before-1', 'before-2', 'precious', 'after--1', 'after--2']) {
+      await produce(broker, [value])
+      await broker.world.sleep(1100)
+    }
+    await broker.restart()
+    await corruptText(broker.machine, 'precious')
+    await rejects(read(broker, 32), { code: 'damaged' })
+    for (const [offset, value] of [
+      [0, 'before-1'],
+      [16, 'before-2'],
+      [48, 'after--1'],
+    ] as const)
+      strictEqual(String(payloadsOf((await read(broker, offset)).bytes)[0]), value)
+    broker.events.length = 0
+  }),
+)
+
+test('computed events: a node reads an order log of another node, and one that it has taken over', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 2 })
+    for (const name of 'ab') await cluster.start(name)
+    await world.sleep(30_000)
+    const topic = cluster.client('client').stream<number>('default/t', { create: { partitions: 1 } })
+    for (const value of range(0, 5)) await topic.write(value).then(() => world.sleep(1100))
+    const homeAt = (name: string) => cluster.servers.get(name)!.store.containerOf(HOME).find(HOME)
+    const [owner, other] = homeAt('a') === undefined ? ['b', 'a'] : ['a', 'b']
+    const piece = await cluster.servers
+      .get(other)!
+      .store.topics!.decode({ segment: homeAt(owner)!, offset: 27 })
+    deepStrictEqual(payloadsOf(Buffer.concat(piece.take({ from: 27, to: 45 }, 100).slices)).map(String), [
+      '3',
+      '4',
+    ])
+    await cluster.stop(owner)
+    await topic.write(5)
+    deepStrictEqual(await readAll(topic), range(0, 6))
+  })
+})

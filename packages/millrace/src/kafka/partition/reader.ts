@@ -102,7 +102,8 @@ async function select(
   const selected: StoredEntry[] = []
   let bytes = 0
   if (from >= until) return selected
-  const share = entries === log.base ? 1 : Math.min(1, entries.segment.length / state.size)
+  // With the headers of whole batches, so that one read is enough.
+  const share = entries === log.base ? 1 : Math.min(1.5, entries.segment.length / state.size)
   reading: for await (const page of entries.pages(
     entries.positionOf(from),
     Math.ceil(share * Math.max(0, bytesMax)),

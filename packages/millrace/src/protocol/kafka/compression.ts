@@ -13,11 +13,16 @@ const LZ4_MAGIC = 0x184d2204
 
 const CODECS: readonly (((input: Buffer) => Buffer) | undefined)[] = [
   (input) => input,
-  (input) => gunzipSync(input, { maxOutputLength: RECORDS_BYTES_MAX }),
+  (input) => gunzipSync(input, zlibOptions(input)),
   unsnappy,
   unlz4,
-  (input) => zstdDecompressSync(input, { maxOutputLength: RECORDS_BYTES_MAX }),
+  (input) => zstdDecompressSync(input, zlibOptions(input)),
 ]
+
+/** Output that fits into one chunk is not copied again. */
+function zlibOptions({ length }: Buffer): { maxOutputLength: number; chunkSize: number } {
+  return { maxOutputLength: RECORDS_BYTES_MAX, chunkSize: Math.min(16 * 1024 + 10 * length, 2 * 1024 * 1024) }
+}
 
 /** Throws `KafkaError`. */
 export function decompress(codec: number, input: Buffer): Buffer {

@@ -30,12 +30,20 @@ interface Wanted {
   readonly request: Request
 }
 
+interface Step {
+  readonly wanted: readonly Wanted[]
+  readonly buffer: Buffer
+  /** Where the buffer has the first few of those blocks. */
+  readonly starts: readonly number[]
+}
+
 export class BlockSweep<LogFile extends { readonly bytes: number }> {
   readonly #parts: SweepParts<LogFile>
   /** Files take turns, so later requests join the passes that have not begun. */
   readonly #waiting = new Map<LogFile, { requests: Request[]; done: Promise<void> }>()
   #last: Promise<unknown> = Promise.resolve()
-  #buffer: Buffer | undefined
+  /** The disk fills one while the blocks of the other are verified. */
+  readonly #buffers: Buffer[] = []
 
   constructor(parts: SweepParts<LogFile>) {
     this.#parts = parts
@@ -68,13 +76,22 @@ export class BlockSweep<LogFile extends { readonly bytes: number }> {
       .flatMap((request) => index.within(request, request.to).map((entry) => ({ entry, request })))
       .filter(({ entry }) => entry.position + entry.length <= file.bytes)
       .sort((one, other) => one.entry.position - other.entry.position)
-    for (let next = 0; next < wanted.length && !closing.aborted; )
-      next += await this.#step(file, wanted.slice(next, next + STEP.blocks))
+    let filled: Step | undefined
+    for (let [next, nth] = [0, 0]; next < wanted.length && !closing.aborted; nth++) {
+      const buffer = (this.#buffers[nth % 2] ??= Buffer.allocUnsafeSlow(STEP.bytes))
+      const filling = this.#fill(file, wanted.slice(next, next + STEP.blocks), buffer)
+      try {
+        if (filled !== undefined) passOn(filled)
+      } finally {
+        filled = await filling
+      }
+      next += filled.starts.length
+    }
+    if (filled !== undefined) passOn(filled)
   }
 
-  /** Reads some blocks from the start of the list, and returns their number. */
-  async #step(file: LogFile, wanted: readonly Wanted[]): Promise<number> {
-    const buffer = (this.#buffer ??= Buffer.allocUnsafeSlow(STEP.bytes))
+  /** Reads some blocks from the start of the list. */
+  async #fill(file: LogFile, wanted: readonly Wanted[], buffer: Buffer): Promise<Step> {
     const reads: { position: number; from: number; to: number }[] = []
     const starts: number[] = []
     let blockBytes = 0
@@ -97,17 +114,20 @@ export class BlockSweep<LogFile extends { readonly bytes: number }> {
         this.#parts.read(file, buffer.subarray(from, to), position).catch(unlessStorage),
       ),
     )
-    for (const [nth, start] of starts.entries()) {
-      const { entry, request } = wanted[nth]!
-      const { offset, length } = entry
-      const bytes = buffer.subarray(start, start + length)
-      const end = Math.min(offset + length, request.to)
-      if (request.offset < offset || request.offset >= end) continue
-      if (blockCrc(request.container, { extent: request.extent, offset, bytes }) !== entry.crc) continue
-      request.use(bytes.subarray(request.offset - offset, end - offset))
-      request.offset = end
-    }
-    return starts.length
+    return { wanted, buffer, starts }
+  }
+}
+
+function passOn({ wanted, buffer, starts }: Step): void {
+  for (const [nth, start] of starts.entries()) {
+    const { entry, request } = wanted[nth]!
+    const { offset, length } = entry
+    const bytes = buffer.subarray(start, start + length)
+    const end = Math.min(offset + length, request.to)
+    if (request.offset < offset || request.offset >= end) continue
+    if (blockCrc(request.container, { extent: request.extent, offset, bytes }) !== entry.crc) continue
+    request.use(bytes.subarray(request.offset - offset, end - offset))
+    request.offset = end
   }
 }
 

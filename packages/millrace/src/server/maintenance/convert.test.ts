@@ -47,6 +47,7 @@ async function fill(
   if (running.server.store.archive !== undefined)
     await sessions.update({ tiering: { archiveAfterMs: 'never' } })
   await sessions.writeAll(range(10, 30).map(eventOf))
+  await store.stream<string>('shop/topic', { create: { partitions: 1 } }).writeAll(['0', '1'])
   await store.table('shop/prices').put('tea', 3)
   {
     await using reader = orders.group('billing').reader()
@@ -65,6 +66,7 @@ async function fill(
     await (await stream.openTransaction(id)).commit()
     deepStrictEqual(await numbersIn(client, 'shop/orders'), range(0, count + 1))
     deepStrictEqual(await numbersIn(client, 'shop/sessions'), range(0, 30))
+    deepStrictEqual(await numbersIn(client, 'shop/topic'), [0, 1])
     strictEqual((await client.table('shop/prices').get('tea'))?.value, 3)
     await using reader = stream.group('billing').reader()
     for await (const { value } of reader) return strictEqual(value, eventOf(5))

@@ -6,6 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import { open } from '../../../open.ts'
 import { millrace } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
+import { readAll } from '../../../testing/harness/values.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 
@@ -155,4 +156,31 @@ test('inspect: reads a segment from the archive, which verify checks and a backu
       (await millrace(['verify', data, '--local'])).stdout,
       /data\/archive is missing.*\n.* cannot be opened/,
     )
+  }))
+
+test('verify and inspect: a topic has its bytes in its order log, also in a restored backup', () =>
+  inDirectory(async (directory) => {
+    const [data, backup, restored] = [
+      join(directory, 'data'),
+      join(directory, 'backup'),
+      join(directory, 'new'),
+    ]
+    {
+      await using store = await open(data)
+      const orders = store.stream<string>('shop/orders', { create: { partitions: 1 } })
+      for (const value of ['first', 'precious', 'last']) await orders.write(value)
+    }
+    strictEqual((await millrace(['verify', data])).status, 0)
+    const raw = await millrace(['inspect', 'segment', SEGMENT, '--raw', '--data', data])
+    match(raw.stderr, /stores no bytes. Its batches are in .*#kafka.log/)
+    await millrace(['backup', backup, '--data', data])
+    await millrace(['restore', backup, '--data', restored])
+    await using copy = await open(restored)
+    deepStrictEqual(await readAll(copy.stream('shop/orders')), ['first', 'precious', 'last'])
+
+    for (const name of await readdir(join(data, 'log'))) {
+      const path = join(data, 'log', name)
+      await writeFile(path, (await readFile(path, 'latin1')).replace('precious', 'Precious'), 'latin1')
+    }
+    match((await millrace(['verify', data])).stdout, /shop\/orders +shop\S+#kafka.log /)
   }))
