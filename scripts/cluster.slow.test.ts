@@ -13,7 +13,7 @@ async function checkRecords(urls: readonly string[]): Promise<void> {
     const post = { method: 'POST', headers: { 'content-type': 'application/json' } }
     for (const value of urls)
       await answer(
-        fetch(`${value}${topic}/records`, { ...post, body: JSON.stringify({ records: [{ value }] }) }),
+        fetch(`${value}${topic}/partitions/0/records`, { ...post, body: JSON.stringify({ value }) }),
       )
     for (const url of urls) {
       const { records } = await answer<{ records: { value: string }[] }>(

@@ -199,9 +199,11 @@ export const LONG: Cases = {
   },
 
   async 'topics: partitions, keys and headers'({ tab, api }) {
-    const headers = [{ key: 'source', value: HTML }]
-    await api('POST', 'topics/shop/shipments/records', {
-      records: [{ key: 'parcel-1', value: { kg: 2 }, headers }],
+    const headers = { source: HTML }
+    await api('POST', 'topics/shop/shipments/partitions/0/records', {
+      key: 'parcel-1',
+      value: { kg: 2 },
+      headers,
     })
     await enter(tab, 'streams/shop/shipments', 'Kafka partitions')
     await tab.audit('topic')

@@ -131,10 +131,21 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await client.request('CreateTopics', 5, {
         topics: [{ name: 'eu_parcels', numPartitions: 3, replicationFactor: 1 }],
       })
-      const records = range(0, 150).map((n) => ({ key: `parcel-${n}`, value: n === 0 ? null : { kg: n } }))
-      const headers = { 'content-type': 'application/json' }
-      const body = JSON.stringify({ records })
-      ok((await fetch(`${url}/api/topics/default/eu_parcels/records`, { method: 'POST', headers, body })).ok)
+      const records = range(0, 150).map((n) => ({
+        key: `parcel-${n}`,
+        ...(n === 0 ? { deleted: true } : { value: { kg: n } }),
+      }))
+      const headers = { 'content-type': 'application/x-ndjson' }
+      const body = records.map((record) => JSON.stringify(record)).join('\n')
+      ok(
+        (
+          await fetch(`${url}/api/topics/default/eu_parcels/partitions/0/records`, {
+            method: 'POST',
+            headers,
+            body,
+          })
+        ).ok,
+      )
       await tab.go('streams/default/eu.parcels/events?from=head', 'Tombstone')
       await tab.click('Load more')
       await tab.see('150 records. There are no more.')

@@ -80,7 +80,7 @@ def limit_work(value):
     for name, member in value.items():
         if type(member) is int and name == "waitMs" and 200 < member <= 60000:
             value[name] = 200
-        elif type(member) is int and name in ("to", "segments", "segmentsMin", "minSegments") and 16 < member <= 10000:
+        elif type(member) is int and name in ("to", "segments", "segmentsMin", "minSegments", "partitions") and 16 < member <= 10000:
             value[name] = 16
         limit_work(member)
 
@@ -107,7 +107,9 @@ def aim(case, choice):
                 send("POST", STREAM + "/events", 1)
                 values[name] = send("POST", API + "/groups/shop/billing/readers/one/poll", {})["receipt"]
     if case.path.endswith("/partitions/{partition}/records"):
-        send("POST", API + "/topics/shop/orders/records", {"records": [{"value": 1}]})
+        send("POST", API + "/topics/shop/orders/partitions/0/records", {"value": 1})
+        if case.method.upper() == "POST" and case.media_type == "application/json" and choice % 3:
+            path["partition"], case.body = 0, {"value": 1}
     if case.operation.label == "PUT /api/sets/{scope}/{set}" and choice % 3 == 0:
         case.body = {"prefix": "ord"}
     if case.operation.label == "POST /api/session" and admin.auth and choice % 3 == 0:

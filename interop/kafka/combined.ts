@@ -139,13 +139,13 @@ class Load {
     for (const { key, value } of prices) this.prices.set(key, value)
   }
 
-  /** Writes prices through the HTTP API, which has keys for records. */
+  /** Writes prices through the HTTP API. */
   async post(site: Site): Promise<void> {
     const records = KEYS.map((key) => ({ key: `http-${key}`, value: `${this.#round}` }))
-    const response = await fetch(`${apiOf(site)}/topics/${scoped(COMPACTED)}/records?encoding=text`, {
+    const response = await fetch(`${apiOf(site)}/streams/${scoped(COMPACTED)}/events?records=true`, {
       method: 'POST',
-      headers: { 'content-type': 'application/json' },
-      body: JSON.stringify({ records }),
+      headers: { 'content-type': 'application/x-ndjson' },
+      body: records.map(({ key, value }) => JSON.stringify({ key, text: value })).join('\n'),
     })
     assert(response.ok, await response.text())
     for (const { key, value } of records) this.prices.set(key, value)

@@ -30,9 +30,8 @@ export type Examples = Readonly<Record<string, string>>
 type Growing = (count: number) => string
 
 const JSON_TYPE = 'application/json'
-/** The long number makes the routes of records keep all digits, which is their most expensive way to parse. */
 const ANY: readonly Growing[] = [
-  (count) => `[1234567890123456${',{}'.repeat(count)}]`,
+  (count) => `[1${',{}'.repeat(count)}]`,
   (count) => `${'['.repeat(count)}${']'.repeat(count)}`,
   (count) => `"€${'x'.repeat(count)}"`,
 ]
@@ -114,6 +113,9 @@ export function* bodiesOf(
       yield body(objectOf(schema, examples, { [name]: smallest(inner, name, examples) }))
     for (const grow of growing(schema, '', examples)) yield body(largest(grow, bytesMax, VALUES_MAX))
   } else {
+    // A record, then one with the most headers.
+    yield body('{"value":1}')
+    yield body(JSON.stringify({ value: 1, raw: { headers: Array(8000).fill({ name: '', value: null }) } }))
     // An event may have half of a body.
     for (const grow of ANY) yield body(largest(grow, bytesMax / 2))
     for (const type of Object.keys(schema.content).filter((one) => one !== JSON_TYPE))

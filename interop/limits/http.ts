@@ -168,7 +168,7 @@ async function fill(
   }
   const dense = (length: number): string => `[{}${',{}'.repeat(length / 3 - 2)}]`
   const stream = '/api/streams/~/orders'
-  await call('POST /api/topics/~/orders/records', { records: [{ value: 1 }] })
+  await call('POST /api/topics/~/orders/partitions/0/records', { value: 1 })
   await call('PUT /api/groups/~/orders', { stream: 'orders', keeps: 'unreleased' })
   await call('PUT /api/groups/~/large', { stream: 'orders', from: 'tail' })
   const { receipt } = await call('POST /api/groups/~/orders/readers/orders/poll')

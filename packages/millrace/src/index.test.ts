@@ -49,7 +49,7 @@ test('a server that uses no schemas loads neither the registry, nor a format, no
         const response = await fetch('http://127.0.0.1:' + server.httpAddress.port + path, request)
         if (!response.ok) throw new Error(await response.text())
       }
-      await post('/api/topics/default/orders/records', '{"records":[{"value":1}]}')
+      await post('/api/topics/default/orders/partitions/0/records', '{"value":1}')
       await post('/api/streams/default/orders/events', '2')
       await server.close()
       console.log(JSON.stringify(loaded))`

@@ -326,12 +326,12 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #onGap = (gap: Gap): void =>
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
-  /** `optionsOf` is for front ends. See `EventForm`. */
+  /** `hooks` are for front ends. See records.ts. */
   constructor(
     context: StoreContext,
     name: SpelledName,
     options: StreamOptions<T>,
-    optionsOf?: EventForm<T>['optionsOf'],
+    hooks: Pick<EventForm<T>, 'optionsOf' | 'onMalformed'> = {},
   ) {
     checkOptions('stream()', options, {
       key: true,
@@ -356,7 +356,8 @@ export class StreamHandle<T> implements Stream<T> {
       stream: this.name,
       values: streamForm(this.name, bound, context.closing),
       keyOf: options.key,
-      optionsOf,
+      optionsOf: hooks.optionsOf,
+      onMalformed: hooks.onMalformed,
       timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),
     }
     this.#pusher = this.#newPusher((ms) => this.#sharedTime().advance(ms))

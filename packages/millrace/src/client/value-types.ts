@@ -64,3 +64,14 @@ export interface CodecContext {
   /** Aborts when the result is no longer needed, because the reader or the store has closed. */
   readonly signal: AbortSignal
 }
+
+/**
+ * The headers of a write. Strings are stored as UTF-8, and an object's `undefined` members are left out. A list keeps its
+ * order, can repeat a name, and can have null values. `event.raw.headers` is such a list.
+ */
+export type EventHeaders =
+  | Readonly<Record<string, string | Uint8Array | undefined>>
+  | readonly (
+      | readonly [name: string, value: string | Uint8Array | null]
+      | { readonly name: string; readonly value: string | Uint8Array | null }
+    )[]

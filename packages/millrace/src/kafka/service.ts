@@ -6,12 +6,10 @@ import { TOPIC_SERVICE_RIGHTS } from '../protocol/access/kafka-rights.ts'
 import { scopeResource } from '../protocol/access/resources.ts'
 import { decodeRecords, encodeBatch, type KafkaRecord } from '../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
-import { partitionOfKey } from '../protocol/kafka/partitioner.ts'
 import type {
   From,
   GroupInfo,
   GroupName,
-  NewRecord,
   Records,
   TopicInfo,
   TopicName,
@@ -19,6 +17,7 @@ import type {
 } from '../protocol/kafka/service.ts'
 import { mirrorProblem, streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import type { KafkaReset, OpenTransaction } from '../protocol/admin/resource-views.ts'
+import type { Envelope } from '../protocol/segment/envelope.ts'
 import type { KafkaSettings } from './apis/call.ts'
 import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'
@@ -93,14 +92,10 @@ class Service implements TopicService {
     return this.#infoOf(topic)
   }
 
-  async append(
-    name: TopicName,
-    records: readonly NewRecord[],
-  ): Promise<{ partition: number; offset: number }[]> {
+  async append(name: TopicName & { partition: number }, records: readonly Envelope[]): Promise<number> {
     const broker = this.#broker
-    const { clock, random } = broker.env.host
-    const highest = records.reduce((max, { partition = 0 }) => Math.max(max, partition), 0)
-    const found = await broker.topics.find(name.scope, name.topic, highest)
+    const { partition } = name
+    const found = await broker.topics.find(name.scope, name.topic, partition)
     const rights = this.#rights('append', name)
     rights.requireOnStream(name.topic, found?.stream)
     const refusal = broker.env.tenants.refusalOf(name.scope)
@@ -108,55 +103,32 @@ class Service implements TopicService {
     const topic = found ?? (await this.#create(rights, name))
     const mirrorOf = topic.mirrorOf && (await broker.topics.current(name.scope, name.topic))?.mirrorOf
     if (mirrorOf !== undefined) throw new MillraceError('read-only', mirrorProblem(name.topic, mirrorOf))
-    const count = topic.partitions.length
-    if (highest >= count) throw unknownTopic(`${name.topic}-${highest}`)
+    if (partition >= topic.partitions.length) throw unknownTopic(`${name.topic}-${partition}`)
 
-    const [nowMs, forKeyless] = [Math.floor(clock.now()), random.integer(count)]
-    const byPartition = new Map<number, KafkaRecord[]>()
-    const places = records.map(({ key, value, headers, timestamp = nowMs, partition: named }) => {
-      const partition = named ?? (key === null ? forKeyless : partitionOfKey(key, count))
-      if (!byPartition.has(partition)) byPartition.set(partition, [])
-      const batch = byPartition.get(partition)!
-      return { partition, offset: batch.push({ offset: batch.length, key, value, headers, timestamp }) - 1 }
-    })
-    const batches = Array.from(byPartition, ([partition, some]) => ({
-      partition,
-      batch: encodeBatch(some, { baseOffset: 0, count: some.length }),
-    }))
-    // The leaders check this too, but by then other partitions may have stored their records.
-    const { batchBytesMax, compaction } = limitsOf(topic)
-    if (batches.some(({ batch }) => batch.length > batchBytesMax))
+    const nowMs = Math.floor(broker.env.host.clock.now())
+    const batch = encodeBatch(
+      records.map((one, offset) => ({
+        ...one,
+        offset,
+        timestamp: one.timestamp === -1 ? nowMs : one.timestamp,
+      })),
+      { baseOffset: 0, count: records.length },
+    )
+    // The leader checks this too, but a larger batch may not fit into a call to another node.
+    const { batchBytesMax } = limitsOf(topic)
+    if (batch.length > batchBytesMax)
       throw new KafkaError(
         Code.MESSAGE_TOO_LARGE,
-        `Nothing was stored. The records of one partition may have ${batchBytesMax} bytes (max.message.bytes). Send less at a time`,
+        `Nothing was stored. The records may have ${batchBytesMax} bytes (max.message.bytes). Send less at a time`,
       )
-    if (compaction !== undefined && records.some(({ key }) => key === null))
-      throw new KafkaError(
-        Code.INVALID_REQUEST,
-        `Nothing was stored. ${name.topic} is compacted, so every record needs a key`,
-      )
-
-    const bases = new Map<number, number>()
-    const outcomes = await Promise.allSettled(
-      batches.map(async ({ partition, batch }) => {
-        const request = { scope: name.scope, topic: name.topic, partition, batch: batch.toString('base64') }
-        const { id } = broker.partitions.containerOf(topic, partition)
-        let answer = await broker.call(id, 'appendBatch', { ...request, stream: topic.stream })
-        while ('stream' in answer) {
-          rights.requireOnStream(name.topic, answer.stream)
-          answer = await broker.call(id, 'appendBatch', { ...request, stream: answer.stream })
-        }
-        bases.set(partition, answer.offset)
-      }),
-    )
-    const failed = outcomes.find((outcome) => outcome.status === 'rejected')
-    if (failed === undefined)
-      return places.map(({ partition, offset }) => ({ partition, offset: bases.get(partition)! + offset }))
-    const error = failed.reason as Error
-    if (bases.size === 0) throw error
-    const message = `${error.message}. The records of these partitions were stored: ${[...bases.keys()].join(', ')}`
-    const written = places.filter(({ partition }) => bases.has(partition)).length
-    throw new MillraceError(codeOf(error), message, { written, cause: error })
+    const request = { ...name, batch: batch.toString('base64') }
+    const { id } = broker.partitions.containerOf(topic, partition)
+    let answer = await broker.call(id, 'appendBatch', { ...request, stream: topic.stream })
+    while ('stream' in answer) {
+      rights.requireOnStream(name.topic, answer.stream)
+      answer = await broker.call(id, 'appendBatch', { ...request, stream: answer.stream })
+    }
+    return answer.offset
   }
 
   async read(request: Parameters<TopicService['read']>[0]): Promise<Records> {

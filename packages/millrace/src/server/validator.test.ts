@@ -184,7 +184,7 @@ test('validate: HTTP answers 422, and the wire protocol has no way around the ch
   const lines = { method: 'POST', headers: { 'content-type': 'application/x-ndjson' }, body: '1\n"two"\n3\n' }
   const problem = await refusal(call('/api/streams/default/orders/events', lines), 422)
   deepStrictEqual([problem.code, problem.written], ['invalid-value', 1])
-  await refusal(call('/api/topics/default/orders/records', { json: { records: [{ value: 'four' }] } }), 422)
+  await refusal(call('/api/topics/default/orders/partitions/0/records', { json: { value: 'four' } }), 422)
   // Enough for several batches to be in the thread at once.
   const many = Array.from({ length: 200_000 }, (_, n) => n)
   await orders.writeAll(many)

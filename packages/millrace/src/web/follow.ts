@@ -6,6 +6,16 @@ import { type Attempt, errorOf, type Transport } from './transport.ts'
 export interface Received {
   readonly value?: unknown
   readonly base64?: string
+  readonly key?: string
+  readonly headers?: Readonly<Record<string, string>>
+  readonly time?: string
+  readonly raw?: {
+    readonly key?: string
+    readonly headers?: readonly { readonly name: string; readonly value: string | null }[]
+  }
+  readonly deleted?: boolean
+  readonly compacted?: boolean
+  readonly error?: object
   readonly stream?: string
   readonly position?: string
 }

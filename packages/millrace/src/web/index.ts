@@ -4,9 +4,19 @@ import { TIMING } from './transport.ts'
 
 export { type ErrorCode, isMillraceError, MillraceError, type ValueIssue } from '../client/millrace-error.ts'
 export type { StandardSchemaV1 } from '../client/schema.ts'
-export type { Codec, Json } from '../client/value-types.ts'
+export type { Codec, EventHeaders, Json } from '../client/value-types.ts'
+export type { EventOptions, RawMetadata } from './metadata.ts'
 export type { ConnectOptions, Store } from './store.ts'
-export type { Event, Position, ReadOptions, Stream, StreamOptions, Wait, WriteOptions } from './stream.ts'
+export type {
+  Event,
+  Position,
+  ReadOptions,
+  Stream,
+  StreamOptions,
+  TombstonesOption,
+  Wait,
+  WriteOptions,
+} from './stream.ts'
 export type { TokenSource } from './transport.ts'
 export { codecs } from './values.ts'
 
@@ -19,7 +29,7 @@ export { codecs } from './values.ts'
  * @example
  * ```ts
  * const store = connect('https://store.example:8080', { token })
- * for await (const { value } of store.stream('shop/orders', { key: null }).read({ from: 'tail' })) show(value)
+ * for await (const { value } of store.stream('shop/orders').read({ from: 'tail' })) show(value)
  * ```
  */
 export function connect(url: string | URL, options: ConnectOptions = {}): Store {

@@ -2,13 +2,15 @@
  * The pending writes of one stream. One batch is in flight at a time, which keeps events in order through retries. Each
  * batch has an idempotency key from its first attempt, because the client cannot know whether a failed attempt arrived.
  */
-import { isMillraceError, MillraceError, partlyWritten } from '../client/millrace-error.ts'
+import { type ErrorCode, isMillraceError, MillraceError, partlyWritten } from '../client/millrace-error.ts'
 import { isTransient, type Transport } from './transport.ts'
 
 /** Well below the 1 MiB that nginx allows for a body by default. */
 const BATCH_LENGTH_MAX = 256 * 1024
 /** Bounds the memory of a page that keeps writing while it is offline. */
 const PENDING_LENGTH_MAX = 64 * 1024 * 1024
+/** Refusals that one write of a batch can cause. A batch is atomic, so nothing of it was stored. */
+const OF_ONE_WRITE: readonly ErrorCode[] = ['unsupported', 'invalid-value', 'invalid-argument']
 
 interface Write {
   /** One line of NDJSON per event. */
@@ -16,6 +18,10 @@ interface Write {
   /** How many lines are in this batch or earlier ones, and how many of those are stored. */
   taken: number
   stored: number
+  /** Its events without a key need no order. */
+  readonly spreads: boolean
+  /** It was in a refused batch, and is sent again without the others. */
+  isAlone: boolean
   readonly settle: (error?: unknown) => void
 }
 
@@ -34,7 +40,10 @@ export class Outbox {
   }
 
   /** Resolves when all lines are durable. After an abort, lines that are not yet in flight are dropped. */
-  write(lines: readonly string[], signal: AbortSignal | undefined): Promise<void> {
+  write(
+    lines: readonly string[],
+    { spreads, signal }: { spreads: boolean; signal: AbortSignal | undefined },
+  ): Promise<void> {
     return new Promise((resolve, reject) => {
       const stream = this.#stream
       signal?.throwIfAborted()
@@ -52,6 +61,8 @@ export class Outbox {
         lines,
         taken: 0,
         stored: 0,
+        spreads,
+        isAlone: false,
         settle: (error) => {
           if (!this.#writes.delete(write)) return
           this.#pendingLength -= length
@@ -76,11 +87,17 @@ export class Outbox {
     while (this.#writes.size > 0) {
       const { body, writes } = this.#takeBatch()
       try {
-        await this.#send(body)
+        await this.#send(
+          body,
+          writes.every(({ spreads }) => spreads),
+        )
         for (const write of writes) if ((write.stored = write.taken) === write.lines.length) write.settle()
       } catch (error) {
-        for (const { stored, settle } of writes)
-          settle(stored > 0 && isMillraceError(error) ? partlyWritten(error, this.#stream, stored) : error)
+        if (writes.length > 1 && isMillraceError(error) && OF_ONE_WRITE.includes(error.code))
+          for (const write of writes) [write.taken, write.isAlone] = [write.stored, true]
+        else
+          for (const { stored, settle } of writes)
+            settle(stored > 0 && isMillraceError(error) ? partlyWritten(error, this.#stream, stored) : error)
       }
     }
     this.#sending = undefined
@@ -94,12 +111,12 @@ export class Outbox {
     for (const write of this.#writes) {
       if (fits(write.lines[write.taken])) writes.push(write)
       while (fits(write.lines[write.taken])) body += write.lines[write.taken++]
-      if (write.taken < write.lines.length) break
+      if (write.isAlone || write.taken < write.lines.length) break
     }
     return { body, writes }
   }
 
-  async #send(body: string): Promise<void> {
+  async #send(body: string, spreads: boolean): Promise<void> {
     const stream = this.#stream
     // `randomUUID` is missing on pages without TLS.
     const key = crypto.getRandomValues(new Uint32Array(4)).join('-')
@@ -107,10 +124,13 @@ export class Outbox {
     let mayBeStored = false
     const attempts = this.#transport.retrying(stream, undefined, async function* (attempt) {
       try {
-        const response = await attempt.fetch(`/api/streams/${stream}/events?encoding=base64`, {
-          headers,
-          body,
-        })
+        const response = await attempt.fetch(
+          `/api/streams/${stream}/events?encoding=base64&spread=${spreads}`,
+          {
+            headers,
+            body,
+          },
+        )
         // A proxy that serves the application's page for every path also answers with 200.
         if (!(await attempt.receive(response.text())).startsWith('{"written":'))
           throw new MillraceError(

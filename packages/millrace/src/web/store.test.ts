@@ -161,7 +161,8 @@ test('web: a codec gets the exact bytes, even those that look like JSON', async 
   const lines = webStore(t, url).stream(NAME, { key: null, codec: codecs.text })
   await lines.writeAll(texts, { key: 'one' })
   const own = store.stream(NAME, { key: null, codec: nodeCodecs.text })
-  for (const stream of [lines, own]) deepStrictEqual(await valuesOf(stream.read({ until: 'tail' })), texts)
+  for (const read of [lines.read({ until: 'tail' }), own.read({ until: 'tail' })])
+    deepStrictEqual(await valuesOf(read), texts)
   for (const json of [null, { base64: 'a!' }, { value: 1 }, { base64: '', key: 1 }])
     await refusal(call(`/api/streams/${NAME}/events?encoding=base64`, { json }), 400)
 })
@@ -224,4 +225,53 @@ test('web: a signal ends its call, and close finishes writes and ends reads', as
   ])
   await rejects(orders.write(21), { code: 'closed' })
   deepStrictEqual(await valuesOf(store.stream(NAME, keyed).read({ until: 'tail' })), [0, 14])
+})
+
+test('web: keys, headers, times and tombstones are those of the Node client', async (t) => {
+  const { url, store } = await serveHttp(t)
+  for (const compact of [false, true]) {
+    const name = `shop/${compact}`
+    await store.stream(name).create(compact ? { compact } : { metadata: true })
+    const orders = webStore(t, url).stream(name)
+    const raw = {
+      key: Uint8Array.of(255),
+      headers: [Uint8Array.of(254), null].map((value) => ({ name: 'a', value })),
+    }
+    await orders.write(1, { key: 'ada', headers: { trace: 'ü', none: undefined }, time: new Date(5) })
+    await orders.write(2, raw)
+    await orders.remove('bob', { headers: [['why', 'left']] })
+    const options = { until: 'tail', tombstones: true } as const
+    const partsOf = ({ value, key, headers, time, deleted }: Omit<Event, 'position'>) => [
+      value,
+      key,
+      headers,
+      time,
+      deleted,
+    ]
+    const events: Event[] = []
+    for await (const event of orders.read(options)) events.push(event)
+    const own = []
+    for await (const event of store.stream(name).read(options)) own.push(partsOf(event))
+    deepStrictEqual(events.map(partsOf), own)
+    deepStrictEqual(
+      [own[0], events[1]!.raw, events[2]!.deleted],
+      [[1, 'ada', { trace: 'ü' }, new Date(5), false], raw, true],
+    )
+    const values = valuesOf(orders.read({ until: 'tail' }))
+    if (compact) await rejects(values, { code: 'decode', message: /tombstones: true/ })
+    else deepStrictEqual(await values, [1, 2])
+  }
+})
+
+test('web: a refused write does not fail the others of its batch', async (t) => {
+  const { url, store } = await serveHttp(t)
+  await store.stream(NAME).create()
+  const orders = webStore(t, url).stream(NAME)
+  await Promise.all([
+    orders.write(1),
+    rejects(orders.write(2, { headers: { a: 'b' } }), { code: 'unsupported', message: /metadata: true/ }),
+    rejects(orders.write(3, { headers: { a: 'b'.repeat(70_000) } }), { code: 'event-too-large' }),
+    orders.write(4),
+  ])
+  deepStrictEqual(await valuesOf(orders.read({ until: 'tail' })), [1, 4])
 })

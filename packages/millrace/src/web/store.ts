@@ -27,6 +27,8 @@ export interface Store {
    * @throws `invalid-argument` for an invalid name or option.
    */
   stream<T = Json>(name: string, options: StreamOptions<T> & FormOf<NoInfer<T>>): Stream<T>
+  /** Returns a handle for JSON values. Events that are written without a `key` keep a single order. */
+  stream<T = Json>(name: string & FormOf<NoInfer<T>>): Stream<T>
   /** Waits up to 5 s for pending writes. Reads and the remaining writes then reject with `closed`. */
   close(): Promise<void>
 }
@@ -43,7 +45,7 @@ export function createStore(url: string | URL, options: ConnectOptions, timing: 
   // Handles of one stream share their order.
   const outboxes = new Map<string, Outbox>()
   return {
-    stream(given, streamOptions) {
+    stream<T>(given: string, streamOptions: StreamOptions<T> = {}) {
       closing.signal.throwIfAborted()
       const name = /\//.test(given) ? given : `default/${given}`
       if (typeof given !== 'string' || !NAME.test(name))

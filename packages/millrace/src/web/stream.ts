@@ -4,6 +4,7 @@ import { checkOptions, checkSynchronous, checkWriteAll } from '../client/options
 import { checkBy, isUnusableSchema, type StandardSchemaV1 } from '../client/schema.ts'
 import type { Codec, Json } from '../client/value-types.ts'
 import { follow } from './follow.ts'
+import { type EventOptions, membersOf, type RawMetadata, rawOf } from './metadata.ts'
 import type { Outbox } from './outbox.ts'
 import type { Transport } from './transport.ts'
 import { decode, encode, reasonOf } from './values.ts'
@@ -12,9 +13,10 @@ import { decode, encode, reasonOf } from './values.ts'
 export interface StreamOptions<T> {
   /**
    * Extracts the routing key from a value. Events with the same key are read in the order in which they were written.
-   * Pass `null` if values have no key.
+   * Without a function, each write can pass a `key`. Events that have none keep a single order in one segment, or are
+   * spread over all segments, batch by batch, if this option is `null`.
    */
-  readonly key: ((value: T) => string) | null
+  readonly key?: ((value: T) => string) | null | undefined
   /** A synchronous Standard Schema (Zod, Valibot, ArkType) that validates values on write and on read. */
   readonly schema?: StandardSchemaV1<unknown, T> | undefined
   /** Encodes events in a format other than JSON. */
@@ -28,10 +30,7 @@ export interface Wait {
 }
 
 /** Options of `stream.write()` and `stream.writeAll()`. */
-export interface WriteOptions extends Wait {
-  /** The routing key, for a stream that was opened with `key: null`. */
-  readonly key?: string | undefined
-}
+export interface WriteOptions extends Wait, EventOptions {}
 
 /** `'head'`, `'tail'`, the `position` of an event, a stream cut, or a time of arrival at the server. */
 export type Position = 'head' | 'tail' | (string & Record<never, never>) | Date
@@ -46,10 +45,26 @@ export interface ReadOptions extends Wait {
   readonly onDecodeError?: 'throw' | 'skip' | undefined
 }
 
+/** The option of `stream.read()` that also delivers tombstones. */
+export interface TombstonesOption {
+  /** Without it, tombstones are skipped. In a compacted topic, each is a `decode` error instead. */
+  readonly tombstones: boolean | undefined
+}
+
 /** An event that was read. */
 export interface Event<T = Json> {
   /** The decoded value. */
   readonly value: T
+  /** The stored key as UTF-8, or else the result of the stream's `key` function. Undefined without either. */
+  readonly key: string | undefined
+  /** The stored headers as UTF-8. A repeated name has its last value, and a null value is empty. */
+  readonly headers: Readonly<Record<string, string>>
+  /** The time that the writer stored. Undefined in a plain stream. */
+  readonly time: Date | undefined
+  /** Whether the event is a tombstone. Only reads with `tombstones: true` get those. */
+  readonly deleted: boolean
+  /** The stored key and headers as bytes. */
+  readonly raw: RawMetadata
   /** Only through an alias or a set: the `scope/stream` that stores the event. */
   readonly stream?: string
   /**
@@ -71,7 +86,8 @@ export interface Stream<T = Json> {
    * Retries never store an event twice.
    *
    * @throws `invalid-value` if the schema rejects the value, and `encode` if it cannot be encoded.
-   * @throws `event-too-large` if the encoded value exceeds 8 MiB.
+   * @throws `event-too-large` if the encoded value exceeds 8 MiB, or its key and headers exceed 64 KiB.
+   * @throws `unsupported` for `headers` or `time` on a plain stream.
    * @throws `stream-sealed` if the stream is sealed.
    * @throws `memory-full` while over 64 MiB of this page's events for the stream are pending.
    */
@@ -83,6 +99,14 @@ export interface Stream<T = Json> {
    * @throws The same codes as {@link Stream.write}.
    */
   writeAll(values: Iterable<T>, options?: WriteOptions): Promise<void>
+  /**
+   * Appends a tombstone: an event with a key and no value. A compacted topic later drops the key's earlier events.
+   *
+   * @throws `unsupported` on a plain stream, and the codes of {@link Stream.write}.
+   */
+  remove(key: string | Uint8Array | null, options?: Omit<WriteOptions, 'key'>): Promise<void>
+  /** Reads the stream with its tombstones, whose `value` is null. */
+  read(options: ReadOptions & TombstonesOption): AsyncIterable<Event<T | null>>
   /**
    * Reads events, and then waits for new ones until the stream is sealed. After a broken connection it continues with the
    * next event. Leaving the loop closes the connection.
@@ -99,19 +123,20 @@ export function streamOf<T>(
   outbox: Outbox,
 ): Stream<T> {
   checkOptions('stream()', options, { key: true, schema: true, codec: true })
-  const { key: keyOf, schema, codec } = options
+  const { key: keyOf = null, schema, codec } = options
+  const spreads = options.key === null
   checkSynchronous('millrace/web', codec)
   if (keyOf !== null && typeof keyOf !== 'function')
     throw invalidArgument(`The option 'key' of ${name} must be a function, or null for events without a key`)
   const check = schema === undefined ? (value: unknown): T => value as T : checkBy(name, schema)
 
-  function keyFor(value: T, given: string | undefined): string | undefined {
-    if (given === undefined && keyOf === null) return undefined
-    if (given !== undefined && keyOf !== null)
+  function keyFor(value: T, given: EventOptions['key']): EventOptions['key'] {
+    if (keyOf === null) return given
+    if (given !== undefined)
       throw invalidArgument(`Cannot pass \`key\` to a write: ${name} has a key function`)
     let key: unknown
     try {
-      key = keyOf === null ? given : keyOf(value)
+      key = keyOf(value)
     } catch (error) {
       throw invalidArgument(`The key function of ${name} threw: ${String(error)}`, error)
     }
@@ -120,15 +145,40 @@ export function streamOf<T>(
   }
 
   async function writeAll(values: Iterable<T>, given: WriteOptions = {}): Promise<void> {
-    checkWriteAll(values, given, { key: true, signal: true })
-    const lines = Array.from(values, check).map(
-      (value) => `${JSON.stringify({ key: keyFor(value, given.key), base64: encode(name, value, codec) })}\n`,
+    checkWriteAll(values, given, { key: true, headers: true, time: true, signal: true })
+    const lines = Array.from(values, check).map((value) =>
+      lineOf({ ...given, key: keyFor(value, given.key) }, { base64: encode(name, value, codec) }),
     )
-    await outbox.write(lines, given.signal)
+    await outbox.write(lines, { spreads, signal: given.signal })
   }
 
-  async function* read(given: ReadOptions = {}): AsyncGenerator<Event<T>, void> {
-    checkOptions('read()', given, { from: true, until: true, onDecodeError: true, signal: true })
+  async function remove(key: EventOptions['key'], given: Omit<WriteOptions, 'key'> = {}): Promise<void> {
+    checkOptions('remove()', given, { headers: true, time: true, signal: true })
+    if (key === undefined) throw invalidArgument('remove() needs the key to remove')
+    await outbox.write([lineOf({ ...given, key }, { deleted: true })], { spreads, signal: given.signal })
+  }
+
+  function lineOf(metadata: EventOptions, content: object): string {
+    return `${JSON.stringify({ ...membersOf(name, metadata), ...content })}\n`
+  }
+
+  function keyIn(value: T): string | undefined {
+    try {
+      return keyOf?.(value)
+    } catch {
+      // The key function may not handle values from older producers.
+      return undefined
+    }
+  }
+
+  async function* read(given: ReadOptions & Partial<TombstonesOption> = {}): AsyncGenerator<Event<T>, void> {
+    checkOptions('read()', given, {
+      from: true,
+      until: true,
+      onDecodeError: true,
+      tombstones: true,
+      signal: true,
+    })
     const { signal, onDecodeError } = given
     // As JSON, an event would lose its white space, and a codec needs the exact bytes.
     const query = new URLSearchParams(codec === undefined ? {} : { encoding: 'base64' })
@@ -140,10 +190,16 @@ export function streamOf<T>(
       // A chunk from the network can hold thousands of events.
       signal?.throwIfAborted()
       transport.closing.throwIfAborted()
-      const { position, stream } = received
+      const { position, stream, key, headers = {}, time, deleted = false } = received
       let value: T
       try {
-        value = check(decode(received, codec))
+        if (deleted && given.tombstones !== true) {
+          if (received.compacted !== true) continue
+          throw new Error(
+            'it is a tombstone, which deletes its key. Read a compacted topic with `tombstones: true`',
+          )
+        }
+        value = deleted ? (null as T) : check(decode(received, codec))
       } catch (cause) {
         if (isUnusableSchema(cause)) throw cause
         if (onDecodeError === 'skip') continue
@@ -151,9 +207,20 @@ export function streamOf<T>(
         const problem = `Cannot decode an event of ${name}: ${reasonOf(cause)}`
         throw new MillraceError('decode', problem, { stream: name, issues, cause })
       }
-      yield stream === undefined ? { value, position } : { value, stream, position }
+      yield {
+        value,
+        key: key ?? (deleted ? undefined : keyIn(value)),
+        headers,
+        time: time === undefined ? undefined : new Date(time),
+        deleted,
+        get raw() {
+          return rawOf(received)
+        },
+        ...(stream !== undefined && { stream }),
+        position,
+      }
     }
   }
 
-  return { name, write: (value, given) => writeAll([value], given), writeAll, read }
+  return { name, write: (value, given) => writeAll([value], given), writeAll, remove, read }
 }

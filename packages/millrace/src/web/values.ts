@@ -35,6 +35,10 @@ export function encode<T>(stream: string, value: T, codec: Codec<T> | undefined)
     const problem = `Event too large for ${stream}: ${bytes.length} bytes, and the limit is ${EVENT_BYTES_MAX}`
     throw new MillraceError('event-too-large', problem, { stream, bytesMax: EVENT_BYTES_MAX })
   }
+  return toBase64(bytes)
+}
+
+export function toBase64(bytes: Uint8Array): string {
   let latin1 = ''
   for (let at = 0; at < bytes.length; at += 8192)
     latin1 += String.fromCharCode(...bytes.subarray(at, at + 8192))
@@ -49,12 +53,16 @@ function jsonOf(value: unknown): Uint8Array {
 }
 
 /** Throws any error of JSON or the codec. */
-export function decode<T>({ value, base64 }: Received, codec: Codec<T> | undefined): T {
+export function decode<T>({ value, base64, error }: Received, codec: Codec<T> | undefined): T {
+  if (error !== undefined) throw new TypeError('the envelope with its key and headers is malformed')
   if (base64 === undefined) return value as T
-  const latin1 = atob(base64)
-  const bytes = new Uint8Array(latin1.length).map((_, index) => latin1.charCodeAt(index))
   if (codec === undefined) throw new TypeError('the event is not JSON. Give the stream a codec')
-  return codec.decode(bytes)
+  return codec.decode(fromBase64(base64))
+}
+
+export function fromBase64(base64: string): Uint8Array {
+  const latin1 = atob(base64)
+  return new Uint8Array(latin1.length).map((_, index) => latin1.charCodeAt(index))
 }
 
 export function reasonOf(error: unknown): string {

@@ -18,6 +18,29 @@ export interface JsonScan {
 /** It does not check that strings are UTF-8. */
 export function scanJson(bytes: Uint8Array): JsonScan {
   const tokens = new Tokens(bytes)
+  const scan = scanValue(tokens)
+  return scan.invalidAt !== undefined || tokens.peek() < 0 ? scan : { ...scan, invalidAt: tokens.at }
+}
+
+/** Calls `visit` with the text of each member of an object. Returns false unless the bytes are a valid JSON object. */
+export function membersOf(bytes: Buffer, visit: (name: string, json: Buffer) => void): boolean {
+  const tokens = new Tokens(bytes)
+  if (!tokens.take('{')) return false
+  if (tokens.take('}')) return tokens.peek() < 0
+  do {
+    const nameStart = tokens.at
+    if (!tokens.take('"') || !tokens.restOfString() || !tokens.take(':')) return false
+    const name = JSON.parse(bytes.toString('utf8', nameStart, tokens.at - 1)) as string
+    tokens.peek()
+    const start = tokens.at
+    if (scanValue(tokens).invalidAt !== undefined) return false
+    visit(name, bytes.subarray(start, tokens.at))
+  } while (tokens.take(','))
+  return tokens.take('}') && tokens.peek() < 0
+}
+
+/** Stops directly after the next value. */
+function scanValue(tokens: Tokens): JsonScan {
   // For each open container, 1 if it is an object.
   let open = new Uint8Array(64)
   let [depth, values] = [0, 0]
@@ -33,8 +56,8 @@ export function scanJson(bytes: Uint8Array): JsonScan {
       }
     } else if (!(tokens.take('"') ? tokens.restOfString() : tokens.scalar())) break
     while (depth > 0 && (isInObject() ? tokens.take('}') : tokens.take(']'))) depth--
-    if (depth === 0 && tokens.peek() < 0) return { values }
-    if (depth === 0 || !tokens.take(',')) break
+    if (depth === 0) return { values }
+    if (!tokens.take(',')) break
   }
   return { values, invalidAt: tokens.at }
 }

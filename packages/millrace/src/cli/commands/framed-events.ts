@@ -1,19 +1,21 @@
 /** Converts between JSON lines and events that begin with a schema's id. */
 import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { isMillraceError } from '../../client/errors.ts'
-import type { Event } from '../../client/read/events.ts'
+import type { RawEvent } from '../../client/records.ts'
 import { framed, idOf, payloadOf, SchemaCache } from '../../client/registry/schema-cache.ts'
 import { contextOf, type Store } from '../../client/store.ts'
 import { parseStreamName } from '../../client/metadata/stream-name.ts'
 import type { Terminal } from '../terminal.ts'
 
-/** An event as `millrace read` prints it. */
-export interface ShownEvent extends Pick<Event<Uint8Array>, 'value' | 'pointer' | 'stream'> {
-  /** Set if `value` was decoded to JSON. */
-  readonly schemaId?: number
+export interface Decoded {
+  readonly json: Buffer
+  readonly schemaId: number
 }
 
-type Decode = (events: readonly ShownEvent[], signal: AbortSignal) => Promise<readonly ShownEvent[]>
+/** For each event, its JSON if it has a schema. */
+type Decode = (events: readonly RawEvent[], signal: AbortSignal) => Promise<readonly (Decoded | undefined)[]>
+
+export type Encode = (json: Buffer) => Uint8Array
 
 function cacheOf(store: Store, stream: string): SchemaCache {
   return new SchemaCache(contextOf(store).controller, parseStreamName(stream))
@@ -24,28 +26,27 @@ export function jsonDecoder(terminal: Terminal, store: Store, stream: string): D
   let cache: SchemaCache | undefined
   let hasRegistry = true
   let hasWarned = false
-  function decoded(event: ShownEvent): ShownEvent {
-    const schemaId = idOf(event.value)
+  function decoded({ value }: RawEvent): Decoded | undefined {
+    const schemaId = value === null ? undefined : idOf(value)
     const schema = schemaId === undefined ? undefined : cache?.get(schemaId)
-    if (schema === undefined || schemaId === undefined) return event
+    if (schema === undefined || schemaId === undefined) return undefined
     try {
-      const value = Buffer.from(JSON.stringify(schema.toJson(payloadOf(event.value))))
-      return { value, pointer: event.pointer, stream: event.stream, schemaId }
+      return { json: Buffer.from(JSON.stringify(schema.toJson(payloadOf(value!)))), schemaId }
     } catch (error) {
       if (!hasWarned)
         terminal.note(
           `An event of the schema ${schemaId} is printed as it is stored: ${(error as Error).message}`,
         )
       hasWarned = true
-      return event
+      return undefined
     }
   }
   return async (events, signal) => {
-    if (!hasRegistry || !events.some(({ value }) => idOf(value) !== undefined)) return events
+    if (!hasRegistry || !events.some(({ value }) => value !== null && idOf(value) !== undefined)) return []
     try {
       cache ??= cacheOf(store, stream)
       await cache.fetch(
-        events.map(({ value }) => value),
+        events.map(({ value }) => value).filter((value) => value !== null),
         { signal },
       )
     } catch (error) {
@@ -58,13 +59,18 @@ export function jsonDecoder(terminal: Terminal, store: Store, stream: string): D
   }
 }
 
-/** Encodes with the latest version. The function throws if a line is not JSON or does not fit. */
+/** Encodes with the schema of this id, or else with the latest version. The function throws if a line is not JSON or does not fit. */
 export async function jsonEncoder(
   store: Store,
   stream: string,
-  message: string | undefined,
-): Promise<(line: Buffer) => Uint8Array> {
-  const { id, schemaType } = await store.schemas(stream).show()
+  { id: given, message }: { readonly id?: number; readonly message?: string | undefined },
+): Promise<Encode> {
+  const { id, schemaType } = await (given === undefined
+    ? store.schemas(stream).show()
+    : contextOf(store).controller.getSchema({ scope: parseStreamName(stream).scope, id: given }))
+  // JSON does not tell which message of the file it was decoded from.
+  if (given !== undefined && schemaType === 'PROTOBUF')
+    throw new Error('its Protobuf value was edited. Pass --encode or --message')
   const schema = await cacheOf(store, stream).load(id, {})
   return (line) => {
     if (schemaType !== 'JSON') {

@@ -1,4 +1,5 @@
 /** What `millrace group` and `millrace stream` show of Kafka's groups and topics. */
+import type { StreamPolicy } from '../../client/metadata/policy.ts'
 import { type Position, timeOf } from '../../client/read/positions.ts'
 import type { KafkaReset } from '../../protocol/admin/resource-views.ts'
 import type { From, GroupInfo, GroupName, TopicInfo } from '../../protocol/kafka/service.ts'
@@ -76,4 +77,15 @@ export function showTopic({ topic, configs, partitions, pendingPartitions }: Top
     right: [0, 1, 2],
   })
   return `${title}\n${table}`
+}
+
+/** What a stream that Kafka's clients use loses by not being a topic. Undefined for a topic. */
+export function notesOnKafka({ metadata, partitions }: StreamPolicy): readonly string[] | undefined {
+  if (partitions !== undefined) return undefined
+  return [
+    metadata === true
+      ? "Kafka's producers and other writers can put the same key into different partitions."
+      : 'Keys do not cross protocols in a plain stream. Neither do headers and times.',
+    "Kafka's compressed batches are stored twice. To avoid both, create a topic with --partitions.",
+  ]
 }

@@ -11,6 +11,11 @@ export class LineSplitter {
   #begun: Buffer[] = []
   #begunBytes = 0
   #lines = 0
+  readonly #bytesMax: number
+
+  constructor(bytesMax: number = EVENT_BYTES_MAX) {
+    this.#bytesMax = bytesMax
+  }
 
   /** Number of the latest returned line, counted from 1. */
   get number(): number {
@@ -54,10 +59,10 @@ export class LineSplitter {
   }
 
   #check(moreBytes: number): void {
-    if (this.#begunBytes + moreBytes <= EVENT_BYTES_MAX) return
+    if (this.#begunBytes + moreBytes <= this.#bytesMax) return
     throw new CommandError(
       Exit.failed,
-      `Line ${this.#lines + 1} is longer than ${EVENT_BYTES_MAX} bytes, the limit for an event`,
+      `Line ${this.#lines + 1} is longer than ${this.#bytesMax} bytes, the limit for an event`,
     )
   }
 }

@@ -14,6 +14,9 @@ import { showBytes, showCount, showDuration } from '../show.ts'
 import { parseBytesPerSecond, parseSize, parseDuration, parsePositiveInteger } from '../units.ts'
 
 export interface PolicyOptions {
+  readonly metadata?: boolean
+  readonly partitions?: number
+  readonly compact?: boolean
   readonly segments?: number
   readonly eventsPerSecond?: number
   readonly bytesPerSecond?: number
@@ -92,6 +95,20 @@ export function addPolicyOptions(command: Command): Command {
     )
 }
 
+export function addKindOptions(command: Command): Command {
+  return command
+    .option('--metadata', "store each event's key, headers and time; fixed at creation")
+    .addOption(
+      option(
+        '--partitions <n>',
+        'the partitions of a topic; an update can only add some',
+        parsePositiveInteger,
+      ),
+    )
+    .option('--compact', 'keep only the latest event of each key of a topic')
+    .option('--no-compact', 'stop compacting a topic')
+}
+
 export function removeTagOption(): Option {
   return new Option('--remove-tag <name>', 'remove a tag; repeatable').argParser(
     (name: string, before?: readonly string[]) => {
@@ -161,8 +178,11 @@ function tieringOf({ archiveAfter, keepLocal }: PolicyOptions): Tiering {
 export function policyOf(options: PolicyOptions): StreamPolicy {
   const scaling = scalingOf(options)
   const retention = retentionOf(options)
-  const { guarantee, validate } = options
+  const { guarantee, validate, metadata, partitions, compact } = options
   return {
+    ...(metadata !== undefined && { metadata }),
+    ...(partitions !== undefined && { partitions }),
+    ...(compact !== undefined && { compact }),
     ...(scaling === undefined ? {} : { scaling }),
     ...(retention === undefined ? {} : { retention }),
     ...(options.tag === undefined ? {} : { tags: tagsFrom(options.tag) }),
@@ -264,6 +284,11 @@ function checkMaximum(
 function atMostOne(options: Readonly<Record<string, unknown>>): void {
   const given = Object.keys(options).filter((name) => options[name] !== undefined)
   if (given.length > 1) throw new CommandError(Exit.usage, `${given.join(' and ')} cannot be used together`)
+}
+
+export function showKind({ metadata, partitions, compact }: StreamPolicy): string {
+  if (partitions === undefined) return metadata === true ? 'stream with metadata' : 'plain stream'
+  return `${compact === true ? 'compacted ' : ''}topic, ${showCount(partitions, 'partition')}`
 }
 
 export function showScaling(scaling: Scaling | undefined): string {

@@ -2,12 +2,14 @@
 import { Command, Option } from 'commander'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Group } from '../../client/group/group.ts'
-import type { Event } from '../../client/read/events.ts'
+import { isMalformed, type RawEvent, recordOf } from '../../client/records.ts'
 import type { Position } from '../../client/read/positions.ts'
 import type { Reader } from '../../client/read/reader.ts'
 import type { Store } from '../../client/store.ts'
+import { malformedMembers, metadataMembers } from '../../protocol/record-json.ts'
+import { CommandError, Exit } from '../exit.ts'
 import { withClientNotes } from '../client-notes.ts'
-import { jsonDecoder, type ShownEvent } from './framed-events.ts'
+import { type Decoded, jsonDecoder } from './framed-events.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
 import { lastEvents } from './last-events.ts'
 import { parseName } from '../names.ts'
@@ -22,7 +24,9 @@ Prints each event unchanged, followed by a newline. On a terminal, control chara
 An event that begins with the id of a registered schema is printed as JSON, unless you pass --raw.
 With --json, each event is an object with "pointer" and one of "value" (JSON), "text" (other UTF-8) or "base64".
 Through an alias or a set, "stream" names the stream that stores the event.
-It also has "key" if you pass --key-field or --key.
+It also has its stored "key", "headers" and "time". If no key is stored, --key-field or --key finds one in the value.
+"raw" has the exact bytes of whatever JSON cannot show, so \`millrace write --records\` loses nothing.
+A tombstone has "deleted": true and no value. Without --json, it is printed as null.
 
 With --group, the next command resumes after the last printed event. An event counts as read once it is written to
 stdout, even if the next process in the pipe never handles it. The readers of a group, including Java readers, split
@@ -87,8 +91,8 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   const signal = AbortSignal.any([terminal.stopSignal(), terminal.outputClosed])
   const show = options.json === true ? jsonOf(handle(store, stream).name, options.selector) : linesOf
   const decode = options.raw === true ? undefined : jsonDecoder(terminal, store, stream)
-  let reader: Reader<Uint8Array> | undefined
-  async function* batches(): AsyncIterable<readonly Event<Uint8Array>[]> {
+  let reader: Reader<Uint8Array | null> | undefined
+  async function* batches(): AsyncIterable<readonly RawEvent[]> {
     let start = {}
     if (options.last !== undefined) {
       const { events, end } = await lastEvents(handle(store, stream), options.last, { signal })
@@ -101,17 +105,25 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
     yield* reader.batches()
   }
   let left = max
+  let malformed: string | undefined
   try {
     for await (const batch of batches()) {
       const events = batch.length > left ? batch.slice(0, left) : batch
-      await terminal.write(show((await decode?.(events, signal)) ?? events))
+      await terminal.write(show(events, (await decode?.(events, signal)) ?? []))
+      malformed ??= events.find(isMalformed)?.pointer
       if (terminal.outputClosed.aborted) break
       left -= events.length
       if (left > 0) continue
       // Leaving the loop counts the last batch as unread, so acknowledge the printed part.
       events.at(-1)?.ack()
-      return
+      break
     }
+    if (malformed !== undefined)
+      throw new CommandError(
+        Exit.failed,
+        `Some events have a malformed envelope, first ${malformed}. Only --json shows their bytes`,
+      )
+    if (left === 0) return
     // The stream was sealed or deleted. If it was deleted, `info` fails the command.
     if (options.follow === true && !signal.aborted) await handle(store, stream).info()
     else if (options.group !== undefined && !signal.aborted)
@@ -127,13 +139,13 @@ function openReader(
   store: Store,
   name: string,
   options: Options & { readonly signal: AbortSignal },
-): Reader<Uint8Array> {
+): Reader<Uint8Array | null> {
   const { from, group, signal } = options
   const stream = handle(store, name)
   const until = options.follow === true ? {} : { until: 'tail' as const }
   const start = from === undefined ? {} : { from }
-  if (group === undefined) return stream.read({ ...start, ...until, signal })
-  return groupOf(store, name, group, start).reader({ ...until, signal })
+  if (group === undefined) return stream.read({ ...start, ...until, tombstones: true, signal })
+  return groupOf(store, name, group, start).reader({ ...until, tombstones: true, signal })
 }
 
 function groupOf(
@@ -172,14 +184,20 @@ async function noteHeldEvents(
 }
 
 const NEWLINE = 10
+const TOMBSTONE = Buffer.from('null')
+const VALUE = '"value":'
+
+type Show = (events: readonly RawEvent[], decoded: readonly (Decoded | undefined)[]) => Buffer | string
 
 /** Joins the events of a batch, so that they need only one write. */
-function linesOf(events: readonly ShownEvent[]): Buffer {
-  let length = events.length
-  for (const { value } of events) length += value.length
-  const lines = Buffer.allocUnsafe(length)
+const linesOf: Show = (events, decoded) => {
+  const values: Uint8Array[] = []
+  events.forEach((event, nth) => {
+    if (!isMalformed(event)) values.push(decoded[nth]?.json ?? event.value ?? TOMBSTONE)
+  })
+  const lines = Buffer.allocUnsafe(values.reduce((sum, { length }) => sum + length + 1, 0))
   let position = 0
-  for (const { value } of events) {
+  for (const value of values) {
     lines.set(value, position)
     position += value.length
     lines[position++] = NEWLINE
@@ -187,20 +205,24 @@ function linesOf(events: readonly ShownEvent[]): Buffer {
   return lines
 }
 
-function jsonOf(name: string, selector: KeySelector | undefined): (events: readonly ShownEvent[]) => string {
-  return (events) => {
-    let text = ''
-    for (const { pointer, stream, value, schemaId } of events) {
-      const key = selector?.select(value)
-      const bytes = Buffer.from(value.buffer, value.byteOffset, value.byteLength)
-      const place = JSON.stringify({
-        ...(key === undefined ? {} : { key }),
-        ...(stream !== name && { stream }),
-        pointer,
-        schemaId,
-      })
-      text += `${place.slice(0, -1)},${contentOf(bytes)}}\n`
-    }
-    return text
+function jsonOf(name: string, selector: KeySelector | undefined): Show {
+  const lineOf = (event: RawEvent, decoded: Decoded | undefined): string => {
+    const { pointer, stream } = event
+    const place = JSON.stringify({
+      ...(stream !== name && { stream }),
+      pointer,
+      schemaId: decoded?.schemaId,
+    }).slice(1, -1)
+    const record = recordOf(event)
+    if (record.value === null) return `{${metadataMembers(record)}${place},"deleted":true}\n`
+    if (record.isMalformed === true) return `{${place},${malformedMembers(record.value)}}\n`
+    const bytes = decoded?.json ?? record.value
+    const key = record.key === null ? selector?.select(bytes) : undefined
+    const content = contentOf(bytes)
+    const json = content.startsWith(VALUE) ? content.slice(VALUE.length) : undefined
+    const isExact = json === undefined || json === record.value.toString()
+    const keyed = key === undefined ? record : { ...record, key: Buffer.from(key) }
+    return `{${metadataMembers(keyed, isExact ? undefined : json)}${place},${content}}\n`
   }
+  return (events, decoded) => events.map((event, nth) => lineOf(event, decoded[nth])).join('')
 }

@@ -11,15 +11,17 @@ import { offsetsOf } from '../../protocol/position.ts'
 import type { FailingTask } from '../../protocol/admin/activity.ts'
 import { showEpochs } from './epochs.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
-import { showTopic } from './kafka.ts'
+import { notesOnKafka, showTopic } from './kafka.ts'
 import { noScope, scopesOf } from './listing.ts'
 import { parseName, parseNewName, splitName } from '../names.ts'
 import {
+  addKindOptions,
   addPolicyOptions,
   type PolicyOptions,
   patchOf,
   policyOf,
   removeTagOption,
+  showKind,
   showRetention,
   showScaling,
   showTiering,
@@ -55,8 +57,13 @@ const CREATE_HELP = `
 Also creates the scope if it does not exist. By default a stream starts with one segment, scales automatically with
 write throughput, and keeps all events, unless the server was started with --retention.
 
+A plain stream stores only values. With --metadata it also stores keys, headers and times, and Pravega's readers need
+Millrace's Serializer. --partitions or --compact creates a topic, which always has metadata, and routes keys as Kafka does.
+
 Examples:
   millrace stream create shop/orders --segments 4
+  millrace stream create shop/payments --metadata
+  millrace stream create shop/prices --partitions 8 --compact
   millrace stream create shop/clicks --events-per-second 1000 --segments-min 2 --retain-for 7d
   millrace stream create shop/audit --retain-bytes 10GiB --tag legal --tag shop`
 
@@ -66,6 +73,7 @@ Settings that you omit are unchanged. Setting --segments scales the stream to th
 Examples:
   millrace stream update shop/orders --events-per-second 5000 --segments-min 4
   millrace stream update shop/clicks --segments 8
+  millrace stream update shop/prices --partitions 16
   millrace stream update shop/clicks --tag team=growth --remove-tag draft
   millrace stream update shop/audit --archive-after 5m --keep-local 1d`
 
@@ -97,7 +105,7 @@ export function streamCommand(terminal: Terminal): Command {
   const command = new Command('stream').description(
     'create, list, describe, update, scale, watch, truncate, seal and delete streams',
   )
-  addPolicyOptions(addVerb(command, 'create', [STREAM], 'create a stream'))
+  addPolicyOptions(addKindOptions(addVerb(command, 'create', [STREAM], 'create a stream')))
     .option('--if-not-exists', 'succeed if the stream already exists, and leave it unchanged')
     .option('--sites <names>', 'write and read the name at all these sites, such as eu,us; run it at each')
     .addHelpText('after', CREATE_HELP)
@@ -114,7 +122,7 @@ export function streamCommand(terminal: Terminal): Command {
       parsePositiveInteger,
     )
     .action((name: string, options: DescribeOptions) => describe(terminal, name, options))
-  addPolicyOptions(addVerb(command, 'update', [STREAM], 'change the policy of a stream'))
+  addPolicyOptions(addKindOptions(addVerb(command, 'update', [STREAM], 'change the policy of a stream')))
     .addOption(removeTagOption())
     .addHelpText('after', UPDATE_HELP)
     .action((name: string, options: Options) => update(terminal, name, options))
@@ -232,10 +240,16 @@ async function describe(terminal: Terminal, text: string, options: DescribeOptio
         terminal.note(`Cannot show the partitions of ${stream}: ${error.message}`)
       }),
   }))
-  const parts = [showInfo(info, failingTasks), topic && showTopic(topic), epochs && showEpochs(epochs)]
+  const notes = topic && notesOnKafka(info.policy)
+  const parts = [
+    showInfo(info, failingTasks),
+    topic && showTopic(topic),
+    notes?.map((note) => `  ${note}`).join('\n'),
+    epochs && showEpochs(epochs),
+  ]
   await terminal.result(
     options,
-    { ...info, topic, epochs, failingTasks },
+    { ...info, topic, notes, epochs, failingTasks },
     parts.filter((part) => part !== undefined).join('\n'),
   )
 }
@@ -262,6 +276,7 @@ async function scale(terminal: Terminal, name: string, to: string, options: Opti
 function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): string {
   const { name, sealed, mirror, bytes, tiers, events, oldest, policy, topology } = info
   const facts = [
+    ['kind', showKind(policy)],
     ['state', sealed ? 'sealed' : `open, epoch ${topology.epoch}`],
     ...(mirror === undefined ? [] : [['mirror', `from ${mirror.site}, ${mirror.state}`]]),
     ['size', bytes < 1024 ? showBytes(bytes) : `${showBytes(bytes)} (${showCount(bytes, 'byte')})`],

@@ -1,16 +1,19 @@
 /** `millrace write`: writes each line of stdin as an event. */
 import { fstatSync } from 'node:fs'
 import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promises'
-import { Command, Option } from 'commander'
+import { Command, InvalidArgumentError, Option } from 'commander'
 import { isUtf16 } from '../../base/parsing/text.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import { codecs } from '../../client/codecs.ts'
+import { needsMetadata, type NewRecord, recordStream } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import type { Writer } from '../../client/write/writer.ts'
+import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
+import { parseHeader } from '../../protocol/record-json.ts'
+import type { Header } from '../../protocol/segment/envelope.ts'
 import { withClientNotes } from '../client-notes.ts'
 import { CommandError, codeOf, Exit, explain } from '../exit.ts'
-import { jsonEncoder } from './framed-events.ts'
-import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
+import { type LineOptions, lineParser, type ParseLine } from './line-records.ts'
+import { addKeyOptions, type KeyOptions, keySelector } from './keys.ts'
 import { LineSplitter } from './lines.ts'
 import { splitName } from '../names.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
@@ -18,20 +21,27 @@ import { showBytes, showCount, showNumber, showSeconds } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 
 const HELP = `
-Each line, without its newline, becomes one event. Events with the same key stay in order; without keys, order is not
-guaranteed. The stream is created if it does not exist. The command exits once the server has fsynced every event.
+Each line, without its newline, becomes one event. Events with the same key stay in order, and so do those without a
+key. The stream is created if it does not exist. The command exits once the server has fsynced every event.
 A final line without a newline is also written, unless the command is interrupted.
+
+With --records, each line is an object as \`millrace read --json\` prints it: "key", "headers", "time", and one of "value",
+"text", "base64" and "deleted". "raw" restores the exact bytes of what you have not edited. To remove a key or all headers,
+also remove them from "raw". An edited value with a "schemaId" is encoded with that schema.
+Headers, times and tombstones need a topic or a stream with metadata. A missing stream is created with metadata if you pass
+--header, or if the first record has more than a value.
 
 Examples:
   seq 1 1000 | millrace write demo/orders --key-field 1
   millrace write shop/orders --key /customer < orders.jsonl
   millrace write shop/orders --key /customer --encode < orders.jsonl
+  millrace write shop/payments --header source=import < payments.jsonl
+  millrace read shop/payments --json | jq -c '.value.total *= 100' | millrace write shop/cents --records
   tail -F access.log | millrace write logs/access`
 
-interface WriteOptions extends ServerOption, KeyOptions {
+interface WriteOptions extends ServerOption, KeyOptions, LineOptions {
   readonly json?: boolean
-  readonly encode?: boolean
-  readonly message?: string
+  readonly spread?: boolean
 }
 
 export function writeCommand(terminal: Terminal): Command {
@@ -39,6 +49,14 @@ export function writeCommand(terminal: Terminal): Command {
     .description('write each line of stdin to a stream')
     .argument('<stream>', "scope/name, or just a name for the scope 'default'")
   return addServerOption(addKeyOptions(command))
+    .option('--header <name=value>', 'add this header to every event; repeatable', addHeader)
+    .addOption(
+      new Option(
+        '--records',
+        'each line is a JSON object with a value, and optionally a key, headers and a time',
+      ).conflicts(['key', 'keyField']),
+    )
+    .option('--spread', 'spread the events without a key over all segments, in no order')
     .option('--encode', "encode each line of JSON with the latest version of the stream's schema")
     .addOption(
       new Option('--message <name>', 'encode as this Protobuf message (default: the first)').implies({
@@ -51,15 +69,20 @@ export function writeCommand(terminal: Terminal): Command {
       const { scope, name: stream } = splitName(name)
       const selector = keySelector(options)
       refuseDirectory(terminal.stdin)
-      const settings = { stream: `${scope}/${stream}`, selector, json: options.json === true }
+      const settings = { ...options, stream: `${scope}/${stream}`, selector }
       await withStore(options, (store) =>
         withClientNotes(terminal, async () => {
-          const encode =
-            options.encode === true ? await jsonEncoder(store, settings.stream, options.message) : undefined
-          await new LineWriter(terminal, { ...settings, encode }).run(store)
+          const parse = await lineParser(store, settings.stream, settings)
+          await new LineWriter(terminal, store, { ...settings, parse }).run()
         }),
       )
     })
+}
+
+function addHeader(text: string, before: readonly Header[] = []): readonly Header[] {
+  const header = parseHeader(text)
+  if (header === undefined) throw new InvalidArgumentError('It must be NAME=VALUE, such as source=import.')
+  return [...before, header]
 }
 
 /** Node reads a directory as an empty input. */
@@ -79,19 +102,23 @@ const STALLED_MS = 3000
 const DISCONNECTED_TICKS_MAX = 20
 /** Ctrl-C also kills the process that feeds stdin, often mid-line. EOF can arrive this much earlier than the signal. */
 const SIGNAL_MS = 100
+/** JSON takes up to six characters for a byte, and `raw` can repeat the value. */
+const RECORD_BYTES_MAX = 8 * EVENT_BYTES_MAX
 
-type Encode = (line: Buffer) => Uint8Array
+interface Settings extends WriteOptions {
+  readonly stream: string
+  readonly parse: ParseLine
+}
 
 class LineWriter {
   readonly #terminal: Terminal
   readonly #stream: string
-  readonly #selector: KeySelector | undefined
-  readonly #json: boolean
-  readonly #encode: Encode | undefined
+  readonly #store: Store
+  readonly #settings: Settings
   readonly #startedMs = performance.now()
   readonly #stop: AbortSignal
-  /** Key of the event that is being pushed. */
-  #key = ''
+  /** Opened with the first record, which decides whether a missing stream gets metadata. */
+  #writer: Writer<NewRecord> | undefined
   #events = 0
   #bytes = 0
   #durable = 0
@@ -103,31 +130,27 @@ class LineWriter {
   #hasReportedStall = false
   #flushedMs = performance.now()
 
-  constructor(
-    terminal: Terminal,
-    options: { stream: string; selector: KeySelector | undefined; json: boolean; encode: Encode | undefined },
-  ) {
+  constructor(terminal: Terminal, store: Store, settings: Settings) {
     this.#terminal = terminal
     this.#stop = terminal.stopSignal()
-    this.#stream = options.stream
-    this.#selector = options.selector
-    this.#json = options.json
-    this.#encode = options.encode
+    this.#stream = settings.stream
+    this.#store = store
+    this.#settings = settings
   }
 
-  async run(store: Store): Promise<void> {
-    const key = this.#selector === undefined ? null : () => this.#key
-    const writer = store.stream(this.#stream, { key, codec: codecs.bytes }).writer()
+  async run(): Promise<void> {
     if (this.#terminal.stdin.isTTY === true)
       this.#terminal.note('Reading events from the terminal, one per line. Press Ctrl-D to finish.')
-    const ticker = setInterval(() => this.#tick(store, writer), FLUSH_MS)
+    const ticker = setInterval(() => this.#tick(), FLUSH_MS)
     const failures: unknown[] = []
     const failed = (error: unknown): number => failures.push(error)
     // If a line fails, the lines before it are still written.
-    await this.#pushAll(writer).catch(failed)
-    await writer.flush({ signal: this.#timedOut.signal }).then(() => (this.#durable = this.#events), failed)
+    await this.#pushAll().catch(failed)
+    await this.#writer
+      ?.flush({ signal: this.#timedOut.signal })
+      .then(() => (this.#durable = this.#events), failed)
     // After a timeout, closing the store discards the writer without waiting for the server.
-    if (!this.#timedOut.signal.aborted) await writer.close().catch(failed)
+    if (!this.#timedOut.signal.aborted) await this.#writer?.close().catch(failed)
     clearInterval(ticker)
     this.#terminal.endProgress()
     if (failures.length > 0) throw this.#stopped(failures[0])
@@ -135,9 +158,9 @@ class LineWriter {
     await this.#summarize()
   }
 
-  async #pushAll(writer: Writer<Uint8Array>): Promise<void> {
+  async #pushAll(): Promise<void> {
     const { stdin } = this.#terminal
-    const lines = new LineSplitter()
+    const lines = new LineSplitter(this.#settings.records === true ? RECORD_BYTES_MAX : EVENT_BYTES_MAX)
     const onStop = (): void => {
       this.#terminal.note(
         'Stopping once all events read so far are durable. Press Ctrl-C again to stop immediately.',
@@ -150,7 +173,7 @@ class LineWriter {
       for await (const chunk of stdin) {
         lines.push(chunk as Buffer)
         for (let line = lines.next(); line !== undefined; line = lines.next()) {
-          const backpressure = this.#push(writer, line, lines.number)
+          const backpressure = this.#push(line, lines.number)
           if (backpressure !== undefined) await orAborted(backpressure, this.#timedOut.signal)
         }
       }
@@ -159,7 +182,7 @@ class LineWriter {
       await sleep(SIGNAL_MS, undefined, { signal: this.#stop })
       // After a long wait for the CPU, timers fire before pending signals are handled.
       await nextLoop(undefined, { signal: this.#stop })
-      await this.#push(writer, last, lines.number)
+      await this.#push(last, lines.number)
     } catch (error) {
       if (this.#stop.aborted || this.#hasFailed) return
       if (isReadError(error))
@@ -170,41 +193,36 @@ class LineWriter {
     }
   }
 
-  #push(writer: Writer<Uint8Array>, line: Buffer, number: number): undefined | Promise<void> {
+  #push(line: Buffer, number: number): undefined | Promise<void> {
     // Splitting UTF-16 at newline bytes would store half characters.
     if (number === 1 && isUtf16(line))
       throw new CommandError(
         Exit.failed,
         'The input is UTF-16. Convert it to UTF-8, for example with `iconv -f utf-16 -t utf-8`',
       )
-    if (this.#selector !== undefined) {
-      const key = this.#selector.select(line)
-      if (key === undefined)
-        throw new CommandError(Exit.failed, `Line ${number} ${this.#selector.explain(line)}`)
-      this.#key = key
-    }
-    let event: Uint8Array
-    try {
-      event = this.#encode?.(line) ?? line
-    } catch (cause) {
-      throw new CommandError(Exit.failed, `Cannot encode line ${number}: ${(cause as Error).message}`, {
-        cause,
-      })
-    }
-    const backpressure = writer.push(event)
-    this.#events++
+    const record = this.#settings.parse(line, number)
     this.#bytes += line.length
+    return record instanceof Promise ? record.then((one) => this.#pushRecord(one)) : this.#pushRecord(record)
+  }
+
+  #pushRecord(record: NewRecord): undefined | Promise<void> {
+    this.#writer ??= recordStream(this.#store, this.#stream, {
+      metadata: needsMetadata(record) || (this.#settings.records === true && record.key !== null),
+      spreads: this.#settings.spread === true,
+    }).writer()
+    const backpressure = this.#writer.push(record)
+    this.#events++
     return backpressure
   }
 
-  #tick(store: Store, writer: Writer<Uint8Array>): void {
+  #tick(): void {
     const now = performance.now()
     const waitedMs = now - this.#flushedMs
     const pushed = this.#events
     if (!this.#flushing && pushed > this.#durable) {
       this.#flushing = true
       this.#flushedMs = now
-      writer.flush().then(
+      this.#writer!.flush().then(
         () => {
           this.#flushing = false
           this.#durable = pushed
@@ -217,7 +235,7 @@ class LineWriter {
       )
     }
     const isStalled = this.#flushing && waitedMs > STALLED_MS
-    const isDisconnected = this.#stop.aborted && store.stats().connections === 0
+    const isDisconnected = this.#stop.aborted && this.#store.stats().connections === 0
     this.#disconnectedTicks = isDisconnected ? this.#disconnectedTicks + 1 : 0
     if (this.#disconnectedTicks >= DISCONNECTED_TICKS_MAX)
       this.#timedOut.abort(new CommandError(Exit.unreachable, 'The server is not responding'))
@@ -234,7 +252,7 @@ class LineWriter {
   async #summarize(): Promise<void> {
     const ms = performance.now() - this.#startedMs
     const { events, bytes } = { events: this.#events, bytes: this.#bytes }
-    if (this.#json)
+    if (this.#settings.json === true)
       await this.#terminal.json({ stream: this.#stream, events, bytes, durable: true, ms: Math.round(ms) })
     else
       this.#terminal.note(

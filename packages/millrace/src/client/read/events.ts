@@ -80,7 +80,7 @@ export interface EventForm<T> {
   /** For values whose metadata is already encoded. */
   readonly metadataOf?: (value: T) => EventMetadata
   /** Turns a malformed envelope into a value, in place of its `decode` error. */
-  readonly onMalformed?: (payload: Buffer, error: Error) => T
+  readonly onMalformed?: ((payload: Buffer, error: Error) => T) | undefined
   /** The event time in milliseconds, if the stream has the `time` option. */
   readonly timeOf?: ((value: T) => number) | undefined
 }

@@ -4,17 +4,9 @@
  */
 import { ENVELOPE_BYTES, METADATA_BYTES_MAX, writeEnvelopeHead } from '../../protocol/segment/envelope.ts'
 import { invalidArgument, MillraceError } from '../millrace-error.ts'
+import type { EventHeaders } from '../value-types.ts'
 
-/**
- * The headers of a write. Strings are stored as UTF-8, and an object's `undefined` members are left out. A list keeps its
- * order, can repeat a name, and can have null values. `event.raw.headers` is such a list.
- */
-export type EventHeaders =
-  | Readonly<Record<string, string | Uint8Array | undefined>>
-  | readonly (
-      | readonly [name: string, value: string | Uint8Array | null]
-      | { readonly name: string; readonly value: string | Uint8Array | null }
-    )[]
+export type { EventHeaders }
 
 /** Bytes only if they are not UTF-8. */
 export type Key = string | Buffer
@@ -59,7 +51,7 @@ export function refusalOf(
   return new MillraceError('event-too-large', problem, { stream, bytesMax: METADATA_BYTES_MAX })
 }
 
-function metadataUnsupported(stream: string): MillraceError {
+export function metadataUnsupported(stream: string): MillraceError {
   const problem = `${stream} stores only values, so it cannot take headers, a time or a tombstone. Use a topic, or a stream that was created on a Millrace server with the policy \`metadata: true\``
   return new MillraceError('unsupported', problem, { stream })
 }

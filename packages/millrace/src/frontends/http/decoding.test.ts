@@ -88,7 +88,7 @@ test('http decoding: events that expand a lot are decoded only up to a total', a
 test("http decoding: a record's schema is named by its prefix, or by a header", async (t) => {
   const served = await serveHttp(t)
   const { call, store } = served
-  await store.stream('shop/orders', { key: null }).create({ scaling: { segments: 1 } })
+  await store.stream('shop/orders', { key: null }).create({ partitions: 1 })
   const { id } = await register(served, 'orders-value', { schemaType: 'PROTOBUF', schema: PROTO })
   const { guid } = await answer<{ guid: string }>(call('/registry/shop/subjects/orders-value/versions/1'))
   // The second message of the file, and its field 1.
@@ -98,19 +98,27 @@ test("http decoding: a record's schema is named by its prefix, or by a header", 
   ]
   const header = Buffer.from([1, ...Buffer.from(guid.replaceAll('-', ''), 'hex'), ...indexes])
   const records = [
-    { value: framed(id, ...indexes, ...message).toString('base64') },
+    { base64: framed(id, ...indexes, ...message).toString('base64') },
     {
-      value: Buffer.from(message).toString('base64'),
-      headers: [{ key: '__value_schema_id', value: header.toString('base64') }],
+      base64: Buffer.from(message).toString('base64'),
+      raw: { headers: [{ name: '__value_schema_id', value: header.toString('base64') }] },
     },
-    { value: null },
+    { deleted: true },
   ]
   const topic = '/api/topics/shop/orders'
-  await answer(call(`${topic}/records?encoding=base64`, { json: { records } }))
+  await answer(call(`${topic}/partitions/0/records`, { lines: records }))
   const page = await answer<{ records: Shown[] }>(call(`${topic}/partitions/0/records?decode=true`))
   const decoded = { schemaId: id, value: { item: 'x' } }
   deepStrictEqual(
     page.records.map((one) => one.decoded),
+    [decoded, decoded, undefined],
+  )
+  const lines = await (await call('/api/streams/shop/orders/events?decode=true')).text()
+  deepStrictEqual(
+    lines
+      .trim()
+      .split('\n')
+      .map((line) => (JSON.parse(line) as Shown).decoded),
     [decoded, decoded, undefined],
   )
 })

@@ -3,11 +3,33 @@ import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
 import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
-import type { StreamOptions } from '../../client/stream.ts'
-import type { Codec } from '../../client/values.ts'
+import { isMillraceError } from '../../client/errors.ts'
+import { type EventRecord, needsMetadata, type NewRecord, recordStream } from '../../client/records.ts'
+import { StreamHandle } from '../../client/stream.ts'
+import { metadataUnsupported } from '../../client/write/event-metadata.ts'
 import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
+import { scopedName } from '../../protocol/names.ts'
+import {
+  InvalidRecordError,
+  malformedMembers,
+  metadataMembers,
+  parseHeader,
+  parseRecord,
+  parseTime,
+} from '../../protocol/record-json.ts'
+import { headersBytesOf, METADATA_BYTES_MAX } from '../../protocol/segment/envelope.ts'
 import { parseJson, readBody, checkJson } from './bodies.ts'
-import { EXPECTED, object, response, type Schema } from './openapi.ts'
+import { VALUES_MAX } from './memory.ts'
+import {
+  arrayOf,
+  BOOLEAN,
+  EXPECTED,
+  object,
+  response,
+  type Schema,
+  type StreamParams,
+  TEXT,
+} from './openapi.ts'
 import { HttpError } from './problems.ts'
 import type { Router } from './rights.ts'
 
@@ -17,22 +39,13 @@ export const NDJSON = 'application/x-ndjson'
 const BODY_BYTES_MAX = 2 * EVENT_BYTES_MAX
 const EVENTS_MAX = 100_000
 
-export interface RawEvent {
-  readonly bytes: Buffer
-  readonly key: string | undefined
-}
-
-const codec: Codec<RawEvent> = {
-  encode: ({ bytes }) => bytes,
-  decode: (bytes) => ({ bytes: bytes as Buffer, key: undefined }),
-}
-type RawOptions = StreamOptions<RawEvent> & { readonly codec: Codec<RawEvent> }
-const KEYED: RawOptions = { key: ({ key }) => key ?? '', codec }
-const KEYLESS: RawOptions = { key: null, codec }
-
-/** The options of a stream handle that writes the result of `eventsOf`. */
-export function optionsFor(events: readonly RawEvent[]): RawOptions {
-  return events.some(({ key }) => key !== undefined) ? KEYED : KEYLESS
+interface WriteQuery {
+  readonly key?: string
+  readonly header?: string | readonly string[]
+  readonly time?: string
+  readonly records?: boolean
+  readonly encoding?: 'base64'
+  readonly spread?: boolean
 }
 
 export const ENCODING: Schema = { type: 'string', enum: ['base64'] }
@@ -44,7 +57,7 @@ export const WRITE_SCHEMA: {
   readonly body: Schema
   readonly written: Schema
 } = {
-  headers: { 'millrace-key': { type: 'string', description: 'The routing key of all events, in UTF-8' } },
+  headers: { 'millrace-key': { type: 'string', description: 'The key of all events, in UTF-8' } },
   query: {
     key: {
       type: 'string',
@@ -52,10 +65,19 @@ export const WRITE_SCHEMA: {
       [EXPECTED]: 'a JSON pointer, such as /customer',
       description: 'A JSON pointer to the routing key in each event',
     },
-    encoding: {
-      ...ENCODING,
-      description: 'Each event is `{ "base64": ..., "key": ... }`, so a batch can have any bytes and keys',
+    header: {
+      type: ['array', 'string'],
+      items: TEXT,
+      description: 'A header of all events, as `NAME=VALUE`. Repeat it for more',
     },
+    time: { ...TEXT, format: 'date-time', description: 'The time of all events. The default is now' },
+    records: {
+      ...BOOLEAN,
+      description:
+        'Each event is an object as a read returns it: `key`, `headers`, `time`, `raw`, and one of `value`, `text`, `base64` and `deleted`',
+    },
+    encoding: { ...ENCODING, description: 'Each event is such an object, with its value in `base64`' },
+    spread: { ...BOOLEAN, description: 'Spreads the events without a key over all segments, in no order' },
   },
   body: {
     content: {
@@ -77,69 +99,130 @@ export function acceptEvents(app: Router): void {
 }
 
 /** Throws an `HttpError` if any event is invalid or lacks its key. */
-export function eventsOf(request: FastifyRequest): readonly RawEvent[] {
+export function eventsOf(
+  request: FastifyRequest,
+  query: WriteQuery = request.query as WriteQuery,
+): readonly NewRecord[] {
   const { body } = request
   if (!Buffer.isBuffer(body)) throw new HttpError(400, 'The request has no body. Send an event, or NDJSON')
-  const events = eventsIn(body, request)
-  // The client copies the events into its batches.
-  request.memory.holdBody(2 * body.length, events.length)
-  return events
-}
-
-function eventsIn(body: Buffer, { headers, query }: FastifyRequest): readonly RawEvent[] {
-  const { key: pointer, encoding } = query as { readonly key?: string; readonly encoding?: string }
-  const header = headers['millrace-key'] as string | undefined
-  if (pointer !== undefined && header !== undefined)
-    throw new HttpError(400, 'Give the routing key either as the header Millrace-Key or as ?key=, not both')
-  if (encoding !== undefined && (pointer ?? header) !== undefined)
-    throw new HttpError(400, 'With ?encoding=base64, give the routing key in each event, as "key"')
-  const tokens = pointer === undefined ? undefined : parsePointer(pointer)
-  const key = header === undefined ? undefined : headerText(header)
-  const type = headers['content-type']?.split(';')[0]!.trim().toLowerCase() ?? ''
+  const type = request.headers['content-type']?.split(';')[0]!.trim().toLowerCase() ?? ''
   const isBatch = /^application\/(x-)?(ndjson|jsonl|jsonlines)$/.test(type)
-  const isJson = isBatch || tokens !== undefined || /[/+]json$/.test(type)
-  const keyIn = (json: string): ReturnType<typeof textAt> => textAt(json, tokens!)
-  const eventOf = (bytes: Buffer, subject: string): RawEvent => {
-    const decoded = encoding === undefined ? undefined : decodeEvent(bytes, subject)
-    if ((decoded?.bytes ?? bytes).length > EVENT_BYTES_MAX)
-      throw new HttpError(
-        413,
-        `${subject} exceeds the limit of ${EVENT_BYTES_MAX} bytes for an event`,
-        'event-too-large',
-      )
-    if (decoded !== undefined) return decoded
-    if (isJson && tokens === undefined) checkJson(bytes, subject)
-    if (tokens === undefined) return { bytes, key }
-    const found = parseJson(bytes, subject, keyIn)
-    if ('problem' in found) throw new HttpError(400, `${subject} ${found.problem}`)
-    return { bytes, key: found.text }
+  const isJson = isBatch || query.key !== undefined || /[/+]json$/.test(type)
+  const events: NewRecord[] = []
+  let [metadataBytes, headers] = [0, 0]
+  let subject = 'The query'
+  try {
+    const parse = parserOf(request, query, isJson)
+    const add = (bytes: Buffer): void => {
+      const event = parse(bytes, subject)
+      const ownBytes = (event.key === null ? 0 : Buffer.byteLength(event.key)) + headersBytesOf(event.headers)
+      if ((event.value?.length ?? 0) > EVENT_BYTES_MAX)
+        throw tooLarge(`${subject} exceeds the limit of ${EVENT_BYTES_MAX} bytes for an event`)
+      if (ownBytes > METADATA_BYTES_MAX)
+        throw tooLarge(`${subject} exceeds the limit of ${METADATA_BYTES_MAX} bytes for a key and headers`)
+      if (events.push(event) > EVENTS_MAX)
+        throw tooLarge(`Nothing was stored. A batch has at most ${EVENTS_MAX} events`)
+      // The request's own key and headers are stored with every event, so the size of the body does not bound them.
+      if ((metadataBytes += ownBytes) > BODY_BYTES_MAX || (headers += event.headers.length) > VALUES_MAX)
+        throw tooLarge(
+          `Nothing was stored. A batch has at most ${VALUES_MAX} headers, and ${BODY_BYTES_MAX} bytes of keys and headers`,
+        )
+    }
+    const bytes = isJson ? body.subarray(byteOrderMarkBytes(body)) : body
+    subject = 'The body'
+    if (!isBatch) add(bytes)
+    else
+      for (let start = 0, line = 1; start < bytes.length; line++) {
+        const newline = bytes.indexOf(10, start)
+        const end = newline < 0 ? bytes.length : newline
+        const last = end > start && bytes[end - 1] === 13 ? end - 1 : end
+        subject = `Nothing was stored. Line ${line}`
+        if (last > start) add(bytes.subarray(start, last))
+        start = end + 1
+      }
+  } catch (error) {
+    throw error instanceof InvalidRecordError ? new HttpError(400, `${subject} ${error.message}`) : error
   }
-  const bytes = isJson ? body.subarray(byteOrderMarkBytes(body)) : body
-  if (!isBatch) return [eventOf(bytes, 'The body')]
-  const events: RawEvent[] = []
-  for (let start = 0, line = 1; start < bytes.length; line++) {
-    const newline = bytes.indexOf(10, start)
-    const end = newline < 0 ? bytes.length : newline
-    const last = end > start && bytes[end - 1] === 13 ? end - 1 : end
-    if (last > start) events.push(eventOf(bytes.subarray(start, last), `Nothing was stored. Line ${line}`))
-    if (events.length > EVENTS_MAX)
-      throw new HttpError(
-        413,
-        `Nothing was stored. A batch has at most ${EVENTS_MAX} events`,
-        'event-too-large',
-      )
-    start = end + 1
-  }
+  // The client copies the events into its batches.
+  request.memory.holdBody(2 * (body.length + metadataBytes), events.length + headers)
   return events
 }
 
-function decodeEvent(json: Buffer, subject: string): RawEvent {
-  const { base64, key } = (parseJson(json, subject) ?? {}) as Readonly<Record<string, unknown>>
-  const bytes = Buffer.from(typeof base64 === 'string' ? base64 : '', 'base64')
-  // Node skips invalid characters instead of failing.
-  if (bytes.toString('base64') === base64 && (key === undefined || typeof key === 'string'))
-    return { bytes, key }
-  throw new HttpError(400, `${subject} must be an object with "base64" (padded) and an optional string "key"`)
+function parserOf(
+  request: FastifyRequest,
+  query: WriteQuery,
+  isJson: boolean,
+): (bytes: Buffer, subject: string) => NewRecord {
+  const { key: pointer, records, encoding, time, header = [] } = query
+  const keyHeader = request.headers['millrace-key'] as string | undefined
+  if (pointer !== undefined && keyHeader !== undefined)
+    throw new HttpError(400, 'Give the routing key either as the header Millrace-Key or as ?key=, not both')
+  const headers = [header].flat().map((text) => {
+    const parsed = parseHeader(text)
+    if (parsed === undefined)
+      throw new HttpError(400, '?header= must be NAME=VALUE, such as ?header=source=web')
+    return parsed
+  })
+  if (records === true || encoding !== undefined) {
+    if ((pointer ?? keyHeader ?? time) !== undefined)
+      throw new HttpError(400, 'In a body of records, give "key" and "time" in each record')
+    return (bytes) => {
+      const record = parseRecord(bytes, { contents: encoding && [encoding] })
+      if (record.schemaId !== undefined)
+        throw new InvalidRecordError('has a value to encode with "schemaId". Use `millrace write --records`')
+      return headers.length === 0 ? record : { ...record, headers: [...record.headers, ...headers] }
+    }
+  }
+  const timestamp = time === undefined ? -1 : parseTime(time)
+  const key = keyHeader === undefined ? null : headerText(keyHeader)
+  const tokens = pointer === undefined ? undefined : parsePointer(pointer)
+  const keyIn = (json: string): ReturnType<typeof textAt> => textAt(json, tokens!)
+  return (value, subject) => {
+    // The caller refuses a larger value, which is not worth checking.
+    const fits = value.length <= EVENT_BYTES_MAX
+    if (fits && isJson && tokens === undefined) checkJson(value, subject)
+    if (!fits || tokens === undefined) return { key, timestamp, headers, value }
+    const found = parseJson(value, subject, keyIn)
+    if ('problem' in found) throw new InvalidRecordError(found.problem)
+    return { key: found.text, timestamp, headers, value }
+  }
+}
+
+function tooLarge(message: string): HttpError {
+  return new HttpError(413, message, 'event-too-large')
+}
+
+/** Parses the request's events, and passes them to `write`. If a plain stream refuses any of them, none is written. */
+export async function writeEvents(
+  request: FastifyRequest,
+  write: (stream: StreamHandle<NewRecord>, events: readonly NewRecord[]) => Promise<void>,
+): Promise<{ readonly written: number }> {
+  const events = eventsOf(request)
+  const { records, spread } = request.query as WriteQuery
+  const params = request.params as StreamParams
+  const isNeeded = events.some(needsMetadata)
+  const stream = recordStream(request.session.store, scopedName(params.scope, request.spelling), {
+    metadata: isNeeded || (records === true && events.some(({ key }) => key !== null)),
+    spreads: spread === true,
+  })
+  try {
+    // The client refuses events one by one. It would store the others, or abort their transaction.
+    if (isNeeded && ('transaction' in params || !events.every(needsMetadata))) await refusePlain(stream)
+    await write(stream, events)
+  } catch (error) {
+    if (!isMillraceError(error) || error.code !== 'unsupported' || error.written !== undefined) throw error
+    throw new HttpError(400, error.message, error.code)
+  }
+  return { written: events.length }
+}
+
+async function refusePlain(stream: StreamHandle<NewRecord>): Promise<void> {
+  const { metadata } = StreamHandle.transactionsOf(stream).calls
+  const [segment] = await metadata.current({}).catch((error: unknown) => {
+    if (isMillraceError(error) && error.code === 'stream-not-found') return []
+    throw error
+  })
+  if (segment !== undefined && segment.kind === undefined) throw metadataUnsupported(stream.name)
 }
 
 /** Node decodes headers as Latin-1. */
@@ -158,4 +241,46 @@ export const EVENT_CONTENT: Readonly<Record<string, Schema>> = {
 export function contentOf(bytes: Buffer, encoding?: 'base64'): string {
   const json = encoding === undefined && isUtf8(bytes) ? oneLineJson(bytes) : undefined
   return json === undefined ? `"base64":"${bytes.toString('base64')}"` : `"value":${json}`
+}
+
+const RAW = object(
+  { key: TEXT, headers: arrayOf(object({ name: TEXT, value: { type: ['string', 'null'] } })) },
+  ['key', 'headers'],
+)
+
+/** The members that `recordMembers` gives. All are optional. */
+export const RECORD: Readonly<Record<string, Schema>> = {
+  key: { ...TEXT, description: 'Only topics and streams with `metadata` store keys, headers and times' },
+  headers: { type: 'object', additionalProperties: TEXT, description: 'Of a repeated name, the last value' },
+  time: { ...TEXT, description: "The writer's time, in ISO 8601" },
+  raw: { ...RAW, description: 'The key and the values of all headers in base64, if text cannot show them' },
+  ...EVENT_CONTENT,
+  deleted: { ...BOOLEAN, description: 'True for a tombstone, which has no value' },
+  error: {
+    ...object({ code: TEXT, detail: TEXT }),
+    description: 'The envelope of this event is malformed. `base64` has its stored bytes',
+  },
+}
+
+export interface Shape {
+  /** Shows even JSON events as bytes. */
+  readonly encoding?: 'base64' | undefined
+  readonly eventBytesMax?: number | undefined
+  /** Adds the size of the value. A value that is cut always has it. */
+  readonly details?: boolean | undefined
+}
+
+/** The members of a JSON object that show an event with its metadata. */
+export function recordMembers(
+  record: EventRecord,
+  { encoding, eventBytesMax = Infinity, details }: Shape = {},
+): string {
+  const { value } = record
+  const bytes = value?.length ?? 0
+  const isCut = bytes > eventBytesMax
+  const size = isCut || details === true ? `,"bytes":${bytes}` : ''
+  if (value === null) return `${metadataMembers(record)}"deleted":true${size}`
+  const shown = isCut ? value.subarray(0, eventBytesMax) : value
+  if (record.isMalformed === true) return malformedMembers(shown) + size
+  return metadataMembers(record) + contentOf(shown, isCut ? 'base64' : encoding) + size
 }

@@ -9,15 +9,18 @@ import { asMillraceError } from '../../client/errors.ts'
 import type { EventBatch } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
 import type { StreamSource } from '../../client/read/stream-source.ts'
+import { EventWalker } from '../../client/read/event-walker.ts'
+import { bareRecord, type EventRecord } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream.ts'
 import { showEventPointer } from '../../protocol/event-pointer.ts'
-import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import { unpack } from '../../protocol/segment/envelope.ts'
+import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
 import type { Decoder, Encoded } from './decoding.ts'
-import { contentOf } from './event-bodies.ts'
+import { recordMembers } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
 import { positionsIn, showCuts } from '../../client/read/cuts.ts'
 
@@ -76,9 +79,9 @@ export class EventText {
   readonly #stream: StreamHandle<never>
   readonly #source: StreamSource
   #eventsLeft: number
-  /** The batch that is being sliced, and how far that has come. */
+  /** The batch that is being sliced, and its next event. */
   #batch: EventBatch | undefined
-  #at = 0
+  #walker: EventWalker | undefined
   /** The member `decoded` of each of the batch's next events, last first. */
   #decoded: string[] = []
   /** The memory of the read, the part of it in `#batch` and `#decoded`, and the response that is charged for it. */
@@ -122,6 +125,8 @@ export class EventText {
         throw asMillraceError(error, this.range.stream)
       })
       if (this.#batch === undefined) return undefined
+      this.#walker = new EventWalker(this.#batch)
+      this.#walker.next()
       this.#holdBatch()
     }
     const arrival = this.range.details === true ? await this.#arrival(this.#batch, signal) : undefined
@@ -132,7 +137,7 @@ export class EventText {
     const startMs = performance.now()
     const slice = this.#slice(this.#batch, arrival)
     sender.spend(performance.now() - startMs)
-    if (this.#at === this.#batch.data.length) [this.#batch, this.#at] = [undefined, 0]
+    if (this.#walker === undefined) this.#batch = undefined
     this.#holdBatch()
     return slice
   }
@@ -154,64 +159,62 @@ export class EventText {
   }
 
   /** When the next event had arrived, and the offset up to which the segment's index says the same. */
-  async #arrival({ segment, offset }: EventBatch, signal: AbortSignal): Promise<Arrival> {
+  async #arrival({ segment }: EventBatch, signal: AbortSignal): Promise<Arrival> {
     const ask = (about: 'arrived' | 'time', value: number): Promise<number | undefined> =>
       this.#stream.askIndex(segment, { about, value }, { signal })
-    const ms = await ask('arrived', offset + this.#at)
+    const ms = await ask('arrived', this.#walker!.offset)
     if (ms === undefined) return { json: '', until: Infinity }
     const json = `,"arrivedAt":"${dateOf(ms).toISOString()}"`
     return { json, until: (await ask('time', ms + 2)) ?? Infinity }
   }
 
   /** About as many events as a slice holds. */
-  #upcoming({ data }: EventBatch): Encoded[] {
-    const events: Encoded[] = []
-    const end = Math.min(data.length, this.#at + SLICE_LENGTH)
-    for (let at = this.#at; at < end && events.length < this.#eventsLeft; ) {
-      const start = at + EVENT_HEADER_BYTES
-      at = start + data.readInt32BE(start - 4)
-      events.push({ value: data.subarray(start, at) })
-    }
+  #upcoming({ data, form }: EventBatch): Encoded[] {
+    const events: Encoded[] = [recordAt(data, this.#walker!)]
+    const rest = data.subarray(this.#walker!.end)
+    const walker = new EventWalker({ data: rest, form, offset: 0 })
+    while (events.length < this.#eventsLeft && walker.next() && walker.end < SLICE_LENGTH)
+      events.push(recordAt(rest, walker))
     return events
   }
 
-  #slice({ segment, offset, data, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
-    const { encoding, decoder, eventBytesMax = Infinity } = this.range
-    const end = Math.min(data.length, (arrival?.until ?? Infinity) - offset)
+  #slice({ segment, data, form, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
+    const { decoder } = this.range
+    const walker = this.#walker!
     const cuts = this.#source.position
     const positionAt = positionsIn(cuts, segment)
     const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
     const stream = streamMember(this.range.stream, streamOfSegment(segment))
     const isSse = this.range.format === 'sse'
     let text = ''
+    let end = 0
     for (let isLast = false; !isLast; ) {
-      const start = this.#at + EVENT_HEADER_BYTES
-      this.#at = start + data.readInt32BE(start - 4)
-      const bytes = this.#at - start
-      const isCut = bytes > eventBytesMax
-      let content = isCut
-        ? contentOf(data.subarray(start, start + eventBytesMax), 'base64')
-        : contentOf(data.subarray(start, this.#at), encoding)
-      content += stream
+      const { offset } = walker
+      end = walker.endOffset
+      let content = recordMembers(recordAt(data, walker), this.range) + stream
+      if (walker.isTombstone && form === Form.compacted) content += ',"compacted":true'
       if (decoder !== undefined) content += this.#decoded.pop()
-      if (isCut || arrival !== undefined) content += `,"bytes":${bytes}`
-      if (arrival !== undefined) {
-        const lengthBytes = bytes + EVENT_HEADER_BYTES
-        const pointer = showEventPointer({ segment, offset: offset + this.#at - lengthBytes, lengthBytes })
-        content += `,"pointer":"${pointer}"${arrival.json}`
-      }
-      isLast = --this.#eventsLeft === 0 || this.#at >= end || text.length + content.length > SLICE_LENGTH
+      if (arrival !== undefined)
+        content += `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset })}"${arrival.json}`
+      if (!walker.next()) this.#walker = undefined
+      isLast =
+        --this.#eventsLeft === 0 || this.#walker === undefined || text.length + content.length > SLICE_LENGTH
+      isLast ||= arrival !== undefined && walker.offset >= arrival.until
       isLast ||= decoder !== undefined && this.#decoded.length === 0
       if (segments > SEGMENTS_MAX && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
       else {
-        const position = (this.position = positionAt(offset + this.#at))
+        const position = (this.position = positionAt(end))
         const json = `{${content},"position":"${position}"}`
         text += isSse ? `id: ${position}\ndata: ${json}\n\n` : `${json}\n`
       }
     }
-    claim!.ack(offset + this.#at)
+    claim!.ack(end)
     return Buffer.from(text)
   }
+}
+
+function recordAt(data: Buffer, { start, valueStart, end }: EventWalker): EventRecord {
+  return valueStart > start ? unpack(data, start, end) : bareRecord(data.subarray(start, end), valueStart < 0)
 }
 
 /** A response that is sent piece by piece. */

@@ -14,14 +14,11 @@ test('http memory: JSON with too many values is never parsed, but can be an even
   const { call } = await serveHttp(t)
   const json = Array.from({ length: VALUES_MAX }, () => ({}))
   const parse = t.mock.method(JSON, 'parse')
-  for (const path of [
-    '/api/topics/shop/orders/records',
-    '/registry/shop/subjects/a',
-    `${STREAM}/scale`,
-    `${EVENTS}?key=/0`,
-    `${EVENTS}?encoding=base64`,
-  ])
+  for (const path of ['/registry/shop/subjects/a', `${STREAM}/scale`, `${EVENTS}?key=/0`])
     strictEqual((await call(path, { json })).status, 413, path)
+  for (const path of ['/api/topics/shop/orders/partitions/0/records', `${EVENTS}?encoding=base64`])
+    for (const record of [json, { base64: json }, { base64: '', headers: json }])
+      strictEqual((await call(path, { json: record })).status, 400, path)
   await answer(call(EVENTS, { json }))
   ok((await (await call(EVENTS)).text()).startsWith(`{"value":${JSON.stringify(json)},`))
   await refusal(call(EVENTS, { json, body: `${JSON.stringify(json)}]` }), 400)
@@ -58,7 +55,7 @@ test('http memory: tiny events count by their number, and their senders wait', a
 test('http memory: requests that wait for events keep no other request waiting', async (t) => {
   const { call, server } = await serveHttp(t, { memoryBytes: 16 * MIB })
   const write = (): Promise<unknown> =>
-    answer(call('/api/topics/shop/orders/records', { json: { records: [{ value: 1 }] } }))
+    answer(call('/api/topics/shop/orders/partitions/0/records', { json: { value: 1 } }))
   await write()
   await answer(call('/api/groups/shop/all', { method: 'PUT', json: { stream: 'orders', from: 'tail' } }), 201)
   const [records, poll] = [

@@ -36,7 +36,7 @@ const RESERVED_BYTES: Readonly<Partial<Record<Route, number>>> = {
   'POST /api/streams/:scope/:stream/transactions/:transaction/events': 0,
   'POST /api/streams/:scope/:stream/transactions/:transaction/ping': 0,
   'POST /api/streams/:scope/:stream/transactions/:transaction/commit': 0,
-  'POST /api/topics/:scope/:topic/records': 0,
+  'POST /api/topics/:scope/:topic/partitions/:partition/records': 0,
   'POST /api/groups/:scope/:group/readers/:reader/ack': 0,
   'PUT /api/tables/:scope/:table/entries/:key': 0,
   'DELETE /api/tables/:scope/:table/entries/:key': 0,

@@ -183,7 +183,7 @@ const TABLE = {
   'DELETE /api/tables/:scope/:table/entries/:key': table('write') as OfPath,
 
   'GET /api/topics/:scope/:topic': topic('describe') as OfPath,
-  'POST /api/topics/:scope/:topic/records': topic('write') as OfPath,
+  'POST /api/topics/:scope/:topic/partitions/:partition/records': topic('write') as OfPath,
   'GET /api/topics/:scope/:topic/partitions/:partition/records': topic('read') as OfPath,
   'POST /api/topics/:scope/:topic/transactions/:transactionalId/abort': topic('update') as OfPath,
   'GET /api/kafka-groups/:scope': scope('describe') as OfPath,

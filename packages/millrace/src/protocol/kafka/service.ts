@@ -1,5 +1,6 @@
 /** Topics and Kafka's groups, as the HTTP API and the command line use them. */
 import type { GroupInfo, KafkaReset, OpenTransaction, TopicInfo } from '../admin/resource-views.ts'
+import type { Envelope } from '../segment/envelope.ts'
 import type { KafkaRecord } from './batch.ts'
 
 export type { GroupInfo, GroupOffset, PartitionOffsets, TopicInfo } from '../admin/resource-views.ts'
@@ -7,13 +8,6 @@ export type { GroupInfo, GroupOffset, PartitionOffsets, TopicInfo } from '../adm
 export interface TopicName {
   readonly scope: string
   readonly topic: string
-}
-
-export interface NewRecord extends Pick<KafkaRecord, 'key' | 'value' | 'headers'> {
-  /** Default: now. */
-  readonly timestamp?: number | undefined
-  /** Default: by the key, as Kafka's Java client chooses. */
-  readonly partition?: number | undefined
 }
 
 /** A time means the first record with this timestamp or a later one, or else the tail. */
@@ -57,8 +51,8 @@ export interface TopicService {
   listTransactions(name: { scope: string; stream: string }): Promise<OpenTransaction[]>
   /** Aborts a transaction that `listTransactions` shows as open, and fences its producer. False if there is none. */
   abortTransaction(name: TopicName & { id: string }): Promise<boolean>
-  /** Resolves when the records are durable. The records of each partition are stored together or not at all. */
-  append(name: TopicName, records: readonly NewRecord[]): Promise<{ partition: number; offset: number }[]>
+  /** Stores the records as one batch, and resolves with its first offset when it is durable. A timestamp of -1 means now. */
+  append(name: TopicName & { partition: number }, records: readonly Envelope[]): Promise<number>
   /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. With 0 bytes, it only waits. Rejects with `conflict` until the partitions are fixed. */
   read(
     request: TopicName & { partition: number; from: From; bytesMax: number; waitMs: number },

@@ -37,6 +37,8 @@ export interface Call extends Omit<RequestInit, 'headers'> {
   readonly as?: string
   /** Sends this value as the body. The method then defaults to POST. */
   readonly json?: unknown
+  /** Like `json`, for a body of NDJSON. */
+  readonly lines?: readonly unknown[]
 }
 
 export interface ServedHttp {
@@ -109,12 +111,14 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     url,
     port,
     events,
-    call: (path, { as, json, headers, ...init } = {}) =>
+    call: (path, { as, json, lines, headers, ...init } = {}) =>
       fetch(`${url}${path}`, {
         ...(json === undefined ? {} : { method: 'POST', body: JSON.stringify(json) }),
+        ...(lines && { method: 'POST', body: lines.map((line) => JSON.stringify(line)).join('\n') }),
         ...init,
         headers: {
           ...(json === undefined ? {} : { 'content-type': 'application/json' }),
+          ...(lines && { 'content-type': 'application/x-ndjson' }),
           ...(as === undefined ? {} : { authorization: `Basic ${btoa(`${as}:${as}`)}` }),
           ...headers,
         },

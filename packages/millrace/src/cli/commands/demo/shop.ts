@@ -87,10 +87,10 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
   const restock = async (product: keyof typeof PRICES): Promise<void> =>
     void (await stock.put(product, { available: random.integer(200), cents: PRICES[product] }))
 
-  await orders.create({ scaling: { eventsPerSecond: 50 }, tags: { team: 'checkout' } })
-  await views.create({ scaling: { eventsPerSecond: 60 }, tags: { team: 'web' } })
-  await payments.create({ scaling: { segments: 2 }, tags: { team: 'finance' } })
-  await webReviews.create({ scaling: { segments: 1 }, tags: { team: 'web' }, validate: 'id' })
+  await orders.create({ metadata: true, scaling: { eventsPerSecond: 50 }, tags: { team: 'checkout' } })
+  await views.create({ metadata: true, scaling: { eventsPerSecond: 60 }, tags: { team: 'web' } })
+  await payments.create({ metadata: true, scaling: { segments: 2 }, tags: { team: 'finance' } })
+  await webReviews.create({ metadata: true, scaling: { segments: 1 }, tags: { team: 'web' }, validate: 'id' })
   await Promise.all([billing.create(), packing.create(), ...PRODUCTS.map(restock)])
 
   let lastId = 100_000

@@ -26,7 +26,7 @@ test("http activity: a user sees only what they may, and Kafka's reads count", a
   await refusal(call('/api/activity'), 401)
   await refusal(call('/api/activity?limit=1001', { as: 'admin' }), 400)
 
-  await answer(call('/api/topics/shop/orders/records', { as: 'admin', json: { records: [{ value: 2 }] } }))
+  await answer(call('/api/topics/shop/orders/partitions/0/records', { as: 'admin', json: { value: 2 } }))
   let activity
   do {
     await answer(call('/api/topics/shop/orders/partitions/0/records', { as: 'admin' }))

@@ -65,7 +65,7 @@ test('aliases over HTTP: records need rights on the new stream from the moment o
   await store.alias('shop/orders').point('v1')
   const topic = '/api/topics/shop/orders'
   const write = (): Promise<Response> =>
-    call(`${topic}/records`, { as: 'first', json: { records: [{ value: 1 }] } })
+    call(`${topic}/partitions/0/records`, { as: 'first', json: { value: 1 } })
   await answer(write())
   await store.alias('shop/orders').switch('v2')
   await v2.write('secret')

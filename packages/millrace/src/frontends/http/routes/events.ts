@@ -2,19 +2,19 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
+import { recordOf } from '../../../client/records.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import {
   acceptEvents,
-  contentOf,
   ENCODING,
-  EVENT_CONTENT,
-  eventsOf,
   headerText,
   NDJSON,
-  optionsFor,
+  RECORD,
+  recordMembers,
   WRITE_SCHEMA,
+  writeEvents,
 } from '../event-bodies.ts'
 import { EVENT_BYTES_MAX_QUERY, EVENT_STREAM, EventText, type Range, Sender } from '../event-text.ts'
 import { Feeds } from '../feeds.ts'
@@ -55,7 +55,7 @@ const WRITE = {
     'Responds when the events are durable, and creates a missing stream. An invalid batch stores nothing. ' +
     'An event has up to 8 MiB, and a body up to 16 MiB.',
   params: STREAM_PARAMS,
-  querystring: object(WRITE_SCHEMA.query, ['key', 'encoding']),
+  querystring: optional(WRITE_SCHEMA.query),
   headers: {
     type: 'object',
     properties: {
@@ -101,7 +101,8 @@ const READ = {
         [NDJSON]: {
           schema: {},
           'x-item-schema': optional({
-            ...EVENT_CONTENT,
+            ...RECORD,
+            compacted: { ...BOOLEAN, description: 'True for a tombstone of a compacted topic' },
             decoded: DECODED,
             stream: EVENT_STREAM,
             position: TEXT,
@@ -120,24 +121,18 @@ export function eventRoutes(app: Router, context: RouteContext): void {
   const feeds = new Feeds()
   acceptEvents(app)
 
-  app.post<Write>(URL, { schema: WRITE }, async (request, reply) => {
-    const events = eventsOf(request)
-    const stream = request.session.store.stream(
-      nameOf({ ...request.params, stream: request.spelling }),
-      optionsFor(events),
-    )
-    const given = request.headers['idempotency-key']
-    if (given === undefined) await stream.writeAll(events)
-    else {
+  app.post<Write>(URL, { schema: WRITE }, (request, reply) =>
+    writeEvents(request, async (stream, events) => {
+      const given = request.headers['idempotency-key']
+      if (given === undefined) return stream.writeAll(events)
       // The IETF draft puts the key in quotes, and most clients do not.
       const idempotencyKey = headerText(given).replace(/^"(.*)"$/s, '$1')
       await stream.writeAll(events, { idempotencyKey, signal: signalOf(reply) }).catch((error: unknown) => {
         const isReused = isMillraceError(error) && error.code === 'conflict'
         throw isReused ? new HttpError(422, error.message, 'conflict') : error
       })
-    }
-    return { written: events.length }
-  })
+    }),
+  )
 
   app.get<Read>(URL, { schema: READ }, async (request, reply) => {
     const { params, query, headers } = request
@@ -182,30 +177,42 @@ export function eventRoutes(app: Router, context: RouteContext): void {
       ),
       response: {
         200: {
-          description: 'The bytes of the event. With `decode`, they are in a JSON object',
+          description:
+            'The bytes of the value. With `decode` or `Accept: application/json`, the whole record',
           content: {
             'application/octet-stream': { schema: {} },
-            'application/json': { schema: object({ base64: TEXT, decoded: DECODED }, ['decoded']) },
+            'application/json': { schema: optional({ ...RECORD, decoded: DECODED }) },
           },
         },
+        204: { type: 'null', description: 'The event is a tombstone' },
       },
     },
     async (request, reply) => {
       const stream = streamOf(request, request.params)
       const [, name, id, offset, length] = POINTER.exec(request.query.pointer) ?? []
-      const invalid = new HttpError(400, `The pointer is not that of an event of ${stream.name}`)
+      const invalid = new HttpError(400, `The pointer is not that of an event that ${stream.name} still has`)
       if (name !== stream.name) throw invalid
       const part = { id: id!, from: Number(offset), until: Number(offset) + Number(length) }
       const signal = signalOf(reply)
-      for await (const { value } of stream.read({ segments: [part], signal })) {
-        const bytes = Buffer.from(value)
-        if (request.query.decode === true) {
-          const [decoded] = await new Decoder(context.backend, request).decode([{ value: bytes }], signal)
-          return asJson(reply, `{${contentOf(bytes, 'base64')}${decoded}}`)
+      for await (const event of stream.read({ segments: [part], tombstones: true, signal })) {
+        const record = recordOf(event)
+        const { decode = false } = request.query
+        if (decode || request.headers.accept === 'application/json') {
+          const [decoded = ''] = decode
+            ? await new Decoder(context.backend, request).decode([record], signal)
+            : []
+          return asJson(reply, `{${recordMembers(record, { encoding: 'base64' })}${decoded}}`)
         }
+        if (record.isMalformed === true)
+          throw new HttpError(
+            422,
+            "The event's envelope is malformed. With Accept: application/json you get its stored bytes",
+            'decode',
+          )
+        if (record.value === null) return reply.code(204).send()
         // A browser must never interpret an event.
         reply.type('application/octet-stream').header('content-disposition', 'attachment')
-        return bytes
+        return Buffer.from(record.value)
       }
       throw invalid
     },

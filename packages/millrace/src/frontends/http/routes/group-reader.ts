@@ -7,7 +7,7 @@ import type { Timer } from '../../../base/host.ts'
 import { orAborted } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
-import type { Event } from '../../../client/read/events.ts'
+import type { RawEvent } from '../../../client/records.ts'
 import type { GroupReader } from '../../../client/read/reader.ts'
 import { accountOf } from '../../../protocol/access/identity.ts'
 import type { Backend, Caller } from '../../backend.ts'
@@ -19,8 +19,9 @@ const AHEAD_BYTES = 512 * 1024
 /** Its connections, and its copy of the group's state. */
 const READER_BYTES = 64 * 1024
 const EVENT_BYTES = 256
+const HEADER_BYTES = 32
 
-type Events = readonly Event<Uint8Array>[]
+type Events = readonly RawEvent[]
 
 export interface Batch {
   readonly events: Events
@@ -77,7 +78,9 @@ export class PolledReader {
     const { backend, caller, session, group, id } = parts
     this.parts = parts
     this.#nonce = backend.host.random.bytes(8).toString('hex')
-    this.#reader = group.reader({ id, bytesMax: AHEAD_BYTES }, (bytes) => this.#flow.charge('session', bytes))
+    this.#reader = group.reader({ id, bytesMax: AHEAD_BYTES, tombstones: true }, (bytes) =>
+      this.#flow.charge('session', bytes),
+    )
     this.#batches = this.#reader.batches()[Symbol.asyncIterator]()
     session.hold()
     this.#flow = backend.admission.open({
@@ -194,7 +197,7 @@ export class PolledReader {
   }
 
   #keep(events: Events): void {
-    const bytes = events.reduce((sum, { value }) => sum + value.length + EVENT_BYTES, 0)
+    const bytes = bytesOf(events) + events.length * EVENT_BYTES
     const more = bytes - this.#chargedBytes
     this.#events = events
     this.#chargedBytes = bytes
@@ -205,6 +208,16 @@ export class PolledReader {
     void this.close(error)
     return error
   }
+}
+
+/** The size of the events' values, keys and headers. */
+export function bytesOf(events: Events): number {
+  let bytes = 0
+  for (const { value, raw } of events) {
+    bytes += (value?.length ?? 0) + (raw.key?.length ?? 0)
+    for (const header of raw.headers) bytes += HEADER_BYTES + header.name.length + (header.value?.length ?? 0)
+  }
+  return bytes
 }
 
 export function staleReceipt(): HttpError {

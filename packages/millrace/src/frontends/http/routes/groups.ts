@@ -3,6 +3,7 @@ import type { FastifyRequest } from 'fastify'
 import { groupNotFound, readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import type { Kept } from '../../../client/group/state/configuration.ts'
+import { recordOf } from '../../../client/records.ts'
 import type { Wait } from '../../../client/wire/segment-calls.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
 import {
@@ -12,13 +13,13 @@ import {
 import { parseScopedName, scopedName } from '../../../protocol/names.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
-import { contentOf, EVENT_CONTENT } from '../event-bodies.ts'
+import { RECORD, recordMembers } from '../event-bodies.ts'
 import { EVENT_STREAM, streamMember } from '../event-text.ts'
 import { arrayOf, BOOLEAN, NAME, object, TEXT } from '../openapi.ts'
 import { POSITION } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
 import { requireRights, type Router } from '../rights.ts'
-import { type Poll, PolledReader, staleReceipt } from './group-reader.ts'
+import { bytesOf, type Poll, PolledReader, staleReceipt } from './group-reader.ts'
 import {
   addNameList,
   type AddRoute,
@@ -78,11 +79,11 @@ const POLL = optional({
 })
 const EVENT = object(
   {
-    ...EVENT_CONTENT,
+    ...RECORD,
     stream: EVENT_STREAM,
     pointer: { ...TEXT, description: 'Unique, and the same on redelivery' },
   },
-  [...Object.keys(EVENT_CONTENT), 'stream'],
+  [...Object.keys(RECORD), 'stream'],
 )
 
 type GroupRequest = FastifyRequest<{ Params: Params }>
@@ -314,14 +315,14 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       if (body.receipt) await acknowledge(find(request, config), body.receipt, signal)
       const reader = find(request, config) ?? join(request, config)
       const { events, ...rest } = await reader.poll(body, signal)
-      await request.memory.reserve(events.reduce((sum, { value }) => sum + value.length, 0))
+      await request.memory.reserve(bytesOf(events))
       // The group may have been reset during the wait, or the caller may have lost a right.
       if (events.length > 0 && find(request, await readable(request)) !== reader)
         return { events: [], ended: false }
       const [asked] = streamsOf(config)
       const shown = events.map(
-        ({ value, stream, pointer }) =>
-          `{${contentOf(value as Buffer)}${streamMember(asked!, stream)},"pointer":"${pointer}"}`,
+        (event) =>
+          `{${recordMembers(recordOf(event))}${streamMember(asked!, event.stream)},"pointer":"${event.pointer}"}`,
       )
       return asJson(reply, `{"events":[${shown.join(',')}],${JSON.stringify(rest).slice(1)}`)
     },

@@ -177,11 +177,11 @@ test('events over HTTP: the newest ones, cut to a size, with details, and whole 
 
 test('kafka over HTTP: resets a group, lists and aborts transactions, and cuts long values', async (t) => {
   const { call, server } = await serveHttp(t, { kafka: {} })
-  await answer(call(`${TOPIC}/records`, { json: { records: [1, 2, 3, 44444].map((value) => ({ value })) } }))
+  await answer(call(`${TOPIC}/partitions/0/records`, { lines: [1, 2, 3, 44444].map((value) => ({ value })) }))
   strictEqual((await answer<{ topic: TopicInfo }>(call(`${ORDERS}/topic`))).topic.partitions[0]!.end, 4)
   const { records } = await answer<{ records: Line[] }>(call(`${TOPIC}/partitions/0/records?eventBytesMax=3`))
   deepStrictEqual(
-    records.slice(2).map(({ value, bytes }) => [value, bytes]),
+    records.slice(2).map(({ value, base64, bytes }) => [value ?? base64, bytes]),
     [
       [3, undefined],
       [btoa('444'), 5],

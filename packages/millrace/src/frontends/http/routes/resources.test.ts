@@ -66,8 +66,8 @@ test('quotas over HTTP: only an administrator sets one, and only members of the 
 
 test("usage: counts the headers of Kafka's records, which are not in the stream", async (t) => {
   const { call, store } = await serveHttp(t)
-  const records = [{ value: 1, headers: [{ key: 'trace', value: 'x'.repeat(5000) }] }]
-  await answer(call('/api/topics/default/orders/records', { json: { records } }))
+  const json = { value: 1, headers: { trace: 'x'.repeat(5000) } }
+  await answer(call('/api/topics/default/orders/partitions/0/records', { json }))
   const { bytes } = await store.scope('default').usage()
   strictEqual(bytes - (await store.stream('orders', { key: null }).info()).bytes > 5000, true)
 })

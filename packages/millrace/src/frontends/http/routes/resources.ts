@@ -1,6 +1,6 @@
 /** What the routes of scopes, streams, groups, transactions and tables share: their declaration, and paging. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { codecs } from '../../../client/codecs.ts'
+import { rawStream } from '../../../client/records.ts'
 import type { StreamHandle } from '../../../client/stream.ts'
 import type { Route } from '../../../protocol/access/route-rights.ts'
 import { namePages, scopePages } from '../../../protocol/controller/listing.ts'
@@ -151,8 +151,7 @@ export function streamOf(
   { session }: FastifyRequest,
   { scope, stream }: Pick<Params, 'scope' | 'stream'>,
 ): StreamHandle<Uint8Array> {
-  const options = { key: null, codec: codecs.bytes, create: false } as const
-  return session.store.stream(scopedName(scope, stream), options) as StreamHandle<Uint8Array>
+  return rawStream(session.store, scopedName(scope, stream))
 }
 
 export interface Paging {

@@ -14,7 +14,8 @@ interface Page {
   readonly stable: number
 }
 
-const valuesOf = ({ records }: Page): unknown[] => records.map(({ value }) => value)
+const valuesOf = ({ records }: Page): unknown[] =>
+  records.map(({ value, deleted }) => (deleted ? null : value))
 const connect = ({ server }: ServedHttp): Promise<KafkaClient> =>
   KafkaClient.connect(server.host, server.kafkaAddress!)
 
@@ -24,19 +25,17 @@ test('http topics: without a Kafka port, records keep their parts, and their val
   const whole = {
     key: 'ada',
     value: { total: 1 },
-    headers: [
-      { key: 'a', value: 'x' },
-      { key: 'a', value: null },
-    ],
-    timestamp: 1000,
+    headers: { a: 'x' },
+    raw: {
+      headers: [
+        { name: 'a', value: null },
+        { name: 'a', value: btoa('x') },
+      ],
+    },
+    time: '1970-01-01T00:00:01.000Z',
   }
-  const tombstone = { key: 'bob', value: null, headers: [], timestamp: 2000 }
-  deepStrictEqual(await answer(call(`${TOPIC}/records`, { json: { records: [whole, tombstone] } })), {
-    offsets: [
-      { partition: 0, offset: 0 },
-      { partition: 0, offset: 1 },
-    ],
-  })
+  const tombstone = { key: 'bob', deleted: true, time: '1970-01-01T00:00:02.000Z' }
+  deepStrictEqual(await answer(call(FIRST, { lines: [whole, tombstone] })), { written: 2, offset: 0 })
   const orders = store.stream('orders', { key: null })
   await orders.write({ total: 2 })
 
@@ -67,63 +66,38 @@ test('http topics: without a Kafka port, records keep their parts, and their val
   await refusal(call(`${FIRST}?from=0`), 410)
 })
 
-test('http topics: a record that the encoding cannot show names its own, and long numbers keep their digits', async (t) => {
+test('http topics: values have the shapes of events, and a refused write stores nothing', async (t) => {
   const { call } = await serveHttp(t)
-  const post = (query: string, body: string): Promise<Response> =>
-    call(`${TOPIC}/records${query}`, {
-      method: 'POST',
-      body,
-      headers: { 'content-type': 'application/json' },
-    })
-  await answer(
-    post(
-      '',
-      '{"records":[{"value":{"id":12345678901234567891}},{"value":"/w==","key":"YQ==","encoding":"base64"}]}',
-    ),
-  )
-  await answer(post('?encoding=text', '{"records":[{"value":"tea"},{"value":"null"}]}'))
+  const long = '{"id":12345678901234567891}'
+  await answer(call(FIRST, { method: 'POST', body: `{"value":${long}}` }))
+  await answer(call(FIRST, { lines: [{ base64: '/w==' }, { text: 'tea' }, { value: null }] }))
   const shown = async (query: string): Promise<unknown[]> =>
-    (await answer<Page>(call(`${FIRST}${query}`))).records.map(({ key, value, encoding }) => [
-      key,
-      value,
-      encoding,
-    ])
-  deepStrictEqual(await shown('?from=1'), [
-    ['YQ==', '/w==', 'base64'],
-    [null, 'tea', 'text'],
-    [null, 'null', 'text'],
-  ])
-  deepStrictEqual(await shown('?encoding=text&limit=1'), [[null, '{"id":12345678901234567891}', undefined]])
-  deepStrictEqual(await shown('?encoding=base64&from=3'), [[null, btoa('null'), undefined]])
+    (await answer<Page>(call(`${FIRST}${query}`))).records.map(
+      ({ offset: _offset, time: _time, ...rest }) => rest,
+    )
+  deepStrictEqual(await shown('?from=1'), [{ base64: '/w==' }, { base64: btoa('tea') }, { value: null }])
+  deepStrictEqual(await shown('?encoding=base64&limit=1'), [{ base64: btoa(long) }])
 
-  await refusal(post('?encoding=base64', '{"records":[{"value":"YQ=="},{"value":"a b"}]}'), 400)
-  await refusal(post('?encoding=text', '{"records":[{"value":1}]}'), 400)
-  await refusal(post('', `{"records":[{"value":${'['.repeat(200_000)}${']'.repeat(200_000)}}]}`), 400)
-  await refusal(post('', `{"records":[{"value":"${'x'.repeat(2_000_000)}"}]}`), 413)
-  await refusal(post('', '{"records":[{"value":1},{"value":2,"partition":1}]}'), 404)
+  await refusal(call(FIRST, { lines: [{ base64: 'YQ==' }, { base64: 'a b' }] }), 400)
+  await refusal(call(FIRST, { lines: [] }), 400)
+  await refusal(call(FIRST, { json: { value: 1 }, headers: { 'idempotency-key': 'a' } }), 400)
+  await refusal(call(FIRST, { json: { value: 'x'.repeat(2_000_000) } }), 413)
+  await refusal(call(`${TOPIC}/partitions/1/records`, { json: { value: 1 } }), 404)
   strictEqual((await answer<Page>(call(FIRST))).stable, 4)
 })
 
 test("http topics: Kafka's clients share the records, and only committed ones are read", async (t) => {
   const served = await serveHttp(t, { kafka: { partitions: 4 } })
   const { call } = served
-  const records = [
-    { key: 'foobar', value: 'by key' },
-    { key: 'foobar', value: 'named', partition: 0 },
-  ]
-  deepStrictEqual(await answer(call(`${TOPIC}/records?encoding=text`, { json: { records } })), {
-    offsets: [
-      { partition: 2, offset: 0 },
-      { partition: 0, offset: 0 },
-    ],
-  })
+  await answer(call(FIRST, { json: { key: 'foobar', text: 'named' } }))
+  await answer(call(`${TOPIC}/partitions/2/records`, { json: { text: 'third' } }))
   const kafka = await connect(served)
-  deepStrictEqual(await kafka.values({ topic: 'orders', partition: 2 }), ['by key'])
+  deepStrictEqual(await kafka.values({ topic: 'orders', partition: 2 }), ['third'])
 
   const transactionalId = 'cashier'
   const start = { transactionalId, transactionTimeoutMs: 60_000, producerId: -1, producerEpoch: -1 }
   let { producerId, producerEpoch } = succeeded(await kafka.request('InitProducerId', 5, start))
-  const read = (): Promise<Page> => answer(call(`${FIRST}?from=1&encoding=text`))
+  const read = (): Promise<Page> => answer(call(`${FIRST}?from=1`))
   for (const committed of [false, true]) {
     const batch = batchOf([`${committed}`], {
       producerId,
@@ -138,7 +112,7 @@ test("http topics: Kafka's clients share the records, and only committed ones ar
       await kafka.request('EndTxn', 5, { transactionalId, producerId, producerEpoch, committed }),
     ))
   }
-  deepStrictEqual(valuesOf(await answer(call(`${FIRST}?from=1&encoding=text&waitMs=60000`))), ['true'])
+  deepStrictEqual(valuesOf(await answer(call(`${FIRST}?from=1&waitMs=60000`))), [true])
 
   await kafka.fetch('missing', 0)
   const metrics = await (await call('/metrics')).text()
@@ -156,7 +130,7 @@ test("http topics: Kafka's clients share the records, and only committed ones ar
 test("http topics: a Kafka group's offsets and lag are in the API and the metrics, until it is deleted", async (t) => {
   const served = await serveHttp(t, { kafka: {} })
   const { call } = served
-  await answer(call(`${TOPIC}/records`, { json: { records: [{ value: 1 }, { value: 2 }, { value: 3 }] } }))
+  await answer(call(FIRST, { lines: [{ value: 1 }, { value: 2 }, { value: 3 }] }))
   const kafka = await connect(served)
   const topics = [{ name: 'orders', partitions: [{ partitionIndex: 0, committedOffset: 1 }] }]
   await kafka.request('OffsetCommit', 8, { groupId: 'eu/billing_1', generationIdOrMemberEpoch: -1, topics })
@@ -183,13 +157,13 @@ test('http topics: each route needs its right', async (t) => {
     other: 'prn::/scope:other,READ',
   }
   const { call } = await serveHttp(t, { users })
-  const json = { records: [{ value: 1 }] }
-  await refusal(call(`${TOPIC}/records`, { json, as: 'writer' }), 403)
-  await answer(call(`${TOPIC}/records`, { json, as: 'admin' }))
+  const json = { value: 1 }
+  await refusal(call(FIRST, { json, as: 'writer' }), 403)
+  await answer(call(FIRST, { json, as: 'admin' }))
   const statuses = (path: string, init = {}): Promise<number[]> =>
     Promise.all(['reader', 'writer', 'other'].map(async (as) => (await call(path, { ...init, as })).status))
   deepStrictEqual(await statuses(TOPIC), [200, 200, 403])
-  deepStrictEqual(await statuses(`${TOPIC}/records`, { json }), [403, 200, 403])
+  deepStrictEqual(await statuses(FIRST, { json }), [403, 200, 403])
   deepStrictEqual(await statuses(FIRST), [200, 403, 403])
   deepStrictEqual(await statuses('/api/kafka-groups/default/billing'), [403, 403, 403])
   deepStrictEqual(await statuses('/api/kafka-groups/default/billing', { method: 'DELETE' }), [403, 403, 403])
@@ -229,8 +203,8 @@ test("http topics: a refusal does not name an alias's stream", async (t) => {
   const { call, store } = await serveHttp(t, { users })
   const refusals = (as: string): Promise<unknown[]> =>
     Promise.all(
-      [call(TOPIC, { as }), call(FIRST, { as }), call(`${TOPIC}/records`, { as, json: { records: [] } })].map(
-        (one) => refusal(one, 403),
+      [call(TOPIC, { as }), call(FIRST, { as }), call(FIRST, { as, json: { value: 1 } })].map((one) =>
+        refusal(one, 403),
       ),
     )
   const whileMissing = await refusals('other')

@@ -1,14 +1,19 @@
-/** `/api/topics`: a stream as Kafka has it, with whole records and offsets. `/api/kafka-groups`: Kafka's groups. */
-import { isUtf8 } from 'node:buffer'
-import type { FastifyRequest } from 'fastify'
-import { oneLineJson } from '../../../base/parsing/text.ts'
+/** `/api/topics`: partitions, offsets and Kafka's transactions, which `/api/streams` lacks. `/api/kafka-groups`: Kafka's groups. */
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
-import type { From, NewRecord } from '../../../protocol/kafka/service.ts'
-import { readJson } from '../bodies.ts'
+import type { From } from '../../../protocol/kafka/service.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
+import {
+  acceptEvents,
+  ENCODING,
+  eventsOf,
+  NDJSON,
+  RECORD,
+  recordMembers,
+  type Shape,
+} from '../event-bodies.ts'
 import { EVENT_BYTES_MAX_QUERY } from '../event-text.ts'
-import { arrayOf, BOOLEAN, EXPECTED, object, type Schema, TEXT } from '../openapi.ts'
+import { arrayOf, BOOLEAN, EXPECTED, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
 import {
@@ -26,46 +31,12 @@ import {
   routesOf,
 } from './resources.ts'
 
-const BODY_BYTES_MAX = 16 * 1024 * 1024
 const RECORDS_MAX = 10_000
 /** A client that is over its share of the memory gets short responses. */
 const READ_BYTES = { max: 1024 * 1024, short: 64 * 1024 }
 /** A longer wait is repeated, so that it notices a client that has left or has lost its rights. */
 const WAIT_STEP_MS = 1000
 
-const ENCODINGS = ['json', 'text', 'base64'] as const
-type Encoding = (typeof ENCODINGS)[number]
-
-interface Shape {
-  readonly encoding: Encoding
-  readonly eventBytesMax?: number
-}
-
-interface RecordJson extends Pick<NewRecord, 'partition' | 'timestamp'> {
-  readonly key?: string | null
-  readonly value: unknown
-  readonly headers?: readonly { readonly key: string; readonly value: string | null }[]
-  readonly encoding?: Encoding
-}
-
-const ENCODING: Schema = {
-  enum: ENCODINGS,
-  description:
-    'With `json` the value is any JSON, and with `text` a string. With `base64` the key, the value and the values of headers are base64',
-}
-const FIELD: Schema = { type: ['string', 'null'] }
-const RECORD = {
-  key: FIELD,
-  value: { description: 'Null is a tombstone' },
-  headers: arrayOf(object({ key: TEXT, value: FIELD })),
-  timestamp: {
-    type: 'integer',
-    minimum: -1,
-    maximum: Number.MAX_SAFE_INTEGER,
-    description: 'In milliseconds since 1970',
-  },
-  encoding: { ...ENCODING, description: "Replaces the query's encoding for this record" },
-}
 const TOPIC = {
   topic: TEXT,
   stream: TEXT,
@@ -92,13 +63,6 @@ const TOPIC = {
 export function topicRoutes(app: Router, context: RouteContext): void {
   const route = routesOf(app, 'topics')
   const { backend, topics, closing } = context
-  app.removeAllContentTypeParsers()
-  app.addContentTypeParser('application/json', async (request: FastifyRequest) =>
-    readJson(request, parseExactly),
-  )
-  app.addHook('onRoute', (added) => {
-    if (added.schema?.operationId === 'writeRecords') added.bodyLimit = BODY_BYTES_MAX
-  })
   addGroups(route, context)
 
   route(
@@ -148,42 +112,55 @@ export function topicRoutes(app: Router, context: RouteContext): void {
     },
   )
 
-  route<{ records: readonly RecordJson[] }, { encoding: Encoding }>(
-    'POST /api/topics/:scope/:topic/records',
-    {
-      operationId: 'writeRecords',
-      summary: 'Write records, with keys, headers and timestamps',
-      description:
-        "Responds when the records are durable, and creates a missing topic. A record without a partition goes where Kafka's Java " +
-        'client would put its key. The records of one partition are stored together or not at all.',
-      querystring: optional({ encoding: { ...ENCODING, default: 'json' } }),
-      body: object({
-        records: {
-          ...arrayOf(
-            object({ ...RECORD, partition: COUNT }, ['key', 'headers', 'timestamp', 'encoding', 'partition']),
-          ),
-          maxItems: RECORDS_MAX,
+  app.register(async (plugin) => {
+    acceptEvents(plugin)
+    routesOf(plugin, 'topics')(
+      'POST /api/topics/:scope/:topic/partitions/:partition/records',
+      {
+        operationId: 'writeRecords',
+        summary: 'Write records to a partition of your choice, and get their offsets',
+        description:
+          'The body is that of `writeEvents` with `records=true`, which chooses partitions by key. ' +
+          'The records are stored together or not at all. A missing topic is created.',
+        body: {
+          content: {
+            'application/json': {
+              schema: { description: 'One record', examples: [{ key: 'ada', value: 1 }] },
+            },
+            [NDJSON]: { schema: { description: 'One record per line' } },
+          },
         },
-      }),
-      response: ok('In the order of the records', {
-        offsets: arrayOf(object({ partition: COUNT, offset: COUNT })),
-      }),
-    },
-    async ({ caller, params, query, body }) => {
-      const records = body.records.map((record, nth) =>
-        recordOf(record, record.encoding ?? query.encoding, nth),
-      )
-      return { offsets: await (await topics(caller)).append(params, records) }
-    },
-  )
+        response: ok('The records are durable', {
+          written: COUNT,
+          offset: { ...COUNT, description: 'That of the first record. The others follow without gaps' },
+        }),
+      },
+      async (request) => {
+        const { scope, topic, partition } = request.params
+        // Ignoring it would let a client believe that it may retry.
+        if (request.headers['idempotency-key'] !== undefined)
+          throw new HttpError(
+            400,
+            'A write to a partition takes no Idempotency-Key. Write to /api/streams instead',
+          )
+        const records = eventsOf(request, { records: true }).map(({ key, ...rest }) => ({
+          ...rest,
+          key: typeof key === 'string' ? Buffer.from(key) : key,
+        }))
+        if (records.length === 0) throw new HttpError(400, 'The body has no records')
+        const service = await topics(request.caller)
+        const offset = await service.append({ scope, topic, partition: Number(partition) }, records)
+        return { written: records.length, offset }
+      },
+    )
+  })
 
   route<undefined, { from: string; limit: number; waitMs: number; decode?: boolean } & Shape>(
     'GET /api/topics/:scope/:topic/partitions/:partition/records',
     {
       operationId: 'readRecords',
       summary: 'Read the committed records of a partition',
-      description:
-        'A record that the encoding cannot show has its own `encoding`. Responds with 409 until the partitions are fixed.',
+      description: 'Responds with 409 until the partitions are fixed.',
       querystring: optional({
         from: {
           type: 'string',
@@ -199,7 +176,7 @@ export function topicRoutes(app: Router, context: RouteContext): void {
           default: 0,
           description: 'How long to wait if there are no records',
         },
-        encoding: { ...ENCODING, default: 'json' },
+        encoding: { ...ENCODING, description: 'Shows the exact bytes of every value, also of JSON' },
         eventBytesMax: EVENT_BYTES_MAX_QUERY,
         decode: DECODE_QUERY,
       }),
@@ -212,7 +189,7 @@ export function topicRoutes(app: Router, context: RouteContext): void {
               bytes: { ...COUNT, description: 'The size of a value that was cut' },
               decoded: DECODED,
             },
-            ['encoding', 'bytes', 'decoded'],
+            [...Object.keys(RECORD), 'bytes', 'decoded'],
           ),
         ),
         next: { ...COUNT, description: 'Pass it as `from` to continue' },
@@ -373,49 +350,10 @@ function fromOf(text: string): From {
   return { ms }
 }
 
-/** Numbers with more digits than a double holds keep them. The reviver is slow, so most bodies go without it. */
-function parseExactly(text: string): unknown {
-  if (!/\d{16}/.test(text)) return JSON.parse(text)
-  const { rawJSON } = JSON as unknown as { rawJSON: (source: string) => unknown }
-  const exact = (_key: string, value: unknown, context?: { source: string }): unknown =>
-    typeof value === 'number' && /\d{16}/.test(context!.source) ? rawJSON(context!.source) : value
-  return JSON.parse(text, exact)
-}
-
-function unlessTooDeep<T>(convert: () => T): T {
-  try {
-    return convert()
-  } catch (error) {
-    throw error instanceof RangeError ? new HttpError(400, 'The body is nested too deeply') : error
-  }
-}
-
-function recordOf(record: RecordJson, encoding: Encoding, nth: number): NewRecord {
-  const { key = null, value, headers = [], partition, timestamp } = record
-  const bytesOf = (field: unknown, name: string): Buffer | null => {
-    if (field === null) return null
-    const bytes = typeof field === 'string' && Buffer.from(field, encoding === 'base64' ? 'base64' : 'utf8')
-    // Node skips invalid characters instead of failing.
-    if (bytes && (encoding !== 'base64' || bytes.toString('base64') === field)) return bytes
-    const expected = encoding === 'base64' ? 'padded base64' : 'a string'
-    throw new HttpError(400, `Nothing was stored. The ${name} of record ${nth} must be ${expected} or null`)
-  }
-  return {
-    key: bytesOf(key, 'key'),
-    value: bytesOf(
-      encoding === 'json' && value !== null ? unlessTooDeep(() => JSON.stringify(value)) : value,
-      'value',
-    ),
-    headers: headers.map((one) => ({ key: Buffer.from(one.key), value: bytesOf(one.value, 'header') })),
-    partition,
-    timestamp,
-  }
-}
-
 /** `rest` is the offset of the first record that did not fit. */
 function showRecords(
   records: Iterable<KafkaRecord>,
-  { limit, bytesMax, encoding, eventBytesMax = Infinity }: { limit: number; bytesMax: number } & Shape,
+  { limit, bytesMax, ...shape }: { limit: number; bytesMax: number } & Shape,
 ): { shown: KafkaRecord[]; texts: string[]; rest?: number } {
   const shown: KafkaRecord[] = []
   const texts: string[] = []
@@ -423,32 +361,8 @@ function showRecords(
   for (const record of records) {
     if (texts.length === limit || length >= bytesMax) return { shown, texts, rest: record.offset }
     shown.push(record)
-    texts.push(showRecord(record, encoding, eventBytesMax))
+    texts.push(`{"offset":${record.offset},${recordMembers(record, shape)}}`)
     length += texts.at(-1)!.length
   }
   return { shown, texts }
-}
-
-function showRecord(record: KafkaRecord, wanted: Encoding, bytesMax: number): string {
-  const { offset, timestamp, key, headers } = record
-  const isCut = (record.value?.length ?? 0) > bytesMax
-  const value = isCut ? record.value!.subarray(0, bytesMax) : record.value
-  const isText =
-    !isCut &&
-    wanted !== 'base64' &&
-    [key, value, ...headers.map((one) => one.value)].every((field) => field === null || isUtf8(field))
-  const json = isText && wanted === 'json' && value !== null ? oneLineJson(value) : undefined
-  // The JSON `null` would look like a tombstone.
-  const isJson = isText && wanted === 'json' && (value === null || (json ?? 'null') !== 'null')
-  const encoding = isJson ? 'json' : isText ? 'text' : 'base64'
-  const show = (field: Buffer | null): string | null => field?.toString(isText ? 'utf8' : 'base64') ?? null
-  const others = JSON.stringify({
-    offset,
-    timestamp,
-    key: show(key),
-    headers: headers.map((one) => ({ key: one.key.toString(), value: show(one.value) })),
-    encoding: encoding === wanted ? undefined : encoding,
-    bytes: isCut ? record.value!.length : undefined,
-  })
-  return `${others.slice(0, -1)},"value":${isJson ? (json ?? 'null') : JSON.stringify(show(value))}}`
 }

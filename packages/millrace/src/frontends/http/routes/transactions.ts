@@ -14,9 +14,8 @@ import {
 } from '../../../client/transaction/calls.ts'
 import { appendToTransaction, LEASE_MS } from '../../../client/transaction/transaction.ts'
 import { PingTxnStatus } from '../../../protocol/controller/messages.ts'
-import { scopedName } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
-import { acceptEvents, eventsOf, optionsFor, WRITE_SCHEMA } from '../event-bodies.ts'
+import { acceptEvents, WRITE_SCHEMA, writeEvents } from '../event-bodies.ts'
 import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
@@ -169,19 +168,19 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
         response: { 200: WRITE_SCHEMA.written },
       },
       async (request) => {
-        const { session, params, headers } = request
+        const { params, headers } = request
         // Ignoring it would let a client believe that it may retry.
         if (headers['idempotency-key'] !== undefined)
           throw new HttpError(
             400,
             'A write to a transaction takes no Idempotency-Key. If its response is lost, abort the transaction',
           )
-        const events = eventsOf(request)
-        const parts = StreamHandle.transactionsOf(
-          session.store.stream(scopedName(params.scope, params.stream), optionsFor(events)),
+        // The turn begins before any lookup, so that a later commit waits for this request.
+        return turns.runShared(keyOf(request), () =>
+          writeEvents(request, (stream, events) =>
+            appendToTransaction(StreamHandle.transactionsOf(stream), params.transaction, events),
+          ),
         )
-        await turns.runShared(keyOf(request), () => appendToTransaction(parts, params.transaction, events))
-        return { written: events.length }
       },
     )
   })

@@ -1,0 +1,63 @@
+/** Turns the input lines of `millrace write` into records. */
+import type { NewRecord } from '../../client/records.ts'
+import type { Store } from '../../client/store.ts'
+import { InvalidRecordError, parseRecord } from '../../protocol/record-json.ts'
+import type { Header } from '../../protocol/segment/envelope.ts'
+import { CommandError, Exit } from '../exit.ts'
+import { type Encode, jsonEncoder } from './framed-events.ts'
+import type { KeySelector } from './keys.ts'
+
+export interface LineOptions {
+  readonly records?: boolean
+  readonly header?: readonly Header[]
+  readonly encode?: boolean
+  readonly message?: string
+}
+
+/** Throws a `CommandError` that names the line. It returns a promise only when it has to load a schema. */
+export type ParseLine = (line: Buffer, number: number) => NewRecord | Promise<NewRecord>
+
+export async function lineParser(
+  store: Store,
+  stream: string,
+  options: LineOptions & { readonly selector: KeySelector | undefined },
+): Promise<ParseLine> {
+  const { selector, header: headers = [], message } = options
+  const latest = options.encode === true ? await jsonEncoder(store, stream, { message }) : undefined
+  if (options.records !== true)
+    return (line, number) => {
+      const key = selector === undefined ? null : selector.select(line)
+      if (key === undefined) throw new CommandError(Exit.failed, `Line ${number} ${selector!.explain(line)}`)
+      return encoded({ key, timestamp: -1, headers, value: line }, latest, number)
+    }
+
+  const encoders = new Map<number, Encode>()
+  return (line, number) => {
+    try {
+      const { schemaId: id, ...parsed } = parseRecord(line, { ignoresRawValue: latest !== undefined })
+      const record = { ...parsed, headers: [...parsed.headers, ...headers] }
+      if (latest !== undefined || id === undefined) return encoded(record, latest, number)
+      if (encoders.has(id)) return encoded(record, encoders.get(id), number)
+      return jsonEncoder(store, stream, { id }).then(
+        (encode) => (encoders.set(id, encode), encoded(record, encode, number)),
+        (cause: unknown) => Promise.reject(cannotEncode(number, cause)),
+      )
+    } catch (error) {
+      if (!(error instanceof InvalidRecordError)) throw error
+      throw new CommandError(Exit.failed, `Line ${number} ${error.message}`)
+    }
+  }
+}
+
+function encoded(record: NewRecord, encode: Encode | undefined, number: number): NewRecord {
+  if (encode === undefined || record.value === null) return record
+  try {
+    return { ...record, value: encode(record.value) as Buffer }
+  } catch (cause) {
+    throw cannotEncode(number, cause)
+  }
+}
+
+function cannotEncode(number: number, cause: unknown): CommandError {
+  return new CommandError(Exit.failed, `Cannot encode line ${number}: ${(cause as Error).message}`, { cause })
+}
