@@ -135,9 +135,7 @@ export class Mirrors implements MirroredTopics {
 
   readonly calls: Omit<MirrorCalls, 'endOffset'> = {
     openForMirror: (name) =>
-      this.#using(name, async ({ follower, log, cleaner }) => {
-        // The base in the cut tells the mirror whether compaction or a truncation has moved the head.
-        if (log.base !== undefined) await cleaner.trim()
+      this.#using(name, async ({ follower, log }) => {
         // The cut has fewer entries if this fails, and the next round has the others.
         await withTimeout(log.env.host.clock, NUMBERING, (signal) => follower.catchUp('all', signal)).catch(
           () => undefined,
@@ -150,7 +148,12 @@ export class Mirrors implements MirroredTopics {
       return {}
     },
 
-    cutPartition: (request) => this.#opened(request).cut(request.token),
+    cutPartition: async (request) => {
+      const partition = this.#opened(request)
+      // The round has the present lengths of a copy's homes, so it needs all their entries.
+      if (partition.log.isCopy) await partition.log.replay.run()
+      return partition.cut(request.token)
+    },
 
     endTransactions: (name) =>
       this.#using(name, async (partition, signal) => {

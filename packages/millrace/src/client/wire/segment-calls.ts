@@ -110,6 +110,12 @@ export interface SegmentCalls {
   segmentState(segment: string, options?: Wait): Promise<SegmentState>
   /** At least one byte and at most so many, from an offset before the end of the segment. */
   readSegment(segment: string, part: { offset: number; bytes: number }, options?: Wait): Promise<Buffer>
+  /** Like `readSegment`, for the home of a topic. `data` has whole records, and `next` is the offset to continue at. */
+  readRecords(
+    segment: string,
+    part: { offset: number; bytes: number },
+    options?: Wait,
+  ): Promise<{ data: Buffer; next: number }>
   /** Appends an event, with its header, if the segment ends at the offset. Resolves with whether it did. */
   appendAt(segment: string, append: { event: Buffer; expectedOffset: number }): Promise<boolean>
   /**

@@ -162,7 +162,7 @@ function copyRequest(segment: string, { offset, batches, skip }: Copy, merged = 
     offset,
     skippedEvents: skip?.events ?? -1,
     parts: merged,
-    lengths: batches.map(({ data }) => data.length),
+    lengths: batches.map(({ data, computedBytes }) => computedBytes ?? data.length),
     eventCounts: batches.map(({ events }) => events),
     arrivedMs: batches.map(({ arrivedMs }) => Math.round(arrivedMs ?? -1)),
     data: batches.length === 1 ? batches[0]!.data : Buffer.concat(batches.map(({ data }) => data)),
@@ -172,16 +172,17 @@ function copyRequest(segment: string, { offset, batches, skip }: Copy, merged = 
 /** Divides a copy into requests. A batch that is too large for one is alone in its piece. */
 function* piecesOf({ offset, batches, skip }: Copy): Generator<Copy> {
   let piece = { offset, batches: [] as CopiedBatch[], skip }
-  let bytes = 0
+  let [bytes, end] = [0, offset]
   for (const batch of batches) {
     const isFull = bytes + batch.data.length > COPY_BYTES_MAX || piece.batches.length === COPY_BATCHES_MAX
-    if (isFull && bytes > 0) {
+    if (isFull && end > piece.offset) {
       yield piece
-      piece = { offset: piece.offset + bytes, batches: [], skip: undefined }
+      piece = { offset: end, batches: [], skip: undefined }
       bytes = 0
     }
     piece.batches.push(batch)
     bytes += batch.data.length
+    end += batch.computedBytes ?? batch.data.length
   }
   yield piece
 }
@@ -195,9 +196,10 @@ function arrivalCalls(call: Call): Pick<SegmentCalls, 'arrivals'> {
       hasIndex ??= (await ask(segment, { about: 'clock', value: 0 }, { signal })) !== undefined
       if (!hasIndex) return []
       const request = { kind: 'read-arrivals', segment, delegationToken, from, to } as const
-      const { offsets, fromMs, untilMs } = await call(segment, request, ['arrivals-read'], { signal })
+      const { offsets, events, fromMs, untilMs } = await call(segment, request, ['arrivals-read'], { signal })
       return offsets.map((offset, nth) => ({
         offset: Number(offset),
+        events: Number(events[nth]),
         fromMs: Number(fromMs[nth]),
         untilMs: Number(untilMs[nth]),
       }))
@@ -281,6 +283,7 @@ type LifecycleCalls = Pick<
   | 'setTiering'
   | 'segmentState'
   | 'readSegment'
+  | 'readRecords'
   | 'sealSegment'
   | 'truncateSegment'
   | 'deleteSegment'
@@ -333,6 +336,11 @@ function lifecycleCalls(call: Call): LifecycleCalls {
         delegationToken,
       } as const
       return (await call(segment, request, ['segment-read'], { signal })).data
+    },
+
+    readRecords(segment, { offset, bytes: suggestedLength }, { signal } = {}) {
+      const request = { kind: 'read-records', segment, offset, suggestedLength, delegationToken } as const
+      return call(segment, request, ['records-read'], { signal })
     },
 
     async sealSegment(segment, { signal } = {}) {

@@ -118,6 +118,7 @@ export class Mirroring {
       for await (const page of streams.everyRecord(open))
         for (const { stream, record } of page) {
           if (record.mirror !== undefined) found.push([open, stream])
+          if (record.promotesNext !== undefined) this.#failover.promoteNext(open, stream)
           if (record.fencing !== undefined) void this.#failover.fence(open, stream)
         }
     for (const [open, stream] of found) await this.copiers.resume(open, stream)

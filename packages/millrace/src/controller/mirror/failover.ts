@@ -4,7 +4,7 @@
  * promotion fences the old source as soon as it can be reached.
  */
 import { sleep, withDeadline } from '../../base/concurrency/waiting.ts'
-import { toArray } from '../../base/concurrency/queues.ts'
+import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
@@ -18,6 +18,7 @@ import {
   UNREPLICATED_SUFFIX,
 } from '../../protocol/admin/mirrors.ts'
 import { scopedName, segmentNameOfId } from '../../protocol/names.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import {
   currentEpoch,
   currentSegments,
@@ -31,19 +32,33 @@ import { bordersOf, cutAt } from '../stream/partitions.ts'
 import { rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
-import { chainOf, streamsBefore } from '../names/chain.ts'
+import { chainOf, leadsInto, streamsBefore } from '../names/chain.ts'
 import { finishSwitch, requireSameAliases, SWITCH_WAIT, unfinishedBefore } from './aliases.ts'
 import type { MirroredRecord } from './copying/replica.ts'
 import type { Copier, CopierHooks } from './copying/copier.ts'
 import { beginningOf, type Copiers } from './copying/copiers.ts'
-import { compareRange, type Divergence, divergence, finishRescue, forksOnlyIn, stageRescue } from './forks.ts'
+import {
+  compareRange,
+  type Divergence,
+  divergence,
+  finishRescue,
+  forksOnlyIn,
+  orderLogsOf,
+  stageRescue,
+} from './forks.ts'
 import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
 import { checkGroups, type Fencing, type Promoted } from './selection.ts'
 import type { Sites } from './sites.ts'
 import { SourceLost } from './sources/source.ts'
-import { SourceTopics, TopicCopies, withoutLaterPartitions, withTopicPromoted } from './topics.ts'
-import { reasonOf } from './rules.ts'
+import {
+  SourceTopics,
+  TopicCopies,
+  withHomesInPlace,
+  withoutLaterPartitions,
+  withTopicPromoted,
+} from './topics.ts'
+import { bareName, reasonOf } from './rules.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
@@ -54,7 +69,7 @@ interface Parts extends MirrorParts {
 
 /** A forced promotion skips at least this many segment numbers, which the old source may still use. */
 const NUMBERS_SKIPPED = 2 ** 20
-const FENCE_RETRIES = { delayMsMin: 100, delayMsMax: 5000, growth: 2 }
+const RETRIES = { delayMsMin: 100, delayMsMax: 5000, growth: 2 }
 /** How long the result of a forced promotion waits for the old source. The stream is writable meanwhile. */
 const FENCE_WAIT_MS = 3000
 
@@ -91,14 +106,16 @@ export class Failover implements CopierHooks {
     void tasks.run(task, () =>
       copiers().paused(open, name.stream, async (copier) => {
         const now = await copier?.replica.record()
-        if (copier && now?.term === round.term && !now?.mirror.stop) await this.#takeOver(copier, round)
+        if (!copier || now?.term !== round.term || now?.mirror.stop) return
+        await this.#takeOver(copier, round)
+        this.promoteNext(open, name.stream)
       }),
     )
   }
 
   /**
    * Also promotes the mirrors that switches have linked to the stream, oldest first, because readers pass from one to the
-   * next. Repeating it after a success changes nothing.
+   * next. The promotion of the first one decides that of all. Repeating it after a success changes nothing.
    */
   async promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promoted[]> {
     const { streams } = this.#with
@@ -107,24 +124,55 @@ export class Failover implements CopierHooks {
       await this.#with.copiers().paused(open, stream, async (copier) => copier && this.#catchUp(copier))
     const before = (await streams.peek(open, stream))?.continues?.stream
     if (before !== undefined) await finishSwitch(this.#with, open, before)
+    const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
+    const chain = await toArray(chainOf(streams, open, first))
+    for (const later of chain.slice(1)) await this.#requirePromotable(open, later, force)
     const promoted: Promoted[] = []
-    for await (const one of chainOf(
-      streams,
-      open,
-      (await streamsBefore(streams, open, stream)).at(-1) ?? stream,
-    )) {
-      const isDue = async (): Promise<boolean> => {
-        const { mirror, continuedIn } = (await streams.peek(open, one)) ?? {}
-        // The source may have deleted the old stream of a switch. Its copy is whole, and stays readable.
-        return mirror === undefined ? one === stream : force || !mirror.stop || continuedIn === undefined
+    try {
+      for await (const one of chainOf(streams, open, first)) {
+        const isDue = async (): Promise<boolean> => {
+          const { mirror, continuedIn } = (await streams.peek(open, one)) ?? {}
+          // The source may have deleted the old stream of a switch. Its copy is whole, and stays readable.
+          return mirror === undefined ? one === stream : force || !mirror.stop || continuedIn === undefined
+        }
+        try {
+          if (await isDue()) promoted.push(await this.#promote(open, one, force))
+        } catch (error) {
+          if (await isDue()) throw error
+        }
       }
-      try {
-        if (await isDue()) promoted.push(await this.#promote(open, one, force))
-      } catch (error) {
-        if (await isDue()) throw error
-      }
+    } finally {
+      for (const one of new Set([...chain, ...promoted.map(({ name }) => bareName(name))]))
+        this.promoteNext(open, one)
     }
     return promoted
+  }
+
+  /** Finishes the promotion of linked streams in the background, if it was interrupted after this one. */
+  promoteNext(open: ScopeTable, stream: string): void {
+    const { tasks, scopes, streams } = this.#with
+    const task = { name: 'promotion', subject: scopedName(open.scope, stream), part: 'next' } as const
+    void tasks.retry(task, RETRIES, async () => {
+      const isDeleted = (await scopes.open(open.scope))?.table !== open.table
+      const { promotesNext, continuedIn: link } =
+        (isDeleted ? undefined : await streams.read(open, stream)) ?? {}
+      if (promotesNext === undefined || link === undefined) return
+      const next = await streams.peek(open, link.stream)
+      if (leadsInto(link, link.stream, next)) {
+        if (next!.mirror !== undefined) await this.#promote(open, link.stream, promotesNext.force)
+        this.promoteNext(open, link.stream)
+      }
+      await this.#change(open, stream, (now) => ({ ...now, promotesNext: undefined }))
+    })
+  }
+
+  /** A later stream of a switch must refuse before an earlier one is promoted. */
+  #requirePromotable(open: ScopeTable, stream: string, force: boolean): Promise<void> {
+    return this.#with.copiers().paused(open, stream, async (copier) => {
+      if (copier === undefined) return
+      await this.#with.streams.requireAllowed(open, stream, 'promote')
+      if (!force && (await copier.replica.record()).continuedIn === undefined) await this.#prepare(copier)
+    })
   }
 
   #promote(open: ScopeTable, stream: string, force: boolean): Promise<Promoted> {
@@ -159,7 +207,7 @@ export class Failover implements CopierHooks {
       site: known ?? 'unknown',
       groups,
       isComplete: true,
-      ...(!forced && { successor }),
+      ...(!forced && { successor, originId: successor }),
       ...((forced || !known) && { stop: { code: 'forked', reason } }),
     }
     const response = await this.#with.copiers().paused(open, stream, async (): Promise<StepDownResponse> => {
@@ -227,15 +275,11 @@ export class Failover implements CopierHooks {
    */
   fence(open: ScopeTable, stream: string): Promise<Fencing> {
     const first = deferred<Fencing>()
-    void this.#with.tasks.retry(
-      { name: 'fencing', subject: scopedName(open.scope, stream) },
-      FENCE_RETRIES,
-      () => {
-        const attempt = this.#tryFence(open, stream)
-        attempt.then(first.resolve, first.reject)
-        return attempt
-      },
-    )
+    void this.#with.tasks.retry({ name: 'fencing', subject: scopedName(open.scope, stream) }, RETRIES, () => {
+      const attempt = this.#tryFence(open, stream)
+      attempt.then(first.resolve, first.reject)
+      return attempt
+    })
     return this.#outcomeOf(first.promise)
   }
 
@@ -350,13 +394,10 @@ export class Failover implements CopierHooks {
         code: 'forked',
         reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
       } as const
+      // Records that wait behind an open transaction are rescued only as events.
+      if (!before.mirror) await new SourceTopics(this.#with).endTransactions({ scope: open.scope, stream })
       await this.#demote(open, stream, { mirror: { ...mirror, stop } }, 'progress')
-      const { ranges, hasForked, hasOlder, hasRecordsOnly } = await differences()
-      if (hasRecordsOnly && force !== true)
-        throw rejection(
-          'conflict',
-          `The topic ${name} may have records that site ${site} lacks and that are no events of its stream, so rejoining would delete them. Save the ones that you need with a Kafka consumer, then run \`millrace mirror rejoin --force\``,
-        )
+      const { ranges, hasForked, hasOlder } = await differences()
       let { rescue } = mirror
       if (!hasForked && rescue === undefined) {
         await this.#change(open, stream, (now) =>
@@ -379,7 +420,7 @@ export class Failover implements CopierHooks {
         rescue = staged
       }
       // The name is never free, or a writer would create a new stream under it.
-      const restart = beginningOf(round)
+      const restart = beginningOf(round, { stream: name, containers: this.#with.containers })
       await this.#change(open, stream, (now) => ({
         ...now,
         state: { kind: 'deleting' },
@@ -393,11 +434,12 @@ export class Failover implements CopierHooks {
     })
   }
 
-  async #handOver(copier: Copier): Promise<Omit<Promotion, 'name'>> {
-    const { sites, storeId, closing } = this.#with
+  /** The steps of a planned promotion that change nothing at the source. */
+  async #prepare(copier: Copier): Promise<Round> {
+    const { storeId, closing } = this.#with
     const { replica, site } = copier
     // Catching up first keeps the time without a writable site short.
-    let round = await this.#catchUp(copier)
+    const round = await this.#catchUp(copier)
     if (round.successor !== storeId) await requireSameAliases(this.#with, replica, round)
     // If this failed only after the source has stepped down, no site would be writable.
     await this.#with.copyGroups(copier, { isFinal: false }).catch((error: unknown) => {
@@ -405,6 +447,13 @@ export class Failover implements CopierHooks {
       const text = parseRejection(error)?.text ?? (error as Error).message
       throw rejection('unavailable', `Cannot copy the groups from site ${site}: ${text}`)
     })
+    return round
+  }
+
+  async #handOver(copier: Copier): Promise<Omit<Promotion, 'name'>> {
+    const { sites, storeId } = this.#with
+    const { replica, site } = copier
+    let round = await this.#prepare(copier)
     const { connection, record } = await copier.context()
     let source: Promotion['source'] = 'sealed'
     if (connection.info.kind === 'pravega') {
@@ -468,7 +517,7 @@ export class Failover implements CopierHooks {
     await this.#with.copyGroups(copier, { isFinal: true })
     await copier.replica.change(
       (record) =>
-        withAttributesPending(withTopicPromoted({ ...record, mirror: undefined, term }, { isForced: false })),
+        withHomesInPlace(asSource({ ...record, term }, { force: false }), this.#with.host.clock.now()),
       'promote',
     )
     return term
@@ -515,14 +564,18 @@ export class Failover implements CopierHooks {
           ] as const,
       ),
     )
-    const term = (record.term ?? 0) + 1
-    const forks = [...(record.forks ?? []), { id: host.random.bytes(8).toString('hex'), epoch, lengths }]
-    const fencing = { site: record.mirror.site, term, groups: record.mirror.groups }
-    const fields = { mirror: undefined, term, forks, fencing }
-    await replica.change(
-      (now) => withAttributesPending(withTopicPromoted({ ...now, ...fields }, { isForced: true })),
-      'promote',
+    const logs = await mapInParallel(
+      orderLogsOf({ open: replica.open, stream }, record),
+      CALL_CONCURRENCY,
+      async ({ home, segment }) => [home, (await segments.segmentState(segment)).writeOffset] as const,
     )
+    const term = (record.term ?? 0) + 1
+    const forks = [
+      ...(record.forks ?? []),
+      { id: host.random.bytes(8).toString('hex'), epoch, lengths, ...(logs.length > 0 && { logs }) },
+    ]
+    const fencing = { site: record.mirror.site, term, groups: record.mirror.groups }
+    await replica.change((now) => asSource({ ...now, term, forks, fencing }, { force: true }), 'promote')
     const fenced = this.fence(replica.open, stream)
     // The promotion is decided, and a partition that fails to open here opens with its first request.
     await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
@@ -539,7 +592,7 @@ export class Failover implements CopierHooks {
     as: 'stepDown' | 'progress',
   ): Promise<void> {
     const to = (record: StreamRecord): { record: StreamRecord } => ({
-      record: withAttributesPending({ ...record, ...fields }),
+      record: withAttributesPending({ ...record, ...fields, promotesNext: undefined }),
     })
     const outcome = await this.#with.transactions.endStream(open, stream, { kind: 'change', as, to })
     if (outcome !== 'done') throw outcome === 'missing' ? deleted(open, stream) : rejectionOf(outcome)
@@ -553,6 +606,12 @@ export class Failover implements CopierHooks {
     } as const
     if ((await this.#with.streams.apply(open, stream, event)) !== 'done') throw deleted(open, stream)
   }
+}
+
+/** The record that a promotion writes. It must have the new term. */
+function asSource(record: StreamRecord, { force }: { readonly force: boolean }): StreamRecord {
+  const source = { ...record, mirror: undefined, ...(record.continuedIn && { promotesNext: { force } }) }
+  return withAttributesPending(withTopicPromoted(source, { isForced: force }))
 }
 
 function deleted({ scope }: ScopeTable, stream: string): Error {

@@ -2,14 +2,15 @@
  * A forced promotion forks a stream: the new source and the old one continue from the same events with different ones.
  * This module finds what lies beyond a fork, and saves it in the stream `<name>.unreplicated`.
  */
-import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../../protocol/admin/mirror-rounds.ts'
 import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
-import { isCompacted } from '../../protocol/kafka/topics.ts'
+import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
 import { batchesOf, wholeEventBytes } from '../../protocol/segment/segment-copy.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
@@ -17,7 +18,7 @@ import { CALL_CONCURRENCY } from '../limits.ts'
 import { currentEpoch, currentSegments, segmentsBetweenEpochs } from '../stream/history.ts'
 import { retainedSegments, type StreamRecord, type StreamSettings } from '../stream/lifecycle.ts'
 import type { Rescue } from '../stream/mirror.ts'
-import { isUnmergeable } from '../stream/segment-worker.ts'
+import { isUnmergeable, transactionAttributesOf } from '../stream/segment-worker.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { MirrorParts } from './parts.ts'
 import { endsAlike } from './copying/transfer.ts'
@@ -33,11 +34,13 @@ interface Range {
   readonly segment: string
   readonly from: number
   readonly to: number
+  /** The segment is the home of a topic. */
+  readonly isComputed?: boolean
 }
 
 const READ_BYTES = 1024 * 1024
 
-/** Events are stored without their keys, so only a single segment keeps the order of each key. */
+/** The events are not routed again, so only a single segment keeps the order of each key. */
 const UNREPLICATED: StreamSettings = {
   scalingPolicy: {
     scaleType: ScaleType.FIXED_NUM_SEGMENTS,
@@ -60,12 +63,10 @@ export function forksOnlyIn(one: Pick<Round, 'forks'>, other: Pick<Round, 'forks
 export interface Divergence {
   /** The local events that the source does not share, in the order of each key. */
   readonly ranges: readonly Range[]
-  /** The stream cannot continue as a copy of the source, because of these events or because it has other epochs. */
+  /** The stream cannot continue as a copy of the source, because of these events, or of other epochs or entries. */
   readonly hasForked: boolean
   /** The stream has events that the source has truncated. */
   readonly hasOlder: boolean
-  /** Kafka's records beyond the fork may be missing from `ranges`: they are compacted, or never were events. */
-  readonly hasRecordsOnly: boolean
 }
 
 /**
@@ -78,8 +79,7 @@ export async function divergence(
   { record, round, compare }: { record: StreamRecord; round: Round; compare?: Compare },
 ): Promise<Divergence> {
   const forks = [...forksOnlyIn(round, record), ...forksOnlyIn(record, round)]
-  if (forks.length === 0 && !compare)
-    return { ranges: [], hasForked: false, hasOlder: false, hasRecordsOnly: false }
+  if (forks.length === 0 && !compare) return { ranges: [], hasForked: false, hasOlder: false }
   const forkEpoch = Math.min(...forks.map(({ epoch }) => epoch))
   const last = currentEpoch(record)
   const cuts = forks.map(({ epoch, lengths }) => ({ epoch, lengths: new Map(lengths) }))
@@ -88,20 +88,19 @@ export async function divergence(
   const candidates = await streams.ask(open, stream, { record, question })
   const sorted = candidates.toSorted((one, other) => Number(one.id - other.id))
   let hasOlder = false
-  const retained = new Set(sorted.map(({ id }) => String(id)))
-  let isTruncated = last > forkEpoch && forks.some(({ lengths }) => lengths.some(([id]) => !retained.has(id)))
+  const isComputed = record.settings.kind === 'topic'
+  const logs = await compareLogs(segments, orderLogsOf({ open, stream }, record), forks, compare)
   const found = await mapInParallel(sorted, CALL_CONCURRENCY, async ({ id, epoch }): Promise<Range[]> => {
     const segment = segmentNameOfId(open.scope, stream, id)
     const state = await unlessMissing(segments.segmentState(segment))
     if (state === undefined) return []
     const { startOffset: start, writeOffset: end } = state
     const atForks = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? end)))
-    isTruncated ||= start > Math.min(...atForks)
-    const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)) }
+    const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)), isComputed }
     const verdict = shared.from < shared.to ? await compare?.(shared) : undefined
     hasOlder ||= verdict === 'truncated'
-    const from = verdict === 'different' ? start : shared.to
-    return from < end ? [{ segment, from, to: end }] : []
+    const from = verdict === 'different' || logs === 'different' ? start : shared.to
+    return from < end ? [{ segment, from, to: end, isComputed }] : []
   })
   const ranges = found.flat()
   const endsAsSource =
@@ -110,9 +109,38 @@ export async function divergence(
     isDeepStrictEqual(round.continuedIn, record.continuedIn)
   const hasOtherEpochs =
     forks.length > 0 && (last > forkEpoch || (record.state.kind === 'sealed' && !endsAsSource))
-  const configs = record.topic?.configs ?? {}
-  const hasRecordsOnly = forks.length > 0 && isCompacted(configs) && isTruncated
-  return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs, hasOlder, hasRecordsOnly }
+  return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs || logs !== 'same', hasOlder }
+}
+
+/** The order logs that hold the stream's data, so none unless it is a topic. */
+export function orderLogsOf(
+  { open, stream }: LocalStream,
+  { settings, topic }: StreamRecord,
+): { home: number; segment: string }[] {
+  const partitions = settings.kind === 'topic' ? topic!.layout!.partitions : []
+  return partitions.map(({ home }) => ({
+    home,
+    segment: partitionSegmentName({ scope: open.scope, stream }, home, 'log'),
+  }))
+}
+
+/** `longer`: an order log has entries beyond a fork, such as aborted batches. `different`: it has others before the forks. */
+async function compareLogs(
+  segments: SegmentCalls,
+  logs: ReturnType<typeof orderLogsOf>,
+  forks: readonly Fork[],
+  compare: Compare | undefined,
+): Promise<'same' | 'longer' | 'different'> {
+  const cuts = forks.map((fork) => new Map(fork.logs))
+  let [isLonger, isDifferent] = [false, false]
+  await inParallel(logs, CALL_CONCURRENCY, async ({ home, segment }) => {
+    const { startOffset: from = 0, writeOffset = 0 } =
+      (await unlessMissing(segments.segmentState(segment))) ?? {}
+    const to = Math.min(writeOffset, ...cuts.map((cut) => cut.get(home) ?? 0))
+    if (to < writeOffset) isLonger = true
+    if (from < to && (await compare?.({ segment, from, to })) === 'different') isDifferent = true
+  })
+  return isDifferent ? 'different' : isLonger ? 'longer' : 'same'
 }
 
 type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated'>
@@ -120,13 +148,16 @@ type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated'>
 /** Tells whether a site has a local range, judging by its last bytes. `truncated`: the site lacks its start. */
 export async function compareRange(
   [ours, theirs]: readonly [SegmentCalls, SegmentCalls],
-  { segment, from, to }: Range,
+  { segment, from, to, isComputed }: Range,
   signal: AbortSignal,
 ): ReturnType<Compare> {
   const state = await unlessMissing(theirs.segmentState(segment, { signal }))
   if (state === undefined) return 'truncated'
   if (state.writeOffset < to) return 'different'
-  if (!(await endsAlike([ours, theirs], { segment, from: Math.max(from, state.startOffset), to }, signal)))
+  if (
+    !isComputed &&
+    !(await endsAlike([ours, theirs], { segment, from: Math.max(from, state.startOffset), to }, signal))
+  )
     return 'different'
   return state.startOffset > from ? 'truncated' : 'same'
 }
@@ -138,23 +169,23 @@ export async function stageRescue(
   ranges: readonly Range[],
 ): Promise<Rescue> {
   const name = stream + UNREPLICATED_SUFFIX
-  await streams.create(open, name, UNREPLICATED)
+  const kind = (await streams.peek(open, stream))?.settings.kind && ('metadata' as const)
+  await streams.create(open, name, { ...UNREPLICATED, ...(kind && { kind }) })
   const record = await streams.read(open, name)
-  if (record?.state.kind !== 'active' || record.mirror !== undefined)
+  if (record?.state.kind !== 'active' || record.mirror !== undefined || record.settings.kind !== kind)
     throw rejection(
       'conflict',
-      `The events that only this site has belong in ${open.scope}/${name}, which accepts no writes. Delete it, and rejoin again`,
+      `The events that only this site has belong in ${open.scope}/${name}, which accepts no writes or is of another kind. Delete it, and rejoin again`,
     )
   const target = segmentNameOfId(open.scope, name, currentSegments(record)[0]!.id)
   const staging = stagingOf(target)
   await segments.deleteSegment(staging)
-  await segments.createSegment(staging)
+  await segments.createSegment(staging, { tiering: transactionAttributesOf(record, { low: 0 }) })
   let [offset, events] = [0, 0]
-  for (const { segment, from, to } of ranges) {
+  for (const range of ranges) {
+    const { segment, from } = range
     let data = Buffer.alloc(0)
-    for (let at = from; at < to; ) {
-      const read = await segments.readSegment(segment, { offset: at, bytes: Math.min(READ_BYTES, to - at) })
-      at += read.length
+    for await (const read of bytesOf(segments, range)) {
       data = Buffer.concat([data, read])
       const bytes = wholeEventBytes(data)
       if (bytes === 0) continue
@@ -172,6 +203,29 @@ export async function stageRescue(
       )
   }
   return { target, events }
+}
+
+/** The events of a range that reaches the end of its segment. Those of a topic come in envelopes. */
+async function* bytesOf(
+  segments: SegmentCalls,
+  { segment, from, to, isComputed }: Range,
+): AsyncGenerator<Buffer> {
+  for (let offset = from; offset < to; ) {
+    const part = { offset, bytes: Math.min(READ_BYTES, to - offset) }
+    if (isComputed) {
+      const { data, next } = await segments.readRecords(segment, part)
+      const events = Buffer.from(data)
+      // A record has the size of a gap where an event has its type.
+      for (let at = 0; at < events.length; at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4))
+        events.writeUInt32BE(0, at)
+      offset = next
+      yield events
+    } else {
+      const data = await segments.readSegment(segment, part)
+      offset += data.length
+      yield data
+    }
+  }
 }
 
 /** Idempotent. Resolves with false if the target was sealed since, so that the events must be staged again. */

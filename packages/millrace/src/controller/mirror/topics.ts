@@ -1,21 +1,21 @@
 /** Mirrors what makes a stream a Kafka topic: its partitions, order logs, bases and committed offsets. See docs/formats/kafka.md. */
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { readFully, unlessMissing } from '../../client/wire/segment-calls.ts'
+import { readFully } from '../../client/wire/segment-calls.ts'
 import { includes } from '../../protocol/access/resources.ts'
+import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import { KafkaError } from '../../protocol/kafka/errors.ts'
 import {
-  BASE_ID_ATTRIBUTE,
   countOfEntry,
   ENTRY_PREFIX_BYTES,
   type GroupOffsets,
   type MirroredTopics,
   offsetOfEntry,
   type PartitionCut,
-  SNAPSHOT_ATTRIBUTE,
   type TopicRound,
 } from '../../protocol/kafka/mirrors.ts'
 import {
+  isCompacted,
   OWN_CONFIGS,
   PARTITION_SEGMENTS,
   partitionSegmentName,
@@ -23,16 +23,22 @@ import {
 } from '../../protocol/kafka/topics.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import { scopedName, shownName, type StreamName } from '../../protocol/names.ts'
-import { batchesOf } from '../../protocol/segment/segment-copy.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
-import { currentEpoch } from '../stream/history.ts'
-import type { StreamRecord } from '../stream/lifecycle.ts'
-import type { TopicRecord } from '../stream/partitions.ts'
-import { firstAttributesOf, segmentSettingsOf } from '../stream/segment-worker.ts'
+import { currentEpoch, currentSegments } from '../stream/history.ts'
+import {
+  changeStream,
+  isSameRetention,
+  type StreamRecord,
+  type StreamSettings,
+  withSettings,
+} from '../stream/lifecycle.ts'
+import { areInSameContainer, type TopicRecord } from '../stream/partitions.ts'
+import { rejectionOf } from '../stream/refusal.ts'
 import { aliasOf, topicOf } from '../topics.ts'
 import type { CopierHooks, CopyContext } from './copying/copier.ts'
 import type { MirrorParts } from './parts.ts'
-import { type Part, transfer } from './copying/transfer.ts'
+import type { Replica } from './copying/replica.ts'
+import type { Part } from './copying/transfer.ts'
 
 /** The source's side. Each method does nothing for a stream that is no topic, and so loads no broker for it. */
 export class SourceTopics {
@@ -44,16 +50,20 @@ export class SourceTopics {
 
   /** Call before `cut`, without the stream's lock. */
   open(name: StreamName): Promise<void> {
-    return withTopic(this.#with, name, (broker, topic) => broker.open(topic))
+    return withTopic(this.#with, name, async (broker, topic, { mirror }) => {
+      if (mirror?.isComplete !== false) await broker.open(topic)
+    })
   }
 
   /** Call under the stream's lock, before the lengths are read. `retry` if a partition is not ready. */
   async cut(name: StreamName, record: StreamRecord): Promise<TopicRound | 'retry' | undefined> {
     if (record.topic?.layout === undefined) return undefined
     const { configs, layout, continues, forcedTerm } = record.topic
+    const { retentionPolicy, hasDefaultAge } = record.settings
+    const retention = isCompacted(configs) ? textOfMessage({ retentionPolicy, hasDefaultAge }) : undefined
     try {
       const cuts = await (await this.#with.topics()).cut(topicOf(name, record))
-      return { configs, partitions: layout.partitions, continues, forcedTerm, cuts }
+      return { configs, partitions: layout.partitions, continues, forcedTerm, retention, cuts }
     } catch (error) {
       if (error instanceof KafkaError) return 'retry'
       throw error
@@ -83,43 +93,47 @@ export class SourceTopics {
 /** The mirror's side. */
 export class TopicCopies implements CopierHooks {
   readonly #with: MirrorParts
+  /** By order log, the cut whose cleaning was last repeated. */
+  readonly #cleaned = new WeakMap<Replica, Map<string, string>>()
 
   constructor(parts: MirrorParts) {
     this.#with = parts
   }
 
-  async beforeRound(context: CopyContext, { topic }: Round): Promise<Part[]> {
+  async beforeRound(context: CopyContext, { topic, settings }: Round): Promise<Part[]> {
+    const { replica } = context
     if (topic === undefined) return this.#askForTopic(context).then(() => [])
-    await this.#adopt(context, topic)
+    await this.#adopt(context, topic, settings)
     const parts: Part[] = []
-    await eachPartition(context, topic, async (nameOf, { log, base }) => {
-      if (base !== undefined) await this.#copyBase(context, nameOf(`base${base.slot}`), base)
-      const part = { segment: nameOf('log'), ...log, weigh: countOfEntry }
-      const length = await context.replica.lengthOf(part.segment)
-      if (length === 0) await this.#create(context, part.segment)
-      if (length < part.from) await this.#skipTo(context, part)
-      parts.push(part)
+    await eachPartition(context, topic, async (nameOf, { log, base, snapshot }) => {
+      if (base !== undefined && !(await replica.hasBase(nameOf(`base${base.slot}`), base.id))) {
+        const { slot, id: baseId, from, to } = base
+        parts.push(await entriesOf(context, { segment: nameOf(`base${slot}`), from, to, baseId }, 0))
+      }
+      const length = await replica.lengthOf(nameOf('log'))
+      if (length === 0) await replica.createHidden(nameOf('log'))
+      parts.push(await entriesOf(context, { segment: nameOf('log'), ...log, snapshot }, length))
     })
     return parts
   }
 
-  /** Repeats what the source's cleaner has done. It writes a snapshot each time. */
-  async afterRound(context: CopyContext, { topic }: Round): Promise<void> {
+  /** Only a compacted topic drops the entries that its source has dropped. Any other follows its own head. */
+  async afterRound(context: CopyContext, { topic, isPartial }: Round): Promise<void> {
     const { segments } = this.#with
-    if (topic === undefined) return
+    const { replica } = context
+    if (topic === undefined || isPartial) return
+    const cleaned = this.#cleaned.get(replica) ?? new Map<string, string>()
+    this.#cleaned.set(replica, cleaned)
     await eachPartition(context, topic, async (nameOf, { log, snapshot, base }) => {
-      if (snapshot === undefined) return
-      const expected = await segments.attribute(nameOf('log'), SNAPSHOT_ATTRIBUTE)
-      if (expected !== undefined && expected >= snapshot) return
-      await segments.updateAttribute(nameOf('log'), {
-        attributeId: SNAPSHOT_ATTRIBUTE,
-        value: snapshot,
-        expected,
-      })
-      await segments.truncateSegment(nameOf('log'), log.from)
-      if (base === undefined) return
-      await segments.truncateSegment(nameOf(`base${base.slot}`), base.from)
-      await segments.deleteSegment(nameOf(base.slot === 0 ? 'base1' : 'base0'))
+      const cut = [topic.forcedTerm, snapshot, log.from, base?.from].join()
+      if (snapshot === undefined || cleaned.get(nameOf('log')) === cut) return
+      await replica.setSnapshot(nameOf('log'), snapshot)
+      if (isCompacted(topic.configs)) {
+        await segments.truncateSegment(nameOf('log'), log.from)
+        if (base !== undefined) await segments.truncateSegment(nameOf(`base${base.slot}`), base.from)
+      }
+      if (base !== undefined) await segments.deleteSegment(nameOf(base.slot === 0 ? 'base1' : 'base0'))
+      cleaned.set(nameOf('log'), cut)
     })
   }
 
@@ -155,11 +169,16 @@ export class TopicCopies implements CopierHooks {
     else await connection.context.controllerOnce.getTopicOffsets(name, { signal })
   }
 
-  async #adopt({ open, name, record, replica }: CopyContext, source: TopicRound): Promise<void> {
+  async #adopt(
+    { open, name, record, replica }: CopyContext,
+    source: TopicRound,
+    { wasCompacted }: Round['settings'],
+  ): Promise<void> {
     const { segments, streams, containers, host } = this.#with
     const { partitions } = source
-    // After a forced promotion elsewhere, this site's order logs may have entries that the source lacks.
-    if (record.topic?.forcedTerm !== source.forcedTerm) {
+    // After a forced promotion elsewhere, this site's order logs may have entries that the source lacks. Those of a
+    // topic are its only copy, and `divergence` has checked them against the fork.
+    if (record.settings.kind !== 'topic' && record.topic?.forcedTerm !== source.forcedTerm) {
       const homes = new Set(
         [...partitions, ...(record.topic?.layout?.partitions ?? [])].map(({ home }) => home),
       )
@@ -170,72 +189,48 @@ export class TopicCopies implements CopierHooks {
       replica.forgetLengths()
     }
     const before = source.continues && (await streams.peek(open, source.continues.earlier[0]!.stream))
-    const adopted = ({ topic: own }: StreamRecord): TopicRecord => ({
+    const isOwn = (key: string): boolean => OWN_CONFIGS.has(key) && !isCompacted(source.configs)
+    const adopted = ({ topic: own, mirror }: StreamRecord): TopicRecord => ({
       ...(source.forcedTerm !== undefined && { forcedTerm: source.forcedTerm }),
       ...(source.continues && { continues: source.continues }),
       configs: Object.fromEntries([
-        ...Object.entries(source.configs).filter(([key]) => !OWN_CONFIGS.has(key)),
-        ...Object.entries(own?.configs ?? {}).filter(([key]) => OWN_CONFIGS.has(key)),
+        ...Object.entries(source.configs).filter(([key]) => !isOwn(key)),
+        ...Object.entries(own?.configs ?? {}).filter(([key]) => isOwn(key)),
       ]),
       layout: { stream: scopedName(name.scope, name.stream), containers, partitions },
       // The groups of a former source have had members, and must get their offsets back, also after a switch.
       mirroredSinceMs: Math.max(
         before?.topic?.mirroredSinceMs ?? 0,
         own?.mirroredSinceMs ??
-          (own?.layout === undefined && source.forcedTerm === undefined ? 0 : Math.floor(host.clock.now())),
+          ((own?.layout === undefined || !mirror?.isComplete) && source.forcedTerm === undefined
+            ? 0
+            : Math.floor(host.clock.now())),
       ),
     })
-    if (JSON.stringify(adopted(record)) !== JSON.stringify(record.topic))
-      await replica.change((own) => ({ ...own, topic: adopted(own) }))
-  }
-
-  /** The broker uses a base only once it has its id, and a snapshot names it. */
-  async #copyBase(
-    context: CopyContext,
-    segment: string,
-    { id, from, to }: NonNullable<PartitionCut['base']>,
-  ): Promise<void> {
-    const { segments } = this.#with
-    const { source, budget, signal } = context
-    if ((await unlessMissing(segments.attribute(segment, BASE_ID_ATTRIBUTE))) === id) return
-    await segments.deleteSegment(segment)
-    await this.#create(context, segment)
-    const route = { source: source.segments, segments, budget, signal, onCopied: () => undefined }
-    const part = { segment, from, to, weigh: countOfEntry }
-    if (from > 0) await this.#skipTo(context, part)
-    for (
-      let large = await transfer(route, part);
-      large !== undefined;
-      large = await transfer(route, { ...part, from: large.to })
-    ) {
-      const batches = batchesOf(await readFully(source.segments, large, signal), large.from, [], countOfEntry)
-      if (!(await segments.copy(segment, { offset: large.from, batches })))
-        throw new Error(`${segment} has changed`)
+    const { retentionPolicy, hasDefaultAge } =
+      source.retention === undefined
+        ? record.settings
+        : (messageOfText(source.retention) as Partial<StreamSettings>)
+    const patch = {
+      ...(wasCompacted && !record.settings.wasCompacted && { wasCompacted }),
+      ...(hasDefaultAge !== record.settings.hasDefaultAge && { hasDefaultAge }),
+      ...(!isSameRetention(retentionPolicy, record.settings.retentionPolicy) && { retentionPolicy }),
     }
-    await segments.updateAttribute(segment, {
-      attributeId: BASE_ID_ATTRIBUTE,
-      value: id,
-      expected: undefined,
-    })
+    if (Object.keys(patch).length > 0 || JSON.stringify(adopted(record)) !== JSON.stringify(record.topic))
+      await replica.change((own) => withSettings({ ...own, topic: adopted(own) }, patch))
   }
+}
 
-  /** The index finds offsets by counting, so the count must be exact. That of the source's index is an estimate. */
-  async #skipTo({ source, replica, signal }: CopyContext, { segment, from, to }: Part): Promise<void> {
-    const first = await readFully(
-      source.segments,
-      { segment, from, to: Math.min(to, from + ENTRY_PREFIX_BYTES) },
-      signal,
-    )
-    const events = first.length === 0 ? 0 : offsetOfEntry(first, 0)
-    await this.#with.segments.copy(segment, { offset: from, batches: [], skip: { events } })
-    replica.forgetLengths()
-  }
-
-  async #create({ record }: CopyContext, segment: string): Promise<void> {
-    await this.#with.segments.createSegment(segment, {
-      tiering: firstAttributesOf(segmentSettingsOf(record)),
-    })
-  }
+/** `length` is that of the local segment. Its index finds offsets by counting, so a skip needs the exact count. */
+async function entriesOf({ source, signal }: CopyContext, part: Part, length: number): Promise<Part> {
+  const { segment, from, to } = part
+  if (length >= from) return { ...part, weigh: countOfEntry }
+  const first = await readFully(
+    source.segments,
+    { segment, from, to: Math.min(to, from + ENTRY_PREFIX_BYTES) },
+    signal,
+  )
+  return { ...part, weigh: countOfEntry, firstOffset: first.length === 0 ? 0 : offsetOfEntry(first, 0) }
 }
 
 /** For a forced promotion. The source may have added partitions, or been switched to, in an epoch that has not arrived. */
@@ -264,6 +259,25 @@ export function withTopicPromoted(
   return { ...record, topic: { ...topic, ...(isForced && { forcedTerm: record.term }) } }
 }
 
+/** A leader writes a home together with its order log. The source has placed them for its own number of containers. */
+export function withHomesInPlace(record: StreamRecord, nowMs: number): StreamRecord {
+  if (record.settings.kind !== 'topic' || record.state.kind === 'sealed') return record
+  const layout = record.topic!.layout!
+  const logs = new Map(layout.partitions.map(({ low, home }) => [low, home]))
+  const homes = currentSegments(record)
+  if (homes.every(({ low, number }) => areInSameContainer(layout, number, logs.get(low)!))) return record
+  const scaled = changeStream(record, {
+    kind: 'scale',
+    seal: homes.map(({ id }) => id),
+    into: homes.map(({ low, high }) => ({ low, high })),
+    nowMs,
+    cause: 'manual',
+    detail: 'promotion',
+  })
+  if ('refused' in scaled) throw rejectionOf(scaled)
+  return scaled.record
+}
+
 /** The topic under each of its names. */
 async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promise<Topic[]> {
   const open = await scopes.open(topic.scope)
@@ -277,7 +291,7 @@ async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promis
 async function withTopic(
   parts: MirrorParts,
   name: StreamName,
-  work: (broker: MirroredTopics, topic: Topic) => Promise<void>,
+  work: (broker: MirroredTopics, topic: Topic, record: StreamRecord) => Promise<void>,
   { evenIfUnused = false } = {},
 ): Promise<void> {
   const open = await parts.scopes.open(name.scope)
@@ -286,7 +300,7 @@ async function withTopic(
   const isUsed = (record?.mirror === undefined ? record?.topic : record.topic?.layout) !== undefined
   if (record === undefined || !(isUsed || evenIfUnused)) return
   try {
-    await work(await parts.topics(), topicOf(name, record))
+    await work(await parts.topics(), topicOf(name, record), record)
   } catch (error) {
     throw error instanceof KafkaError ? new ControllerError('unavailable', error.message) : error
   }

@@ -154,6 +154,8 @@ export interface StreamRecord extends History {
   readonly forks?: readonly Fork[] | undefined
   /** The old source of a forced promotion, until it has been told to step down. */
   readonly fencing?: (Pick<MirrorRecord, 'site' | 'groups'> & { readonly term: number }) | undefined
+  /** Set by a promotion, until the stream that continues this one is promoted too. */
+  readonly promotesNext?: { readonly force: boolean } | undefined
 }
 
 /** What a user can ask of a stream. These are the columns of the table in rules.ts. */
@@ -483,19 +485,12 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
 }
 
 /** A stream that rejoins its source continues as an empty mirror with the same settings. */
-function restarted({
-  mirror,
-  settings,
-  hasMark,
-  createdAtMs,
-  topic,
-}: StreamRecord): StreamRecord | undefined {
+function restarted({ mirror, settings, hasMark, createdAtMs }: StreamRecord): StreamRecord | undefined {
   if (mirror?.restart === undefined) return undefined
   const { site, groups } = mirror
   const empty = newStream({ settings, hasMark, firstNumber: 0, nowMs: createdAtMs })
   return {
     ...empty,
-    ...(settings.kind === 'topic' && topic && { topic }),
     ...mirror.restart,
     mirror: { site, groups, isComplete: false },
   }

@@ -1,6 +1,6 @@
 /** The part of a stream's record that makes it a mirror. `controller/mirror/` does the copying. */
 import type { Continuation } from '../../protocol/admin/aliases.ts'
-import type { RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'
+import type { Round, RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'
 
 /** Says why a mirror refuses a change. */
 export function readOnlyReason({ site }: MirrorRecord, refused: string): string {
@@ -18,6 +18,8 @@ export interface MirrorRecord {
   readonly hasGap?: boolean | undefined
   /** At this time, the mirror had everything that the source had. It is saved once a minute, for the next controller. */
   readonly caughtUpAtMs?: number | undefined
+  /** See `Round`. It is that of the last full round. */
+  readonly originId?: string | undefined
   /** Set when copying has ended for good. */
   readonly stop?: MirrorStop | undefined
   /** The id of the store that this stream has stepped down for, until that has taken over. */
@@ -49,22 +51,36 @@ export interface MirrorStop {
   readonly reason: string
 }
 
+/** A range of a segment, which is named in full. */
+export interface RoundPart {
+  readonly segment: string
+  readonly from: number
+  readonly to: number
+  /** An order log or a base. */
+  readonly isHidden?: boolean | undefined
+  /** Set for the home of a topic, of which no bytes are copied: the number of events before `to`. */
+  readonly eventsAtEnd?: number | undefined
+  /** Lets a shorter order log or base skip to `from`: the offset of the entry there. */
+  readonly firstOffset?: number | undefined
+  /** The position of the order log's last snapshot. */
+  readonly snapshot?: number | undefined
+  /** The part is a whole base, which replaces the segment. */
+  readonly baseId?: number | undefined
+}
+
 /** Bytes that must reach the mirror together or not at all. Each part is collected in a transaction segment. */
 export interface StagedRound {
   /** The id of that transaction, in 32 hexadecimal digits. */
   readonly id: string
-  /** `segment` is a full name, and the offsets are those in that segment. */
-  readonly parts: readonly {
-    readonly segment: string
-    readonly from: number
-    readonly to: number
-    readonly isHidden?: boolean | undefined
-  }[]
+  readonly parts: readonly RoundPart[]
   /** Set once all parts have arrived. From then on the round must be finished, and before that it can be dropped. */
   readonly filled?: {
     /** The epochs that the round adds, and the segments that they create. */
     readonly epochs: readonly RoundEpoch[]
     readonly segments: readonly RoundSegment[]
+    /** Only for a compacted topic: the source's head, and the names of the segments that it has deleted. */
+    readonly head?: Round['head']
+    readonly gone?: readonly string[]
   }
 }
 

@@ -22,6 +22,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
 import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
+import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
 import { unlessMoving } from '../env.ts'
 import { COMMITTER, NativeWrites } from '../native/writes.ts'
@@ -234,7 +235,11 @@ export class Partition {
         from: base.segment.startOffset,
         to: base.segment.length,
       },
-      home: home && { id: String(home.id), length: home.segment.length },
+      home: home && {
+        id: String(home.id),
+        length: home.segment.length,
+        events: eventsIn(home.segment.attributes),
+      },
       isFinal: log.isCopy || (this.follower.isSealed && state.open.size === 0),
     }
     await log.durable()

@@ -26,6 +26,8 @@ export interface RoundSegment extends KeyRange {
   readonly epoch: number
   /** The offsets of the bytes that the source has. Absent if truncation has deleted the segment. */
   readonly bytes?: { readonly start: number; readonly end: number } | undefined
+  /** Only for the home of a topic: the number of events before `bytes.end`. */
+  readonly eventsAtEnd?: number | undefined
 }
 
 export interface RoundAlias {
@@ -43,6 +45,8 @@ export interface Round {
   /** The lowest segment number that the stream has had. */
   readonly firstNumber: number
   readonly term?: number | undefined
+  /** The id of the store that takes the writes. Restoring a backup changes it. */
+  readonly originId?: string | undefined
   readonly forks?: readonly Fork[] | undefined
   readonly isMirror?: boolean | undefined
   /** The source is itself a mirror, and is failing or stopped. */
@@ -71,7 +75,7 @@ export interface Round {
   readonly commits?: string | undefined
   /** Changes with any other field. Without it, the mirror pauses between rounds that bring nothing. */
   readonly digest?: string | undefined
-  /** Present if Kafka's clients have used the stream, and the round is not partial. */
+  /** Present if the stream has order logs, unless it is an incomplete mirror. Only a topic has it in a partial round. */
   readonly topic?: TopicRound | undefined
   /** What a new mirror takes over. The scaling policy applies once it is promoted. */
   readonly settings: {
@@ -122,6 +126,8 @@ export interface Fork {
   readonly id: string
   readonly epoch: number
   readonly lengths: Round['head']
+  /** Only for a topic: the lengths of its order logs, by the `home` in their names. */
+  readonly logs?: readonly (readonly [home: number, length: number])[]
 }
 
 export interface StepDownRequest extends StreamName {

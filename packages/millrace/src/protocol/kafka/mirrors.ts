@@ -24,7 +24,7 @@ export interface PartitionCut {
   readonly snapshot: number | undefined
   readonly base: (Retained & { readonly slot: 0 | 1; readonly id: number }) | undefined
   /** Later bytes of the home may be values of later entries. `id` is the segment's id in decimal. */
-  readonly home: { readonly id: string; readonly length: number } | undefined
+  readonly home: { readonly id: string; readonly length: number; readonly events: number } | undefined
   /** The stream is sealed, all its events have offsets, and no transaction is open. */
   readonly isFinal: boolean
 }
@@ -35,6 +35,8 @@ export interface TopicRound {
   readonly partitions: Topic['partitions']
   readonly continues?: Topic['continues'] | undefined
   readonly forcedTerm?: number | undefined
+  /** The retention of a compacted topic, which its mirrors adopt, as `textOfMessage` writes it. */
+  readonly retention?: string | undefined
   /** One for each partition. */
   readonly cuts: readonly PartitionCut[]
 }

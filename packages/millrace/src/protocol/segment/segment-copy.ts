@@ -10,6 +10,8 @@ const BATCH_EVENTS_MAX = 2 ** 32 - 1
 /** The events from `offset` up to the next `Arrival` arrived between these wall-clock times. */
 export interface Arrival {
   readonly offset: number
+  /** The number of events before `offset`. */
+  readonly events: number
   readonly fromMs: number
   readonly untilMs: number
 }
@@ -17,6 +19,8 @@ export interface Arrival {
 export interface CopiedBatch {
   /** Whole events, with their headers. */
   readonly data: Buffer
+  /** By how much the home of a topic grows. `data` is empty then. */
+  readonly computedBytes?: number
   readonly events: number
   /** Wall-clock time. Undefined for now. */
   readonly arrivedMs: number | undefined

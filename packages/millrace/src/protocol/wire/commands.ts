@@ -712,6 +712,7 @@ export const COMMANDS = {
     fields: [
       ['requestId', 'id64'],
       ['offsets', 'longs'],
+      ['events', 'longs'],
       ['fromMs', 'longs'],
       ['untilMs', 'longs'],
     ],
@@ -727,7 +728,7 @@ export const COMMANDS = {
       ['skippedEvents', 'offset'],
       /** A segment with a large event or a staged round, which is merged in place of `data`. Otherwise empty. */
       ['parts', 'string'],
-      /** One item for each batch in `data`. A time of -1 means now. */
+      /** One item for each batch in `data`, which is empty for the home of a topic. A time of -1 means now. */
       ['lengths', 'longs'],
       ['eventCounts', 'longs'],
       ['arrivedMs', 'longs'],

@@ -113,7 +113,7 @@ test('copies: an event that exceeds a request is stored whole, and counts once',
     await calls.createSegment(MIRROR, { tiering: { ...FROM_EUROPE, validate: 2 } })
     const data = Buffer.concat([eventOf(2 ** 20), eventOf(9 * 2 ** 20), eventOf(9)])
     strictEqual(wholeEventBytes(data.subarray(0, -1)), data.length - 9)
-    const arrival = { offset: 0, fromMs: 1000, untilMs: 1000 }
+    const arrival = { offset: 0, events: 0, fromMs: 1000, untilMs: 1000 }
     ok(await calls.copy(MIRROR, { offset: 0, batches: batchesOf(data, 0, [arrival]) }))
     ok(data.equals(await bytesOf(calls, MIRROR, 0, data.length)))
     strictEqual(await calls.ask(MIRROR, { about: 'offset', value: data.length }), 3)

@@ -5,7 +5,7 @@ import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import { readOnlySourceOf } from '../state/read-only.ts'
 import type { Request } from '../state/requests.ts'
-import type { Segment } from '../state/segment.ts'
+import { isComputed, type Segment } from '../state/segment.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { quotaRefusal } from './quotas.ts'
 import { codedReply, errorMessage, refusalReply } from './replies.ts'
@@ -33,6 +33,7 @@ export function readArrivals(container: Container, message: Message<'read-arriva
     kind: 'arrivals-read',
     requestId,
     offsets: ranges.map(({ offset }) => offset),
+    events: ranges.map(({ events }) => events),
     fromMs: ranges.map(({ fromMs }) => container.time.toWall(fromMs)),
     untilMs: ranges.map(({ untilMs }) => container.time.toWall(untilMs)),
   }
@@ -47,6 +48,8 @@ export function copy(
   if (!connection.isInside) return errorMessage(requestId, name, 'Only the server can copy into a segment')
   const segment = container.find(name)
   if (segment === undefined) return refusalReply({ code: 'no-such-segment', segment: name }, requestId)
+  if (isComputed(segment) && (message.data.length > 0 || message.parts !== ''))
+    return errorMessage(requestId, name, 'The home of a topic stores no bytes')
   const skips = skippedEvents >= 0 && segment.length < offset
   if (!skips && segment.length !== offset) return { kind: 'segment-copied', requestId, success: false }
   const overQuota =
@@ -76,7 +79,7 @@ function requestsOf({ time }: Container, segment: Segment, message: Message<'cop
       eventNumber: 0,
       eventCount: Number(eventCounts[nth]),
       expectedOffset: -1,
-      data: [data.subarray(end - length, end)],
+      data: isComputed(segment) ? [] : [data.subarray(end - length, end)],
       length,
       copiedMs: wallMs < 0 ? Infinity : time.ofWall(wallMs),
     }

@@ -104,6 +104,8 @@ export class FakeSegments {
         run('readSegment', name, () =>
           Buffer.alloc(Math.min(bytes, this.#segment(name).writeOffset - offset)),
         ),
+      readRecords: (name) =>
+        run('readRecords', name, () => ({ data: Buffer.alloc(0), next: this.#segment(name).writeOffset })),
       appendAt: (name, { event, expectedOffset }) =>
         run('appendAt', name, () => {
           if (this.#segment(name).tiering?.readOnly !== undefined)

@@ -12,9 +12,8 @@ import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
 import { isCompacted, partitionSegmentName } from '../../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
-import { cutOf, frontierOf, laterOf, withFinished } from '../../stream/cut.ts'
 import { currentEpoch, currentSegments, firstNumber } from '../../stream/history.ts'
-import { changeStream, headOf, type StreamRecord } from '../../stream/lifecycle.ts'
+import type { StreamRecord } from '../../stream/lifecycle.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import type { MirrorParts } from '../parts.ts'
 import { type MirroredRecord, NotMirrored, Replica } from './replica.ts'
@@ -282,18 +281,30 @@ export class Copier {
     const takenMs = (this.#contactMs = this.#nowMs)
     await this.#check(context, round, lengths)
 
+    const isTopic = record.settings.kind === 'topic'
+    // The source is an incomplete mirror, so it has no entries to give yet.
+    if (isTopic && round.topic === undefined) {
+      this.#isIdle = false
+      return (this.#last = round)
+    }
+
     const progress = new Map(lengths)
     const events = this.#partsOf(round)
-    this.#noteLag(events, progress)
+    const stored = this.#storedParts(round)
+    this.#noteLag(stored, progress)
     void this.#probe(context, sinceEpoch, progress)
-    const gone = new Set(round.segments.filter(({ bytes }) => !bytes).map((one) => replica.nameOf(one)))
-    const hasGap = gone.size > 0 || events.some(({ segment, from }) => from > (lengths.get(segment) ?? 0))
+    const gone = round.segments.filter(({ bytes }) => !bytes).map((one) => replica.nameOf(one))
+    const hasGap =
+      gone.length > 0 ||
+      [...events, ...stored].some(({ segment, from }) => from > (lengths.get(segment) ?? 0))
     requireHistoryKept(record, round, {
       hasGap,
       isEmpty: sinceEpoch === 0 && ![...lengths.values()].some(Boolean),
     })
-    if ((hasGap && !record.mirror.hasGap) || (round.isPartial && record.mirror.isComplete))
-      await replica.update({ isComplete: false, hasGap: hasGap || record.mirror.hasGap })
+    const isExact = [record, round].some(({ topic }) => isCompacted(topic?.configs ?? {}))
+    const skips = hasGap && !(isExact && record.mirror.isComplete && !round.isPartial)
+    if ((skips && !record.mirror.hasGap) || (round.isPartial && record.mirror.isComplete))
+      await replica.update({ isComplete: false, hasGap: skips || record.mirror.hasGap })
     this.#record = await replica.record()
     const parts = [...events]
     for (const hook of hooks)
@@ -306,20 +317,20 @@ export class Copier {
       this.#copiedBytes += bytes
     }
     const route = { source: source.segments, segments, budget, signal, onCopied }
-    for (const { segment, from } of events) progress.set(segment, Math.max(from, lengths.get(segment) ?? 0))
-    const added = {
+    for (const { segment, from } of stored) progress.set(segment, Math.max(from, lengths.get(segment) ?? 0))
+    const changes = {
       epochs: round.epochs.slice(1),
       segments: round.segments
         .filter(({ epoch }) => epoch > sinceEpoch)
         .map(({ number, epoch, low, high }) => ({ number, epoch, low, high })),
+      ...(gone.length > 0 && { gone }),
+      ...((isExact || this.#record.mirror.hasGap) && !round.isPartial && { head: round.head }),
     }
-    const mayCommit = round.commits !== undefined && round.commits !== this.#last?.commits
-    if (mayCommit && this.#record.mirror.isComplete && (await replica.missing(parts)).length > 0) {
-      // Hidden segments may have been truncated without a gap in the events. Staging cannot skip.
-      const starts = parts.flatMap((part) => (part.isHidden ? [{ ...part, to: part.from }] : []))
-      await replica.copy(route, starts, { epochs: [], segments: [] }, gone)
-      await replica.stage(route, parts, added)
-    } else await replica.copy(route, parts, added, gone)
+    // The entries of a topic and the lengths of its homes must arrive together, as the events of a commit must.
+    const isAtomic = isTopic || (round.commits !== undefined && round.commits !== this.#last?.commits)
+    if (isAtomic && this.#record.mirror.isComplete && (hasGap || (await replica.missing(parts)).length > 0))
+      await replica.stage(route, parts, changes)
+    else await replica.copy(route, parts, changes)
 
     if (!round.isPartial) await this.#complete(round)
     for (const hook of hooks) await hook.afterRound?.({ ...context, record: this.#record }, round)
@@ -339,11 +350,7 @@ export class Copier {
   /** Takes over what the source has decided besides epochs, now that all its events have arrived. */
   async #complete(round: Round): Promise<void> {
     const { replica } = this
-    if (this.#record.mirror.hasGap)
-      await replica.change((record) => {
-        const truncated = truncatedTo(record, new Map(round.head.map(([id, offset]) => [BigInt(id), offset])))
-        return { ...truncated, mirror: { ...record.mirror, hasGap: undefined } }
-      })
+    if (this.#record.mirror.hasGap) await replica.update({ hasGap: undefined })
     const completed = (record: MirroredRecord): StreamRecord => {
       const scalingPolicy = round.settings.scalingPolicy as ScalingPolicy
       const { spelling } = round.settings
@@ -361,7 +368,12 @@ export class Copier {
           round.continuedIn === undefined &&
           !record.mirror.isMigrating &&
           record.state.kind === 'active' && { state: { kind: 'sealing' } as const }),
-        mirror: { ...record.mirror, isComplete: true, tags: round.settings.tags },
+        mirror: {
+          ...record.mirror,
+          isComplete: true,
+          tags: round.settings.tags,
+          ...(round.originId && { originId: round.originId }),
+        },
       }
       return isDeepStrictEqual(next, record) ? record : next
     }
@@ -399,15 +411,20 @@ export class Copier {
     if (!isSameStart || !isDeepStrictEqual(shapeOf(open), shapeOf(currentSegments(record))))
       throw restored(`its epoch ${epoch.epoch} differs`)
     if (record.state.kind === 'sealed' && !round.isSealed) throw restored('it is no longer sealed')
+    if (!round.isMirror && (round.term ?? 0) < (record.term ?? 0) && record.settings.kind === 'topic')
+      throw restored(`it has no term ${record.term}`)
     const isCompared = this.#compared !== undefined && this.#compared.run === round.run
-    const parts = [...this.#partsOf({ segments: open }), ...sharedLogs(context, round)]
-    await inParallel(parts, CALL_CONCURRENCY, async ({ segment, from, to, isHidden }) => {
+    // A restore can change order logs without changing an event. Across a forced promotion, its fork decides.
+    const logs = round.topic?.forcedTerm === record.topic?.forcedTerm ? this.#logsOf(round) : []
+    const parts = [...this.#partsOf({ segments: open }), ...logs]
+    await inParallel(parts, CALL_CONCURRENCY, async ({ segment, from, to, eventsAtEnd }) => {
       const length = lengths.get(segment) ?? 0
-      // The broker of a mirror applies new entries a moment after they arrive.
-      if (to < length && isHidden && round.isMirror)
-        throw new Error(`Site ${this.site} has yet to apply the end of ${segment}`)
       if (to < length) throw restored(`${segment} has ${to} bytes, and the mirror has ${length}`)
-      if (isCompared) return
+      if (isCompared || eventsAtEnd !== undefined) return
+      if (0 < length && length <= from && needsProof(record, round))
+        throw restored(
+          `it has compacted the part of ${segment} that would show whether it has the mirror's records`,
+        )
       // A source that was restored may have grown beyond its earlier length again.
       const start = (await unlessMissing(this.#with.segments.segmentState(segment)))?.startOffset ?? length
       const shared = { segment, from: Math.max(from, start), to: length }
@@ -431,7 +448,7 @@ export class Copier {
       const round = await source.round({ sinceEpoch }, { signal }).catch(() => undefined)
       if (round === undefined || signal.aborted) continue
       this.#contactMs = this.#nowMs
-      this.#noteLag(this.#partsOf(round), progress)
+      this.#noteLag(this.#storedParts(round), progress)
       if (this.#copiedBytes > copied) this.#failure = undefined
     }
   }
@@ -444,8 +461,29 @@ export class Copier {
 
   #partsOf({ segments }: Pick<Round, 'segments'>): readonly Part[] {
     return segments.flatMap((one) =>
-      one.bytes ? [{ segment: this.replica.nameOf(one), from: one.bytes.start, to: one.bytes.end }] : [],
+      one.bytes
+        ? [
+            {
+              segment: this.replica.nameOf(one),
+              from: one.bytes.start,
+              to: one.bytes.end,
+              eventsAtEnd: one.eventsAtEnd,
+            },
+          ]
+        : [],
     )
+  }
+
+  #logsOf({ topic }: Round): readonly Part[] {
+    return (topic?.partitions ?? []).map(({ home }, nth) => ({
+      segment: partitionSegmentName(this.replica.name, home, 'log'),
+      ...topic!.cuts[nth]!.log,
+    }))
+  }
+
+  /** The segments that hold the stream's data. */
+  #storedParts(round: Round): readonly Part[] {
+    return round.settings.kind === 'topic' ? this.#logsOf(round) : this.#partsOf(round)
   }
 
   get #nowMs(): number {
@@ -453,30 +491,25 @@ export class Copier {
   }
 }
 
-/** Skipping a gap deletes the events before it. Only a first copy may do that, or a compacted topic, whose base has the records. */
+/** Skipping a gap deletes the events before it. Only a first copy may do that, or the exact copy of a compacted topic. */
 function requireHistoryKept(
-  { mirror, topic }: MirroredRecord,
+  { mirror, topic, settings }: MirroredRecord,
   round: Round,
   { hasGap, isEmpty }: { readonly hasGap: boolean; readonly isEmpty: boolean },
 ): void {
   const isFirstCopy = !mirror.isComplete && mirror.caughtUpAtMs === undefined
-  if (isFirstCopy) return
-  const wasCompacted = isCompacted(topic?.configs ?? {})
-  const hasBase = round.topic?.cuts.some(({ base }) => base !== undefined && base.from < base.to) !== false
-  if (hasGap && !(wasCompacted && hasBase))
-    throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
-  if (!isEmpty && !wasCompacted && isCompacted(round.topic?.configs ?? {}))
+  if (isFirstCopy || isCompacted(topic?.configs ?? {})) return
+  const compacts =
+    isCompacted(round.topic?.configs ?? {}) || (round.settings.wasCompacted && !settings.wasCompacted)
+  if (compacts && (hasGap || !isEmpty))
     throw new SourceLost('compacted', 'has become a compacted topic, which would delete events of the mirror')
+  if (hasGap) throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')
 }
 
-/** A restore can change order logs without changing an event. After a forced promotion they are copied again anyway. */
-function sharedLogs({ name, record }: CopyContext, { topic }: Round): readonly Part[] {
-  if (topic === undefined || topic.forcedTerm !== record.topic?.forcedTerm) return []
-  return topic.partitions.map(({ home }, nth) => ({
-    segment: partitionSegmentName(name, home, 'log'),
-    ...topic.cuts[nth]!.log,
-    isHidden: true,
-  }))
+/** The source's base replaces the mirror's records. So a source that was restored must show that it has had them. */
+function needsProof({ mirror, topic, term = 0 }: MirroredRecord, round: Round): boolean {
+  const isRestored = (mirror.originId ?? round.originId) !== round.originId && (round.term ?? 0) <= term
+  return isRestored && isCompacted(topic?.configs ?? {})
 }
 
 /** Tags decide the members of sets, so a set must select the same streams at both sites. */
@@ -484,15 +517,6 @@ function followedTags({ mirror, settings }: MirroredRecord, now: readonly string
   const before = mirror.tags ?? now
   const kept = settings.tags.filter((tag) => now.includes(tag) || !before.includes(tag))
   return [...new Set([...kept, ...now.filter((tag) => !before.includes(tag))])]
-}
-
-/** The mirror's own retention may be further for some keys. */
-function truncatedTo(record: StreamRecord, head: CutMap): StreamRecord {
-  const theirs = frontierOf(record, head)
-  if ('refused' in theirs) return record
-  const cut = cutOf(withFinished(record, laterOf(headOf(record), theirs)))
-  const change = changeStream(record, { kind: 'truncate', cut, inUseSince: Infinity })
-  return 'refused' in change ? record : change.record
 }
 
 function messageOf(error: unknown): string {

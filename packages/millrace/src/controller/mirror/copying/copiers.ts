@@ -10,6 +10,7 @@ import { scopedName, spellingField, type StreamName } from '../../../protocol/na
 import type { History } from '../../stream/history.ts'
 import type { StreamRecord } from '../../stream/lifecycle.ts'
 import type { MirrorRecord } from '../../stream/mirror.ts'
+import type { Layout } from '../../stream/partitions.ts'
 import { rejectionOf } from '../../stream/refusal.ts'
 import { newSegment } from '../../stream/segment.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
@@ -99,7 +100,7 @@ export class Copiers {
               : `Cannot copy ${name} from site ${site}: ${text}`,
           )
         })
-        const { scalingPolicy, tags, validate, kind, wasCompacted, partitions } = round.settings
+        const { scalingPolicy, tags, validate, kind, wasCompacted } = round.settings
         // After a switch, this site's policy for the alias goes on in the new stream.
         const before = round.continues && (await streams.peek(open, round.continues.stream))
         const own = before?.mirror && before.settings
@@ -115,10 +116,8 @@ export class Copiers {
           ...(wasCompacted && { wasCompacted }),
           ...(own?.tiering && { tiering: own.tiering }),
         }
-        const layout = partitions && { stream: name, containers: this.#with.containers, partitions }
         const fields = {
-          ...beginningOf(round),
-          ...(layout && { topic: { configs: {}, layout } }),
+          ...beginningOf(round, { stream: name, containers: this.#with.containers }),
           mirror: { site, groups, tags, isComplete: false },
         }
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
@@ -258,8 +257,12 @@ export class Copiers {
 }
 
 /** A mirror begins with the first epoch that its source knows. */
-export function beginningOf(round: Round): History & Partial<StreamRecord> {
+export function beginningOf(
+  round: Round,
+  place: Omit<Layout, 'partitions'>,
+): History & Partial<StreamRecord> {
   const { firstNumber, createdAtMs, term } = round
+  const { partitions } = round.settings
   const first = round.epochs[0]!
   const segments = round.segments.filter(({ epoch }) => epoch <= first.epoch).map(newSegment)
   const isWhole = first.epoch === 0 && segments.some(({ number }) => number === firstNumber)
@@ -267,6 +270,7 @@ export function beginningOf(round: Round): History & Partial<StreamRecord> {
     ...(createdAtMs !== undefined && { createdAtMs }),
     ...(term !== undefined && { term }),
     ...(round.forks && { forks: round.forks }),
+    ...(partitions && { topic: { configs: {}, layout: { ...place, partitions } } }),
     forgotten: isWhole ? undefined : { before: first.epoch, firstNumber },
     past: [],
     segments: segments.toSorted((one, other) => (one.id < other.id ? -1 : 1)),

@@ -4,25 +4,32 @@
  * if an earlier controller is still running.
  */
 import { inParallel, mapInParallel } from '../../../base/concurrency/queues.ts'
+import { isDeepStrictEqual } from '../../../base/equal.ts'
 import { unlessMissing } from '../../../client/wire/segment-calls.ts'
+import { BASE_ID_ATTRIBUTE, SNAPSHOT_ATTRIBUTE } from '../../../protocol/kafka/mirrors.ts'
 import { byKey } from '../../../protocol/key-range.ts'
 import type { Round, RoundSegment } from '../../../protocol/admin/mirror-rounds.ts'
 import { segmentName, type StreamName, transactionSegmentName } from '../../../protocol/names.ts'
 import { randomUuid, uuidHex, uuidOfHex } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
+import { cutOf, frontierOf, laterOf, withFinished } from '../../stream/cut.ts'
 import { currentEpoch, currentSegments, overlapping, withEpoch } from '../../stream/history.ts'
-import type { StreamRecord } from '../../stream/lifecycle.ts'
+import { changeStream, headOf, type StreamRecord } from '../../stream/lifecycle.ts'
 import type { MirrorRecord, StagedRound } from '../../stream/mirror.ts'
 import { rejectionOf } from '../../stream/refusal.ts'
+import { firstAttributesOf, segmentSettingsOf } from '../../stream/segment-worker.ts'
 import { newSegment } from '../../stream/segment.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import type { MirrorParts } from '../parts.ts'
+import { grow, loadSteps, saveSteps, stepsOf } from './homes.ts'
 import { type Part, type Route, transfer } from './transfer.ts'
 
 export type MirroredRecord = StreamRecord & { readonly mirror: MirrorRecord }
 
-/** The epochs that a round adds, and the segments that they create. */
-type NewEpochs = Pick<Round, 'epochs' | 'segments'>
+/** What a round changes besides the bytes of segments. */
+type Changes = NonNullable<StagedRound['filled']>
+
+const NO_CHANGES: Changes = { epochs: [], segments: [] }
 
 /** The stream was deleted or promoted. */
 export class NotMirrored extends Error {
@@ -82,48 +89,72 @@ export class Replica {
     this.#lengths.clear()
   }
 
-  /** Copies the parts, which begin where the source's segments do. `gone` names the segments that it has deleted. */
-  async copy(
-    route: Route,
-    parts: readonly Part[],
-    added: NewEpochs,
-    gone: ReadonlySet<string>,
-  ): Promise<void> {
-    await this.#advance(parts, added, gone, async (due) => {
+  /** Creates an order log or a base, unless it exists. */
+  async createHidden(segment: string): Promise<void> {
+    const tiering = firstAttributesOf(segmentSettingsOf(await this.record()))
+    await this.#with.segments.createSegment(segment, { tiering })
+  }
+
+  /** Names the last snapshot of an order log, and with it the current base. */
+  async setSnapshot(log: string, value: number): Promise<void> {
+    const { segments } = this.#with
+    const expected = await segments.attribute(log, SNAPSHOT_ATTRIBUTE)
+    if (expected === undefined || expected < value)
+      await segments.updateAttribute(log, { attributeId: SNAPSHOT_ATTRIBUTE, value, expected })
+  }
+
+  async hasBase(segment: string, id: number): Promise<boolean> {
+    return (await unlessMissing(this.#with.segments.attribute(segment, BASE_ID_ATTRIBUTE))) === id
+  }
+
+  /** Truncates the mirror to its source's head. */
+  async adoptHead(head: Round['head']): Promise<void> {
+    const before = await this.record()
+    if (truncatedTo(before, head) !== before) await this.change((record) => truncatedTo(record, head))
+  }
+
+  /** Copies the parts, which begin where the source's segments do. */
+  async copy(route: Route, parts: readonly Part[], changes: Changes): Promise<void> {
+    await this.#advance(parts, changes, async (due) => {
+      if (due[0]?.baseId !== undefined) return this.stage(route, due, NO_CHANGES)
       for (let left = due; left.length > 0; ) {
         const large = await mapInParallel(left, TRANSFERS_MAX, (part) => this.#copyPart(route, part))
         left = left.filter((_, i) => large[i] !== undefined)
         const events = large.filter((event) => event !== undefined)
-        if (events.length > 0) await this.stage(route, events, { epochs: [], segments: [] })
+        if (events.length > 0) await this.stage(route, events, NO_CHANGES)
       }
     })
   }
 
   /** Collects the parts in transaction segments. One write of the record then decides that all of them are merged. */
-  async stage(route: Route, wanted: readonly Part[], added: NewEpochs): Promise<void> {
+  async stage(route: Route, wanted: readonly Part[], changes: Changes): Promise<void> {
     const { segments, host } = this.#with
     const parts = await this.missing(wanted)
     const id = uuidHex(randomUuid(host.random))
     const staged = {
       id,
-      parts: parts.map(({ segment, from, to, isHidden }) => ({ segment, from, to, isHidden })),
+      parts: parts.map(({ weigh: _, ...part }) => part),
     }
     // The record names the staging segments before they exist, so that a crash leaks none.
     await this.#replaceStaged(undefined, staged)
     await inParallel(parts, TRANSFERS_MAX, async (part) => {
-      await segments.createSegment(stagingOf(part, id))
-      await transfer(route, part, stagingOf(part, id))
+      const staging = stagingOf(part, id)
+      await segments.createSegment(staging)
+      if (part.eventsAtEnd === undefined) await transfer(route, part, staging)
+      else await saveSteps(segments, staging, await stepsOf(route, part, await this.lengthOf(part.segment)))
     })
-    await this.#replaceStaged(staged, { ...staged, filled: added })
+    await this.#replaceStaged(staged, { ...staged, filled: changes })
     await this.settle()
   }
 
   /** What has not arrived of these parts. */
   async missing(parts: readonly Part[]): Promise<readonly Part[]> {
-    const lengths = await mapInParallel(parts, CALL_CONCURRENCY, ({ segment }) => this.lengthOf(segment))
-    return parts
-      .map((part, i) => ({ ...part, from: Math.max(part.from, lengths[i]!) }))
-      .filter(({ from, to }) => from < to)
+    const missing = await mapInParallel(parts, CALL_CONCURRENCY, async (part) => {
+      if (part.baseId !== undefined) return [part]
+      const length = await this.lengthOf(part.segment)
+      return length < part.to ? [{ ...part, from: Math.max(part.from, length) }] : []
+    })
+    return missing.flat()
   }
 
   /** Finishes a staged round that is filled, and drops one that is not. It needs no source. */
@@ -134,7 +165,7 @@ export class Replica {
     let failure: Error | undefined
     if (staged.filled !== undefined) {
       transactions.noteCommit(this.name)
-      await this.#advance(staged.parts, staged.filled, new Set(), (due) =>
+      await this.#advance(staged.parts, staged.filled, (due) =>
         inParallel(due, CALL_CONCURRENCY, (part) => this.#merge(part, staged.id)),
       ).catch(async (error: unknown) => {
         if (!(error instanceof Unmergeable)) throw error
@@ -152,14 +183,17 @@ export class Replica {
   /** Adopts each epoch only once `move` has completed its predecessors, which keeps the order of each key. */
   async #advance(
     parts: readonly Part[],
-    { epochs, segments }: NewEpochs,
-    gone: ReadonlySet<string>,
+    { epochs, segments, head, gone = [] }: Changes,
     move: (parts: readonly Part[]) => Promise<void>,
   ): Promise<void> {
     const created = Map.groupBy(segments, ({ epoch }) => epoch)
     const epochOf = new Map(segments.map((segment) => [this.nameOf(segment), segment.epoch]))
-    const due = Map.groupBy(parts, ({ segment, isHidden }) => (isHidden ? 'last' : epochOf.get(segment)))
-    await move(due.get(undefined) ?? [])
+    // A topic's events are computed from its entries. The entries of another stream refer to its events.
+    const logs = (await this.record()).settings.kind === 'topic' ? 'first' : 'last'
+    const due = Map.groupBy(parts, ({ segment, isHidden, baseId }) =>
+      baseId === undefined ? (isHidden ? logs : epochOf.get(segment)) : 'bases',
+    )
+    for (const turn of ['bases', 'first', undefined] as const) await move(due.get(turn) ?? [])
     for (const epoch of epochs) {
       const added = (created.get(epoch.epoch) ?? []).map(newSegment).toSorted(byKey)
       const replacedIn = (record: StreamRecord): readonly RoundSegment[] =>
@@ -168,7 +202,7 @@ export class Replica {
       if (currentEpoch(before) < epoch.epoch) {
         const replaced = replacedIn(before).map((segment) => this.nameOf(segment))
         // Sealed at its present length, such a segment would hide from its readers that events are missing.
-        for (const name of replaced) if (gone.has(name)) await this.#with.segments.deleteSegment(name)
+        for (const name of replaced) if (gone.includes(name)) await this.#with.segments.deleteSegment(name)
         await this.change((record) => {
           if (currentEpoch(record) >= epoch.epoch) return record
           const seal = new Set(replacedIn(record).map((segment) => newSegment(segment).id))
@@ -180,6 +214,7 @@ export class Replica {
       await move(due.get(epoch.epoch) ?? [])
     }
     await move(due.get('last') ?? [])
+    if (head !== undefined) await this.adoptHead(head)
   }
 
   /** Resolves with a large event at which it has stopped. */
@@ -188,24 +223,52 @@ export class Replica {
     const { signal } = route
     const length = await this.lengthOf(segment)
     if (length >= to) return undefined
+    const rest = { ...part, from: Math.max(length, part.from), snapshot: undefined }
+    if (part.eventsAtEnd !== undefined) {
+      if (!(await grow(route.segments, segment, length, await stepsOf(route, rest, length))))
+        throw new Error(`${segment} has grown meanwhile`)
+      return void this.#lengths.set(segment, to)
+    }
     if (length < part.from) {
-      const events = (await route.source.ask(segment, { about: 'offset', value: part.from }, { signal })) ?? 0
+      const events =
+        part.firstOffset ??
+        (await route.source.ask(segment, { about: 'offset', value: part.from }, { signal })) ??
+        0
       const skip = { offset: part.from, batches: [], skip: { events } }
       if (!(await this.#with.segments.copy(segment, skip))) throw new Error(`${segment} has grown meanwhile`)
     }
-    const large = await transfer(route, { ...part, from: Math.max(length, part.from) })
+    const large = await transfer(route, rest)
     this.#lengths.set(segment, large?.from ?? to)
     return large
   }
 
   async #merge(part: Part, id: string): Promise<void> {
-    const { segment: target, from, to } = part
-    if ((await this.#storedLength(target)) === from)
-      await this.#with.segments.mergeAll({ target, sources: [stagingOf(part, id)], expectedOffset: from })
+    const { segments } = this.#with
+    const { segment: target, from, to, baseId, firstOffset, snapshot } = part
+    const staging = stagingOf(part, id)
+    if (baseId !== undefined && (await this.hasBase(target, baseId))) return
+    if (baseId !== undefined && (await this.#storedLength(staging)) !== undefined) {
+      await segments.deleteSegment(target)
+      await this.createHidden(target)
+    }
+    if (firstOffset !== undefined)
+      await segments.copy(target, { offset: from, batches: [], skip: { events: firstOffset } })
     // Only a segment that is complete and sealed can have been deleted by retention.
+    const before = (await this.#storedLength(target)) ?? to
+    if (before < to && part.eventsAtEnd !== undefined)
+      await grow(segments, target, before, await loadSteps(segments, staging))
+    else if (before < to && before === from)
+      await segments.mergeAll({ target, sources: [staging], expectedOffset: from })
     const length = (await this.#storedLength(target)) ?? to
     if (length < to) throw new Unmergeable(`Another controller has copied ${target} up to ${length}`)
     this.#lengths.set(target, to)
+    if (snapshot !== undefined) await this.setSnapshot(target, snapshot)
+    if (baseId !== undefined)
+      await segments.updateAttribute(target, {
+        attributeId: BASE_ID_ATTRIBUTE,
+        value: baseId,
+        expected: undefined,
+      })
   }
 
   #replaceStaged(expected: StagedRound | undefined, staged: StagedRound | undefined): Promise<void> {
@@ -233,4 +296,14 @@ class Unmergeable extends Error {}
 
 function stagingOf({ segment }: Part, id: string): string {
   return transactionSegmentName(segment, uuidOfHex(id))
+}
+
+/** The mirror's own retention may be further for some keys. */
+function truncatedTo(record: StreamRecord, head: Round['head']): StreamRecord {
+  const theirs = frontierOf(record, new Map(head.map(([id, offset]) => [BigInt(id), offset])))
+  if ('refused' in theirs) return record
+  const cut = cutOf(withFinished(record, laterOf(headOf(record), theirs)))
+  if (isDeepStrictEqual(cut, cutOf(headOf(record)))) return record
+  const change = changeStream(record, { kind: 'truncate', cut, inUseSince: Infinity })
+  return 'refused' in change ? record : change.record
 }

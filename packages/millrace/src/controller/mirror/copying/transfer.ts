@@ -8,15 +8,10 @@ import {
   type CopiedBatch,
   wholeEventBytes,
 } from '../../../protocol/segment/segment-copy.ts'
+import type { RoundPart } from '../../stream/mirror.ts'
 import type { MirrorSource } from '../sources/source.ts'
 
-/** A range of a segment, which is named in full. */
-export interface Part {
-  readonly segment: string
-  readonly from: number
-  readonly to: number
-  /** Not a segment of the stream's history. It is copied after the round's events, and must exist by then. */
-  readonly isHidden?: boolean | undefined
+export interface Part extends RoundPart {
   /** See `batchesOf`. */
   readonly weigh?: ((data: Buffer, at: number) => number) | undefined
 }

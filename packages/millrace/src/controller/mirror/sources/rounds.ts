@@ -105,10 +105,14 @@ export class Rounds {
     const head = [...cutOf(headOf(record))].map(([id, offset]) => [String(id), offset] as const)
     const listed = near.filter(({ epoch }) => epoch <= last)
     const isPartial = last < current || record.mirror?.isComplete === false
-    const topic = isPartial ? undefined : await this.topics.cut(name, record)
+    const isTopic = record.settings.kind === 'topic'
+    const hasCut = isTopic ? record.mirror?.isComplete !== false : !isPartial
+    const topic = hasCut ? await this.topics.cut(name, record) : undefined
     if (topic === 'retry') return 'committing'
     // A value must not arrive without its entry, or a promotion would take it for another protocol's event.
-    const homes = new Map(topic?.cuts.map(({ home }) => [home?.id, home?.length]))
+    const homes = new Map(topic?.cuts.map(({ home }) => [home?.id, home]))
+    const isWritable = record.mirror === undefined
+    let lacksEntries = false
     const measured = await mapInParallel(
       listed,
       CALL_CONCURRENCY,
@@ -117,16 +121,20 @@ export class Rounds {
         const state = await unlessMissing(segments.segmentState(segmentName({ ...name, ...segment })))
         if (state === undefined && sealedIn === undefined)
           throw new ControllerError('data-loss', `Segment ${segmentName({ ...name, ...segment })} is missing`)
-        return {
-          ...segment,
-          ...(state && {
-            bytes: { start: state.startOffset, end: homes.get(String(id)) ?? state.writeOffset },
-          }),
-        }
+        if (state === undefined) return segment
+        const home = homes.get(String(id))
+        const bytes = { start: state.startOffset, end: home?.length ?? state.writeOffset }
+        if (!isTopic) return { ...segment, bytes }
+        // The leader has learnt of this home only after its cut.
+        if (isWritable && home === undefined && !state.sealed && bytes.end > 0) lacksEntries = true
+        const query = { about: 'offset', value: bytes.end } as const
+        const eventsAtEnd = home?.events ?? (await segments.ask(segmentName({ ...name, ...segment }), query))
+        return { ...segment, bytes, eventsAtEnd }
       },
     )
     const commits = transactions.countCommits(name)
-    if (commits === undefined || record.mirror?.staged?.filled !== undefined) return 'committing'
+    if (lacksEntries || commits === undefined || record.mirror?.staged?.filled !== undefined)
+      return 'committing'
     const { spelling, scalingPolicy, tags, validate, kind, wasCompacted } = record.settings
     const partitions = kind === 'topic' ? record.topic?.layout?.partitions : undefined
     const round: Round = {
@@ -135,6 +143,7 @@ export class Rounds {
       createdAtMs: record.createdAtMs,
       firstNumber: firstNumber(record),
       term: record.term,
+      originId: isWritable ? this.#with.storeId : record.mirror.originId,
       forks: record.forks,
       isMirror: record.mirror !== undefined,
       isStalled: record.mirror && this.#with.isStalled(scopedName(name.scope, name.stream)),
