@@ -15,6 +15,7 @@ const REFUSALS: ReadonlySet<unknown> = new Set([
   'quota-exceeded',
   'read-only',
   'stream-sealed',
+  'unsupported',
   Code.INVALID_CONFIG,
   Code.INVALID_RECORD,
   Code.POLICY_VIOLATION,
@@ -37,13 +38,22 @@ export async function checkView(run: Run, site: Site, feed: Feed, view: View): P
   const { seen, released, hidden } = feed.at(site.name)
   for (const id of without(seen[view], idsOf(found)))
     if (released.has(id)) run.count('a record is deleted')
-    else if (view === 'topic' && !hidden.has(id) && feed.records.get(id)!.outcome.status === 'committed')
-      run.count(feed.records.get(id)!.isTombstone ? 'a tombstone is compacted' : 'a record is compacted')
+    else if (!hidden.has(id) && feed.records.get(id)!.outcome.status === 'committed')
+      run.count(
+        feed.records.get(id)!.isTombstone
+          ? 'a tombstone is compacted'
+          : `a record is compacted in the ${view}`,
+      )
   return found
 }
 
 /** Checks the records and the settings of a feed at one site. */
-export async function checkCopy(run: Run, site: Site, feed: Feed): Promise<void> {
+export async function checkCopy(
+  run: Run,
+  site: Site,
+  feed: Feed,
+  { hasCaughtUp = false } = {},
+): Promise<void> {
   for (const view of feed.views) await checkView(run, site, feed, view)
   for (const stream of feed.streams) {
     const { policy, tiers, mirror, sealed } = await site.stream(stream).info()
@@ -51,7 +61,7 @@ export async function checkCopy(run: Run, site: Site, feed: Feed): Promise<void>
     const { ageMs, bytes } = feed.at(site.name).retention.get(stream) ?? {}
     const [actual, wanted] = [{ ...policy.retention }, { ageMs, bytes }].map((one) => JSON.stringify(one))
     ok(
-      actual === wanted,
+      actual === wanted || (feed.isReplicaAt(site.name) && !hasCaughtUp),
       `reconfigured: ${stream} at ${site.name} has the retention ${actual} instead of ${wanted}`,
     )
     // A mirror that has stopped follows no switch.
@@ -71,11 +81,11 @@ export async function checkMirror(run: Run, feed: Feed): Promise<boolean> {
     run.note(`  the mirror has stopped: ${stop}`)
     const { released } = feed.at(feed.source)
     const hasMissed = without(released, feed.at(secondary.name).owed).size > 0
-    ok(hasMissed || run.mayHaveGap.has(feed), `stopped: ${stop}`)
+    ok(feed.compaction === undefined && (hasMissed || run.mayHaveGap.has(feed)), `stopped: ${stop}`)
     run.count('a mirror stops')
   }
   run.mayHaveGap.delete(feed)
-  await checkCopy(run, secondary, feed)
+  await checkCopy(run, secondary, feed, { hasCaughtUp: stop === undefined })
   const [own, theirs] = [secondary.name, feed.source].map(
     (site) => feed.kept(site, 'stream', world.nowMs).length,
   )

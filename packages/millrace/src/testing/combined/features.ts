@@ -6,6 +6,9 @@ const FEATURES = {
   kafka: [0.8],
   /** Our client writes. It is always on without `kafka`. */
   client: [0.7],
+  /** The kinds of streams, besides plain ones. */
+  topics: [0.6],
+  metadata: [0.5],
   cluster: [0.15],
   archive: [0.3],
   scaling: [0.5],

@@ -130,7 +130,7 @@ export class Kafka extends Router {
           ? await this.#offsetAt(where, EARLIEST)
           : succeeded(fetched).next
       if (next <= at && at < end) this.obstacle = `a Fetch at ${at} of ${end}: ${JSON.stringify(fetched)}`
-      for (const { offset, value, headers } of fetched.records) {
+      for (const { offset, key, value, headers, timestamp } of fetched.records) {
         const id = value === null ? Number(headers['id']) : (JSON.parse(value) as { id: number }).id
         records.push({
           id,
@@ -138,6 +138,7 @@ export class Kafka extends Router {
           offset,
           lane: String(partition),
           position: positionOf(partition, offset),
+          metadata: { key: key ?? undefined, headers, timeMs: timestamp, isTombstone: value === null },
         })
       }
     } while (next < end)

@@ -3,9 +3,12 @@
  * nothing from the product, so that it cannot share a mistake with it.
  */
 import { fail } from 'node:assert/strict'
+import { isDeepStrictEqual } from 'node:util'
 
 /** What our readers get, or what Kafka's consumers get with `read_committed`. */
 export type View = 'stream' | 'topic'
+
+export type StreamKind = 'plain' | 'metadata' | 'topic'
 
 /** The records of a transaction share one outcome. An `unknown` one is `committed` once a reader has got a record. */
 export interface Outcome {
@@ -17,7 +20,10 @@ export interface Written {
   readonly id: number
   readonly key: string
   readonly isTombstone: boolean
-  /** Its size as an event. */
+  readonly protocol: 'client' | 'kafka'
+  /** In a topic, the partition of its key. Either of two, if it was written while the topic grew. */
+  readonly partitions: readonly number[] | undefined
+  /** At least its stored size. */
   readonly bytes: number
   readonly outcome: Outcome
   /** The stream that has it. Either of two, if it was written during a switch. */
@@ -34,12 +40,29 @@ export interface Found {
   readonly lane: string
   /** The pointer, or the partition and offset. */
   readonly position: string
+  readonly metadata: Metadata
+}
+
+export interface Metadata {
+  readonly key: string | undefined
+  readonly headers: Readonly<Record<string, string | null>>
+  readonly timeMs: number | undefined
+  readonly isTombstone: boolean
+}
+
+/** What a writer attaches to a record. A tombstone has its id only here. */
+export function metadataOf({
+  id,
+  key,
+  isTombstone,
+}: Written): Metadata & { headers: Record<string, string>; timeMs: number } {
+  return { key, headers: { id: String(id) }, timeMs: 1_000_000 + id, isTombstone }
 }
 
 export interface Retention {
   readonly ageMs?: number | undefined
   readonly bytes?: number | undefined
-  /** Kafka's `retention.bytes`, which also counts the framing. */
+  /** Kafka's `retention.bytes`, which also counts the framing, and both copies of a value that is stored twice. */
   readonly batchBytes?: number
 }
 
@@ -72,6 +95,7 @@ export class Feed {
   readonly name: string
   /** Oldest first. */
   readonly streams: string[]
+  readonly kind: StreamKind
   readonly compaction: Compaction | undefined
   readonly records: Map<number, Written> = new Map()
   /** By site. */
@@ -81,10 +105,17 @@ export class Feed {
   isSealed = false
   /** Whether Kafka's clients have begun to use it. */
   isTopic = false
+  /** The number of a topic's partitions. While it grows, the old one and the new one. */
+  partitions: readonly number[] = []
   readonly #positions = { stream: new Map<number, string>(), topic: new Map<number, string>() }
   readonly #occupants = new Map<string, number>()
 
-  constructor(name: string, source: string, options: { stream?: string; compaction?: Compaction } = {}) {
+  constructor(
+    name: string,
+    source: string,
+    options: { kind: StreamKind; stream?: string; compaction?: Compaction },
+  ) {
+    this.kind = options.kind
     this.name = name
     this.source = source
     this.streams = [options.stream ?? name]
@@ -108,6 +139,11 @@ export class Feed {
   /** False for a topic that is only compacted. */
   get deletes(): boolean {
     return this.compaction?.deletes !== false
+  }
+
+  /** The mirror of a compacted topic takes over its source's base, head and retention, and deletes nothing by itself. */
+  isReplicaAt(site: string): boolean {
+    return this.compaction !== undefined && site !== this.source
   }
 
   at(site: string): Copy {
@@ -144,7 +180,8 @@ export class Feed {
   /** Releases what the policies allow by now. Call it before a policy or the source changes. */
   expire(nowMs: number): void {
     for (const [site, { retention }] of this.copies)
-      for (const [stream, limits] of retention) this.release(site, beyond(limits, this.in(stream), nowMs))
+      if (!this.isReplicaAt(site))
+        for (const [stream, limits] of retention) this.release(site, beyond(limits, this.in(stream), nowMs))
     const source = this.at(this.source)
     for (const [site, copy] of this.copies) {
       // An alias has one log start, so a deletion in one of its streams hides the earlier streams.
@@ -153,9 +190,7 @@ export class Feed {
       )
       for (const { id, streams } of this.records.values())
         if (this.streams.indexOf(streams[0]!) < last) copy.hidden.add(id)
-      // The mirror of a compacted topic takes over its source's base, and so its deletions.
-      if (this.compaction !== undefined && site !== this.source)
-        for (const id of source.released) copy.released.add(id)
+      if (this.isReplicaAt(site)) for (const id of source.released) copy.released.add(id)
     }
     for (const { hidden } of this.copies.values())
       for (const id of [...source.released, ...source.hidden]) hidden.add(id)
@@ -164,6 +199,8 @@ export class Feed {
   /** The mirror claims to have everything that its source has. */
   caughtUp(site: string): void {
     for (const id of this.at(this.source).owed) this.at(site).owed.add(id)
+    if (this.isReplicaAt(site))
+      this.at(site).retention.set(this.target, { ...this.at(this.source).retention.get(this.target) })
   }
 
   promote(site: string, nowMs: number): void {
@@ -199,7 +236,7 @@ export class Feed {
   }
 
   /** A record has one position, at every site and for good. */
-  place(view: View, { id, position }: Omit<Found, 'lane'>): void {
+  place(view: View, { id, position }: Pick<Found, 'id' | 'position'>): void {
     const [before, occupant] = [
       this.#positions[view].get(id) ?? position,
       this.#occupants.get(position) ?? id,
@@ -225,20 +262,31 @@ export class Feed {
         fail(`disorder: ${where} has ${this.show(id)} too late`)
       lastOfKey.set(`${one.lane} ${key}`, id)
       this.place(view, one)
+      this.checkMetadata(where, view, one)
       for (const set of [present, owed, seen[view]]) set.add(id)
     }
     const missing = this.kept(site, view, nowMs).filter(({ id }) => owed.has(id) && !present.has(id))
     const lost = missing.filter(({ id }) => seen[view].has(id))
     if (lost.length > 0) fail(`lost: ${where} no longer has ${this.list(lost)}`)
-    if (view === 'topic') {
+    if (this.compaction !== undefined) {
       const latest = new Map(found.map(({ id }) => [this.records.get(id)!.key, id]))
       for (const { id, key, isTombstone, outcome } of this.records.values())
         if (isTombstone && outcome.status === 'committed' && owed.has(id) && (latest.get(key) ?? id) < id) {
-          if (seen.topic.has(id)) fail(`resurrected: ${where} has an older value instead of ${this.show(id)}`)
+          if (seen[view].has(id)) fail(`resurrected: ${where} has an older value instead of ${this.show(id)}`)
           missing.push(this.records.get(id)!)
         }
     }
     return missing
+  }
+
+  /** In a plain stream, metadata gets only from Kafka's producers to its consumers. */
+  checkMetadata(where: string, view: View, { id, lane, metadata }: Found): void {
+    const record = this.records.get(id)!
+    if (view === 'topic' && record.partitions?.includes(Number(lane)) === false)
+      fail(`misrouted: ${where} has ${this.show(id)} in partition ${lane}`)
+    if (this.kind === 'plain' && (view === 'stream' || record.protocol === 'client')) return
+    if (!isDeepStrictEqual(metadata, metadataOf(record)))
+      fail(`altered: ${where} has ${this.show(id)} with ${JSON.stringify(metadata)}`)
   }
 
   /** The committed records that nothing allows the site to drop from this view. */
@@ -250,9 +298,12 @@ export class Feed {
     const isKept = (record: Written): boolean => {
       const { id, key, isTombstone, sentMs } = record
       const { status } = record.outcome
-      if (view === 'stream') return status === 'committed' && !this.mayLackEvent(site, record, nowMs)
       const isAged = compaction !== undefined && nowMs - sentMs >= compaction.tombstoneMs
-      const mayBeGone = released.has(id) || hidden.has(id) || replaced.has(key) || (isTombstone && isAged)
+      const mayBeGone =
+        released.has(id) ||
+        (view === 'topic' && hidden.has(id)) ||
+        replaced.has(key) ||
+        (isTombstone && isAged)
       if (compaction !== undefined && (status === 'committed' || (status === 'unknown' && mayBeGone)))
         replaced.add(key)
       return status === 'committed' && !mayBeGone
@@ -260,13 +311,12 @@ export class Feed {
     return [...this.records.values()].toReversed().filter(isKept).toReversed()
   }
 
-  /** The stream of a compacted topic has only the recent values. */
-  mayLackEvent(site: string, { id, isTombstone, sentMs }: Written, nowMs: number): boolean {
-    return (
-      this.at(site).released.has(id) ||
-      isTombstone ||
-      nowMs - sentMs >= (this.compaction?.tombstoneMs ?? Infinity)
-    )
+  /** Like `kept` for one event, whatever has become of the later ones. */
+  mayLackEvent(site: string, { id, key, isTombstone, sentMs }: Written, nowMs: number): boolean {
+    if (this.at(site).released.has(id)) return true
+    if (this.compaction === undefined) return false
+    const isReplaced = [...this.records.values()].some((other) => other.key === key && other.id > id)
+    return isReplaced || (isTombstone && nowMs - sentMs >= this.compaction.tombstoneMs)
   }
 
   /** The records that retention by age must have deleted by now. */
@@ -302,7 +352,7 @@ export function beyond(limits: Retention, records: readonly Written[], nowMs: nu
     const sinceMs = sentMs - 2 * Math.max(1000, (nowMs - sentMs) / 100)
     const newer = records.filter(({ settledMs }) => settledMs >= sinceMs)
     const total = newer.reduce((sum, one) => sum + one.bytes, 0)
-    return total > bytes || total + newer.length * FRAMING_BYTES > batchBytes
+    return total > bytes || 2 * total + newer.length * FRAMING_BYTES > batchBytes
   })
 }
 

@@ -55,7 +55,21 @@ export class Site extends SimSite {
   /** From the head to the tail. */
   async read(name: string, view: View): Promise<Found[]> {
     if (view === 'topic') return this.kafka.readAll(name)
-    const events = await collect(this.stream(name).read({ from: 'head', until: 'tail' }))
-    return events.map(({ value, pointer }) => ({ id: value.id, lane: value.key, position: pointer }))
+    const events = await collect(this.stream(name).read({ from: 'head', until: 'tail', tombstones: true }))
+    return events.map((event) => {
+      const { key, value, headers, time, pointer } = event
+      const metadata = { key, headers: { ...headers }, timeMs: time?.getTime(), isTombstone: value === null }
+      return { id: idOf(event), lane: key!, position: pointer, metadata }
+    })
   }
+}
+
+export function idOf({
+  value,
+  headers,
+}: {
+  value: Value | null
+  headers: Readonly<Record<string, string>>
+}): number {
+  return value?.id ?? Number(headers['id'])
 }

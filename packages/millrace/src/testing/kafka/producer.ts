@@ -1,7 +1,7 @@
 /** An idempotent or transactional producer, which behaves as Kafka's Java client does. */
 import { Code } from '../../protocol/kafka/errors.ts'
 import type { World } from '../sim/world.ts'
-import { batchOf } from './batches.ts'
+import { batchOf, type NewRecord } from './batches.ts'
 import { succeeded } from './client.ts'
 import type { KafkaHistory, Value } from './history.ts'
 import type { Router, TopicPartition } from './router.ts'
@@ -11,8 +11,8 @@ export interface ProducerOptions {
   readonly timeoutMs: number
   /** The flow of KIP-890: participants join by themselves, and each transaction has its own epoch. */
   readonly isVersion2: boolean
-  /** Such a record has no value, and its id is in a header. */
-  readonly isTombstone?: (value: Value) => boolean
+  /** Default: the value as JSON, with its key. */
+  readonly recordOf?: (value: Value) => NewRecord
 }
 
 /** The methods retry, and reject with `KafkaError` for a code that a client does not retry. */
@@ -53,10 +53,8 @@ export class Producer {
     const pending = batches.map((values) => {
       const baseSequence = this.#sequences.get(name) ?? 0
       this.#sequences.set(name, baseSequence + values.length)
-      const records = values.map((value) =>
-        this.#options.isTombstone?.(value)
-          ? { key: value.key, value: null, headers: { id: String(value.id) } }
-          : { key: value.key, value: JSON.stringify(value) },
+      const records = values.map(
+        (value) => this.#options.recordOf?.(value) ?? { key: value.key, value: JSON.stringify(value) },
       )
       const options = { ...this.#id, baseSequence, isTransactional: transactionalId !== null }
       return { values, batch: batchOf(records, { ...options, gzip: random.chance(0.2) }) }

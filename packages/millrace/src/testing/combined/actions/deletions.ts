@@ -1,7 +1,7 @@
 /** The policies and requests that allow a site to delete records. */
 import type { StreamPolicy } from '../../../client/metadata/policy.ts'
 import type { SimRandom } from '../../sim/sim-random.ts'
-import { attempt, checkCopy } from '../checks.ts'
+import { checkCopy } from '../checks.ts'
 import { beyond, type Feed, type Retention } from '../model.ts'
 import { type Actions, DAY_MS, HOUR_MS, type Run, SET } from '../run.ts'
 import { scoped, type Site } from '../site.ts'
@@ -31,7 +31,7 @@ export const DELETIONS: Actions = {
   'retain at the mirror': {
     needs: ['retention at mirrors'],
     weight: 2,
-    when: (run, feed) => run.isMirrored && feed.deletes,
+    when: (run, feed) => run.isMirrored && feed.compaction === undefined,
     play: (run, feed, random) =>
       retain(
         run,
@@ -64,8 +64,8 @@ export const DELETIONS: Actions = {
       await set.update({ policy: { retention: { ageMs } }, bytesMax: bytes })
       await write(run, feed, random, { pauseMs: 3000 })
       await set.update({ policy: null, bytesMax: null })
-      // A topic that is only compacted is exempt. The others keep the set's retention.
-      const members = run.feeds.filter((one) => !one.isAlias && one.deletes)
+      // A topic that is only compacted is exempt, and so is a compacted mirror. The others keep the set's retention.
+      const members = run.feeds.filter((one) => !one.isAlias && one.deletes && !one.isReplicaAt(site.name))
       for (const member of members) await changeLimits(run, site, member, { ageMs, bytes: undefined })
       const over = beyond(
         { bytes },
@@ -98,13 +98,15 @@ export const DELETIONS: Actions = {
       if (records.length === 0) return
       const { partition, offset } = random.pick(records)
       run.note(`  partition ${partition} up to offset ${offset}`)
-      // The stream may still have values that are compacted, or before the log start.
+      // The stream may still have values that are before the log start.
       const staying = new Set(
         records.filter((one) => one.partition !== partition || one.offset > offset).map(({ id }) => id),
       )
       feed.release(
         name,
-        feed.in(feed.target).filter(({ id }) => !staying.has(id)),
+        feed
+          .in(feed.target)
+          .filter(({ id, partitions }) => !staying.has(id) && partitions?.includes(partition) !== false),
       )
       await run.withCrash(random, 20, () =>
         kafka.deleteRecords({ topic: feed.target, partition }, offset + 1),
@@ -126,9 +128,7 @@ export async function truncate(run: Run, feed: Feed, random: SimRandom): Promise
 
 async function retain(run: Run, site: Site, feed: Feed, retention: StreamPolicy['retention']): Promise<void> {
   run.note(`  ${JSON.stringify(retention)} at ${site.name}`)
-  const update = (): Promise<unknown> => site.stream(feed.target).update({ retention })
-  if (feed.compaction === undefined || site === run.primary) await update()
-  else if (!(await attempt(run, site, feed, update))) return
+  await site.stream(feed.target).update({ retention })
   await changeLimits(run, site, feed, { ageMs: retention?.ageMs, bytes: retention?.bytes })
 }
 

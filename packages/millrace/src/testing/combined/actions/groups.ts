@@ -5,7 +5,7 @@ import type { SimRandom } from '../../sim/sim-random.ts'
 import { checkView } from '../checks.ts'
 import { checkVisit, type Feed, type Found } from '../model.ts'
 import { type Actions, type Group, type Run, SET } from '../run.ts'
-import { scoped, type Site } from '../site.ts'
+import { idOf, scoped, type Site } from '../site.ts'
 
 const GROUPS_MAX = 4
 
@@ -78,9 +78,9 @@ export async function visit(run: Run, group: Group, limit: number): Promise<void
 async function read(site: Site, { name, reads }: Group, limit: number): Promise<number[]> {
   const source = reads === SET ? site.store.set<Value>(scoped(SET)) : site.stream(reads)
   const ids: number[] = []
-  for await (const event of source.group(name).reader({ until: 'tail' })) {
+  for await (const event of source.group(name).reader({ until: 'tail', tombstones: true })) {
     event.ack()
-    if (ids.push(event.value.id) >= limit) break
+    if (ids.push(idOf(event)) >= limit) break
   }
   return ids
 }

@@ -146,6 +146,7 @@ async function rejoin(run: Run, feed: Feed, atRisk: readonly Written[]): Promise
     if (isMillraceError(error) && error.code === 'stream-not-found') return []
     throw error
   })
+  for (const one of saved) feed.checkMetadata(`the rescue of ${feed.name}`, 'stream', one)
   const lost = unreplicated.filter(
     (one) =>
       !saved.some(({ id }) => id === one.id) &&

@@ -1,7 +1,9 @@
 /** Writers of both protocols, and the features that refuse their writes. */
 import { ok } from 'node:assert/strict'
 import { isMillraceError } from '../../../client/errors.ts'
+import type { Stream } from '../../../client/stream.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
 import { range } from '../../harness/values.ts'
 import { succeeded } from '../../kafka/client.ts'
 import type { Value } from '../../kafka/history.ts'
@@ -9,11 +11,15 @@ import { Producer } from '../../kafka/producer.ts'
 import type { SimRandom } from '../../sim/sim-random.ts'
 import { checkRefused, checkView, isRefusal } from '../checks.ts'
 import { positionOf } from '../kafka.ts'
-import type { Feed, Outcome, Written } from '../model.ts'
+import { type Feed, metadataOf, type Outcome, type Written } from '../model.ts'
 import { type Actions, CLEANING_MS, type Run } from '../run.ts'
 import { SCOPE, type Site } from '../site.ts'
 
-const EVENT_HEADER_BYTES = 8
+/** A record that the model does not know. */
+export const STRAY: Value = { id: -1, key: 'stray', note: '' }
+
+/** At most this much is stored for one record, besides its value. */
+const OVERHEAD_BYTES = { plain: 8, metadata: 80, topic: 500 }
 const TRANSACTION_MS = 3000
 /** A timeout, a switch or a promotion has aborted the transaction. */
 const ABORTED: ReadonlySet<unknown> = new Set([
@@ -98,7 +104,7 @@ interface Pace {
 export async function write(run: Run, feed: Feed, random: SimRandom, pace: Pace = {}): Promise<void> {
   if (feed.isSealed) return
   const protocols = [
-    ...(feed.compaction === undefined && run.has('client') ? (['client'] as const) : []),
+    ...(run.has('client') ? (['client'] as const) : []),
     ...(feed.isTopic ? (['kafka'] as const) : []),
   ]
   const writers = protocols.flatMap((protocol) =>
@@ -111,9 +117,8 @@ export async function write(run: Run, feed: Feed, random: SimRandom, pace: Pace 
 
 /** Writes a record that the model does not know, so the site must refuse it. */
 export async function writeStray(site: Site, feed: Feed, random: SimRandom, id = -1): Promise<void> {
-  const value = { id, key: 'stray', note: '' }
-  if (!feed.isTopic || (feed.compaction === undefined && random.chance(0.5)))
-    return site.stream(feed.name).write(value)
+  const value = { ...STRAY, id }
+  if (!feed.isTopic || random.chance(0.5)) return site.stream(feed.name).write(value)
   const where = { topic: feed.name, partition: 0 }
   succeeded(
     await site.kafka.call(where, (client) =>
@@ -133,8 +138,9 @@ class Writer {
   readonly #site: Site
   readonly #random: SimRandom
   readonly #kind: Kind
-  /** Also the prefix of its keys. */
   readonly #name: string
+  /** The prefix of its keys, which no other writer uses at the same time. */
+  readonly #keys: string
   readonly #inFlight: Written[] = []
   #producer: Producer | undefined
 
@@ -145,6 +151,9 @@ class Writer {
     this.#kind = kind
     this.#name = `${kind.protocol} ${kind.isTransactional ? 'transaction' : 'write'}`
     this.#random = random.fork(this.#name)
+    // A topic has one order for each key, so the protocols take over each other's keys.
+    const side = random.fork('keys').chance(0.5) === (kind.protocol === 'client') ? 'left' : 'right'
+    this.#keys = feed.kind === 'topic' && !kind.isTransactional ? side : this.#name
   }
 
   async play({ rounds = 3, pauseMs = 20, mayBeRefused = false }: Pace): Promise<void> {
@@ -160,9 +169,11 @@ class Writer {
         ok(mayBeRefused && isRefusal(error), error)
         return this.#run.count(`a write is refused with ${error.code}`)
       } finally {
-        // Kafka's values reach the stream only once the transactions before them have ended.
+        // Kafka's values, and all values of a topic, reach the stream only once the transactions before them have ended.
         const delayMs =
-          this.#kind.protocol === 'kafka' && this.#run.has('transactions') ? 2 * TRANSACTION_MS : 0
+          (this.#kind.protocol === 'kafka' || this.#feed.kind === 'topic') && this.#run.has('transactions')
+            ? 2 * TRANSACTION_MS
+            : 0
         for (const record of this.#inFlight.splice(0)) record.settledMs = world.nowMs + delayMs
       }
     }
@@ -170,13 +181,28 @@ class Writer {
 
   async #write(): Promise<void> {
     const stream = this.#site.stream(this.#feed.name)
-    if (!this.#kind.isTransactional) return this.#commit(stream.writeAll(this.#values('')))
+    if (!this.#kind.isTransactional) return this.#commit(this.#writeTo(stream, this.#values(), stream))
     const transaction = await stream.transaction()
     const outcome: Outcome = { status: 'open' }
-    await transaction.writeAll(this.#values('', outcome))
+    await this.#writeTo(transaction, this.#values(outcome))
     if (this.#random.chance(0.25)) return transaction.abort()
     outcome.status = 'unknown'
     await this.#commit(transaction.commit())
+  }
+
+  async #writeTo(
+    target: Pick<Stream<Value>, 'write' | 'writeAll'>,
+    values: Value[],
+    stream?: Stream<Value>,
+  ): Promise<void> {
+    if (this.#feed.kind === 'plain') return target.writeAll(values)
+    const writes = values.map((value) => {
+      const { headers, timeMs, isTombstone } = metadataOf(this.#feed.records.get(value.id)!)
+      const options = { headers, time: new Date(timeMs) }
+      return isTombstone ? stream!.remove(value.key, options) : target.write(value, options)
+    })
+    await Promise.allSettled(writes)
+    await Promise.all(writes)
   }
 
   async #produce(): Promise<void> {
@@ -185,7 +211,7 @@ class Writer {
     const partitions = await this.#site.kafka.partitionsOf(topic)
     const send = (outcome?: Outcome): Promise<void> => {
       const partition = this.#random.integer(partitions)
-      return producer.send({ topic, partition }, [this.#values(`${partition}.`, outcome)])
+      return producer.send({ topic, partition }, [this.#values(outcome, partition)])
     }
     if (!this.#kind.isTransactional) return this.#commit(send())
     const outcome: Outcome = { status: 'open' }
@@ -202,6 +228,9 @@ class Writer {
     await request
     for (const { outcome } of this.#inFlight) outcome.status = 'committed'
     this.#run.count(this.#name)
+    if (this.#feed.kind === 'topic') this.#run.count(`${this.#name} in a topic`)
+    if (this.#inFlight.some(({ isTombstone }) => isTombstone))
+      this.#run.count(`${this.#kind.protocol} tombstone`)
   }
 
   async #newProducer(): Promise<Producer> {
@@ -219,24 +248,48 @@ class Writer {
         transactionalId: this.#kind.isTransactional ? feed.name : null,
         timeoutMs: TRANSACTION_MS,
         isVersion2: this.#random.chance(0.5),
-        isTombstone: ({ id }) => feed.records.get(id)!.isTombstone,
+        recordOf(value) {
+          const { headers, timeMs: timestamp, isTombstone } = metadataOf(feed.records.get(value.id)!)
+          return { key: value.key, value: isTombstone ? null : JSON.stringify(value), headers, timestamp }
+        },
       },
     )
     await producer.init()
     return producer
   }
 
-  /** A few keys change often, and others hardly ever. */
-  #values(prefix: string, transaction?: Outcome): Value[] {
+  /** A few keys change often, and others hardly ever. Kafka's producer asks for a key of one partition. */
+  #key(id: number, partition: number | undefined): Pick<Written, 'key' | 'partitions'> {
+    const { kind, compaction, partitions: counts } = this.#feed
+    const isGrowing = counts.length > 1
+    let number = this.#random.integer(this.#random.pick([3, 30]))
+    if (kind !== 'topic' || (isGrowing && partition !== undefined))
+      return { key: `${this.#name} ${partition ?? ''}.${number}`, partitions: undefined }
+    // Partitions are compacted one by one, so a compacted key must not move when the topic grows.
+    const suffix = compaction === undefined ? '' : isGrowing ? ` for ${id}` : ` of ${counts[0]}`
+    for (; ; number++) {
+      const key = `${this.#keys} ${number}${suffix}`
+      const partitions = counts.map((count) => partitionOfKey(Buffer.from(key), count))
+      if (partition === undefined || partitions.includes(partition)) return { key, partitions }
+    }
+  }
+
+  #values(transaction?: Outcome, partition?: number): Value[] {
     const [random, feed] = [this.#random, this.#feed]
+    const { protocol } = this.#kind
+    const mayRemove =
+      feed.kind !== 'plain' && this.#run.has('tombstones') && (protocol === 'kafka' || !transaction)
     return range(0, random.between(1, 3)).map(() => {
-      const key = `${this.#name} ${prefix}${random.integer(random.pick([3, 30]))}`
-      const value = { id: this.#run.nextId(), key, note: 'x'.repeat(random.integer(400)) }
+      const id = this.#run.nextId()
+      const { key, partitions } = this.#key(id, partition)
+      const value = { id, key, note: 'x'.repeat(random.integer(400)) }
       const record: Written = {
-        id: value.id,
+        id,
         key,
-        isTombstone: feed.compaction !== undefined && this.#run.has('tombstones') && random.chance(0.2),
-        bytes: EVENT_HEADER_BYTES + JSON.stringify(value).length,
+        protocol,
+        partitions,
+        isTombstone: mayRemove && random.chance(0.2),
+        bytes: OVERHEAD_BYTES[feed.kind] + JSON.stringify(value).length,
         outcome: transaction ?? { status: 'unknown' },
         streams: [feed.target],
         sentMs: this.#run.world.nowMs,
