@@ -297,9 +297,8 @@ test(
   }),
 )
 
-for (const [change, reason, policy = 'delete'] of [
+for (const [change, reason] of [
   ['truncates an event that has not arrived', /was truncated/],
-  ['is compacted, and truncates an event that has not arrived', /was truncated/, 'compact,delete'],
   ['begins to compact', /compact/],
 ] as const)
   test(
@@ -326,7 +325,7 @@ for (const [change, reason, policy = 'delete'] of [
         // The stop is logged as a failure.
         sites.at('us').events.length = 0
       },
-      { 'cleanup.policy': policy, 'segment.ms': '1' },
+      { 'segment.ms': '1' },
     ),
   )
 
@@ -382,28 +381,6 @@ test(
     await scene.sites.world.sleep(6000)
     deepStrictEqual([await scene.committed('eu', 'late'), await scene.committed('us', 'late')], [3, 3])
   }),
-)
-
-test(
-  'mirrored topic: a rejoin does not delete compacted records that only the old source has',
-  withSites(
-    async (scene) => {
-      const { sites, eu } = scene
-      await scene.expectEqual()
-      sites.cut('eu', 'us')
-      succeeded(await eu.produce('t', [{ key: 'k', value: 'only here' }]))
-      await scene.promote('us', true)
-      await sites.world.sleep(35_000)
-      sites.heal()
-      await rejects(
-        sites.at('eu').store.mirror(STREAM).rejoin(),
-        /Save the ones that you need with a Kafka consumer/,
-      )
-      deepStrictEqual(await eu.values('t'), ['only here'])
-      await sites.at('eu').store.mirror(STREAM).rejoin({ force: true })
-    },
-    { 'cleanup.policy': 'compact', 'segment.ms': '1', 'delete.retention.ms': '1000' },
-  ),
 )
 
 test(

@@ -347,3 +347,39 @@ test(
     deepStrictEqual(await us.chain(), [V1])
   }),
 )
+
+for (const force of [false, true])
+  test(
+    `mirrored alias: a ${force ? 'forced' : 'planned'} promotion that a crash interrupts is finished for all streams`,
+    withSites(async (eu, us, sites) => {
+      await eu.switchTo(V2)
+      await eu.switchTo(V3)
+      await eu.kafka.readAll('orders')
+      await us.store.mirror(V3).create({ from: 'eu' })
+      await untilFollowing(sites, us)
+      const { controller } = sites.at('us').server
+      const isHalfDone = async () => (await controller.listMirrors({})).mirrors.length < 3
+      // The caller dies with the server, so nothing repeats the command.
+      await Promise.race([
+        controller.promoteMirror({ scope: 'default', stream: 'v3', force }),
+        sites.until(isHalfDone, 3000, 0.5),
+      ])
+      await sites.at('us').crash()
+      await sites.until(async () => (await us.store.mirrors()).length === 0, 20_000)
+      await us.stream().write('b')
+      deepStrictEqual(await us.events(), ['a', 'b'])
+    }),
+  )
+
+test(
+  'mirrored alias: no stream is promoted if the last one cannot be',
+  withSites(async (eu, us, sites) => {
+    await eu.switchTo(V2)
+    await us.store.mirror(V2).create({ from: 'eu' })
+    await untilFollowing(sites, us)
+    await us.stream('default/taken').write('own')
+    await eu.store.alias('default/taken').point(V2)
+    await rejects(us.store.mirror(V2).promote(), /at only one of the two sites/)
+    deepStrictEqual(await eu.store.mirrors(), [])
+  }),
+)

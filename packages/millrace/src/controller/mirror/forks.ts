@@ -9,6 +9,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../../protocol/admin/mirror-rounds.ts'
 import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
+import type { Retained } from '../../protocol/kafka/mirrors.ts'
 import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
@@ -36,6 +37,8 @@ interface Range {
   readonly to: number
   /** The segment is the home of a topic. */
   readonly isComputed?: boolean
+  /** What the other site has of an order log. It tells that only in a round. */
+  readonly theirs?: Retained
 }
 
 const READ_BYTES = 1024 * 1024
@@ -89,7 +92,7 @@ export async function divergence(
   const sorted = candidates.toSorted((one, other) => Number(one.id - other.id))
   let hasOlder = false
   const isComputed = record.settings.kind === 'topic'
-  const logs = await compareLogs(segments, orderLogsOf({ open, stream }, record), forks, compare)
+  const logs = await compareLogs(segments, orderLogsOf({ open, stream }, record), { forks, round, compare })
   const found = await mapInParallel(sorted, CALL_CONCURRENCY, async ({ id, epoch }): Promise<Range[]> => {
     const segment = segmentNameOfId(open.scope, stream, id)
     const state = await unlessMissing(segments.segmentState(segment))
@@ -128,17 +131,22 @@ export function orderLogsOf(
 async function compareLogs(
   segments: SegmentCalls,
   logs: ReturnType<typeof orderLogsOf>,
-  forks: readonly Fork[],
-  compare: Compare | undefined,
+  {
+    forks,
+    round: { topic },
+    compare,
+  }: { forks: readonly Fork[]; round: Round; compare: Compare | undefined },
 ): Promise<'same' | 'longer' | 'different'> {
   const cuts = forks.map((fork) => new Map(fork.logs))
+  const retained = new Map(topic?.partitions.map(({ home }, nth) => [home, topic.cuts[nth]!.log]))
   let [isLonger, isDifferent] = [false, false]
   await inParallel(logs, CALL_CONCURRENCY, async ({ home, segment }) => {
     const { startOffset: from = 0, writeOffset = 0 } =
       (await unlessMissing(segments.segmentState(segment))) ?? {}
     const to = Math.min(writeOffset, ...cuts.map((cut) => cut.get(home) ?? 0))
     if (to < writeOffset) isLonger = true
-    if (from < to && (await compare?.({ segment, from, to })) === 'different') isDifferent = true
+    const theirs = retained.get(home) ?? { from: 0, to: 0 }
+    if (from < to && (await compare?.({ segment, from, to, theirs })) === 'different') isDifferent = true
   })
   return isDifferent ? 'different' : isLonger ? 'longer' : 'same'
 }
@@ -148,10 +156,12 @@ type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated'>
 /** Tells whether a site has a local range, judging by its last bytes. `truncated`: the site lacks its start. */
 export async function compareRange(
   [ours, theirs]: readonly [SegmentCalls, SegmentCalls],
-  { segment, from, to, isComputed }: Range,
+  { segment, from, to, isComputed, theirs: known }: Range,
   signal: AbortSignal,
 ): ReturnType<Compare> {
-  const state = await unlessMissing(theirs.segmentState(segment, { signal }))
+  const state = known
+    ? { startOffset: known.from, writeOffset: known.to }
+    : await unlessMissing(theirs.segmentState(segment, { signal }))
   if (state === undefined) return 'truncated'
   if (state.writeOffset < to) return 'different'
   if (

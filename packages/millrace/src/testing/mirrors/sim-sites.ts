@@ -56,11 +56,11 @@ export class SimSites {
   }
 
   /** Polls until the condition holds. Fails after `limitMs` of simulated time. */
-  async until(condition: () => unknown, limitMs = 120_000): Promise<void> {
+  async until(condition: () => unknown, limitMs = 120_000, pollMs: number = POLL_MS): Promise<void> {
     const endMs = this.world.nowMs + limitMs
     while (!(await condition())) {
       if (this.world.nowMs > endMs) fail(`Still not true after ${limitMs} ms: ${String(condition)}`)
-      await this.world.sleep(POLL_MS)
+      await this.world.sleep(pollMs)
     }
   }
 

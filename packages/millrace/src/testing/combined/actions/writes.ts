@@ -181,7 +181,7 @@ class Writer {
 
   async #write(): Promise<void> {
     const stream = this.#site.stream(this.#feed.name)
-    if (!this.#kind.isTransactional) return this.#commit(this.#writeTo(stream, this.#values(), stream))
+    if (!this.#kind.isTransactional) return this.#commit(this.#writeTo(stream, this.#values()))
     const transaction = await stream.transaction()
     const outcome: Outcome = { status: 'open' }
     await this.#writeTo(transaction, this.#values(outcome))
@@ -191,15 +191,14 @@ class Writer {
   }
 
   async #writeTo(
-    target: Pick<Stream<Value>, 'write' | 'writeAll'>,
+    target: Pick<Stream<Value>, 'write' | 'writeAll' | 'remove'>,
     values: Value[],
-    stream?: Stream<Value>,
   ): Promise<void> {
     if (this.#feed.kind === 'plain') return target.writeAll(values)
     const writes = values.map((value) => {
       const { headers, timeMs, isTombstone } = metadataOf(this.#feed.records.get(value.id)!)
       const options = { headers, time: new Date(timeMs) }
-      return isTombstone ? stream!.remove(value.key, options) : target.write(value, options)
+      return isTombstone ? target.remove(value.key, options) : target.write(value, options)
     })
     await Promise.allSettled(writes)
     await Promise.all(writes)
@@ -277,8 +276,7 @@ class Writer {
   #values(transaction?: Outcome, partition?: number): Value[] {
     const [random, feed] = [this.#random, this.#feed]
     const { protocol } = this.#kind
-    const mayRemove =
-      feed.kind !== 'plain' && this.#run.has('tombstones') && (protocol === 'kafka' || !transaction)
+    const mayRemove = feed.kind !== 'plain' && this.#run.has('tombstones')
     return range(0, random.between(1, 3)).map(() => {
       const id = this.#run.nextId()
       const { key, partitions } = this.#key(id, partition)
