@@ -8,7 +8,7 @@ import { envelopesOf, eventsOf } from '../../protocol/kafka/batch-events.ts'
 import { KafkaError } from '../../protocol/kafka/errors.ts'
 import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { parseSegmentName, segmentIdOfName } from '../../protocol/names.ts'
-import { Form, ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
+import { Form, ORDER_LOG, READ_ONLY } from '../../protocol/segment/segment-attributes.ts'
 import type { ComputedRead } from '../../segment-store/container/computed.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import { formOf, type Segment } from '../../segment-store/state/segment.ts'
@@ -34,6 +34,8 @@ const CACHE_SHARE = 1 / 4
 const CURSORS = { perHome: 32, max: 32 * 1024 }
 /** Compaction and deletion change several segments, one after the other. Entries that stay missing are lost. */
 const MISSING = { attempts: 5, pauseMs: 50 }
+/** About a minute. A compacted mirror replaces a base in steps, and a restart of its controller may come between them. */
+const MIRROR_ATTEMPTS = 50
 
 /** Where the entries of a recent piece are. */
 interface Cursor extends Pick<Piece, 'from' | 'to'>, Pick<StoredEntry, 'position' | 'end'> {
@@ -103,7 +105,8 @@ export class Decoder {
       } catch (error) {
         if (error instanceof KafkaError) throw lost(read, error.message)
         if (!(error instanceof TruncatedError)) throw error
-        if (attempts === MISSING.attempts) throw lost(read, error.message)
+        const isReplica = formOf(home) === Form.compacted && home.attributes.has(READ_ONLY)
+        if (attempts >= (isReplica ? MIRROR_ATTEMPTS : MISSING.attempts)) throw lost(read, error.message)
         this.#cursors.delete(home)
         await sleep(this.#env.host.clock, MISSING.pauseMs * (attempts - 1))
       }

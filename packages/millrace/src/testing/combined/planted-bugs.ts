@@ -13,29 +13,27 @@ interface Bug {
 }
 
 export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
-  'a mirror costs its source the compacted records': {
-    seed: 48,
-    symptom: /lost: the topic prices/,
-    edits: [['kafka/partition/cleaner.ts', 'end <= Math.max(state.start, compacted)', 'end <= state.start']],
+  'a mirror drops the entries that its source has dropped': {
+    seed: 1,
+    symptom: /are lost|is corrupt|lost: the stream/,
+    edits: [['controller/mirror/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
   "a promotion repeats the former source's deletions": {
     seed: 2,
     symptom: /lost: the stream/,
     edits: [
-      ['kafka/partition/state.ts', '{ term, offset, start: this.start }', '{ term, offset, start: 0 }'],
-      ['kafka/partition/state.ts', 'this.removed = new Map()', ''],
-      ['kafka/partition/state.ts', 'this.aging = undefined', ''],
+      [
+        'kafka/cleaner/cleaner.ts',
+        'await this.#limitSize()',
+        'if (!log.isCopy) await this.#deleteBefore(log.state.start)',
+      ],
     ],
   },
   'the mirror of a topic skips a gap': {
     seed: 24,
     symptom: /lost: the stream/,
     edits: [
-      [
-        'controller/mirror/copying/copier.ts',
-        'hasGap && !(wasCompacted && hasBase)',
-        'hasGap && !round.topic',
-      ],
+      ['controller/mirror/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw'],
     ],
   },
 }

@@ -162,7 +162,7 @@ function forbidden(run: Run, site: Site, feed: Feed): { site: Site; name: string
     [
       'write without a key',
       feed.compaction !== undefined,
-      () => site.store.stream<unknown>(scoped(feed.name)).write(STRAY),
+      () => site.store.stream<typeof STRAY>(scoped(feed.name)).write(STRAY),
     ],
     [
       'compact',
