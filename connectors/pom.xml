@@ -14,6 +14,7 @@
   </licenses>
 
   <modules>
+    <module>serializer</module>
     <module>core</module>
     <module>flink</module>
     <module>spark</module>
@@ -26,6 +27,7 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <maven.compiler.release>11</maven.compiler.release>
     <!-- The connectors are compiled against these versions. -->
+    <pravega.version>0.13.0</pravega.version>
     <flink.version>2.3.0</flink.version>
     <spark.version>4.3.0</spark.version>
     <scala.binary.version>2.13</scala.binary.version>

@@ -13,9 +13,15 @@
 
   <dependencies>
     <dependency>
+      <groupId>io.millrace</groupId>
+      <artifactId>millrace-serializer</artifactId>
+      <version>${project.version}</version>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
       <groupId>io.pravega</groupId>
       <artifactId>pravega-client</artifactId>
-      <version>0.13.0</version>
+      <version>${pravega.version}</version>
       <optional>true</optional>
     </dependency>
     <dependency>
@@ -44,6 +50,11 @@
             </excludes>
           </artifactSet>
           <filters combine.children="append">
+            <!-- A copy for the relocated client would hide the one that an application uses with its own. -->
+            <filter>
+              <artifact>io.millrace:millrace-serializer</artifact>
+              <excludes><exclude>**/EnvelopeSerializer*</exclude></excludes>
+            </filter>
             <!-- Native libraries do not load after relocation. -->
             <filter><artifact>io.grpc:*</artifact><excludes><exclude>META-INF/native/**</exclude></excludes></filter>
             <filter>

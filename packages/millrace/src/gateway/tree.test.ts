@@ -173,3 +173,37 @@ test(
     }
   }),
 )
+
+test(
+  'gateway: a line has only the value of an envelope, wherever a block ends',
+  withOrders(async ({ store, orders }) => {
+    await orders.create({ metadata: true })
+    // The first block ends inside the headers of the second event, and the second inside the fixed part of the fourth.
+    const texts = ['x'.repeat(BLOCK_BYTES - 1000), 'two', 'y'.repeat(BLOCK_BYTES - 59_130), 'four']
+    for (const text of texts)
+      await orders.write(text, { headers: text === 'two' ? { a: 'h'.repeat(60_000) } : {} })
+    await orders.remove('key')
+    const from = async (offset: number): Promise<string> => {
+      const tree = new Tree(store, new Caches())
+      return textOf(tree, (await filesIn(tree, LINES))[0]!, offset)
+    }
+    const whole = await from(0)
+    ok(whole.replaceAll(' ', '') === `${texts.join('\n')}\nnull\n`)
+    for (const offset of [BLOCK_BYTES, 2 * BLOCK_BYTES])
+      ok((await from(offset)) === whole.slice(offset), `from ${offset}`)
+  }),
+)
+
+test(
+  'gateway: a topic shows its values, and a compacted one is an error, also while it is empty',
+  withOrders(async ({ store, orders }) => {
+    const tree = new Tree(store, new Caches(1024))
+    await orders.create({ partitions: 2 })
+    await orders.writeAll(numbered(0, 9), { headers: { trace: '7' } })
+    await orders.remove('key')
+    const texts = await Promise.all((await filesIn(tree, LINES)).map((file) => textOf(tree, file)))
+    deepStrictEqual(texts, [numbered(0, 4), numbered(4, 3), [...numbered(7, 2), 'null']].map(linesOf))
+    await store.stream('shop/latest').create({ compact: true })
+    await rejects(filesIn(tree, ['shop', 'latest']), { code: 'io', message: /compacted topic/ })
+  }),
+)

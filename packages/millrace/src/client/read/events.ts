@@ -40,7 +40,7 @@ export interface Event<T> {
     /** In the order in which they were written. */
     readonly headers: readonly { readonly name: string; readonly value: Uint8Array | null }[]
   }
-  /** The `scope/stream` that stores the event. Through an alias or a set, it differs from the name that you read. */
+  /** The `scope/stream` that stores the event, with `.` for each `_`. Through an alias or a set, it differs from the name that you read. */
   readonly stream: string
   /**
    * The event's address, in the string format of Pravega's `EventPointer`. It is unique within the store and stays the

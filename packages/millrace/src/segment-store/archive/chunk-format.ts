@@ -4,7 +4,8 @@ import type { ByteRange } from '../../base/object-store.ts'
 import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { parseSegmentName, type StreamName } from '../../protocol/names.ts'
 import type { Chunk } from '../state/chunks.ts'
-import type { Segment } from '../state/segment.ts'
+import { formOf, type Segment } from '../state/segment.ts'
+import { Form } from '../../protocol/segment/segment-attributes.ts'
 
 export const CHUNK_BLOCK_BYTES: number = 64 * 1024
 export const STREAMS_PREFIX = 'streams/'
@@ -61,9 +62,12 @@ export class ChunkFormat {
   readonly prefix: string
   /** The store id and the segment id, as in the header. */
   readonly #identity = Buffer.alloc(16)
+  /** Readers of the archive have no other way to learn it. */
+  readonly #hasEnvelopes: boolean
 
   /** `storeId` is the public half, in hexadecimal. Users can download chunks, so they must not have the secret half. */
-  constructor(storeId: string, container: number, segment: Pick<Segment, 'id' | 'name'>) {
+  constructor(storeId: string, container: number, segment: Pick<Segment, 'id' | 'name' | 'attributes'>) {
+    this.#hasEnvelopes = formOf(segment) === Form.envelopes
     const partition = parsePartitionSegment(segment.name)
     // Jobs that read a stream's directory must find only its events there.
     const { scope, stream, epoch, number } =
@@ -134,12 +138,12 @@ export class ChunkFormat {
     return blocks
   }
 
-  /** The fields of the header that the name determines. */
+  /** The fields of the header that the name and the segment determine. */
   #headerStart({ from, to, continues }: NamedChunk): Buffer {
     const start = Buffer.alloc(40)
     start.write(MAGIC, 'latin1')
     start.writeUInt16BE(VERSION, 4)
-    start.writeUInt16BE(continues ? 1 : 0, 6)
+    start.writeUInt16BE((continues ? 1 : 0) | (this.#hasEnvelopes ? 2 : 0), 6)
     start.set(this.#identity, 8)
     start.writeBigUInt64BE(BigInt(from), 24)
     start.writeBigUInt64BE(BigInt(to), 32)

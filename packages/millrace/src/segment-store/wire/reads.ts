@@ -61,7 +61,9 @@ export class Reads {
       const refused = { code: 'no-such-segment', segment: name } as const
       return connection.answer(container, refusalReply(refused, requestId, offset))
     }
-    if (suggestedLength < 0 || offset < 0)
+    // Java's client cannot decode a new reply, so our connectors ask a topic for its records with a negative length.
+    const isNegated = suggestedLength < 0 && isComputed(segment)
+    if ((suggestedLength < 0 && !isNegated) || offset < 0)
       return connection.reply(
         errorMessage(requestId, name, `A read of ${suggestedLength} bytes at ${offset}`),
       )
@@ -73,9 +75,10 @@ export class Reads {
       segment,
       offset,
       requestId,
-      suggested: Math.min(suggestedLength, throttle?.bytesMax ?? Infinity),
+      suggested: Math.min(Math.abs(suggestedLength), throttle?.bytesMax ?? Infinity),
       stillAuthorized,
       withForm: message.kind === 'read-records',
+      isNegated,
     })
     if (throttle === undefined || throttle.delayMs === 0) void this.#answer(container, read, isAtTail)
     else this.#answerLater(container, read, throttle.delayMs)
@@ -252,6 +255,7 @@ class PendingRead implements ReadRequest {
   readonly segment: Segment
   readonly offset: number
   readonly requestId: string
+  readonly #isNegated: boolean
   /** Whether the command was `read-records`. */
   readonly withForm: boolean
   /** See `ClientConnection`. */
@@ -271,12 +275,14 @@ class PendingRead implements ReadRequest {
       requestId: string
       suggested: number
       withForm: boolean
+      isNegated: boolean
       stillAuthorized: () => boolean
     },
   ) {
     this.#reads = reads
     this.segment = options.segment
     this.offset = options.offset
+    this.#isNegated = options.isNegated
     this.withForm = options.withForm
     this.requestId = options.requestId
     this.suggested = options.suggested
@@ -284,6 +290,8 @@ class PendingRead implements ReadRequest {
   }
 
   get asRecords(): boolean {
+    // `segment-read` cannot say where to continue after a gap, so a compacted topic refuses it as a read of bytes.
+    if (this.#isNegated && formOf(this.segment) === Form.records) return true
     return this.withForm && isComputed(this.segment)
   }
 

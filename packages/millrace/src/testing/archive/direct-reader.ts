@@ -44,7 +44,8 @@ export function decodeChunk(name: string, object: Buffer): DirectChunk {
     [
       object.toString('latin1', 0, 4),
       object.readUInt16BE(4),
-      object.readUInt16BE(6),
+      // The name does not say whether events are envelopes.
+      object.readUInt16BE(6) & ~2,
       long(16),
       long(24),
       long(32),

@@ -17,22 +17,24 @@ import {
   COUNT,
   createdOrNot,
   DRY_RUN,
-  LISTING,
   type Listing,
+  LISTING,
+  MERGE,
   namesOf,
   ok,
   optional,
+  orNull,
   page,
   pageOf,
   type Paging,
   paging,
-  MERGE,
-  orNull,
+  type Params,
   RANGE,
   routesOf,
   streamOf,
   TIME,
 } from './resources.ts'
+import { scopedName } from '../../../protocol/names.ts'
 
 const POSITIVE = { type: 'integer', minimum: 1 }
 const SEGMENTS = { ...POSITIVE, maximum: SEGMENTS_MAX }
@@ -180,7 +182,7 @@ export function streamRoutes(app: Router): void {
       const stream = streamOf(request, { ...request.params, stream: request.spelling })
       const created = await stream.create(request.body)
       reply.code(created ? 201 : 200)
-      return { stream: stream.name, created }
+      return { stream: sentName(request), created }
     },
   )
 
@@ -206,7 +208,7 @@ export function streamRoutes(app: Router): void {
     async (request) => {
       const stream = streamOf(request, request.params)
       await stream.update(request.body, { merge: request.query.merge })
-      return { stream: stream.name, updated: true }
+      return { stream: sentName(request), updated: true }
     },
   )
 
@@ -220,7 +222,7 @@ export function streamRoutes(app: Router): void {
     async (request) => {
       const stream = streamOf(request, request.params)
       await stream.delete()
-      return { stream: stream.name, deleted: true }
+      return { stream: sentName(request), deleted: true }
     },
   )
 
@@ -240,7 +242,10 @@ export function streamRoutes(app: Router): void {
     },
     async (request, reply) => {
       const stream = streamOf(request, request.params)
-      return { stream: stream.name, ...(await stream.scale(request.body.to, { signal: signalOf(reply) })) }
+      return {
+        stream: sentName(request),
+        ...(await stream.scale(request.body.to, { signal: signalOf(reply) })),
+      }
     },
   )
 
@@ -288,13 +293,13 @@ export function streamRoutes(app: Router): void {
       const before = request.body.before
       if (!request.query.dryRun) {
         await stream.truncate(before)
-        return { stream: stream.name, truncated: true }
+        return { stream: sentName(request), truncated: true }
       }
       const wait = { signal: signalOf(reply) }
       const { events, bytes, cut } = await stream.previewTruncate(before, wait)
       const groups = events === 0 ? [] : await groupsLosing(request, cut, wait)
       return {
-        stream: stream.name,
+        stream: sentName(request),
         truncated: false,
         ...({ events, bytes, groups } satisfies TruncatePreview),
       }
@@ -311,7 +316,12 @@ export function streamRoutes(app: Router): void {
     async (request) => {
       const stream = streamOf(request, request.params)
       await stream.seal()
-      return { stream: stream.name, sealed: true }
+      return { stream: sentName(request), sealed: true }
     },
   )
+}
+
+/** A response repeats the spelling of its request. */
+function sentName({ params, spelling }: { readonly params: Params; readonly spelling: string }): string {
+  return scopedName(params.scope, spelling)
 }

@@ -6,6 +6,7 @@ import static java.util.Objects.requireNonNull;
 import io.millrace.connectors.Options;
 import io.millrace.connectors.PreparedTransaction;
 import io.millrace.connectors.SegmentRange;
+import io.millrace.serializer.Envelope;
 import java.util.List;
 import org.apache.beam.sdk.coders.ByteArrayCoder;
 import org.apache.beam.sdk.coders.Coder;
@@ -52,7 +53,7 @@ public final class MillraceIO {
     return MillraceIO.<String>read().withParseFn(event -> new String(event.getPayload(), UTF_8), StringUtf8Coder.of());
   }
 
-  /** Writes elements of any type. Requires {@link Write#withFormatFn}. */
+  /** Writes elements of any type. Requires {@link Write#withFormatFn} or {@link Write#withRecordFn}. */
   public static <T> Write<T> write() {
     return new Write<>();
   }
@@ -75,6 +76,8 @@ public final class MillraceIO {
 
     SerializableFunction<MillraceRecord, T> parseFn;
     SerializableFunction<T, Instant> timestampFn;
+    boolean usesCreateTime;
+    boolean hasTombstones;
     Duration maxDelay = Duration.ZERO;
     long bundleSizeBytes = 64 << 20;
     private Duration pollInterval = Duration.millis(500);
@@ -113,10 +116,27 @@ public final class MillraceIO {
      *     has no late elements, whatever this value.
      */
     public Read<T> withTimestampFn(SerializableFunction<T, Instant> timestampFn, Duration maxDelay) {
+      return withTime(requireNonNull(timestampFn), maxDelay);
+    }
+
+    /** Like {@link #withTimestampFn}, with the time that each event stores. An event without one fails the bundle. */
+    public Read<T> withCreateTime(Duration maxDelay) {
+      return withTime(null, maxDelay);
+    }
+
+    private Read<T> withTime(SerializableFunction<T, Instant> timestampFn, Duration maxDelay) {
       if (maxDelay.getMillis() < 0) throw new IllegalArgumentException("maxDelay is negative: " + maxDelay);
       Read<T> copy = copy();
-      copy.timestampFn = requireNonNull(timestampFn);
+      copy.timestampFn = timestampFn;
+      copy.usesCreateTime = timestampFn == null;
       copy.maxDelay = maxDelay;
+      return copy;
+    }
+
+    /** Passes tombstones to the parse function, with a null payload. By default, they are skipped. */
+    public Read<T> withTombstones() {
+      Read<T> copy = copy();
+      copy.hasTombstones = true;
       return copy;
     }
 
@@ -155,8 +175,9 @@ public final class MillraceIO {
   public static final class Write<T> extends StreamTransform<PCollection<T>, PDone, Write<T>> {
     private static final long serialVersionUID = 1;
 
-    SerializableFunction<T, byte[]> formatFn;
-    SerializableFunction<T, String> routingKeyFn = element -> null;
+    private SerializableFunction<T, byte[]> formatFn;
+    private SerializableFunction<T, String> routingKeyFn;
+    private SerializableFunction<T, Envelope> recordFn;
 
     private Write() {}
 
@@ -172,6 +193,20 @@ public final class MillraceIO {
       Write<T> copy = copy();
       copy.routingKeyFn = requireNonNull(routingKeyFn);
       return copy;
+    }
+
+    /** Also sets headers, a time or a binary key. Replaces {@link #withFormatFn} and {@link #withRoutingKeyFn}. */
+    public Write<T> withRecordFn(SerializableFunction<T, Envelope> recordFn) {
+      Write<T> copy = copy();
+      copy.recordFn = requireNonNull(recordFn);
+      return copy;
+    }
+
+    Envelope eventOf(T element) {
+      if (recordFn != null) return recordFn.apply(element);
+      String key = routingKeyFn == null ? null : routingKeyFn.apply(element);
+      byte[] value = formatFn.apply(element);
+      return new Envelope(key == null ? null : key.getBytes(UTF_8), List.of(), Envelope.NO_TIMESTAMP, value);
     }
 
     /**
@@ -197,7 +232,10 @@ public final class MillraceIO {
     public PDone expand(PCollection<T> input) {
       Options options =
           options(List.of(Options.DELIVERY_GUARANTEE, Options.TRANSACTION_LEASE, Options.ON_EXPIRED_TRANSACTION));
-      if (formatFn == null)
+      if (recordFn != null && (formatFn != null || routingKeyFn != null))
+        throw new IllegalArgumentException("The write to stream " + options.stream()
+            + " has withRecordFn(). Use MillraceIO.write() without withFormatFn() and withRoutingKeyFn()");
+      if (recordFn == null && formatFn == null)
         throw new IllegalArgumentException("Call withFormatFn() to write stream " + options.stream());
       if (options.isExactlyOnce(false)) {
         input

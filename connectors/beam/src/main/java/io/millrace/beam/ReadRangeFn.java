@@ -1,9 +1,11 @@
 package io.millrace.beam;
 
 import io.millrace.connectors.Batch;
+import io.millrace.connectors.MillraceException;
 import io.millrace.connectors.Options;
 import io.millrace.connectors.SegmentRange;
 import io.millrace.connectors.SegmentReader;
+import io.millrace.serializer.Envelope;
 import java.util.List;
 import org.apache.beam.sdk.io.range.OffsetRange;
 import org.apache.beam.sdk.transforms.DoFn;
@@ -56,8 +58,12 @@ final class ReadRangeFn<T> extends ClientFn<SegmentRange, T> {
     Instant readAt = new Instant(Math.max(System.currentTimeMillis(), watermark.getMillis()));
     for (int i = 0; i < batch.size(); i++) {
       if (!tracker.tryClaim(batch.offset(i + 1) - 1)) return false;
-      T element = read.parseFn.apply(new MillraceRecord(batch.event(i), batch.segment(), batch.offset(i)));
-      Instant timestamp = read.timestampFn == null ? readAt : read.timestampFn.apply(element);
+      Envelope event = batch.envelope(i);
+      if (event.value() == null && !read.hasTombstones) continue;
+      T element = read.parseFn.apply(new MillraceRecord(event, batch.segment(), batch.offset(i)));
+      Instant timestamp = readAt;
+      if (read.timestampFn != null) timestamp = read.timestampFn.apply(element);
+      else if (read.usesCreateTime) timestamp = createTime(event);
       out.outputWithTimestamp(element, timestamp);
       // A bounded read holds the watermark to its end, so that no element is late.
       if (bounded || timestamp.getMillis() - read.maxDelay.getMillis() <= watermark.getMillis()) continue;
@@ -65,6 +71,12 @@ final class ReadRangeFn<T> extends ClientFn<SegmentRange, T> {
       estimator.setWatermark(watermark);
     }
     return true;
+  }
+
+  private Instant createTime(Envelope event) {
+    if (event.timestamp() != Envelope.NO_TIMESTAMP) return new Instant(event.timestamp());
+    throw new MillraceException("An event of stream " + client.options().stream() + " has no time. withCreateTime() "
+        + "needs a topic, or envelopes in a stream with `metadata: true`. Use withTimestampFn() instead");
   }
 
   @GetInitialRestriction

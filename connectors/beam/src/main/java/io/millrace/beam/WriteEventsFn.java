@@ -18,7 +18,7 @@ final class WriteEventsFn<T> extends ClientFn<T, Void> {
   @ProcessElement
   public void process(@Element T element) {
     if (writer == null) writer = client.writer();
-    writer.write(write.routingKeyFn.apply(element), write.formatFn.apply(element));
+    writer.write(write.eventOf(element));
   }
 
   @FinishBundle

@@ -26,7 +26,7 @@ final class WriteTransactionsFn<T> extends ClientFn<T, PreparedTransaction> {
   @ProcessElement
   public void process(@Element T element) {
     if (transaction == null) transaction = client.begin();
-    transaction.write(write.routingKeyFn.apply(element), write.formatFn.apply(element));
+    transaction.write(write.eventOf(element));
   }
 
   @FinishBundle

@@ -1,5 +1,8 @@
 package io.millrace.connectors;
 
+import io.millrace.serializer.Envelope;
+import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 
 /** Consecutive events of one segment. It is empty if it only reports the end of a range or skipped data. */
@@ -8,17 +11,19 @@ public final class Batch {
   public static final int HEADER_BYTES = 8;
 
   private final long segment;
-  private final List<byte[]> events;
-  private final long[] offsets;
-  private final boolean last;
+  private final List<Envelope> events = new ArrayList<>();
+  private long[] offsets = new long[16];
+  boolean last;
 
-  Batch(long segment, long start, List<byte[]> events, boolean last) {
+  Batch(long segment, long start) {
     this.segment = segment;
-    this.events = events;
-    this.last = last;
-    offsets = new long[events.size() + 1];
     offsets[0] = start;
-    for (int i = 0; i < events.size(); i++) offsets[i + 1] = offsets[i] + HEADER_BYTES + events.get(i).length;
+  }
+
+  void add(Envelope event, long end) {
+    events.add(event);
+    if (events.size() == offsets.length) offsets = Arrays.copyOf(offsets, 2 * offsets.length);
+    offsets[events.size()] = end;
   }
 
   public long segment() {
@@ -29,8 +34,13 @@ public final class Batch {
     return events.size();
   }
 
-  /** The payload of an event. The caller may keep the array. */
+  /** The value of an event, or null for a tombstone. The caller may keep the array. */
   public byte[] event(int index) {
+    return events.get(index).value();
+  }
+
+  /** An event with its key, headers and time, as far as its stream stores them. */
+  public Envelope envelope(int index) {
     return events.get(index);
   }
 

@@ -1,15 +1,20 @@
 package io.millrace.connectors;
 
+import com.google.common.hash.Hashing;
 import io.pravega.client.segment.impl.Segment;
 import io.pravega.client.stream.Stream;
 import io.pravega.client.stream.StreamCut;
 import io.pravega.client.stream.impl.StreamCutImpl;
 import java.io.Serializable;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.SortedMap;
 import java.util.TreeMap;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /**
  * A position in a stream: a byte offset in each of a set of segments that covers all keys. A finished segment stays in
@@ -20,6 +25,7 @@ public final class Cut implements Serializable {
   public static final long END = -1;
 
   private static final long serialVersionUID = 1;
+  private static final Pattern SEGMENT = Pattern.compile("(\\w+)\\.(\\w+)\\.(-1|\\w+)");
 
   private final String stream;
   private final TreeMap<Long, Long> offsets;
@@ -31,7 +37,7 @@ public final class Cut implements Serializable {
   }
 
   /**
-   * Parses the text that {@link #toString} and the {@code millrace} command print.
+   * Parses the text that {@link #toString} returns, which is Pravega's.
    *
    * @throws IllegalArgumentException if the text is not a stream cut
    */
@@ -42,6 +48,32 @@ public final class Cut implements Serializable {
     } catch (Exception error) { // The client also throws undeclared IOExceptions.
       throw new IllegalArgumentException("Not a stream cut: " + text, error);
     }
+  }
+
+  /**
+   * Also parses a position, as the {@code millrace} command and HTTP show it. It has only a hash of its stream's name.
+   *
+   * @throws IllegalArgumentException if the text is neither a stream cut nor a position in this stream
+   */
+  public static Cut parse(String stream, String text) {
+    String[] parts = text.split("_", -1);
+    if (parts.length == 1) return parse(text);
+    if (!parts[0].equals(tagOf(stream))) throw new IllegalArgumentException("Not a position in " + stream + ": " + text);
+    Map<Long, Long> offsets = new TreeMap<>();
+    for (int i = 1; i < parts.length; i++) {
+      Matcher numbers = SEGMENT.matcher(parts[i]);
+      if (!numbers.matches()) throw new IllegalArgumentException("Not a position in one stream: " + text);
+      long id = (long) Integer.parseInt(numbers.group(1), 36) << 32 | Integer.parseInt(numbers.group(2), 36);
+      offsets.put(id, Long.parseLong(numbers.group(3), 36));
+    }
+    return new Cut(Options.storedName(stream), offsets);
+  }
+
+  /** See packages/millrace/src/protocol/position.ts. */
+  private static String tagOf(String stream) {
+    byte[] hash = Hashing.sha256().hashString(stream.replace('_', '.'), StandardCharsets.UTF_8).asBytes();
+    String digits = Long.toString(ByteBuffer.wrap(hash).getLong() >>> 16, 36);
+    return "p" + "0".repeat(10 - digits.length()) + digits;
   }
 
   static Cut of(String stream, Map<Segment, Long> positions) {

@@ -1,34 +1,69 @@
 package io.millrace.connectors;
 
-import io.pravega.client.stream.EventStreamWriter;
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import io.millrace.serializer.Envelope;
 import io.pravega.client.stream.impl.ByteBufferSerializer;
 import io.pravega.client.stream.impl.ClientFactoryImpl;
 import java.nio.ByteBuffer;
+import java.util.concurrent.CompletableFuture;
 
 /** Writes events outside transactions. Events with the same routing key keep their order. For one thread. */
 public final class EventWriter implements AutoCloseable {
+  interface Output {
+    CompletableFuture<Void> write(byte[] key, ByteBuffer payload);
+
+    void flush();
+
+    void close();
+  }
+
   private final RemoteStream stream;
-  private final EventStreamWriter<ByteBuffer> writer;
+  private final Output writer;
   private final Acks acks;
 
   EventWriter(RemoteStream stream) {
     this.stream = stream;
     acks = new Acks(stream);
+    writer = stream.policy.isTopic ? new TopicWriter(stream) : byRanges(stream);
+  }
+
+  private static Output byRanges(RemoteStream stream) {
     // The factory has no threads of its own yet, and closing it would close the shared connection.
-    writer = new ClientFactoryImpl(stream.name.getScope(), stream.controller, stream.connection.pool)
+    var events = new ClientFactoryImpl(stream.name.getScope(), stream.controller, stream.connection.pool)
         .createEventWriter(stream.name.getStreamName(), new ByteBufferSerializer(), Connection.WRITER_CONFIG);
+    return new Output() {
+      @Override
+      public CompletableFuture<Void> write(byte[] key, ByteBuffer payload) {
+        return key == null ? events.writeEvent(payload) : events.writeEvent(new String(key, UTF_8), payload);
+      }
+
+      @Override
+      public void flush() {
+        events.flush();
+      }
+
+      @Override
+      public void close() {
+        events.close();
+      }
+    };
+  }
+
+  /** @param routingKey null for any segment */
+  public void write(String routingKey, byte[] value) {
+    write(RemoteStream.keyed(routingKey, value));
   }
 
   /**
-   * Sends an event, and blocks only while too many are in flight. Do not change the array afterwards.
+   * Sends an event, and blocks only while too many are in flight. Do not change its arrays afterwards. A stream without
+   * metadata only routes by the key.
    *
-   * @param routingKey null for any segment
-   * @throws MillraceException if an earlier event failed
+   * @throws MillraceException if an earlier event failed, or the stream cannot store the headers, time or tombstone
    */
-  public void write(String routingKey, byte[] event) {
+  public void write(Envelope event) {
     try {
-      ByteBuffer bytes = ByteBuffer.wrap(event);
-      acks.add(routingKey == null ? writer.writeEvent(bytes) : writer.writeEvent(routingKey, bytes));
+      acks.add(writer.write(event.key(), stream.payloadOf(event)));
     } catch (Exception error) { // The client also throws undeclared checked exceptions.
       throw stream.failure("write to", error);
     }

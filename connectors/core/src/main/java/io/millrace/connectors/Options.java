@@ -91,8 +91,15 @@ public final class Options implements Serializable {
     return get(URI).orElse("tcp://localhost:9090");
   }
 
+  /** See {@link #storedName}. */
   public String stream() {
-    return values.get(STREAM);
+    return storedName(values.get(STREAM));
+  }
+
+  /** A name or {@code scope/name} as the server stores it, with '.' for each '_'. A leading '_' marks an internal name. */
+  public static String storedName(String name) {
+    int start = name.indexOf('/') + 1;
+    return name.startsWith("_", start) ? name : name.substring(0, start) + name.substring(start).replace('_', '.');
   }
 
   public boolean skipsDataLoss() {

@@ -68,7 +68,7 @@ final class Ranges {
   /** A switch seals a stream, but its last segments have successors. A job must not end as if it had read everything. */
   private void requireNotContinued() {
     List<Long> all = ids(stream.await("read", stream.controller.getSuccessors(head().toPravega())).getSegments());
-    if (!all.isEmpty()) stream.await("read", successors(all.get(all.size() - 1)));
+    if (!all.isEmpty()) stream.await("read", successorsByRange(all.get(all.size() - 1)));
   }
 
   Cut resolve(String option, String bound) {
@@ -82,9 +82,10 @@ final class Ranges {
         long resolution = Math.max(1000, (System.currentTimeMillis() - millis) / 100);
         return at(option.equals(Options.END) ? millis + resolution : millis);
       }
-      cut = Cut.parse(bound);
+      cut = Cut.parse(stream.toString(), bound);
     } catch (DateTimeParseException | IllegalArgumentException error) {
-      throw stream.options.invalid(option, "earliest, latest, a stream cut, or a time such as 2026-12-17T12:00:00Z");
+      throw stream.options.invalid(option,
+          "earliest, latest, a position or a cut of this stream, or a time such as 2026-12-17T12:00:00Z");
     }
     if (!cut.stream().equals(stream.toString()))
       throw stream.options.invalid(option, "a cut of this stream, not of " + cut.stream());
@@ -234,7 +235,25 @@ final class Ranges {
         .thenApply(reply -> reply instanceof NoSuchSegment ? DELETED : ((StreamSegmentInfo) reply).getWriteOffset()));
   }
 
+  /** When a topic grows, a key can move to any partition. So each new segment succeeds all the old ones. */
   CompletableFuture<Map<Long, List<Long>>> successors(long segment) {
+    return successorsByRange(segment).thenCompose(found -> {
+      if (!stream.policy.isTopic || found.isEmpty()) return CompletableFuture.completedFuture(found);
+      int epoch = (int) (found.keySet().iterator().next() >> 32);
+      return ofEpoch(epoch - 1).thenCombine(ofEpoch(epoch), (before, after) -> {
+        Map<Long, List<Long>> all = new TreeMap<>();
+        for (long next : after) all.put(next, before);
+        return all;
+      });
+    });
+  }
+
+  private CompletableFuture<List<Long>> ofEpoch(int epoch) {
+    return stream.controller.getEpochSegments(stream.name.getScope(), stream.name.getStreamName(), epoch)
+        .thenApply(found -> ids(found.getSegments()));
+  }
+
+  private CompletableFuture<Map<Long, List<Long>>> successorsByRange(long segment) {
     return stream.controller.getSuccessors(stream.segment(segment)).thenApply(found -> {
       Map<Long, List<Long>> successors = new TreeMap<>();
       found.getSegmentToPredecessor()

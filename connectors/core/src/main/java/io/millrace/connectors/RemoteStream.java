@@ -1,6 +1,9 @@
 package io.millrace.connectors;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import io.grpc.Status;
+import io.millrace.serializer.Envelope;
 import io.pravega.auth.AuthenticationException;
 import io.pravega.client.control.impl.ControllerImpl;
 import io.pravega.client.security.auth.DelegationTokenProvider;
@@ -10,6 +13,8 @@ import io.pravega.client.stream.InvalidStreamException;
 import io.pravega.client.stream.Stream;
 import io.pravega.common.util.RetriesExhaustedException;
 import io.pravega.shared.security.auth.AccessOperation;
+import java.nio.ByteBuffer;
+import java.util.List;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
@@ -27,6 +32,8 @@ final class RemoteStream {
   final ControllerImpl controller;
   final DelegationTokenProvider readToken;
   final DelegationTokenProvider writeToken;
+  /** Set when the client opens. */
+  volatile Policy policy;
 
   RemoteStream(Options options) {
     this.options = options;
@@ -47,6 +54,23 @@ final class RemoteStream {
     throw new MillraceException("Stream " + this + " is an alias or a set, or was switched: it leads to stream "
         + segment.getStream().getScopedName() + ". The connector supports only one stream. Name that one in the option "
         + "'stream', and run the job without its state");
+  }
+
+  static Envelope keyed(String key, byte[] value) {
+    return new Envelope(key == null ? null : key.getBytes(UTF_8), List.of(), Envelope.NO_TIMESTAMP, value);
+  }
+
+  ByteBuffer payloadOf(Envelope event) {
+    if (policy.hasMetadata) return ByteBuffer.wrap(event.pack());
+    if (!event.headers().isEmpty()) throw needsMetadata("headers");
+    if (event.timestamp() != Envelope.NO_TIMESTAMP) throw needsMetadata("timestamps");
+    if (event.value() == null) throw needsMetadata("a null value");
+    return ByteBuffer.wrap(event.value());
+  }
+
+  private MillraceException needsMetadata(String what) {
+    return new MillraceException("Stream " + this + " cannot store " + what
+        + ". Write to a topic, or to a stream that was created with the policy `metadata: true`");
   }
 
   /** The action completes the sentence "Cannot ... stream scope/name". */

@@ -1,5 +1,6 @@
 package io.millrace.connectors;
 
+import io.millrace.serializer.Envelope;
 import io.pravega.shared.protocol.netty.Reply;
 import io.pravega.shared.protocol.netty.WireCommands.NoSuchSegment;
 import io.pravega.shared.protocol.netty.WireCommands.ReadSegment;
@@ -8,9 +9,7 @@ import io.pravega.shared.protocol.netty.WireCommands.SegmentIsTruncated;
 import io.pravega.shared.protocol.netty.WireCommands.SegmentRead;
 import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
@@ -26,6 +25,8 @@ public final class SegmentReader implements AutoCloseable {
   private static final int READ_BYTES_MAX = 1 << 20;
   /** For all segments together, unless there are more than 512. */
   private static final int READ_AHEAD_BYTES = 32 << 20;
+  /** A topic's offsets count a tombstone as the text {@code null}. */
+  private static final int TOMBSTONE_BYTES = 4;
   private static final Object WAKE_UP = new Object();
 
   private final RemoteStream stream;
@@ -113,7 +114,9 @@ public final class SegmentReader implements AutoCloseable {
       long from = offset + (part == header ? 0 : header.length) + filled;
       int share = Math.max(READ_BYTES_MIN, Math.min(READ_BYTES_MAX, READ_AHEAD_BYTES / cursors.size()));
       int length = from < end ? (int) Math.min(share, end - from) : share;
-      response = channel.send((id, name, token) -> new ReadSegment(name, from, length, token, id))
+      // A negative length asks a topic for records in place of values. See docs/formats/envelopes.md.
+      int asked = stream.policy.isTopic ? -length : length;
+      response = channel.send((id, name, token) -> new ReadSegment(name, from, asked, token, id))
           .thenApply(this::copy);
       response.whenComplete((reply, error) -> ready.add(this));
     }
@@ -132,16 +135,18 @@ public final class SegmentReader implements AutoCloseable {
     /** Handles the response and sends the next request. Null if there is nothing to report. */
     Batch take() {
       Reply reply = response == null ? null : stream.await("read", response);
-      long start = offset;
-      List<byte[]> events = List.of();
+      Batch batch = new Batch(segment, offset);
       boolean ended = true;
       if (reply instanceof SegmentRead) {
-        events = parse();
+        if (stream.policy.isTopic) parseRecords(batch);
+        else parseEvents(batch);
+        data = null;
         ended = ((SegmentRead) reply).isEndOfSegment();
         if (ended && offset < end && (filled > 0 || part != header)) throw notAnEvent();
       } else if (reply instanceof SegmentIsTruncated) {
         stream.onDataLoss(segment, offset);
-        start = offset = Math.min(end, ((SegmentIsTruncated) reply).getStartOffset());
+        offset = Math.min(end, ((SegmentIsTruncated) reply).getStartOffset());
+        batch = new Batch(segment, offset);
         part = header;
         filled = 0;
         ended = false;
@@ -151,14 +156,25 @@ public final class SegmentReader implements AutoCloseable {
       } else if (reply != null && !(reply instanceof SegmentIsSealed)) {
         throw new MillraceException("Cannot read stream " + stream + ": the server responded " + reply);
       }
-      boolean last = ended || offset >= end;
-      if (last) remove(segment);
+      batch.last = ended || offset >= end;
+      if (batch.last) remove(segment);
       else request();
-      return !last && events.isEmpty() && reply instanceof SegmentRead ? null : new Batch(segment, start, events, last);
+      return !batch.last && batch.size() == 0 && reply instanceof SegmentRead ? null : batch;
     }
 
-    private List<byte[]> parse() {
-      List<byte[]> events = new ArrayList<>();
+    /** The response has only whole records. */
+    private void parseRecords(Batch batch) {
+      for (ByteBuffer in = ByteBuffer.wrap(data); in.hasRemaining() && offset < end; ) {
+        if (in.getInt() != 0) throw notAnEvent();
+        int length = in.getInt();
+        Envelope event = Envelope.unpack(in.slice().limit(length));
+        in.position(in.position() + length);
+        offset += header.length + (event.value() == null ? TOMBSTONE_BYTES : event.value().length);
+        batch.add(event, offset);
+      }
+    }
+
+    private void parseEvents(Batch batch) {
       ByteBuffer fields = ByteBuffer.wrap(header);
       for (int at = 0; offset < end; filled = 0) {
         int count = Math.min(part.length - filled, data.length - at);
@@ -170,13 +186,25 @@ public final class SegmentReader implements AutoCloseable {
           if (fields.getInt(0) != 0 || fields.getInt(4) < 0) throw notAnEvent();
           part = new byte[fields.getInt(4)];
         } else {
-          events.add(part);
+          Envelope event = stream.policy.hasMetadata ? unpack(part) : Envelope.of(part);
           offset += header.length + part.length;
+          batch.add(event, offset);
           part = header;
         }
       }
-      data = null;
-      return events;
+    }
+
+    private Envelope unpack(byte[] payload) {
+      try {
+        return Envelope.unpack(ByteBuffer.wrap(payload));
+      } catch (IllegalArgumentException error) {
+        String problem = "The event at offset " + offset + " of segment " + segment + " of stream " + stream
+            + " has a malformed envelope";
+        if (!stream.options.skipsDataLoss())
+          throw new MillraceException(problem + ". To read it as a value, set 'on-data-loss' to 'skip'", error);
+        RemoteStream.LOG.warn("{}. Reading it as a value, because 'on-data-loss' is 'skip'", problem);
+        return Envelope.of(payload);
+      }
     }
 
     private MillraceException notAnEvent() {

@@ -24,14 +24,18 @@ public final class StreamClient implements AutoCloseable {
     ranges = new Ranges(stream);
     transactions = new Transactions(stream);
     reporter = options.get(Options.GROUP)
-        .map(group -> new PositionReporter(stream.connection, options.stream(), group));
+        .map(group -> new PositionReporter(stream.connection, options.stream(), Options.storedName(group)));
   }
 
-  /** Connects. Fails at once if the password is wrong or the stream does not exist. */
+  /** Connects. Fails at once if the password is wrong, or the stream does not exist or is a compacted topic. */
   public static StreamClient open(Options options) {
     StreamClient client = new StreamClient(options);
     try {
       client.openSegments();
+      client.stream.policy = Policy.fetch(client.stream);
+      if (client.stream.policy.wasCompacted)
+        throw new MillraceException("Stream " + options.stream()
+            + " is a compacted topic, which this connector does not support. Use the engine's Kafka connector");
       return client;
     } catch (RuntimeException error) {
       client.close();
@@ -41,6 +45,11 @@ public final class StreamClient implements AutoCloseable {
 
   public Options options() {
     return stream.options;
+  }
+
+  /** Whether the stream stores keys, headers and times: it is a topic, or has {@code metadata: true}. */
+  public boolean hasMetadata() {
+    return stream.policy.hasMetadata;
   }
 
   /** The position of the oldest event that is not truncated. */

@@ -1,12 +1,14 @@
 package io.millrace.connectors;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import io.millrace.serializer.Envelope;
 import io.pravega.client.segment.impl.Segment;
 import io.pravega.client.segment.impl.SegmentOutputStream;
 import io.pravega.client.segment.impl.SegmentOutputStreamFactoryImpl;
 import io.pravega.client.segment.impl.SegmentSealedException;
 import io.pravega.client.stream.impl.PendingEvent;
 import io.pravega.client.stream.impl.TxnSegments;
-import java.nio.ByteBuffer;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
@@ -22,6 +24,8 @@ public final class Transaction implements AutoCloseable {
   private final Map<Segment, SegmentOutputStream> outputs = new HashMap<>();
   private final Acks acks;
   private final String defaultKey;
+  /** Null unless the stream is a topic. */
+  private final Partitioner partitioner;
   private boolean ended;
 
   Transaction(RemoteStream stream, Transactions transactions, TxnSegments begun) {
@@ -30,23 +34,28 @@ public final class Transaction implements AutoCloseable {
     this.begun = begun;
     acks = new Acks(stream);
     defaultKey = id().toString();
+    partitioner = stream.policy.isTopic ? new Partitioner(stream, begun.getStreamSegments()) : null;
   }
 
   public UUID id() {
     return begun.getTxnId();
   }
 
-  /**
-   * Sends an event of at most 8 MiB. Do not change the array afterwards.
-   *
-   * @param routingKey null for the one segment that takes all such events of this transaction
-   */
-  public void write(String routingKey, byte[] event) {
+  /** @param routingKey null for the one segment that takes all such events of this transaction */
+  public void write(String routingKey, byte[] value) {
+    write(RemoteStream.keyed(routingKey, value));
+  }
+
+  /** Sends an event of at most 8 MiB. See {@link EventWriter#write(Envelope)}. */
+  public void write(Envelope event) {
     checkOpen();
-    Segment segment = begun.getStreamSegments().getSegmentForKey(routingKey == null ? defaultKey : routingKey);
+    byte[] key = event.key();
+    Segment segment = partitioner != null && key != null
+        ? partitioner.homeOf(key)
+        : begun.getStreamSegments().getSegmentForKey(key == null ? defaultKey : new String(key, UTF_8));
     CompletableFuture<Void> ack = new CompletableFuture<>();
     try {
-      outputs.computeIfAbsent(segment, this::open).write(PendingEvent.withHeader(null, ByteBuffer.wrap(event), ack));
+      outputs.computeIfAbsent(segment, this::open).write(PendingEvent.withHeader(null, stream.payloadOf(event), ack));
     } catch (Exception error) { // The client also throws undeclared checked exceptions.
       throw failure(error);
     }

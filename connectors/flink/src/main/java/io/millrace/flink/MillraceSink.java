@@ -32,13 +32,11 @@ public final class MillraceSink<T> implements Sink<T>, SupportsCommitter<Millrac
   private static final long serialVersionUID = 1;
 
   private final Options options;
-  private final SerializationSchema<T> serializer;
-  private final KeySelector<T, String> routingKey;
+  private final MillraceSerializationSchema<T> serializer;
 
-  private MillraceSink(Options options, SerializationSchema<T> serializer, KeySelector<T, String> routingKey) {
+  private MillraceSink(Options options, MillraceSerializationSchema<T> serializer) {
     this.options = options;
     this.serializer = serializer;
-    this.routingKey = routingKey;
   }
 
   public static <T> Builder<T> builder() {
@@ -52,7 +50,7 @@ public final class MillraceSink<T> implements Sink<T>, SupportsCommitter<Millrac
     } catch (Exception e) {
       throw new IOException("Cannot open the serializer for stream " + options.stream(), e);
     }
-    return new MillraceWriter<>(options, serializer, routingKey, context.metricGroup());
+    return new MillraceWriter<>(options, serializer, context.metricGroup());
   }
 
   /** An at-least-once sink has a committer too, because its savepoint may come from an exactly-once job. */
@@ -71,6 +69,7 @@ public final class MillraceSink<T> implements Sink<T>, SupportsCommitter<Millrac
     private final Map<String, String> options = new HashMap<>();
     private SerializationSchema<T> serializer;
     private KeySelector<T, String> routingKey;
+    private MillraceSerializationSchema<T> recordSerializer;
 
     private Builder() {}
 
@@ -93,6 +92,12 @@ public final class MillraceSink<T> implements Sink<T>, SupportsCommitter<Millrac
     /** Selects a record's routing key. By default, and for a null key, an event goes to any segment. */
     public Builder<T> setRoutingKey(KeySelector<T, String> routingKey) {
       this.routingKey = routingKey;
+      return this;
+    }
+
+    /** Also sets headers, a time or a binary key. Replaces {@link #setSerializer} and {@link #setRoutingKey}. */
+    public Builder<T> setRecordSerializer(MillraceSerializationSchema<T> recordSerializer) {
+      this.recordSerializer = recordSerializer;
       return this;
     }
 
@@ -120,10 +125,15 @@ public final class MillraceSink<T> implements Sink<T>, SupportsCommitter<Millrac
     /** @throws IllegalArgumentException if the stream or the serializer is missing, or an option is invalid */
     public MillraceSink<T> build() {
       Options checked = Options.of(options);
+      if (recordSerializer != null) {
+        if (serializer == null && routingKey == null) return new MillraceSink<>(checked, recordSerializer);
+        throw new IllegalArgumentException("The sink for stream " + checked.stream()
+            + " has a record serializer. Remove setSerializer and setRoutingKey");
+      }
       if (serializer == null)
         throw new IllegalArgumentException(
             "The sink for stream " + checked.stream() + " has no serializer. Call setSerializer");
-      return new MillraceSink<>(checked, serializer, routingKey);
+      return new MillraceSink<>(checked, MillraceSerializationSchema.of(serializer, routingKey));
     }
   }
 }

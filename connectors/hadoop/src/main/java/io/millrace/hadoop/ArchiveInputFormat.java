@@ -1,5 +1,6 @@
 package io.millrace.hadoop;
 
+import io.millrace.connectors.Options;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.time.Instant;
@@ -39,6 +40,8 @@ public class ArchiveInputFormat extends FileInputFormat<EventPosition, BytesWrit
   /** If true, a gap in a segment is logged and does not fail the job. */
   public static final String SKIP_GAPS = "millrace.archive.skip-gaps";
 
+  private static final String ORDER_LOGS = "_kafka";
+
   /**
    * Adds a stream to the job's input.
    *
@@ -49,7 +52,7 @@ public class ArchiveInputFormat extends FileInputFormat<EventPosition, BytesWrit
   public static void addStream(Job job, Path archive, String stream) throws IOException {
     if (!stream.matches("[^/]+/[^/]+"))
       throw new IllegalArgumentException("'" + stream + "' is not the name of a stream. Use SCOPE/STREAM, such as shop/orders.");
-    addInputPath(job, new Path(archive, ("streams/" + stream).replace("/.", "/%2E")));
+    addInputPath(job, new Path(archive, ("streams/" + Options.storedName(stream)).replace("/.", "/%2E")));
   }
 
   /** Reads only the chunks that can hold events that arrived from {@code from} to before {@code until}. Null means no bound. */
@@ -87,6 +90,8 @@ public class ArchiveInputFormat extends FileInputFormat<EventPosition, BytesWrit
 
   /** Returns the segments by ascending epoch. */
   private static Collection<SegmentListing> list(FileSystem fs, Path stream) throws IOException {
+    if (stream.getName().endsWith(ORDER_LOGS))
+      throw new IOException(stream + " holds the batches of a topic, and no events. Use StreamInputFormat.");
     Map<String, SegmentListing> segments = new TreeMap<>();
     if (fs.exists(stream)) {
       for (RemoteIterator<LocatedFileStatus> files = fs.listFiles(stream, true); files.hasNext(); ) {
@@ -100,6 +105,9 @@ public class ArchiveInputFormat extends FileInputFormat<EventPosition, BytesWrit
       }
     }
     if (!segments.isEmpty()) return segments.values();
+    if (fs.exists(stream.suffix(ORDER_LOGS)))
+      throw new IOException(stream + " has no chunks, but Kafka's batches are archived beside it. "
+          + "ArchiveInputFormat cannot read a topic. Use StreamInputFormat.");
     throw new FileNotFoundException(stream + " has no chunks. Check the archive's path and the stream's name. "
         + "If they are right, no event of the stream is archived yet.");
   }

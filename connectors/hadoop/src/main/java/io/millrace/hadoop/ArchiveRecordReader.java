@@ -1,5 +1,6 @@
 package io.millrace.hadoop;
 
+import io.millrace.serializer.Envelope;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import org.apache.hadoop.io.BytesWritable;
@@ -26,6 +27,24 @@ final class ArchiveRecordReader extends RecordReader<EventPosition, BytesWritabl
 
   @Override
   public boolean nextKeyValue() throws IOException {
+    while (nextPayload()) if (!input.hasEnvelopes() || unpack()) return true;
+    return false;
+  }
+
+  /** False for a tombstone. */
+  private boolean unpack() throws IOException {
+    try {
+      key.envelope = Envelope.unpack(ByteBuffer.wrap(value.getBytes(), 0, value.getLength()));
+    } catch (IllegalArgumentException error) {
+      throw new IOException(
+          "The event at offset " + key.getOffset() + " of " + split.getPath() + " has a malformed envelope.", error);
+    }
+    byte[] bytes = key.envelope.value();
+    if (bytes != null) value.set(bytes, 0, bytes.length);
+    return bytes != null;
+  }
+
+  private boolean nextPayload() throws IOException {
     long offset = input.offset();
     if (isDone || offset == split.getEnd() || !fits(offset, 0)) return finish();
     input.readFully(header.array(), EVENT_HEADER_BYTES);

@@ -13,6 +13,7 @@ import org.apache.hadoop.io.IOUtils;
 final class ChunkFile implements Closeable {
   private static final int MAGIC = 0x4d52434b; // MRCK
   private static final int VERSION = 1;
+  private static final int ENVELOPES = 2;
   private static final int HEADER_BYTES = 64;
   private static final int BLOCK_BYTES = 65_536;
   private static final int CRC_BYTES = 4;
@@ -31,6 +32,11 @@ final class ChunkFile implements Closeable {
       IOUtils.closeStream(in);
       throw error;
     }
+  }
+
+  /** Whether its stream has {@code metadata: true}. */
+  boolean hasEnvelopes() {
+    return (header.getShort(6) & ENVELOPES) != 0;
   }
 
   /** No event of the chunk arrived before this time, in milliseconds since 1970. */
@@ -67,7 +73,7 @@ final class ChunkFile implements Closeable {
       throw new IOException(String.format(
           "Chunk %s has format version %d, but this connector reads version %d. Upgrade millrace-hadoop.",
           chunk.path, header.getShort(4), VERSION));
-    boolean matchesName = header.getShort(6) == (chunk.continues ? 1 : 0)
+    boolean matchesName = (header.getShort(6) & ~ENVELOPES) == (chunk.continues ? 1 : 0)
         && header.getLong(16) == chunk.segmentId
         && header.getLong(24) == chunk.from
         && header.getLong(32) == chunk.to;

@@ -1,5 +1,6 @@
 package io.millrace.hadoop;
 
+import io.millrace.serializer.Envelope;
 import java.io.DataInput;
 import java.io.DataOutput;
 import java.io.IOException;
@@ -16,18 +17,21 @@ public final class EventPosition implements WritableComparable<EventPosition>, S
   private int epoch;
   private int segment;
   private long offset;
+  transient Envelope envelope;
 
   public EventPosition() {}
 
   /** Copies a position. The record reader reuses its key, so copy a key before you keep it. */
   public EventPosition(EventPosition other) {
     set(other.epoch, other.segment, other.offset);
+    envelope = other.envelope;
   }
 
   void set(int epoch, int segment, long offset) {
     this.epoch = epoch;
     this.segment = segment;
     this.offset = offset;
+    envelope = null;
   }
 
   /** The epoch in which the segment was created. Each scaling operation starts a later epoch. */
@@ -43,6 +47,11 @@ public final class EventPosition implements WritableComparable<EventPosition>, S
   /** The offset of the event in its segment, in bytes. */
   public long getOffset() {
     return offset;
+  }
+
+  /** The event with its key, headers and time. Null for a stream without metadata, and once the position is serialized. */
+  public Envelope getEnvelope() {
+    return envelope;
   }
 
   @Override

@@ -43,6 +43,11 @@ final class SegmentInput implements Closeable {
     }
   }
 
+  /** Call it after a read. */
+  boolean hasEnvelopes() {
+    return file.hasEnvelopes();
+  }
+
   interface Action<T> {
     T apply(ChunkFile chunk) throws IOException;
   }

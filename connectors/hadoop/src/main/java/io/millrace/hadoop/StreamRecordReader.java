@@ -32,7 +32,7 @@ final class StreamRecordReader extends RecordReader<EventPosition, BytesWritable
 
   @Override
   public boolean nextKeyValue() {
-    while (batch == null || next == batch.size()) {
+    while (batch == null || !skipTombstones()) {
       if (batch != null && batch.isLast()) return false;
       Batch polled = reader.poll(Duration.ofMinutes(1));
       if (polled == null) continue;
@@ -41,9 +41,16 @@ final class StreamRecordReader extends RecordReader<EventPosition, BytesWritable
     }
     // A segment's id consists of its epoch and its number.
     key.set((int) (range.segment() >>> 32), (int) range.segment(), batch.offset(next));
+    if (client.hasMetadata()) key.envelope = batch.envelope(next);
     byte[] event = batch.event(next++);
     value.set(event, 0, event.length);
     return true;
+  }
+
+  /** False if the batch has no further value. */
+  private boolean skipTombstones() {
+    while (next < batch.size() && batch.event(next) == null) next++;
+    return next < batch.size();
   }
 
   @Override

@@ -2,6 +2,7 @@ package io.millrace.spark;
 
 import io.millrace.connectors.Options;
 import java.util.HashMap;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 import org.apache.spark.sql.connector.catalog.SupportsRead;
@@ -29,7 +30,7 @@ public final class MillraceProvider implements TableProvider, DataSourceRegister
 
   @Override
   public StructType inferSchema(CaseInsensitiveStringMap options) {
-    return RangeReader.SCHEMA;
+    return RangeReader.schema(SparkOptions.parse(options));
   }
 
   @Override
@@ -50,6 +51,9 @@ public final class MillraceProvider implements TableProvider, DataSourceRegister
     private Options with(CaseInsensitiveStringMap options) {
       Map<String, String> all = new HashMap<>(properties);
       all.putAll(options);
+      // The table's columns are already fixed.
+      String headers = SparkOptions.INCLUDE_HEADERS.toLowerCase(Locale.ROOT);
+      all.put(headers, properties.getOrDefault(headers, "false"));
       return SparkOptions.parse(new CaseInsensitiveStringMap(all));
     }
 
@@ -61,7 +65,7 @@ public final class MillraceProvider implements TableProvider, DataSourceRegister
     @Override
     @SuppressWarnings("deprecation") // Spark 3.5 requires it.
     public StructType schema() {
-      return RangeReader.SCHEMA;
+      return RangeReader.schema(SparkOptions.parse(properties));
     }
 
     @Override

@@ -39,7 +39,7 @@ final class MillraceScan implements Scan, Batch {
 
   @Override
   public StructType readSchema() {
-    return RangeReader.SCHEMA;
+    return RangeReader.schema(options);
   }
 
   @Override

@@ -15,6 +15,7 @@ import org.apache.spark.unsafe.types.UTF8String;
 final class SparkOptions {
   static final String MAX_BYTES_PER_TRIGGER = "maxBytesPerTrigger";
   static final String MAX_BYTES_PER_PARTITION = "maxBytesPerPartition";
+  static final String INCLUDE_HEADERS = "includeHeaders";
   static final String CHECKPOINT_LOCATION = "checkpointLocation";
 
   /** Options of Spark's Kafka source that would change the result if they were ignored, with their replacements. */
@@ -27,7 +28,7 @@ final class SparkOptions {
       Options.URI, Options.STREAM, Options.USERNAME, Options.PASSWORD, Options.TLS_CA_FILE, Options.START, Options.END,
       Options.ON_DATA_LOSS, Options.GROUP, Options.TRANSACTION_LEASE, Options.ON_EXPIRED_TRANSACTION, Options.ORDER,
       Options.DELIVERY_GUARANTEE, MAX_BYTES_PER_TRIGGER, MAX_BYTES_PER_PARTITION, CHECKPOINT_LOCATION,
-      "startingOffsets", "endingOffsets", "failOnDataLoss");
+      INCLUDE_HEADERS, "startingOffsets", "endingOffsets", "failOnDataLoss");
 
   private SparkOptions() {}
 
@@ -47,6 +48,10 @@ final class SparkOptions {
 
   static Optional<String> get(Options options, String name) {
     return options.get(name.toLowerCase(Locale.ROOT));
+  }
+
+  static boolean includesHeaders(Options options) {
+    return new CaseInsensitiveStringMap(options.toMap()).getBoolean(INCLUDE_HEADERS, false);
   }
 
   /** A size in Spark's notation, such as {@code 64m}. */

@@ -5,20 +5,19 @@ import io.millrace.connectors.MillraceException;
 import io.millrace.connectors.Options;
 import io.millrace.connectors.StreamClient;
 import io.millrace.connectors.Transaction;
+import io.millrace.flink.MillraceSerializationSchema;
+import io.millrace.serializer.Envelope;
 import java.io.IOException;
 import java.util.Collection;
 import java.util.List;
 import org.apache.flink.annotation.Internal;
-import org.apache.flink.api.common.serialization.SerializationSchema;
 import org.apache.flink.api.connector.sink2.CommittingSinkWriter;
-import org.apache.flink.api.java.functions.KeySelector;
 import org.apache.flink.metrics.groups.SinkWriterMetricGroup;
 
 /** Writes the records of one subtask. It has no state: the committer keeps the prepared transactions. */
 @Internal
 public final class MillraceWriter<T> implements CommittingSinkWriter<T, MillraceCommittable> {
-  private final SerializationSchema<T> serializer;
-  private final KeySelector<T, String> routingKey;
+  private final MillraceSerializationSchema<T> serializer;
   private final SinkWriterMetricGroup metrics;
   private final boolean isExactlyOnce;
   private final StreamClient client;
@@ -28,14 +27,8 @@ public final class MillraceWriter<T> implements CommittingSinkWriter<T, Millrace
   private Transaction transaction;
   private volatile long lastFlushMillis;
 
-  /** @param routingKey null to write without keys */
-  public MillraceWriter(
-      Options options,
-      SerializationSchema<T> serializer,
-      KeySelector<T, String> routingKey,
-      SinkWriterMetricGroup metrics) {
+  public MillraceWriter(Options options, MillraceSerializationSchema<T> serializer, SinkWriterMetricGroup metrics) {
     this.serializer = serializer;
-    this.routingKey = routingKey;
     this.metrics = metrics;
     metrics.setCurrentSendTimeGauge(() -> lastFlushMillis);
     isExactlyOnce = options.isExactlyOnce(false);
@@ -44,21 +37,20 @@ public final class MillraceWriter<T> implements CommittingSinkWriter<T, Millrace
 
   @Override
   public void write(T record, Context context) throws IOException {
-    String key = keyOf(record);
-    byte[] event = serializer.serialize(record);
+    Envelope event = serialize(record, client.hasMetadata() ? context.timestamp() : null);
     try {
       if (isExactlyOnce) {
         if (transaction == null) transaction = client.begin();
-        transaction.write(key, event);
+        transaction.write(event);
       } else {
         if (writer == null) writer = client.writer();
-        writer.write(key, event);
+        writer.write(event);
       }
     } catch (MillraceException e) {
       throw counted(e);
     }
     metrics.getNumRecordsSendCounter().inc();
-    metrics.getNumBytesSendCounter().inc(event.length);
+    if (event.value() != null) metrics.getNumBytesSendCounter().inc(event.value().length);
   }
 
   /** Flink calls {@link #prepareCommit} next, which flushes the transaction. */
@@ -97,11 +89,13 @@ public final class MillraceWriter<T> implements CommittingSinkWriter<T, Millrace
     }
   }
 
-  private String keyOf(T record) throws IOException {
+  private Envelope serialize(T record, Long timestamp) throws IOException {
     try {
-      return routingKey == null ? null : routingKey.getKey(record);
+      // Flink marks records without a time, and the results of global windows, with extreme values.
+      boolean hasTime = timestamp != null && timestamp >= 0 && timestamp < Long.MAX_VALUE;
+      return serializer.serialize(record, hasTime ? timestamp : Envelope.NO_TIMESTAMP);
     } catch (Exception e) {
-      throw new IOException("Cannot select the routing key of a record for stream " + client.options().stream(), e);
+      throw new IOException("Cannot serialize a record for stream " + client.options().stream(), e);
     }
   }
 

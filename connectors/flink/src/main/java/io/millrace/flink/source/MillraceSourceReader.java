@@ -4,6 +4,7 @@ import io.millrace.connectors.Batch;
 import io.millrace.connectors.Options;
 import io.millrace.connectors.StreamClient;
 import io.millrace.flink.MillraceDeserializationSchema;
+import io.millrace.serializer.Envelope;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -12,6 +13,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import org.apache.flink.annotation.Internal;
+import org.apache.flink.api.common.eventtime.TimestampAssigner;
 import org.apache.flink.api.common.eventtime.Watermark;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.serialization.DeserializationSchema;
@@ -65,9 +67,11 @@ public final class MillraceSourceReader<T>
     });
     RecordEmitter<SegmentSplitReader.Cursor, T, SplitState<T>> emitter = (cursor, output, split) -> {
       Batch batch = cursor.batch;
+      Envelope event = batch.envelope(cursor.index);
       split.output = output;
+      split.storedTime = event.timestamp() < 0 ? TimestampAssigner.NO_TIMESTAMP : event.timestamp();
       try {
-        schema.deserialize(batch.event(cursor.index), split.segment, batch.offset(cursor.index), split);
+        schema.deserialize(event, split.segment, batch.offset(cursor.index), split);
       } catch (IOException error) {
         context.metricGroup().getNumRecordsInErrorsCounter().inc();
         throw new IOException("Could not deserialize the event at offset " + batch.offset(cursor.index)

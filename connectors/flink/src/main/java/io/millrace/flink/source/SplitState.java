@@ -22,6 +22,8 @@ final class SplitState<T> implements Collector<T>, WatermarkOutput {
   /** Runs only while everything is read, so that a segment with a backlog never counts as idle. */
   private final ManualClock idleClock = new ManualClock(1);
   SourceOutput<T> output;
+  /** Of the event that is being emitted. */
+  long storedTime = TimestampAssigner.NO_TIMESTAMP;
   long offset;
   /** -1 until the enumerator has told it. */
   long length = -1;
@@ -73,10 +75,11 @@ final class SplitState<T> implements Collector<T>, WatermarkOutput {
   @Override
   public void collect(T record) {
     if (generator == null) {
-      output.collect(record);
+      if (storedTime == TimestampAssigner.NO_TIMESTAMP) output.collect(record);
+      else output.collect(record, storedTime);
       return;
     }
-    long timestamp = timestamps.extractTimestamp(record, TimestampAssigner.NO_TIMESTAMP);
+    long timestamp = timestamps.extractTimestamp(record, storedTime);
     output.collect(record, timestamp);
     generator.onEvent(record, timestamp, this);
   }

@@ -20,7 +20,7 @@ import org.apache.flink.table.connector.source.abilities.SupportsWatermarkPushDo
 import org.apache.flink.table.data.RowData;
 import org.apache.flink.table.types.DataType;
 
-/** Reads a stream as a table. A row has the physical columns, then the format's metadata, then the event's position. */
+/** Reads a stream as a table. A row has the physical columns, then the format's metadata, then the event's. */
 final class MillraceTableSource implements ScanTableSource, SupportsReadingMetadata, SupportsWatermarkPushDown {
   /** As in Flink's Kafka connector. */
   private static final String FORMAT_PREFIX = "value.";
@@ -58,6 +58,7 @@ final class MillraceTableSource implements ScanTableSource, SupportsReadingMetad
     format.listReadableMetadata().forEach((key, type) -> metadata.put(FORMAT_PREFIX + key, type));
     metadata.put(RowDeserializer.SEGMENT, DataTypes.BIGINT().notNull());
     metadata.put(RowDeserializer.OFFSET, DataTypes.BIGINT().notNull());
+    metadata.putAll(RowSerializer.metadata());
     return metadata;
   }
 
@@ -75,15 +76,15 @@ final class MillraceTableSource implements ScanTableSource, SupportsReadingMetad
   @Override
   public ScanRuntimeProvider getScanRuntimeProvider(ScanContext context) {
     List<String> formatKeys = new ArrayList<>();
-    List<String> positionKeys = new ArrayList<>();
+    List<String> eventKeys = new ArrayList<>();
     for (String key : metadataKeys) {
       if (key.startsWith(FORMAT_PREFIX)) formatKeys.add(key.substring(FORMAT_PREFIX.length()));
-      else positionKeys.add(key);
+      else eventKeys.add(key);
     }
     // Copies of this source share the format, so it learns the keys just before it is used.
     if (!format.listReadableMetadata().isEmpty()) format.applyReadableMetadata(formatKeys);
     RowDeserializer deserializer = new RowDeserializer(
-        format.createRuntimeDecoder(context, physicalType), positionKeys, context.createTypeInformation(producedType));
+        format.createRuntimeDecoder(context, physicalType), eventKeys, context.createTypeInformation(producedType));
     MillraceSourceBuilder<RowData> source =
         MillraceSource.<RowData>builder().setOptions(options.toMap()).setDeserializer(deserializer);
     if (watermarks != null) source.setWatermarkStrategy(watermarks);

@@ -22,7 +22,7 @@ class PositionTest {
   void showsLag() {
     TestStream stream = server.createStream(2);
     stream.writeNumbered(20, 100);
-    Cut early = Cut.parse(stream.tail());
+    Cut early = Cut.parse(stream.name(), stream.tail());
     stream.writeNumbered(20, 30);
     try (StreamClient client = StreamClient.open(Options.of(stream.options("group", "totals")))) {
       client.reportPosition(early);
@@ -48,7 +48,7 @@ class PositionTest {
   void midMerge() {
     TestStream stream = server.createStream(2);
     stream.writeNumbered(20, 100);
-    Map<Long, Long> offsets = new HashMap<>(Cut.parse(stream.tail()).offsets());
+    Map<Long, Long> offsets = new HashMap<>(Cut.parse(stream.name(), stream.tail()).offsets());
     offsets.put(offsets.keySet().iterator().next(), Cut.END);
     stream.scale(1);
     Await.until("the segments have merged", () -> stream.segments() == 1);
@@ -63,14 +63,14 @@ class PositionTest {
     TestStream stream = server.createStream(1);
     Map<String, String> options = stream.options("group", "holding");
     stream.writeNumbered(5, 100);
-    Cut restored = Cut.parse(stream.tail());
+    Cut restored = Cut.parse(stream.name(), stream.tail());
     List<String> unread = stream.writeNumbered(5, 100);
-    report(options, Cut.parse(stream.tail()));
+    report(options, Cut.parse(stream.name(), stream.tail()));
     report(options, restored);
     server.request("PATCH", "/api/streams/" + stream.name(), "{\"retention\":{\"bytes\":1}}");
     Await.until("retention has truncated the stream", () -> stream.read().size() < 200);
     assertEquals(unread, stream.read());
-    report(options, Cut.parse(stream.tail()));
+    report(options, Cut.parse(stream.name(), stream.tail()));
     Await.until("retention follows the job", () -> stream.read().size() < 100);
   }
 
@@ -79,14 +79,14 @@ class PositionTest {
   void leavesOthersAlone() {
     TestStream stream = server.createStream(1);
     stream.writeNumbered(5, 100);
-    Cut tail = Cut.parse(stream.tail());
+    Cut tail = Cut.parse(stream.name(), stream.tail());
     server.request("PUT", "/api/groups/test/billing", "{\"stream\":\"" + stream.name().split("/")[1] + "\"}");
     report(stream.options("group", "billing"), tail);
     assertEquals(100, lag("billing"));
 
-    report(stream.options("group", "joined"), Cut.parse(stream.head()));
+    report(stream.options("group", "joined"), Cut.parse(stream.name(), stream.head()));
     TestStream other = server.createStream(1);
-    report(other.options("group", "joined"), Cut.parse(other.tail()));
+    report(other.options("group", "joined"), Cut.parse(other.name(), other.tail()));
     assertEquals(100, lag("joined"));
     server.request("POST", "/api/groups/test/joined/readers/ada/poll", "{\"timeoutMs\":600000}");
     report(stream.options("group", "joined"), tail);
@@ -100,7 +100,7 @@ class PositionTest {
     TestStream stream = server.createStream(1);
     for (int report = 1; report <= 20; report++) {
       stream.writeNumbered(1, 1);
-      report(stream.options("group", "small"), Cut.parse(stream.tail()));
+      report(stream.options("group", "small"), Cut.parse(stream.name(), stream.tail()));
     }
     assertEquals(0, lag("small"));
     Options log = Options.of(server.stream("test/_RGsmall").options("on-data-loss", "skip"));
@@ -126,7 +126,7 @@ class PositionTest {
       for (String group : List.of("foreign", "mine")) {
         options.put("group", group);
         for (String cut : List.of(stream.head(), stream.tail(), stream.head(), stream.tail()))
-          report(options, Cut.parse(cut));
+          report(options, Cut.parse(stream.name(), cut));
       }
       assertEquals(0, lag("mine"));
       assertEquals(1, server.get("/api/groups").getAsJsonArray("items").size());

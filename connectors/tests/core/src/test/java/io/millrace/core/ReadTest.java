@@ -46,11 +46,11 @@ class ReadTest {
   void ranges() {
     TestStream stream = scaledStream();
     try (StreamClient client = open(stream)) {
-      assertEquals(Cut.parse(stream.tail()), client.tail());
+      assertEquals(Cut.parse(stream.name(), stream.tail()), client.tail());
       assertExactlyOnceInOrder(stream.written(), readFromStart(client));
       assertEquals(List.of(), read(client, client.ranges(client.tail(), client.head())));
       stream.seal();
-      assertEquals(Cut.parse(stream.tail()), client.tail());
+      assertEquals(Cut.parse(stream.name(), stream.tail()), client.tail());
       assertExactlyOnceInOrder(stream.written(), read(client, client.ranges(client.head())));
     }
   }

@@ -94,6 +94,13 @@ public final class TestServer implements AutoCloseable {
     return createStream("test/stream-" + streams.incrementAndGet(), "{\"scaling\":{\"segments\":" + segments + "}}");
   }
 
+  /** Creates a stream with {@code metadata: true} and a topic of three partitions. Their names have an underscore. */
+  public List<TestStream> createWithMetadata() {
+    return List.of(
+        createStream("test/with_metadata-" + streams.incrementAndGet(), "{\"metadata\":true}"),
+        createStream("test/a_topic-" + streams.incrementAndGet(), "{\"partitions\":3}"));
+  }
+
   /** Creates {@code scope/name} with a stream policy in JSON. */
   public TestStream createStream(String name, String policy) {
     request("PUT", "/api/streams/" + name, policy);

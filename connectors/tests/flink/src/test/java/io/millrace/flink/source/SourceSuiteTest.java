@@ -53,7 +53,7 @@ class SourceSuiteTest extends SourceTestSuiteBase<String> {
     List<String> keys = new ArrayList<>();
     for (int i = 0; keys.size() < SEGMENTS; i++) {
       probe.write(List.of("key-" + i), key -> key);
-      long used = Cut.parse(probe.tail()).offsets().values().stream().filter(offset -> offset > 0).count();
+      long used = Cut.parse(probe.name(), probe.tail()).offsets().values().stream().filter(offset -> offset > 0).count();
       if (used > keys.size()) keys.add("key-" + i);
     }
     return keys;

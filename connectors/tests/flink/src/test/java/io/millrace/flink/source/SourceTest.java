@@ -78,7 +78,7 @@ class SourceTest {
   @DisplayName("flink source: starts at a cut in which a successor waits, and reports such a cut as its position")
   void successorWaits() throws Exception {
     TestStream stream = Sources.history(400, 2);
-    long unreadBytes = Cut.parse(stream.tail()).offsets().get(1L);
+    long unreadBytes = Cut.parse(stream.name(), stream.tail()).offsets().get(1L);
     List<String> ofSuccessor = Sources.grow(stream, 400, 1).written().subList(400, 800);
     String start = new Cut(stream.name(), Map.of(0L, Cut.END, 1L, 0L)).toString();
     long lagBytes = unreadBytes + ofSuccessor.stream().mapToLong(event -> event.length() + 8).sum();

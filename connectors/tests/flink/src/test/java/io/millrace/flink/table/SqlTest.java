@@ -292,7 +292,7 @@ class SqlTest {
     return options;
   }
 
-  private static void create(
+  static void create(
       TableEnvironment tables, String name, String columns, String format, Map<String, String> options) {
     String with = options.entrySet().stream()
         .map(option -> ", '" + option.getKey() + "' = '" + option.getValue() + "'")
@@ -311,7 +311,7 @@ class SqlTest {
     return IntStream.range(from, to).mapToObj(n -> Numbered.event("key-" + n % 10, n)).toList();
   }
 
-  private static List<Row> collect(TableEnvironment tables, String query) throws Exception {
+  static List<Row> collect(TableEnvironment tables, String query) throws Exception {
     try (CloseableIterator<Row> rows = tables.executeSql(query).collect()) {
       return CollectionUtil.iteratorToList(rows);
     }
