@@ -223,3 +223,20 @@ test('computed events: a node reads an order log of another node, and one that i
     deepStrictEqual(await readAll(topic), range(0, 6))
   })
 })
+
+test(
+  'computed events: recent ones are found without the archive',
+  withBroker(
+    async (broker) => {
+      await create(broker, { compact: true, tiering: { archiveAfterMs: 0, keepLocalMs: 5000 } })
+      for (const value of '0123456789') {
+        await broker.world.sleep(3000)
+        await produce(broker, [{ key: value, value }])
+      }
+      ok(containerOf(broker).find(LOG)!.localFrom > 0)
+      broker.server.store.archive!.read = () => Promise.reject(new Error('The archive was read'))
+      strictEqual((await read(broker, 81, { asRecords: true })).next, 90)
+    },
+    { archive: { url: 's3://archive' } },
+  ),
+)

@@ -95,10 +95,10 @@ export class Decoder {
       try {
         const log = await openStoredLog(this.#env, nameBeside(home, 'log'))
         if (formOf(home) !== Form.compacted || read.asRecords !== true) return await this.#fromLog(read, log)
-        const isInBase = await beginsAfter(log, log.start, {
-          segment: segmentIdOfName(home.name),
-          from: offset,
-        })
+        // If the start of the log is archived, looking at it would make every read depend on the archive.
+        const isInBase =
+          log.start >= log.localFrom &&
+          (await beginsAfter(log, log.start, { segment: segmentIdOfName(home.name), from: offset }))
         const piece = isInBase ? undefined : await this.#fromLog(read, log).catch(unlessTruncated)
         const names = [nameBeside(home, 'base0'), nameBeside(home, 'base1')]
         return piece ?? (await this.#bases.read(read, names, pieceBytesOf(read)))

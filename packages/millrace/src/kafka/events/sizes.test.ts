@@ -101,3 +101,27 @@ test(
     ok(segmentOf(broker, LOG).startOffset > 20_000)
   }),
 )
+
+test(
+  'topic sizes: a limit counts what compaction has left',
+  withBroker(
+    async (broker) => {
+      const { client, world } = broker
+      await broker.createTopic('t', 1, {
+        'cleanup.policy': 'compact,delete',
+        'max.compaction.lag.ms': '1000',
+      })
+      const send = async (key: string): Promise<void> => {
+        succeeded(await client.produce('t', [{ key, value: ' '.repeat(10_000) }]))
+        await world.sleep(10_000)
+      }
+      for (const key of 'abbbbbbbbbbbbbbb') await send(key)
+      strictEqual((await client.readAll('t'))[0]!.key, 'a')
+      for (const key of 'cdefghijklmnopq') await send(key)
+      await world.sleep(30_000)
+      const { length } = await client.readAll('t')
+      ok(length >= 7 && length <= 11, `${length} records`)
+    },
+    { scopeSizes: new Map([['default', 80_000]]) },
+  ),
+)

@@ -86,8 +86,10 @@ export function isAfter(one: Place, other: Place): boolean {
 export async function search(log: StoredLog, place: Place, first: number = log.start): Promise<number> {
   const positions = (await log.boundaries()).filter((at) => at > first && at < log.end)
   let [low, high] = [0, positions.length]
+  // The first local entry is read first, so that readers of recent events do not depend on the archive.
+  const local = positions.findIndex((at) => at >= log.localFrom)
   while (low < high) {
-    const middle = (low + high) >>> 1
+    const middle = low < local && local < high ? local : (low + high) >>> 1
     const isLate = await beginsAfter(log, positions[middle]!, place).catch((error: unknown) => {
       if (!(error instanceof LogError) || error.code !== 'damaged') throw error
     })

@@ -135,7 +135,7 @@ test(
 test(
   'kafka follower: a new scaling policy divides the segments inside the partitions',
   withBroker(async (broker) => {
-    await broker.createTopic('t', 4)
+    await streamOf(broker).create({ scaling: { segments: 4 } })
     await broker.client.offsetAt('t', -1)
     const stream = streamOf(broker)
     await stream.update({ scaling: { segments: 6 } })

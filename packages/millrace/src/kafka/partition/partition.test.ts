@@ -23,24 +23,25 @@ async function send(
   return response.errorCode === Code.NONE ? response.baseOffset : -response.errorCode
 }
 
-test(
-  'kafka partition: keeps keys, headers and null values, and the stream gets the values',
-  withBroker(async (broker) => {
-    await broker.createTopic('t')
-    const records = [
-      { key: 'k', value: 'a', timestamp: 5, headers: { trace: '1' } },
-      { key: 'k', value: null, timestamp: 4, headers: {} },
-      { key: null, value: '', timestamp: 6, headers: {} },
-    ]
-    for (const gzip of [false, true]) await broker.client.produce('t', batchOf(records, { gzip }))
-    await broker.restart()
-    deepStrictEqual(
-      await broker.client.readAll('t'),
-      [...records, ...records].map((record, offset) => ({ offset, ...record })),
-    )
-    deepStrictEqual(await readAll(streamOf(broker)), ['a', '', 'a', ''])
-  }),
-)
+for (const kind of ['topic', 'stream'])
+  test(
+    `kafka partition: keeps keys, headers and null values, and the ${kind} gets the values`,
+    withBroker(async (broker) => {
+      await (kind === 'topic' ? broker.createTopic('t') : streamOf(broker).create())
+      const records = [
+        { key: 'k', value: 'a', timestamp: 5, headers: { trace: '1' } },
+        { key: 'k', value: null, timestamp: 4, headers: {} },
+        { key: null, value: '', timestamp: 6, headers: {} },
+      ]
+      for (const gzip of [false, true]) await broker.client.produce('t', batchOf(records, { gzip }))
+      await broker.restart()
+      deepStrictEqual(
+        await broker.client.readAll('t'),
+        [...records, ...records].map((record, offset) => ({ offset, ...record })),
+      )
+      deepStrictEqual(await readAll(streamOf(broker)), ['a', '', 'a', ''])
+    }),
+  )
 
 test(
   'kafka partition: stores a retry once, and refuses gaps and stale epochs, also after a restart',
@@ -111,7 +112,7 @@ test(
 test(
   'kafka partition: finds offsets by time in a log of several megabytes, with timestamps out of order',
   withBroker(async (broker) => {
-    await broker.createTopic('t', 1, { 'millrace.events': 'false' })
+    await broker.createTopic('t')
     const value = 'x'.repeat(100_000)
     const timestamps = range(0, 60).map((nth) => 1000 + 10 * nth + (nth % 7 === 3 ? 25 : 0))
     for (const nth of range(0, 20))
@@ -160,36 +161,39 @@ test(
   }),
 )
 
-test(
-  'kafka partition: reads old records from the archive',
-  withBroker(
-    async (broker) => {
-      const { world } = broker
-      await broker.createTopic('t')
-      await streamOf(broker).update({ tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
-      const values = range(0, 30).map((nth) => String(nth).padEnd(5000))
-      for (const [nth, value] of values.entries())
-        await (nth % 3 === 0
-          ? streamOf(broker).write(value)
-          : broker.client.produce('t', batchOf([value], { gzip: nth % 3 === 1 })))
-      await world.sleep(120_000)
-      await broker.restart()
-      const segments = broker.server.store.containers.flatMap((container) => [...container.segments])
-      const archived = segments.filter(
-        ({ name, localFrom, length }) => name.startsWith('default/t/') && length > 0 && localFrom === length,
-      )
-      strictEqual(archived.length, 2)
-      deepStrictEqual(await broker.client.values('t'), values)
-      await streamOf(broker).delete()
-      await world.sleep(2 * 3_600_000)
-      deepStrictEqual(
-        [...world.bucket('s3://archive').objects.keys()].filter((name) => name.startsWith('streams/')),
-        [],
-      )
-    },
-    { archive: { url: 's3://archive', chunkBytes: 16 * 1024 } },
-  ),
-)
+for (const kind of ['topic', 'stream'])
+  test(
+    `kafka partition: reads old records of a ${kind} from the archive`,
+    withBroker(
+      async (broker) => {
+        const { world } = broker
+        await (kind === 'topic' ? broker.createTopic('t') : streamOf(broker).create())
+        await streamOf(broker).update({ tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
+        const values = range(0, 30).map((nth) => String(nth).padEnd(5000))
+        for (const [nth, value] of values.entries())
+          await (nth % 3 === 0
+            ? streamOf(broker).write(value)
+            : broker.client.produce('t', batchOf([value], { gzip: nth % 3 === 1 })))
+        await world.sleep(120_000)
+        await broker.restart()
+        const segments = broker.server.store.containers.flatMap((container) => [...container.segments])
+        const archived = segments.filter(
+          ({ name, localFrom, length }) =>
+            name.startsWith('default/t/') && length > 0 && localFrom === length,
+        )
+        strictEqual(archived.length, kind === 'topic' ? 1 : 2)
+        deepStrictEqual(await readAll(streamOf(broker)), values)
+        deepStrictEqual(await broker.client.values('t'), values)
+        await streamOf(broker).delete()
+        await world.sleep(2 * 3_600_000)
+        deepStrictEqual(
+          [...world.bucket('s3://archive').objects.keys()].filter((name) => name.startsWith('streams/')),
+          [],
+        )
+      },
+      { archive: { url: 's3://archive', chunkBytes: 16 * 1024 } },
+    ),
+  )
 
 test(
   'kafka partition: a full disk refuses batches whole, and serves consumers',

@@ -1,7 +1,7 @@
 /** A topic is a stream. These are the names that connect the two, and what a broker asks the controller about topics. */
 import type { StreamKind } from '../admin/policy.ts'
 import type { KeyRange } from '../key-range.ts'
-import type { StreamName } from '../names.ts'
+import { type StreamName, userStreamOf } from '../names.ts'
 
 const TOPIC_NAME = /^(?!\.\.?$)[\w.-]{1,249}$/
 
@@ -37,6 +37,11 @@ export function isBrokerSegment(name: string): boolean {
 export function parsePartitionSegment(name: string): (StreamName & { readonly home: number }) | undefined {
   const [, scope, stream, home] = /^([^/]+)\/([^/]+)\/(\d+)\.#epoch\.0#kafka\.\w+$/.exec(name) ?? []
   return home === undefined ? undefined : { scope: scope!, stream: stream!, home: Number(home) }
+}
+
+/** Like `userStreamOf`, and also for an order log or a base. */
+export function owningStreamOf(segment: string): string | undefined {
+  return userStreamOf(segment.split('#kafka.', 1)[0]!)
 }
 
 /** A range of the stream's keys, from `low` up to the next higher `low`. */

@@ -7,8 +7,7 @@ import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { nextLoopIteration, pause } from '../../base/concurrency/waiting.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
-import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
-import { userStreamOf } from '../../protocol/names.ts'
+import { owningStreamOf } from '../../protocol/kafka/topics.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
 import { type DurableLog, LogError } from '../log/durable-log.ts'
@@ -102,7 +101,7 @@ export class Archiver {
     if (segment.deleted) return void this.#local.delete(segment)
     if (!this.#local.has(segment)) {
       if (segment.type !== 'stream' || isComputed(segment) || segment.localFrom >= segment.length) return
-      if ((userStreamOf(segment.name) ?? parsePartitionSegment(segment.name)) === undefined) return
+      if (owningStreamOf(segment.name) === undefined) return
       this.#local.set(segment, container)
       this.#resume()
     }
@@ -185,7 +184,7 @@ export class Archiver {
       this.#busy.add(segment)
       this.#busyChunks += chunks
       const isObsolete = (): boolean => container.failure?.code === 'moved' || !this.#local.has(segment)
-      const subject = userStreamOf(segment.name)
+      const subject = owningStreamOf(segment.name)
       void tasks.run({ name: 'archive', subject, part: segment.name, isObsolete }, async () => {
         try {
           await this.#upload(container, segment)

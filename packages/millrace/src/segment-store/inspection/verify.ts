@@ -3,7 +3,8 @@
  * which tells lost events from corruption that hit only deleted or redundant data.
  */
 import { crc32 } from 'node:zlib'
-import { parentSegmentName, userStreamOf } from '../../protocol/names.ts'
+import { owningStreamOf } from '../../protocol/kafka/topics.ts'
+import { parentSegmentName } from '../../protocol/names.ts'
 import { isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { type FileNumber, LogError } from '../log/durable-log.ts'
 import { withFile } from '../log/files/files.ts'
@@ -247,7 +248,7 @@ export function lostRangesOf(segment: Segment, ranges: readonly { from: number; 
 }
 
 function namesOf({ name }: Segment): Pick<LostRange, 'stream' | 'segment'> {
-  const stream = userStreamOf(parentSegmentName(name) ?? name)
+  const stream = owningStreamOf(parentSegmentName(name) ?? name)
   return { ...(stream === undefined ? {} : { stream }), segment: name }
 }
 

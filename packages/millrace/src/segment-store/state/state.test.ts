@@ -68,7 +68,7 @@ function append(segment: Segment, changes: Partial<Request & { kind: 'append' }>
     eventNumber: 1,
     eventCount: 1,
     expectedOffset: -1,
-    data: [],
+    data: [Buffer.alloc(1)],
     length: 1,
     ...changes,
   }

@@ -3,14 +3,8 @@
  * is maintained on the write path. It yields to the event loop between time slices.
  */
 import { visitInSlices } from '../../base/concurrency/slices.ts'
-import { isBrokerSegment, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
-import {
-  groupOfSegment,
-  isInternalName,
-  scopedName,
-  streamOfMarks,
-  userStreamOf,
-} from '../../protocol/names.ts'
+import { isBrokerSegment, owningStreamOf } from '../../protocol/kafka/topics.ts'
+import { groupOfSegment, isInternalName, streamOfMarks } from '../../protocol/names.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
 import { isComputed, type Segment } from '../../segment-store/state/segment.ts'
@@ -70,13 +64,11 @@ export async function scan(store: SegmentStore): Promise<Scan> {
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
     if (type !== 'stream') return
-    const partition = isBrokerSegment(name) ? parsePartitionSegment(name) : undefined
-    const stream =
-      partition === undefined ? userStreamOf(name) : scopedName(partition.scope, partition.stream)
+    const stream = owningStreamOf(name)
     if (stream !== undefined) {
       let size = sizes.get(stream)
       if (size === undefined) sizes.set(stream, (size = nothing()))
-      return add(size, partition === undefined ? sizeOf(segment) : { ...nothing(), ...bytesOf(segment) })
+      return add(size, isBrokerSegment(name) ? { ...nothing(), ...bytesOf(segment) } : sizeOf(segment))
     }
     const group = groupOfSegment(name)
     if (group === undefined) {
