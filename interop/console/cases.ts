@@ -101,6 +101,48 @@ export const SHORT: Cases = {
 }
 
 export const LONG: Cases = {
+  async 'records: creates each kind, writes headers, filters, and seeks'({ tab, store }) {
+    await enter(tab, 'streams')
+    for (const [kind, badge] of [
+      ['Metadata', 'Stream with metadata'],
+      ['Topic', /^Topic$/],
+    ] as const) {
+      await tab.go('streams')
+      await tab.click('Create stream')
+      await tab.fill({ Scope: 'kinds', Name: kind.toLowerCase() })
+      await tab.click(kind, 'radio')
+      await tab.submit('Create')
+      await tab.see('Tail position', badge)
+      const stream = store.stream<number>(`kinds/${kind.toLowerCase()}`, { key: (n) => `user-${n % 3}` })
+      await stream.writeAll([0, 1, 2, 3])
+      const position = await stream.cut('tail')
+      await stream.remove('user-0')
+      await tab.click('Events', 'link')
+      await tab.click('Write an event')
+      await tab.fill({ Key: 'ada', Headers: 'trace: 7' })
+      await tab.submit('Write')
+      await tab.see('trace=7', 'Tombstone')
+      equal(await tab.page.getByRole('button', { name: 'Scale' }).count(), kind === 'Topic' ? 0 : 1)
+      for (const [by, text, count] of [
+        ['Key', 'user-0', 3],
+        ['Header', 'trace=7', 1],
+        ['Text', 'USER', 5],
+      ] as const) {
+        await tab.click(by, 'radio')
+        await tab.fill({ Filter: text })
+        await tab.see(`${count} of 6 `)
+      }
+      await tab.fill({ Filter: '' })
+      await tab.click('Position', 'radio')
+      await tab.fill({ 'Start position': position })
+      await tab.see('2 events. There are no more.')
+    }
+    await tab.click('Offset', 'radio')
+    await tab.fill({ 'Start offset': '3' })
+    await tab.see('3 records. There are no more.')
+    await tab.audit('offset')
+  },
+
   async 'streams: create, edit, scale, write, truncate, seal and delete do what their previews say'({
     tab,
     store,
@@ -177,7 +219,7 @@ export const LONG: Cases = {
     await group.create()
     await enter(tab, 'groups/reader/work/runner', 'Assignment')
     await tab.click('Reset')
-    await tab.click('To the end', 'radio')
+    await tab.click('End', 'radio')
     await tab.page
       .getByRole('dialog')
       .getByText(/Skipped\s*25 events/)

@@ -57,7 +57,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     await tab.see('7b 22 6e 22')
     await tab.audit('hex')
     await tab.click('Close')
-    await tab.click('From a time', 'radio')
+    await tab.click('Time', 'radio')
     await tab.see(/^100 of /)
     await tab.fill({ 'Start time': '2999-01-01T00:00' })
     await tab.see('No matches')
@@ -139,7 +139,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       const body = records.map((record) => JSON.stringify(record)).join('\n')
       ok(
         (
-          await fetch(`${url}/api/topics/default/eu_parcels/partitions/0/records`, {
+          await fetch(`${url}/api/streams/default/eu_parcels/events?records=true`, {
             method: 'POST',
             headers,
             body,
@@ -150,12 +150,13 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await tab.click('Load more')
       await tab.see('150 records. There are no more.')
       await tab.click('Live', 'radio')
-      await tab.click('Write a record')
+      await tab.click('Write an event')
       await tab.fill({ Key: 'grüße', Headers: 'trace: a:b' })
       await tab.submit('Write')
       await tab.see('grüße')
       await tab.audit('records')
-      await tab.fill({ Filter: 'trace: a:b' })
+      await tab.click('Header', 'radio')
+      await tab.fill({ Filter: 'trace=a:b' })
       await tab.see(/1 of \d+ records matched/)
 
       const partitions = range(0, 3).map((partitionIndex) => ({ partitionIndex, committedOffset: 10 }))
@@ -189,6 +190,11 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await tab.click('Abort')
       await tab.submit('Abort')
       await tab.see('No open transactions')
+
+      await fetch(`${url}/api/streams/default/plain/events`, { method: 'POST', headers, body: '1' })
+      await client.request('Metadata', 9, { topics: [{ name: 'plain' }] })
+      succeeded(await client.produce({ topic: 'plain', partition: 0 }, batchOf([{ key: 'a', value: '2' }])))
+      await tab.go('streams/default/plain', 'Plain stream', 'do not cross protocols')
       client.close()
     }),
 

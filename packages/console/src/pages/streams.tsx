@@ -1,9 +1,11 @@
+import { useState } from 'react'
 import { useActivity } from '../api/hooks.ts'
 import { call } from '../api/http.ts'
 import type { ActivityQuery, StreamActivity } from '../api/types.ts'
 import {
   ActionDialog,
   Card,
+  Choice,
   type Column,
   Empty,
   format,
@@ -111,11 +113,34 @@ export function StreamsPage() {
 
 export const CreateStream = () => <CreateButton label="Create stream" dialog={CreateDialog} />
 
+const KINDS = {
+  plain: {
+    policy: {},
+    text: "Stores only values, exactly as Pravega's clients expect them. It splits and merges.",
+  },
+  metadata: {
+    policy: { metadata: true },
+    text: "Also stores keys, headers and times, and splits and merges. Pravega's readers need Millrace's Serializer.",
+  },
+  topic: {
+    policy: { partitions: 1 },
+    text: "Stores keys, headers and times in partitions, as Kafka's clients expect them.",
+  },
+  compacted: {
+    policy: { partitions: 1, compact: true },
+    text: "A topic that keeps the last event of each key. Pravega's readers cannot read it.",
+  },
+}
+
 function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(): void }) {
   const { name, fields } = useNameForm(scopes)
-  const form = usePolicyForm({}, false)
+  const [kind, setKind] = useState<keyof typeof KINDS>('plain')
+  const { policy, text } = KINDS[kind]
+  const form = usePolicyForm(policy, false)
   const run = async () => {
-    const { created } = await call<{ created: boolean }>('PUT', `streams/${name}`, { json: form.changes })
+    const { created } = await call<{ created: boolean }>('PUT', `streams/${name}`, {
+      json: { ...policy, ...form.changes },
+    })
     if (!created) throw new Error(`${name} already exists. Choose another name.`)
     navigate(streamHref(name))
     return `Created ${name}`
@@ -123,6 +148,13 @@ function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(
   return (
     <ActionDialog title="Create a stream" action="Create" run={run} onClose={onClose}>
       {fields}
+      <Choice
+        label="Kind"
+        options={{ plain: 'Plain', metadata: 'Metadata', topic: 'Topic', compacted: 'Compacted' }}
+        value={kind}
+        onChange={setKind}
+      />
+      <p className="muted">{text}</p>
       {form.fields}
     </ActionDialog>
   )

@@ -1,4 +1,4 @@
-/** Shows bytes as JSON, text or hex, and searches them. The results are only ever rendered as text. */
+/** Shows bytes as JSON, text or hex. The results are only ever rendered as text. */
 
 export type Kind = 'json' | 'text' | 'binary'
 
@@ -64,27 +64,4 @@ export function indented(json: string): string {
     if (token === ',') return token + line()
     return token === ':' ? ': ' : token.trim()
   })
-}
-
-/** `/pointer=value` compares a member of a JSON value (RFC 6901). Other text may be anywhere, in any case. */
-export function matcherOf(filter: string): (value: string, others: string) => boolean {
-  const [, pointer, wanted] = /^(\/[^=]*?)\s*=\s*(.*)$/.exec(filter) ?? []
-  if (pointer === undefined || wanted === undefined) {
-    const lower = filter.toLowerCase()
-    return (value, others) => value.toLowerCase().includes(lower) || others.toLowerCase().includes(lower)
-  }
-  const names = pointer
-    .split('/')
-    .slice(1)
-    .map((name) => name.replaceAll('~1', '/').replaceAll('~0', '~'))
-  const wantedJson = JSON.stringify(parse(wanted))
-  // A double cannot tell such numbers from their neighbours.
-  const digits = /^\d{16,}$/.test(wanted) ? wanted : ''
-  return (value) => {
-    let found = parse(value)
-    for (const name of names)
-      found = typeof found === 'object' && found !== null ? Reflect.get(found, name) : undefined
-    if (found === undefined || typeof found === 'function') return false
-    return found === wanted || (JSON.stringify(found) === wantedJson && value.includes(digits))
-  }
 }

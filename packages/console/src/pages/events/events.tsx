@@ -2,6 +2,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { useCallback, useMemo } from 'react'
 import { useGet, useMay } from '../../api/hooks.ts'
+import type { Query } from '../../api/http.ts'
 import type { StreamInfo, TopicInfo } from '../../api/types.ts'
 import {
   Badge,
@@ -38,64 +39,105 @@ export function EventsTab({ stream }: { stream: StreamInfo }) {
   return <Loaded query={found}>{({ topic }) => <Events stream={stream} topic={topic} />}</Loaded>
 }
 
+const FILTERS = {
+  text: 'Filter: text, or /pointer=value',
+  key: 'Filter: the whole key',
+  header: 'Filter: name, or name=value',
+}
+
+function queryOf(by: string, filter: string): Query | undefined {
+  if (filter === '') return undefined
+  if (by === 'key' || by === 'header') return { [`match-${by}`]: filter }
+  return /^\/.*=/.test(filter) ? { 'match-field': filter.replace(/\s*=\s*/, '=') } : { 'match-text': filter }
+}
+
 function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
   const { name } = stream
   const may = useMay(name)
-  const [from, setFrom] = useParam('from', 'live')
+  const [start, setStart] = useParam('from', 'live')
+  const [typedAt, setAt] = useParam('at', '')
+  const [chosenBy, setBy] = useParam<keyof typeof FILTERS>('by', 'text')
   const [typed, setTyped] = useParam('filter', '')
-  const [partition, setPartition] = useParam('partition', '')
+  const [chosenPartition, setPartition] = useParam('partition', '')
   const [selected, select] = useParam('event', '')
   const filter = useSettled(typed.trim())
   const topicPath = topic && `${name.split('/')[0]}/${topic.topic}`
   // A topic has no records until its partitions are fixed, but it may have events.
   const count = topic?.partitions.length ?? 0
+  const mode = ['live', 'head', 'position', 'offset'].includes(start) ? start : 'time'
+  const isSeeking = mode === 'position' || mode === 'offset'
+  const at = useSettled(typedAt.trim())
+  const from = isSeeking ? (typedAt && at) || 'head' : start
+  // A position is in the whole stream, and an offset is in one partition.
+  const hasOffsets = count > 0 && mode !== 'position'
+  const partition = chosenPartition || (mode === 'offset' ? '0' : '')
+  const hasKeys = hasOffsets || stream.policy.metadata === true
+  const by = hasKeys ? chosenBy : 'text'
   const source = useMemo(() => {
-    if (topicPath === undefined || count === 0) return eventSource(name)
+    if (topicPath === undefined || !hasOffsets) return eventSource(name)
     const partitions = partition === '' ? [...Array(count).keys()] : [Number(partition)]
     return recordSource(name, topicPath, partitions)
-  }, [name, topicPath, partition, count])
-  const isTail = from === 'live'
+  }, [name, topicPath, partition, count, hasOffsets])
+  const isTail = mode === 'live'
   const open = useCallback(
-    () => (isTail ? source.tail(filter !== '') : source.history(from, filter !== '')),
-    [source, isTail, from, filter],
+    () => (isTail ? source.tail(queryOf(by, filter)) : source.history(from, queryOf(by, filter))),
+    [source, isTail, from, by, filter],
   )
-  const { feed, start, stop } = useFeed(open, filter, isTail)
+  const { feed, start: resume, stop } = useFeed(open, isTail)
   const { rows, state, error } = feed
   const isRunning = state === 'opening' || state === 'reading'
-  const noun = count > 0 ? 'record' : 'event'
-  const mode = isTail || from === 'head' ? from : 'time'
+  const noun = hasOffsets ? 'record' : 'event'
   // Progress changes more often than the rows.
   const table = useMemo(
     () => (
       <Table
         label={`${noun}s`}
-        columns={columnsOf(noun === 'record', select)}
+        columns={columnsOf({ hasOffsets, hasKeys }, select)}
         rows={isTail ? rows.toReversed() : rows}
         rowKey={({ id }) => id}
       />
     ),
-    [rows, isTail, noun],
+    [rows, isTail, hasOffsets, hasKeys],
   )
   return (
     <>
       <div className="row spread">
         <div className="row">
-          <Choice
+          <Choice<string>
             label="Start"
-            options={{ live: 'Live', head: 'From the start', time: 'From a time' }}
+            options={{
+              live: 'Live',
+              head: 'Oldest',
+              time: 'Time',
+              position: 'Position',
+              ...(count > 0 && { offset: 'Offset' }),
+            }}
             value={mode}
-            onChange={(next) =>
-              setFrom(next === 'time' ? new Date(Date.now() - 300_000).toISOString() : next)
-            }
+            onChange={(next) => {
+              setAt('')
+              setStart(next === 'time' ? new Date(Date.now() - 300_000).toISOString() : next)
+            }}
           />
-          {mode === 'time' && <TimeInput aria-label="Start time" value={from} onChange={setFrom} />}
-          {count > 1 && (
+          {mode === 'time' && <TimeInput aria-label="Start time" value={from} onChange={setStart} />}
+          {isSeeking && (
+            <input
+              className="seek"
+              aria-label={`Start ${mode}`}
+              placeholder={`Start ${mode}`}
+              type={mode === 'offset' ? 'number' : 'text'}
+              min={0}
+              spellCheck={false}
+              value={typedAt}
+              onChange={({ target }) => setAt(target.value)}
+            />
+          )}
+          {hasOffsets && count > 1 && (
             <select
               aria-label="Partition"
               value={partition}
               onChange={(event) => setPartition(event.target.value)}
             >
-              <option value="">All partitions</option>
+              {mode !== 'offset' && <option value="">All partitions</option>}
               {topic!.partitions.map((one) => (
                 <option key={one.partition} value={one.partition}>
                   Partition {one.partition}
@@ -104,7 +146,17 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
             </select>
           )}
         </div>
-        <Search label="Filter: text, or /pointer=value" value={typed} onChange={setTyped} />
+        <div className="row filter">
+          {hasKeys && (
+            <Choice
+              label="Search in"
+              options={{ text: 'Text', key: 'Key', header: 'Header' }}
+              value={by}
+              onChange={setBy}
+            />
+          )}
+          <Search label={FILTERS[by]} value={typed} onChange={setTyped} />
+        </div>
       </div>
       {error && (
         <Notice tone="bad" title="Reading has stopped.">
@@ -112,17 +164,17 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
         </Notice>
       )}
       <Card
-        title={count > 0 ? 'Records' : 'Events'}
+        title={hasOffsets ? 'Records' : 'Events'}
         note={<Progress feed={feed} noun={noun} isTail={isTail} isFiltered={filter !== ''} />}
         actions={
           <>
             {isTail && state !== 'ended' && (
-              <Button onClick={isRunning ? stop : start}>{isRunning ? 'Pause' : 'Resume'}</Button>
+              <Button onClick={isRunning ? stop : resume}>{isRunning ? 'Pause' : 'Resume'}</Button>
             )}
             {!isTail && isRunning && filter !== '' && <Button onClick={stop}>Stop</Button>}
             {may.write && !stream.sealed && !stream.mirror && (
-              <Opener label={`Write ${topic ? 'a record' : 'an event'}`}>
-                {(close) => <WriteDialog stream={name} topic={topicPath} onClose={close} />}
+              <Opener label="Write an event">
+                {(close) => <WriteDialog stream={stream} onClose={close} />}
               </Opener>
             )}
           </>
@@ -143,7 +195,7 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
             <span className="muted">
               {feed.dropped > 0 && `The first ${format.count(feed.dropped)} are no longer listed.`}
             </span>
-            <Button onClick={isRunning ? undefined : start}>
+            <Button onClick={isRunning ? undefined : resume}>
               {filter === '' ? 'Load more' : 'Search on'}
             </Button>
           </footer>
@@ -174,9 +226,11 @@ function Progress({
   isTail: boolean
   isFiltered: boolean
 }) {
-  const { state, scanned, reachedMs, isSampled } = feed
-  const found = format.count(feed.rows.length + feed.dropped)
-  const counted = `${isFiltered ? `${found} of ` : ''}${format.plural(scanned, noun)}${isFiltered ? ' matched' : ''}`
+  const { state, rows, scanned, isSampled, reachedMs = rows.at(-1)?.arrivedMs ?? rows.at(-1)?.timeMs } = feed
+  const found = rows.length + feed.dropped
+  const counted = isFiltered
+    ? `${format.count(found)} of ${format.plural(scanned, noun)} matched`
+    : format.plural(found, noun)
   if (state === 'opening') return null
   if (!isTail) {
     const reached = reachedMs === undefined ? '' : `, up to ${format.time(reachedMs)}`
@@ -199,39 +253,58 @@ function Progress({
 
 const orNull = (bytes: Uint8Array | null) =>
   bytes === null ? <span className="muted">null</span> : summaryOf(bytes)
-const timeOf = ({ timeMs }: Item) => (timeMs === undefined ? undefined : format.time(timeMs))
+const timeOf = (ms?: number) => (ms === undefined ? undefined : format.time(ms))
 
-function columnsOf(isTopic: boolean, select: (id: string) => void): Column<Item>[] {
-  const time = (item: Item) => <span className="muted nowrap">{timeOf(item) ?? '–'}</span>
-  const rest: Column<Item>[] = [
+const OFFSETS: readonly Column<Item>[] = [
+  { label: 'Partition', numeric: true, wide: true, cell: ({ place }) => place },
+  { label: 'Offset', numeric: true, wide: true, cell: ({ offset }) => offset },
+]
+const SEGMENT: Column<Item> = {
+  label: 'Segment',
+  wide: true,
+  cell: ({ place }) => <span className="muted nowrap">{place}</span>,
+}
+const KEYS: readonly Column<Item>[] = [
+  { label: 'Key', cell: ({ key }) => <span className="mono clipped">{orNull(key)}</span> },
+  {
+    label: 'Headers',
+    wide: true,
+    cell: ({ headers }) => (
+      <span className="mono muted clipped">
+        {headers
+          .slice(0, 4)
+          .map(({ name, value }) => (value === null ? name : `${name}=${summaryOf(value)}`))
+          .join(', ')}
+      </span>
+    ),
+  },
+]
+
+function columnsOf(
+  { hasOffsets, hasKeys }: { hasOffsets: boolean; hasKeys: boolean },
+  select: (id: string) => void,
+): Column<Item>[] {
+  return [
+    {
+      label: hasKeys ? 'Time' : 'Arrived',
+      cell: ({ timeMs, arrivedMs }) => (
+        <span className="muted nowrap">{timeOf(timeMs ?? arrivedMs) ?? '–'}</span>
+      ),
+    },
+    ...(hasOffsets ? OFFSETS : [SEGMENT]),
+    ...(hasKeys ? KEYS : []),
     {
       label: 'Value',
-      cell: ({ id, bytes, decoded, record }) => (
+      cell: ({ id, bytes, decoded, isTombstone, problem }) => (
         <ValueButton
           bytes={bytes}
           decoded={decoded}
-          note={record?.isTombstone ? 'Tombstone' : undefined}
+          note={isTombstone ? 'Tombstone' : problem && 'Malformed'}
           onClick={() => select(id)}
         />
       ),
     },
-    { label: 'Size', numeric: true, wide: isTopic, cell: ({ size }) => format.bytes(size) },
-  ]
-  if (!isTopic)
-    return [
-      { label: 'Arrived', cell: time },
-      { label: 'Segment', wide: true, cell: ({ place }) => <span className="muted nowrap">{place}</span> },
-      ...rest,
-    ]
-  return [
-    { label: 'Timestamp', cell: time },
-    { label: 'Partition', numeric: true, wide: true, cell: ({ place }) => place },
-    { label: 'Offset', numeric: true, wide: true, cell: ({ record }) => record?.offset },
-    {
-      label: 'Key',
-      cell: ({ record }) => <span className="mono clipped">{orNull(record?.key ?? null)}</span>,
-    },
-    ...rest,
+    { label: 'Size', numeric: true, wide: hasKeys, cell: ({ size }) => format.bytes(size) },
   ]
 }
 
@@ -256,37 +329,42 @@ function Detail({ stream, source, id, row, onClose }: DetailProps) {
     structuralSharing: false,
     gcTime: 0,
   })
+  const isRecord = /^\d+:\d+$/.test(id)
   return (
-    <Dialog title={/^\d+:\d+$/.test(id) ? 'Record' : 'Event'} onClose={onClose}>
+    <Dialog title={isRecord ? 'Record' : 'Event'} onClose={onClose}>
       <div className="stack">
         <Loaded query={query}>
-          {({ record, ...item }) => (
+          {(item) => (
             <>
               <Facts
                 of={{
-                  [record ? 'Timestamp' : 'Arrived at about']: timeOf(item),
-                  Partition: record && item.place,
-                  Offset: record?.offset,
-                  Key: record && <span className="mono">{orNull(record.key)}</span>,
+                  Time: timeOf(item.timeMs),
+                  'Arrived at about': timeOf(item.arrivedMs),
+                  Partition: isRecord && item.place,
+                  Offset: item.offset,
+                  Key: item.key !== null && <span className="mono">{summaryOf(item.key)}</span>,
                   Headers:
-                    record?.headers.length === 0
-                      ? undefined
-                      : record?.headers.slice(0, 100).map(({ key, value }, nth) => (
-                          <div key={nth} className="mono">
-                            {key}: {orNull(value)}
-                          </div>
-                        )),
-                  Pointer: !record && <span className="mono">{id}</span>,
+                    item.headers.length > 0 &&
+                    item.headers.slice(0, 100).map(({ name, value }, nth) => (
+                      <div key={nth} className="mono">
+                        {name}: {orNull(value)}
+                      </div>
+                    )),
+                  Pointer: !isRecord && <span className="mono">{id}</span>,
+                  'Position after it': item.position && (
+                    <span className="mono position">{item.position}</span>
+                  ),
+                  Problem: item.problem,
                   'Schema id': item.decoded?.schemaId,
-                  Size: record?.isTombstone ? 'None: this is a tombstone' : format.bytes(item.size),
+                  Size: item.isTombstone ? 'None: this is a tombstone' : format.bytes(item.size),
                 }}
               />
-              {!record?.isTombstone && (
+              {!item.isTombstone && (
                 <ValueView
                   bytes={item.bytes}
                   size={item.size}
                   json={item.decoded?.json}
-                  name={(record ? `${stream}-${id}` : id).replaceAll(/[^\w-]+/g, '-')}
+                  name={(isRecord ? `${stream}-${id}` : id).replaceAll(/[^\w-]+/g, '-')}
                   whole={async () => (item.bytes.length < item.size ? await source.whole(id) : item).bytes}
                 />
               )}

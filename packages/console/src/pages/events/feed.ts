@@ -1,14 +1,14 @@
 /** Turns a reader into a bounded list of rows, and updates it a few times a second at most. */
 import { useEffect, useState } from 'react'
 import { ApiError } from '../../api/http.ts'
-import { matcherOf, textOf } from './bytes.ts'
-import { type Item, PAGE, PREVIEW_BYTES, type Reader, sleep } from './sources.ts'
+import { type Item, msOf, PAGE, type Reader, sleep } from './sources.ts'
 
 export interface Feed {
   /** Oldest first. */
   readonly rows: readonly Item[]
   /** Matches that no longer fit. */
   readonly dropped: number
+  /** How many items the server has checked against the filter. */
   readonly scanned: number
   /** The time of the latest item that was scanned. */
   readonly reachedMs?: number
@@ -23,22 +23,21 @@ const HISTORY_ROWS_MAX = 5 * PAGE
 const UPDATE_MS = 250
 
 /** A tail reads until it is stopped. A history stops after each page of matches. Another `open` starts over. */
-export function useFeed(open: () => Reader, filter: string, isTail: boolean) {
+export function useFeed(open: () => Reader, isTail: boolean) {
   const [feed, setFeed] = useState(EMPTY)
   const [run, setRun] = useState<Run>()
   useEffect(() => {
-    const created = new Run(open, filter, isTail, setFeed)
+    const created = new Run(open, isTail, setFeed)
     setRun(created)
     setFeed(EMPTY)
     void created.start()
     return () => created.close()
-  }, [open, filter, isTail])
+  }, [open, isTail])
   return { feed, start: () => void run?.start(), stop: () => run?.stop() }
 }
 
 class Run {
   readonly #open: () => Reader
-  readonly #matches: (item: Item) => boolean
   readonly #isTail: boolean
   #onChange: ((feed: Feed) => void) | undefined
   #reader: Reader | undefined
@@ -51,11 +50,8 @@ class Run {
   #running = new AbortController()
   #isHidden = false
 
-  constructor(open: () => Reader, filter: string, isTail: boolean, onChange: (feed: Feed) => void) {
-    const matches = matcherOf(filter)
+  constructor(open: () => Reader, isTail: boolean, onChange: (feed: Feed) => void) {
     this.#open = open
-    this.#matches = (item) =>
-      filter === '' || matches(item.decoded?.json ?? textOf(item.bytes), othersOf(item))
     this.#isTail = isTail
     this.#onChange = onChange
     if (isTail) document.addEventListener('visibilitychange', this.#onVisibility)
@@ -105,24 +101,19 @@ class Run {
       signal.throwIfAborted()
       if (items === 'skipped')
         this.#skippedAt = this.#feed.dropped + this.#feed.rows.length + this.#added.length + 1
-      else {
-        let { scanned, reachedMs } = this.#feed
-        let isFull = false
-        for (const item of items) {
-          scanned++
-          reachedMs = item.timeMs
-          if (this.#matches(item)) {
-            const decoded = item.size > PREVIEW_BYTES ? undefined : item.decoded
-            this.#added.push({ ...item, decoded, bytes: item.bytes.slice(0, PREVIEW_BYTES) })
-            wanted--
-          }
-          item.ack?.()
-          isFull = wanted <= 0 && item.ack !== undefined
-          if (isFull) break
+      else if ('scanned' in items) {
+        const { scanned, reachedMs } = this.#feed
+        this.#feed = {
+          ...this.#feed,
+          scanned: scanned + items.scanned,
+          reachedMs: msOf(items.reached) ?? reachedMs,
         }
-        this.#feed = { ...this.#feed, scanned, reachedMs }
-        if (isFull) return 'idle'
-      }
+      } else
+        for (const item of items) {
+          this.#added.push(item)
+          item.ack?.()
+          if (--wanted <= 0 && item.ack !== undefined) return 'idle'
+        }
       const delayMs = this.#isTail && this.#feed.state === 'opening' ? 20 : UPDATE_MS
       this.#timer ??= window.setTimeout(() => this.#publish({ state: 'reading' }), delayMs)
       // Buffered chunks arrive without a pause, which would block input and painting.
@@ -141,7 +132,9 @@ class Run {
     if (added.length > 0) {
       // Segments and partitions have no common order.
       if (added.some(({ place }) => place !== added[0]!.place))
-        added.sort((one, other) => (one.timeMs ?? 0) - (other.timeMs ?? 0))
+        added.sort(
+          (one, other) => (one.arrivedMs ?? one.timeMs ?? 0) - (other.arrivedMs ?? other.timeMs ?? 0),
+        )
       const all = [...rows, ...added]
       rows = all.slice(this.#isTail ? -PAGE : -HISTORY_ROWS_MAX)
       dropped += all.length - rows.length
@@ -149,10 +142,4 @@ class Run {
     this.#feed = { ...this.#feed, rows, dropped, isSampled: this.#skippedAt > dropped, ...change }
     this.#onChange?.(this.#feed)
   }
-}
-
-function othersOf({ record }: Item): string {
-  if (record === undefined) return ''
-  const shown = (bytes: Uint8Array | null) => (bytes === null ? '' : textOf(bytes))
-  return [shown(record.key), ...record.headers.map(({ key, value }) => `${key}: ${shown(value)}`)].join('\n')
 }

@@ -15,50 +15,76 @@ export interface Item {
   readonly id: string
   /** The segment or the partition. */
   readonly place: string
+  /** The writer's time, if it is stored. */
   readonly timeMs?: number
+  readonly arrivedMs?: number
   /** The size of the whole value. `bytes` may be only its start. */
   readonly size: number
   readonly bytes: Bytes
   /** The whole value, if the server could decode it with a registered schema. */
   readonly decoded?: Decoded
-  readonly record?: {
-    readonly offset: number
-    readonly key: Bytes | null
-    readonly headers: readonly { readonly key: string; readonly value: Bytes | null }[]
-    readonly isTombstone: boolean
-  }
+  readonly key: Bytes | null
+  readonly headers: readonly { readonly name: string; readonly value: Bytes | null }[]
+  readonly isTombstone: boolean
+  /** Why the server could not unpack the event. */
+  readonly problem?: string
+  /** Only if it was read from a partition. */
+  readonly offset?: number
+  /** Only if it was read from the stream. */
+  readonly position?: string
   /** Makes the reader's next call continue after this item. The last item of each batch has it. */
   readonly ack?: () => void
 }
 
-/** Each call continues where the last one was acknowledged. `skipped` stands for events that a tail has left out. */
-export type Reader = (signal: AbortSignal) => AsyncGenerator<readonly Item[] | 'skipped'>
+/** How many more items the server has checked against the filter, and the time of the last one. */
+export interface Scanned {
+  readonly scanned: number
+  readonly reached?: string
+}
 
+/** Each call continues where the last one was acknowledged. `skipped` stands for events that a tail has left out. */
+export type Reader = (signal: AbortSignal) => AsyncGenerator<readonly Item[] | Scanned | 'skipped'>
+
+/** A `filter` has the parameters `match-*` of the HTTP API. */
 export interface Source {
   /** Starts with the newest items and follows. It returns when the stream is sealed. */
-  tail(isWhole: boolean): Reader
-  /** Starts at `head` or a time. It returns at the tail. */
-  history(from: string, isWhole: boolean): Reader
+  tail(filter?: Query): Reader
+  /** Starts at `head`, a time, and a position or an offset. It returns at the tail. */
+  history(from: string, filter?: Query): Reader
   whole(id: string, signal?: AbortSignal): Promise<Item>
 }
 
 export const PAGE = 100
 /** What a row holds of its value. */
 export const PREVIEW_BYTES = 2048
-/** The most items that a tail reads per second. A filter needs more, and needs them whole. */
-const tailRate = (isWhole: boolean) => (isWhole ? 10 * PAGE : PAGE)
+/** What the server searches for one request. A tail makes one such request per second. */
+const SCAN_BYTES = 4 * 2 ** 20
 
 export const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-const shapeOf = (isWhole: boolean): Query => ({
-  encoding: 'base64',
-  decode: true,
-  eventBytesMax: isWhole ? undefined : PREVIEW_BYTES,
-})
+const WHOLE: Query = { encoding: 'base64', decode: true }
+const PREVIEW: Query = { ...WHOLE, eventBytesMax: PREVIEW_BYTES }
 
-/** The member `decoded` of an event or a record. */
-interface DecodedJson {
+interface Problem {
+  readonly status?: number
+  readonly code: string
+  readonly detail: string
+}
+
+/** What events and records have in common. */
+interface EventJson {
+  readonly base64?: string
+  readonly bytes?: number
+  readonly key?: string
+  readonly headers?: Readonly<Record<string, string>>
+  readonly time?: string
+  readonly deleted?: true
+  readonly raw?: {
+    readonly key?: string
+    readonly headers?: readonly { readonly name: string; readonly value: string | null }[]
+  }
   readonly decoded?: { readonly schemaId: number; readonly value: unknown }
+  readonly error?: Problem
 }
 
 /** Like `JSON.parse`, but an integer that a double would round keeps its digits, if the browser can do that. */
@@ -73,20 +99,39 @@ function parseExactly<T>(text: string): T {
 const getExactly = async <T>(path: string, query: Query, signal?: AbortSignal): Promise<T> =>
   parseExactly(await (await send('GET', path, { query, signal })).text())
 
-const decodedOf = ({ decoded }: DecodedJson): Decoded | undefined =>
-  decoded && { schemaId: decoded.schemaId, json: JSON.stringify(decoded.value) }
+const utf8 = (text: string) => new TextEncoder().encode(text)
+export const msOf = (time?: string) => (time === undefined ? undefined : Date.parse(time))
 
-interface Line extends DecodedJson {
-  readonly base64?: string
-  readonly bytes: number
-  readonly pointer: string
+function contentOf(json: EventJson): Omit<Item, 'id' | 'place'> {
+  const { key, headers = {}, raw, decoded } = json
+  const bytes = fromBase64(json.base64 ?? '')
+  return {
+    bytes,
+    size: json.bytes ?? bytes.length,
+    decoded: decoded && { schemaId: decoded.schemaId, json: JSON.stringify(decoded.value) },
+    timeMs: msOf(json.time),
+    key: raw?.key !== undefined ? fromBase64(raw.key) : key === undefined ? null : utf8(key),
+    headers:
+      raw?.headers?.map(({ name, value }) => ({ name, value: value === null ? null : fromBase64(value) })) ??
+      Object.entries(headers).map(([name, value]) => ({ name, value: utf8(value) })),
+    isTombstone: json.deleted === true,
+    problem: json.error?.detail,
+  }
+}
+
+/** A failure is `{ error: PROBLEM }` in NDJSON, and the bare problem in server-sent events. */
+interface Line extends EventJson, Problem {
+  readonly pointer?: string
   readonly arrivedAt?: string
   readonly position?: string
-  /** A failure is `{ error: PROBLEM }` in NDJSON, and the bare problem in server-sent events. */
-  readonly error?: Line
-  readonly status?: number
-  readonly code: string
-  readonly detail: string
+  readonly progress?: Scanned & { readonly done: boolean }
+}
+
+function itemOf(line: Line): Item {
+  const { pointer: id, position, error = line } = line
+  if (id === undefined)
+    throw new ApiError(error.code === 'closed' ? 0 : error.status!, error.code, error.detail)
+  return { ...contentOf(line), id, place: segmentOf(id), position, arrivedMs: msOf(line.arrivedAt) }
 }
 
 /** Yields the complete lines of each chunk. */
@@ -110,11 +155,18 @@ async function* linesOf(response: Response): AsyncGenerator<string[]> {
 
 const segmentOf = (pointer: string) => /([^/]*):[^:]*$/.exec(pointer)?.[1] ?? ''
 
+/** The result of one request with a filter is taken as a whole, because its count of scanned items cannot be divided. */
+function* found(progress: Scanned, items: readonly Item[], ack: () => void) {
+  yield progress
+  yield items.map((item, nth): Item => ({ ...item, ack: nth === items.length - 1 ? ack : undefined }))
+  ack()
+}
+
 export function eventSource(stream: string): Source {
   /** Returns how many events the response had, and whether it said that it is complete. */
   async function* read(cursor: { from?: string }, query: Query, signal: AbortSignal, follows = false) {
     const response = await send('GET', `streams/${stream}/events`, {
-      query: { ...query, from: cursor.from, details: true },
+      query: { ...PREVIEW, ...query, from: cursor.from, details: true },
       headers: follows ? { Accept: 'text/event-stream' } : {},
       signal,
     })
@@ -125,21 +177,9 @@ export function eventSource(stream: string): Source {
       for (const text of lines) {
         isEnded ||= text === 'event: end'
         if (!/^(data: )?\{"/.test(text)) continue
-        const line = parseExactly<Line>(text.slice(text.indexOf('{')))
-        const { base64, bytes: size, pointer: id, arrivedAt, position, error = line } = line
-        if (base64 === undefined)
-          throw new ApiError(error.code === 'closed' ? 0 : error.status!, error.code, error.detail)
-        const ack = position === undefined ? undefined : () => void (cursor.from = position)
-        const timeMs = arrivedAt === undefined ? undefined : Date.parse(arrivedAt)
-        items.push({
-          id,
-          place: segmentOf(id),
-          timeMs,
-          size,
-          bytes: fromBase64(base64),
-          decoded: decodedOf(line),
-          ack,
-        })
+        const item = itemOf(parseExactly(text.slice(text.indexOf('{'))))
+        const { position } = item
+        items.push({ ...item, ack: position === undefined ? undefined : () => void (cursor.from = position) })
         count++
       }
       const complete = items.splice(0, items.findLastIndex(({ ack }) => ack) + 1)
@@ -148,18 +188,44 @@ export function eventSource(stream: string): Source {
     return { count, isEnded }
   }
 
+  /** One bounded request. Returns how many events matched, and whether it has reached the tail. */
+  async function* search(cursor: { from?: string }, filter: Query, limit: number, signal: AbortSignal) {
+    const query = { ...PREVIEW, ...filter, from: cursor.from, limit, scanBytes: SCAN_BYTES, details: true }
+    const items: Item[] = []
+    for await (const lines of linesOf(await send('GET', `streams/${stream}/events`, { query, signal })))
+      for (const line of lines.map(parseExactly<Line>)) {
+        if (line.progress === undefined) {
+          items.push(itemOf(line))
+          continue
+        }
+        yield* found(line.progress, items, () => void (cursor.from = line.position))
+        return { count: items.length, done: line.progress.done }
+      }
+    throw new ApiError(0, 'away', 'The connection was lost.')
+  }
+
+  async function* searchTail(cursor: { from?: string }, filter: Query, signal: AbortSignal) {
+    for (; ; await sleep(1000)) {
+      const { done } = yield* search(cursor, filter, PAGE + 1, signal)
+      if (done) continue
+      cursor.from = 'tail'
+      yield* read(cursor, { limit: 0 }, signal)
+      yield 'skipped' as const
+    }
+  }
+
   return {
-    tail(isWhole) {
+    tail(filter) {
       const cursor: { from?: string } = {}
-      const [shape, limit] = [shapeOf(isWhole), tailRate(isWhole)]
       return async function* (signal) {
-        if (cursor.from === undefined) yield* read(cursor, { ...shape, last: PAGE }, signal)
+        if (cursor.from === undefined) yield* read(cursor, { last: PAGE, limit: filter && 0 }, signal)
         yield []
+        if (filter) return yield* searchTail(cursor, filter, signal)
         for (;;) {
           const startMs = performance.now()
-          const { count, isEnded } = yield* read(cursor, { ...shape, limit }, signal, true)
+          const { count, isEnded } = yield* read(cursor, { limit: PAGE }, signal, true)
           if (!isEnded) throw new ApiError(0, 'away', 'The connection was lost.')
-          if (count < limit) return
+          if (count < PAGE) return
           const leftMs = startMs + 1000 - performance.now()
           if (leftMs <= 0) continue
           // The server then neither reads nor sends more than a person could look at.
@@ -170,31 +236,32 @@ export function eventSource(stream: string): Source {
       }
     },
 
-    history(from, isWhole) {
+    history(from, filter) {
       const cursor = { from }
       return async function* (signal) {
-        const limit = isWhole ? undefined : PAGE + 1
-        while ((yield* read(cursor, { ...shapeOf(isWhole), limit }, signal)).count === limit);
+        if (filter === undefined) {
+          while ((yield* read(cursor, { limit: PAGE + 1 }, signal)).count > PAGE);
+          return
+        }
+        for (let matches = 0; ; ) {
+          const { count, done } = yield* search(cursor, filter, PAGE - (matches % PAGE), signal)
+          if (done) return
+          matches += count
+        }
       }
     },
 
     async whole(id, signal) {
       const event = await getExactly<Line>(`streams/${stream}/event`, { pointer: id, decode: true }, signal)
-      const bytes = fromBase64(event.base64!)
-      return { id, place: segmentOf(id), size: bytes.length, bytes, decoded: decodedOf(event) }
+      return { ...contentOf(event), id, place: segmentOf(id) }
     },
   }
 }
 
 interface Records {
-  readonly records: readonly (DecodedJson & {
-    readonly offset: number
-    readonly timestamp: number
-    readonly key: string | null
-    readonly value: string | null
-    readonly bytes?: number
-    readonly headers: readonly { readonly key: string; readonly value: string | null }[]
-  })[]
+  readonly records: readonly (EventJson & { readonly offset: number })[]
+  /** Only with a filter. */
+  readonly progress?: Scanned
   readonly next: number
   readonly stable: number
 }
@@ -206,39 +273,26 @@ const PARTITIONS_PER_SECOND = 16
 /** `path` is `scope/topic`. */
 export function recordSource(stream: string, path: string, partitions: readonly number[]): Source {
   const shareOf = (count: number) => Math.ceil(count / Math.min(partitions.length, PARTITIONS_PER_SECOND))
-  const orNull = (base64: string | null) => (base64 === null ? null : fromBase64(base64))
 
   async function read(partition: number, query: Query, signal?: AbortSignal, onAck?: (next: number) => void) {
     const page = await getExactly<Records>(`topics/${path}/partitions/${partition}/records`, query, signal)
     const items = page.records.map(
-      ({ offset, timestamp, key, value, bytes: size, headers, ...rest }): Item => {
-        const bytes = fromBase64(value ?? '')
-        return {
-          id: `${partition}:${offset}`,
-          place: String(partition),
-          timeMs:
-            Number.isSafeInteger(timestamp) && timestamp >= 0 && timestamp < 8e15 ? timestamp : undefined,
-          size: size ?? bytes.length,
-          bytes,
-          decoded: decodedOf(rest),
-          record: {
-            offset,
-            key: orNull(key),
-            headers: headers.map((one) => ({ key: one.key, value: orNull(one.value) })),
-            isTombstone: value === null,
-          },
-          ack: () => onAck?.(offset + 1),
-        }
-      },
+      ({ offset, ...json }): Item => ({
+        ...contentOf(json),
+        id: `${partition}:${offset}`,
+        place: String(partition),
+        offset,
+        ack: () => onAck?.(offset + 1),
+      }),
     )
     return { ...page, partition, items }
   }
 
   return {
-    tail(isWhole) {
+    tail(filter) {
       const next = new Map<number, number>()
       return async function* (signal) {
-        const limit = shareOf(tailRate(isWhole))
+        const limit = shareOf(filter ? 10 * PAGE : PAGE)
         for (; ; await sleep(1000)) {
           const { topic } = await call<{ topic?: TopicInfo }>('GET', `streams/${stream}/topic`, { signal })
           const behind = (topic?.partitions ?? [])
@@ -251,10 +305,11 @@ export function recordSource(stream: string, path: string, partitions: readonly 
           let skips = false
           for (const { partition, from, stable } of behind.slice(0, PARTITIONS_PER_SECOND)) {
             skips ||= next.has(partition) && stable - from > limit
-            const query = { ...shapeOf(isWhole), from: Math.max(from, stable - limit), limit }
+            const query = { ...PREVIEW, ...filter, from: Math.max(from, stable - limit), limit }
             const page = await read(partition, query, signal)
             reached.set(partition, page.next)
             items.push(...page.items)
+            if (page.progress) yield page.progress
           }
           for (const [partition, offset] of reached) next.set(partition, offset)
           yield items
@@ -263,20 +318,22 @@ export function recordSource(stream: string, path: string, partitions: readonly 
       }
     },
 
-    history(from, isWhole) {
+    history(from, filter) {
       const next = new Map<number, number>()
       const open = new Set(partitions)
-      const limit = isWhole ? 500 : Math.ceil(PAGE / Math.min(partitions.length, PARTITIONS_AT_ONCE))
+      const limit = Math.ceil(PAGE / Math.min(partitions.length, PARTITIONS_AT_ONCE))
       return async function* (signal) {
         while (open.size > 0) {
           const pages = await Promise.all(
             [...open].slice(0, PARTITIONS_AT_ONCE).map((partition) => {
-              const query = { ...shapeOf(isWhole), from: next.get(partition) ?? from, limit }
+              const query = { ...PREVIEW, ...filter, from: next.get(partition) ?? from, limit }
               return read(partition, query, signal, (offset) => next.set(partition, offset))
             }),
           )
           for (const page of pages) {
-            yield page.items
+            if (page.progress)
+              yield* found(page.progress, page.items, () => next.set(page.partition, page.next))
+            else yield page.items
             next.set(page.partition, page.next)
             // It goes to the end of the queue, so that all partitions take turns.
             open.delete(page.partition)
@@ -288,7 +345,7 @@ export function recordSource(stream: string, path: string, partitions: readonly 
 
     async whole(id, signal) {
       const [partition, from] = id.split(':').map(Number)
-      const [item] = (await read(partition!, { ...shapeOf(true), from, limit: 1 }, signal)).items
+      const [item] = (await read(partition!, { ...WHOLE, from, limit: 1 }, signal)).items
       if (item?.id === id) return item
       throw new ApiError(404, 'not-found', `The topic has no record at ${id}.`)
     },

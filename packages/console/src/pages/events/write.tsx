@@ -1,39 +1,35 @@
 import { useState } from 'react'
 import { call } from '../../api/http.ts'
+import type { StreamInfo } from '../../api/types.ts'
 import { ActionDialog, Field, format } from '../../ui/index.ts'
 import { isJson, toBase64 } from './bytes.ts'
 
-/** Writes one event. With `topic`, which is `scope/topic`, it writes a record. */
-export function WriteDialog({ stream, topic, onClose }: { stream: string; topic?: string; onClose(): void }) {
+export function WriteDialog({ stream: { name, policy }, onClose }: { stream: StreamInfo; onClose(): void }) {
   const [key, setKey] = useState('')
   const [lines, setLines] = useState('')
   const [value, setValue] = useState('{"test": true}')
   const run = async () => {
-    if (topic === undefined) {
-      await call('POST', `streams/${stream}/events`, {
-        query: { encoding: 'base64' },
-        headers: { 'Content-Type': 'application/x-ndjson' },
-        body: JSON.stringify({ key: key || undefined, base64: toBase64(value) }),
-      })
-      return 'The event is written.'
-    }
     const headers = lines
       .split('\n')
       .filter((line) => line.trim() !== '')
       .map((line) => {
-        const [name, ...rest] = line.split(':')
-        return { key: name!.trim(), value: rest.join(':').trim() }
+        const [first, ...rest] = line.split(':')
+        return { name: first!.trim(), value: toBase64(rest.join(':').trim()) }
       })
-    const { offsets } = await call<{ offsets: [{ partition: number; offset: number }] }>(
-      'POST',
-      `topics/${topic}/records`,
-      { query: { encoding: 'text' }, json: { records: [{ key: key || null, value, headers }] } },
-    )
-    return `The record has offset ${offsets[0].offset} in partition ${offsets[0].partition}.`
+    await call('POST', `streams/${name}/events`, {
+      query: { records: true },
+      // `raw` can repeat a header's name.
+      json: {
+        key: key || undefined,
+        base64: toBase64(value),
+        raw: headers.length > 0 ? { headers } : undefined,
+      },
+    })
+    return 'The event is written.'
   }
   return (
     <ActionDialog
-      title={`Write to ${stream}`}
+      title={`Write to ${name}`}
       action="Write"
       run={run}
       onClose={onClose}
@@ -44,10 +40,22 @@ export function WriteDialog({ stream, topic, onClose }: { stream: string; topic?
         </p>
       }
     >
-      <Field label="Key" hint="Optional. Events with the same key are read in order.">
-        <input value={key} spellCheck={false} onChange={(event) => setKey(event.target.value)} />
+      <Field
+        label="Key"
+        hint={
+          policy.compact
+            ? 'The topic keeps the last event of each key.'
+            : `Optional${policy.metadata ? '' : ', and not stored'}. Events with the same key are read in order.`
+        }
+      >
+        <input
+          value={key}
+          required={policy.compact}
+          spellCheck={false}
+          onChange={(event) => setKey(event.target.value)}
+        />
       </Field>
-      {topic !== undefined && (
+      {policy.metadata && (
         <Field label="Headers" hint="One per line, as name: value">
           <textarea
             rows={2}

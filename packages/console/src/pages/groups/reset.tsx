@@ -13,7 +13,10 @@ interface ResetProps {
 }
 
 export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
-  const [to, setTo] = useState('head')
+  const [mode, setMode] = useState('head')
+  const [time, setTime] = useState(() => new Date(Date.now() - 300_000).toISOString())
+  const [position, setPosition] = useState('')
+  const to = { time, position }[mode] ?? mode
   const [topic, setTopic] = useState('')
   const settled = useSettled(to)
   const topics = [...new Set(kafka?.offsets.map((one) => one.topic))]
@@ -23,11 +26,10 @@ export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
     queryKey: ['reset', path, json],
     queryFn: ({ signal }) =>
       call<ResetPreview>('POST', `${path}/reset`, { query: { dryRun: true }, json, signal }),
-    enabled: !hasMembers,
+    enabled: !hasMembers && settled !== '',
     refetchInterval: 3000,
     gcTime: 0,
   })
-  const isTime = to !== 'head' && to !== 'tail'
   const amount = (count: number) => format.plural(count, kafka ? 'record' : 'event')
   return (
     <ActionDialog
@@ -41,25 +43,37 @@ export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
         hasMembers ? (
           <p>Only a group without members can be reset. Stop its consumers first.</p>
         ) : (
-          <Loaded query={preview}>
-            {({ skipped, repeated, lag }) => (
-              <Facts
-                of={{ 'Read again': amount(repeated), Skipped: amount(skipped), 'Lag after': amount(lag) }}
-              />
-            )}
-          </Loaded>
+          settled !== '' && (
+            <Loaded query={preview}>
+              {({ skipped, repeated, lag }) => (
+                <Facts
+                  of={{ 'Read again': amount(repeated), Skipped: amount(skipped), 'Lag after': amount(lag) }}
+                />
+              )}
+            </Loaded>
+          )
         )
       }
     >
       <Choice
-        label="Position"
-        options={{ head: 'To the start', time: 'To a time', tail: 'To the end' }}
-        value={isTime ? 'time' : to}
-        onChange={(next) => setTo(next === 'time' ? new Date(Date.now() - 300_000).toISOString() : next)}
+        label="Reset to"
+        options={{ head: 'Start', time: 'Time', ...(!kafka && { position: 'Position' }), tail: 'End' }}
+        value={mode}
+        onChange={setMode}
       />
-      {isTime && (
+      {mode === 'time' && (
         <Field label="Time">
-          <TimeInput value={to} onChange={setTo} />
+          <TimeInput value={time} onChange={setTime} />
+        </Field>
+      )}
+      {mode === 'position' && (
+        <Field label="Saved position">
+          <input
+            required
+            spellCheck={false}
+            value={position}
+            onChange={({ target }) => setPosition(target.value.trim())}
+          />
         </Field>
       )}
       {topics.length > 1 && (

@@ -1,7 +1,7 @@
 /** The dialogs that change a stream, each with a preview of its effect. */
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
-import { useActivity, useGet, useMay } from '../../api/hooks.ts'
+import { useActivity, useMay } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
 import type { KeyRange, StreamInfo, TruncatePreview } from '../../api/types.ts'
 import {
@@ -18,7 +18,7 @@ import {
   useSettled,
 } from '../../ui/index.ts'
 import { Promote } from '../mirrors/dialogs.tsx'
-import { describePolicy, scalingFields, usePolicyForm } from './policy.tsx'
+import { describePolicy, isTopic, scalingFields, usePolicyForm } from './policy.tsx'
 
 interface Props {
   stream: StreamInfo
@@ -28,10 +28,16 @@ interface Props {
 /** `onOpen` loads the stream again, so that a preview starts from its current state. */
 export function StreamActions({ stream, onOpen }: { stream: StreamInfo; onOpen(): void }) {
   const isAdministrator = useMay('*').update
-  const dialogs =
-    stream.sealed || stream.mirror
-      ? { ...(stream.mirror && isAdministrator && { Promote: PromoteStream }), Edit, Truncate, Delete }
-      : { Edit, Scale, Truncate, Seal, Delete }
+  const { policy, sealed, mirror } = stream
+  const isWritable = !sealed && !mirror
+  const dialogs = {
+    ...(mirror && isAdministrator && { Promote: PromoteStream }),
+    Edit,
+    ...(isWritable && !isTopic(policy) && { Scale }),
+    ...((!policy.compact || policy.retention) && { Truncate }),
+    ...(isWritable && { Seal }),
+    Delete,
+  }
   return Object.entries(dialogs).map(([label, Content]) => (
     <Opener key={label} label={label} onOpen={onOpen}>
       {(close) => <Content stream={stream} onClose={close} />}
@@ -80,6 +86,9 @@ function Edit({ stream, onClose }: Props) {
             </p>
           )}
           {oldest && <Loss name={stream.name} before={oldest} />}
+          {changes.partitions && (
+            <p>Adding partitions moves keys between them. Partitions cannot be removed.</p>
+          )}
           {bytes < stream.bytes && (
             <p>The size limit deletes about {format.bytes(stream.bytes - bytes)} of the oldest events.</p>
           )}
@@ -253,12 +262,13 @@ function Loss({ name, before }: { name: string; before: string }) {
 }
 
 function Truncate({ stream: { name, oldest }, onClose }: Props) {
-  const [mode, setMode] = useState<'time' | 'all'>('time')
+  const [mode, setMode] = useState<'time' | 'position' | 'all'>('time')
+  const [position, setPosition] = useState('')
   const [time, setTime] = useState(() => {
     const middleMs = (Date.parse(oldest ?? '') + Date.now()) / 2 || Date.now()
     return new Date(middleMs - (middleMs % 1000)).toISOString()
   })
-  const before = mode === 'all' ? 'tail' : time
+  const before = { time, position, all: 'tail' }[mode]
   const previewed = useSettled(before)
   return (
     <ActionDialog
@@ -266,20 +276,26 @@ function Truncate({ stream: { name, oldest }, onClose }: Props) {
       action="Truncate"
       danger
       disabled={before !== previewed}
-      preview={
-        <>
-          <Loss name={name} before={previewed} />
-        </>
-      }
+      preview={previewed !== '' && <Loss name={name} before={previewed} />}
       run={() => change('Truncated', 'POST', name, '/truncate', { before })}
       onClose={onClose}
     >
       <Choice
         label="What to delete"
-        options={{ time: 'Before a time', all: 'All events' }}
+        options={{ time: 'Before a time', position: 'Before a position', all: 'All events' }}
         value={mode}
         onChange={setMode}
       />
+      {mode === 'position' && (
+        <Field label="Saved position">
+          <input
+            required
+            spellCheck={false}
+            value={position}
+            onChange={({ target }) => setPosition(target.value.trim())}
+          />
+        </Field>
+      )}
       {mode === 'time' && (
         <Field
           label="Delete the events before"

@@ -28,8 +28,22 @@ export function parseTags(text: string): Record<string, string> {
   return Object.fromEntries(pairs.map(([name, ...value]) => [name, value.join('=')]))
 }
 
+export const isTopic = ({ partitions }: StreamPolicy) => partitions !== undefined
+
+export function describeKind(policy: StreamPolicy): string {
+  if (isTopic(policy)) return policy.compact ? 'Compacted topic' : 'Topic'
+  return policy.metadata ? 'Stream with metadata' : 'Plain stream'
+}
+
 /** A phrase for each part of the policy. */
-export function describePolicy({ scaling, retention, tiering = {}, tags, guarantee }: StreamPolicy) {
+export function describePolicy({
+  scaling,
+  retention,
+  tiering = {},
+  tags,
+  guarantee,
+  partitions,
+}: StreamPolicy) {
   const { segments, eventsPerSecond, bytesPerSecond, segmentsMin = 1 } = scalingFields(scaling)
   const target = eventsPerSecond
     ? `${format.count(eventsPerSecond)} events/s`
@@ -41,6 +55,7 @@ export function describePolicy({ scaling, retention, tiering = {}, tags, guarant
     scaling: segments
       ? `Fixed, ${format.plural(segments, 'segment')}`
       : `Automatic, ${target} per segment${segmentsMin > 1 ? `, at least ${segmentsMin} segments` : ''}`,
+    partitions: format.count(partitions),
     retention: retention
       ? `Keeps ${either(retention.ageMs, retention.bytes)}${most && `, and up to ${most} for groups`}`
       : 'Keeps all events',
@@ -77,7 +92,14 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canSca
   const isNever = tiering?.archiveAfterMs === 'never'
   const fields = (
     <>
-      {canScale && (
+      {canScale && isTopic(initial) && (
+        <Amount
+          label="Partitions"
+          value={policy.partitions}
+          onChange={(partitions) => edit({ partitions })}
+        />
+      )}
+      {canScale && !isTopic(initial) && (
         <div className="fields">
           <Field label="Scaling">
             <select
@@ -152,8 +174,10 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canSca
       </Field>
     </>
   )
-  const changed = (Object.keys(edits) as Exclude<keyof StreamPolicy, 'validate'>[]).filter(
-    (part) => JSON.stringify(edits[part]) !== JSON.stringify(initial[part] ?? null),
+  // The kind of a new stream can change after these were edited.
+  const hidden = isTopic(initial) ? 'scaling' : 'partitions'
+  const changed = (Object.keys(edits) as (keyof ReturnType<typeof describePolicy>)[]).filter(
+    (part) => part !== hidden && JSON.stringify(edits[part]) !== JSON.stringify(initial[part] ?? null),
   )
   const changes: StreamPolicy = Object.fromEntries(changed.map((part) => [part, edits[part]]))
   return { fields, changed, changes }

@@ -28,6 +28,7 @@ import {
   tileAt,
 } from './history.ts'
 import { scalingFields } from './policy.tsx'
+import { isTopic } from './policy.tsx'
 
 const SPANS = { 300: '5 min', 3600: '1 h', 86400: '24 h', 604800: '7 days', all: 'All' }
 const MEASURES = { eventsPerSecond: 'Events', bytesPerSecond: 'Bytes' }
@@ -76,7 +77,7 @@ export function Segments({ stream: { name, policy, topology } }: { stream: Strea
           <Loaded query={history}>{() => picture && <Canvas picture={picture} show={show} />}</Loaded>
         </div>
       </Card>
-      {picture && (
+      {picture && !isTopic(stream.policy) && (
         <Card key={span} title="Splits and merges">
           <PagedTable
             label="Splits and merges"

@@ -19,7 +19,7 @@ import {
 import { MirrorCard, MirrorNotice, MirrorState } from '../mirrors/status.tsx'
 import { ProblemNotice } from '../overview.tsx'
 import { StreamActions } from './actions.tsx'
-import { describePolicy, scalingFields } from './policy.tsx'
+import { describeKind, describePolicy, isTopic, scalingFields } from './policy.tsx'
 import { Segments } from './segments.tsx'
 import { TABS } from './tabs.tsx'
 import './stream.css'
@@ -39,6 +39,7 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
       parent={{ label: 'Streams', href: '#/streams' }}
       badges={
         <>
+          {info.data && <Badge>{describeKind(info.data.policy)}</Badge>}
           {info.data?.sealed && <Badge>Sealed</Badge>}
           {mirror && <Badge>Mirror of {mirror.site}</Badge>}
           {mirror && <MirrorState mirror={mirror} />}
@@ -75,11 +76,25 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
                 They accept no writes. Run <code>millrace verify</code> on the server.
               </Notice>
             )}
+            {!stream.policy.metadata && <KeysNotice name={name} />}
             <Content stream={stream} />
           </>
         )}
       </Loaded>
     </Page>
+  )
+}
+
+const useTopic = (name: string) =>
+  useGet<{ topic?: TopicInfo }>(`streams/${name}/topic`, {}, { everyMs: 10_000 }).data?.topic
+
+function KeysNotice({ name }: { name: string }) {
+  if (useTopic(name) === undefined) return null
+  return (
+    <Notice tone="warning" title="The keys of this stream do not cross protocols.">
+      Kafka's clients use it, but it is a plain stream. They get no key from other writers, and other readers
+      get neither their keys nor their headers. To share those, create a topic or a stream with metadata.
+    </Notice>
   )
 }
 
@@ -119,7 +134,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
           note={format.byteRate(live?.readBytes)}
         />
         <Stat
-          label="Open segments"
+          label={isTopic(policy) ? 'Partitions' : 'Open segments'}
           value={format.count(live?.segments ?? stream.topology.segments.length)}
           note={
             stream.mirror
@@ -137,8 +152,9 @@ function Summary({ stream }: { stream: StreamInfo }) {
         <Card title="Policy">
           <Facts
             of={{
-              Scaling: stream.mirror ? 'Follows the source' : text.scaling,
-              Retention: text.retention,
+              Scaling: !isTopic(policy) && (stream.mirror ? 'Follows the source' : text.scaling),
+              Compaction: policy.compact && 'Keeps the last event of each key',
+              Retention: policy.compact && !policy.retention ? 'No limit' : text.retention,
               Guarantee: text.guarantee,
               Tiering: tiers && text.tiering,
               Validation: policy.validate !== 'off' && policy.validate,
@@ -153,6 +169,8 @@ function Summary({ stream }: { stream: StreamInfo }) {
               Archive: tiers ? share(tiers.archived) : 'Not configured',
               'Not archived yet': tiers && share(tiers.waiting),
               'Oldest event': oldest ? `${format.time(oldest)} (${format.ago(oldest)})` : 'None',
+              'Head position': <span className="mono position">{stream.head}</span>,
+              'Tail position': <span className="mono position">{stream.tail}</span>,
             }}
           />
         </Card>
@@ -171,7 +189,7 @@ const PARTITIONS: readonly Column<TopicInfo['partitions'][number]>[] = [
 
 /** Shows nothing unless Kafka's clients have used the stream. */
 function Partitions({ name }: { name: string }) {
-  const { topic } = useGet<{ topic?: TopicInfo }>(`streams/${name}/topic`, {}, { everyMs: 10_000 }).data ?? {}
+  const topic = useTopic(name)
   if (topic === undefined) return null
   if (topic.pendingPartitions !== undefined)
     return (
