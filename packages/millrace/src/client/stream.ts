@@ -67,6 +67,8 @@ import { writeOnce } from './transaction/idempotent-write.ts'
 import { writeIfTail } from './write/if-tail.ts'
 import { codecs } from './codecs.ts'
 import { keptOptions } from './write/held-writes.ts'
+import { WantedKey } from './find/key.ts'
+import { startOfLast } from './find/last.ts'
 
 /** Options of `store.stream()`. */
 export interface StreamOptions<T> {
@@ -516,6 +518,8 @@ export class StreamHandle<T> implements Stream<T> {
     checkOptions('read()', options, {
       from: true,
       until: true,
+      last: true,
+      key: true,
       segments: true,
       onDecodeError: true,
       onDamage: true,
@@ -526,15 +530,19 @@ export class StreamHandle<T> implements Stream<T> {
     const { clock } = this.#context.host
     const askedMs = clock.monotonicMs()
     const from = writtenPosition(options.from ?? 'head', clock.now())
+    const { last } = options
+    if (last !== undefined && (!Number.isSafeInteger(last) || last < 0))
+      throw invalidArgument(`last must be an integer of 0 or more, not ${last}`)
+    const key = this.#wantedKey(options)
     let source: StreamSource | undefined
     const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
       source = await this.#open(options, { signal, askedMs, meter })
       return source
     }
-    return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
+    return new StreamEventReader({ context: this.#context, form: this.#form, options, key, open }, () => {
       const position = source?.position
       if (position !== undefined) return showCuts(position)
-      if (from !== 'tail') return from
+      if (from !== 'tail' && last === undefined) return from
       throw invalidArgument(
         `This reader has not resolved the tail of ${this.name} yet. To know its start position, pass from: await stream.cut('tail')`,
       )
@@ -543,7 +551,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   /** For front ends, which pass whole batches on without decoding each event. Not part of the public API. */
   source(
-    options: ReadOptions & { readonly signal: AbortSignal },
+    options: ReadOptions & Partial<TombstonesOption> & { readonly signal: AbortSignal },
     bytesMax: number,
     onHeld?: OnHeld,
   ): Promise<StreamSource> {
@@ -784,8 +792,14 @@ export class StreamHandle<T> implements Stream<T> {
     return sink
   }
 
+  #wantedKey({ key }: ReadOptions): WantedKey | undefined {
+    return key === undefined
+      ? undefined
+      : new WantedKey(key, { isDerived: typeof this.#form.keyOf === 'function' })
+  }
+
   async #open(
-    options: ReadOptions,
+    options: ReadOptions & Partial<TombstonesOption>,
     {
       signal,
       askedMs,
@@ -800,7 +814,7 @@ export class StreamHandle<T> implements Stream<T> {
       onHeld?: OnHeld | undefined
     },
   ): Promise<StreamSource> {
-    const from = await this.#orCreateIfAsked(() => this.#seek(options.from ?? 'head', { signal, askedMs }), {
+    let from = await this.#orCreateIfAsked(() => this.#seek(options.from ?? 'head', { signal, askedMs }), {
       signal,
     })
     const until =
@@ -808,12 +822,27 @@ export class StreamHandle<T> implements Stream<T> {
         ? undefined
         : await this.#seek(options.until, { signal, breaks: new Map(), askedMs })
     const kind = await this.#metadata.kindOf([...from.keys()], { signal })
+    const common = { key: this.#wantedKey(options), bytesMax, skipCorrupt: skipsCorrupt(options) }
+    if (options.last !== undefined) {
+      if (kind === 'set')
+        throw invalidArgument(`${this.name} is a set. Ask for the last events of one of its streams`)
+      const range = { from, until: until ?? (await this.#seek('tail', { signal })), count: options.last }
+      const [connections, tombstones] = [this.#connections(), options.tombstones === true]
+      const search = {
+        ...common,
+        connections,
+        segments: this.#context.segments,
+        form: this.#form,
+        tombstones,
+        signal,
+      }
+      from = await startOfLast(search, this.#metadata, range).finally(() => connections.pool.close())
+    }
     return new StreamSource({ ...this.#connections(meter), onHeld }, this.#metadata, {
+      ...common,
       kind,
       from,
       until,
-      bytesMax,
-      skipCorrupt: skipsCorrupt(options),
       onGap: this.#onGap,
     })
   }
@@ -823,6 +852,8 @@ export class StreamHandle<T> implements Stream<T> {
       throw invalidArgument(
         'read() cannot combine `segments` with `from` or `until`. Pass the positions to stream.segments() instead',
       )
+    if ((options.last ?? options.key) !== undefined)
+      throw invalidArgument('read() cannot combine `segments` with `last` or `key`')
     const asked = parseParts(segments)
     const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
       const metadata = this.#metadata

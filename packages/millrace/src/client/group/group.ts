@@ -75,7 +75,7 @@ export interface GroupOptions {
 }
 
 /** Options of `group.reader()`. */
-export interface GroupReadOptions extends Omit<ReadOptions, 'from' | 'segments'> {
+export interface GroupReadOptions extends Omit<ReadOptions, 'from' | 'segments' | 'last' | 'key'> {
   /**
    * The reader's name within the group: up to 250 ASCII letters, digits, `.` and `-`. The default is a random UUID.
    *

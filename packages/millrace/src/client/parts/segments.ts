@@ -76,7 +76,7 @@ export async function listSegments(
   return list.map((segment, index) => ({ ...segment, events: counted[index]!.events }))
 }
 
-async function wholeSegments(
+export async function wholeSegments(
   { metadata, segments, onGap }: ListingParts,
   positions: { readonly from: Cut; readonly until: Cut },
   wait: Wait,

@@ -11,12 +11,14 @@ import { Form } from '../../protocol/segment/segment-attributes.ts'
 import type { Meter } from '../stats.ts'
 import { EventPointers } from '../../protocol/event-pointer.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
-import { decodeFailed } from '../errors.ts'
+import { decodeFailed, invalidArgument } from '../errors.ts'
 import { isUnusableSchema } from '../schema.ts'
 import type { ValueForm } from '../values.ts'
 import type { EventMetadata } from '../write/event-metadata.ts'
 import type { EventOptions } from '../write/event-pusher.ts'
 import { EventWalker, type StoredEvents } from './event-walker.ts'
+import type { WantedKey } from '../find/key.ts'
+import type { StreamCut } from './cuts.ts'
 
 /**
  * An event, as delivered by a reader. Its stored key, headers and time are decoded on first use. Destructuring,
@@ -55,6 +57,17 @@ export interface Event<T> {
   readonly ack: () => void
 }
 
+/** An event of `stream.read()`. The readers of a group share a stream, so their events have no position. */
+export interface StreamEvent<T> extends Event<T> {
+  /**
+   * The position after this event, and after all that the reader delivered before it. Pass it as `from` to continue there.
+   * It is computed when you ask for it, which may be after the loop has ended. `{ ...event }` does not copy it.
+   *
+   * @throws `invalid-argument` for a reader of `segments`.
+   */
+  readonly position: StreamCut
+}
+
 /** A reader's ownership of a segment, until the group reassigns it. */
 export interface Claim {
   /** Another reader may own the segment now: no more of its events are delivered, and `ack` has no effect. */
@@ -67,6 +80,8 @@ export interface EventBatch extends StoredEvents {
   readonly segment: string
   /** Only for readers of a group. */
   readonly claim?: Claim | undefined
+  /** The reader's position at an offset of this batch. Absent for readers of a group or of `segments`. */
+  readonly positionAt?: (offset: number) => StreamCut
 }
 
 export interface EventForm<T> {
@@ -104,13 +119,16 @@ export class EventCursor<T> {
   readonly #pointers: EventPointers
   readonly #meter: Meter
   readonly #hasTombstones: boolean
+  readonly #key: WantedKey | undefined
 
   constructor(
     form: EventForm<T>,
     batch: EventBatch,
     meter: Meter,
     options: { readonly tombstones?: boolean | undefined },
+    key?: WantedKey,
   ) {
+    this.#key = key
     this.#meter = meter
     this.#form = form
     this.#batch = batch
@@ -134,6 +152,8 @@ export class EventCursor<T> {
     walker.next()
     const { valueStart, offset, endOffset } = walker
     this.#meter.count(1, endOffset - offset)
+    const matches = this.#key === undefined || this.#key.matches(this.data, walker)
+    if (matches === false) return undefined
     const pointer = this.#pointers.show(offset, endOffset - offset)
     if (valueStart < 0) return this.#malformed(pointer)
     if (walker.isTombstone) return this.#tombstone(pointer)
@@ -144,6 +164,7 @@ export class EventCursor<T> {
       if (isUnusableSchema(error)) throw error
       throw decodeFailed(this.stream, pointer, error)
     }
+    if (matches === undefined && this.keyOf(value) !== this.#key!.text) return undefined
     return valueStart === walker.start
       ? new PlainEvent(value, this, pointer, endOffset)
       : new EnvelopeEvent(value, this, pointer, walker)
@@ -170,6 +191,13 @@ export class EventCursor<T> {
 
   keyOf(value: T): string | undefined {
     return keyOfValue(this.#form, value)
+  }
+
+  positionAt(offset: number): StreamCut | undefined {
+    const { claim, positionAt } = this.#batch
+    if (claim === undefined)
+      throw invalidArgument('The events of a reader of `segments` have no position. Use their pointer')
+    return positionAt?.(offset)
   }
 
   /** Acknowledges the segment up to an offset: by default, every event that `next` has passed. */
@@ -204,6 +232,10 @@ class PlainEvent<T> implements Event<T> {
 
   get time(): undefined {
     return undefined
+  }
+
+  get position(): StreamCut | undefined {
+    return this.#cursor.positionAt(this.#endOffset)
   }
 
   get deleted(): boolean {
@@ -263,6 +295,10 @@ class EnvelopeEvent<T> implements Event<T> {
     const ms = timestampOf(this.#cursor.data, this.#start)
     const time = dateOf(ms)
     return ms === -1 || Number.isNaN(time.getTime()) ? undefined : time
+  }
+
+  get position(): StreamCut | undefined {
+    return this.#cursor.positionAt(this.#endOffset)
   }
 
   get deleted(): boolean {

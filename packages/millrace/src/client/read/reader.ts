@@ -11,24 +11,25 @@ import {
   storeClosed,
   withCallerStack,
 } from '../errors.ts'
-import { type Event, type EventBatch, EventCursor, type EventForm } from './events.ts'
+import { type Event, type EventBatch, EventCursor, type EventForm, type StreamEvent } from './events.ts'
 import { Meter, type ReaderStats } from '../stats.ts'
 import type { Closeable, StoreContext } from '../store-context.ts'
 import type { Cuts } from '../metadata/metadata.ts'
 import { NO_WINDOW, type TimeWindow, TimeWindows } from '../time/time-windows.ts'
 import type { TimeContext } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import type { WantedKey } from '../find/key.ts'
 
 /**
  * An async iterable of events, in order per key. A reader supports one loop, and closes when that loop ends. A second
  * loop throws `invalid-argument`. Calling `close()` ends a waiting loop without an error.
  */
-export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
+export interface Reader<T, E extends Event<T> = Event<T>> extends AsyncIterable<E>, Closeable {
   /**
    * Iterates over non-empty arrays of events instead of single events, which is faster. Asking for the next batch
    * acknowledges the previous one.
    */
-  batches(): AsyncIterable<readonly Event<T>[]>
+  batches(): AsyncIterable<readonly E[]>
   /**
    * Returns the event times around the reader's position, from the watermarks of the stream. The position is after the
    * acknowledged events. For a member of a group it is that of the whole group. The window also advances while the loop
@@ -43,13 +44,13 @@ export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
 }
 
 /** A reader without a group, returned by `stream.read()`. */
-export interface StreamReader<T> extends Reader<T> {
+export interface StreamReader<T> extends Reader<T, StreamEvent<T>> {
   /**
    * Returns the position after the last delivered event. Store it atomically with your results and pass it as `from` to
    * resume, for exactly-once processing. Before the first event it returns `from` as a string, with `agoMs` resolved by
    * this machine's clock.
    *
-   * @throws `invalid-argument` for a reader of `segments`, or one that starts at `'tail'` and has not resolved it yet.
+   * @throws `invalid-argument` for a reader of `segments`, or one that has not yet resolved `last` or a start at `'tail'`.
    */
   cut(): StreamCut
 }
@@ -95,8 +96,20 @@ export interface ReadOptions extends Wait {
   /** Where to stop. `'tail'` is resolved when reading starts. By default the reader waits for new events. */
   readonly until?: Position | undefined
   /**
+   * Starts with the last events between `from` and `until`, at most this many. Without `until`, the reader then waits for
+   * new events. Arrival times decide between segments, to about a second. Skipped tombstones do not count. With `key`, only
+   * that key's events count. A set refuses it with `invalid-argument`.
+   */
+  readonly last?: number | undefined
+  /**
+   * Delivers only the events with this key, and reads only the segments that can hold it. In a topic, and in any stream that
+   * Kafka's clients use, that is all of them. If the stream stores no keys, the handle needs the same `key` function as the
+   * writers; without one the loop rejects with `unsupported`. The reader's positions are exact only for this key.
+   */
+  readonly key?: string | undefined
+  /**
    * Reads exactly these segments (by id) or byte ranges, without following their successors. Segments that share keys
-   * are read oldest first. Ranges must not overlap, and the option cannot be combined with `from` or `until`.
+   * are read oldest first. Ranges must not overlap, and the option cannot be combined with `from`, `until`, `last` or `key`.
    */
   readonly segments?: readonly (string | SegmentPart)[] | undefined
   /**
@@ -147,6 +160,7 @@ export interface EventReaderParts<T> {
   readonly context: TimeContext & Pick<StoreContext, 'open' | 'reads'>
   readonly form: EventForm<T>
   readonly options: Pick<ReadOptions, 'signal' | 'onDecodeError'> & Partial<TombstonesOption>
+  readonly key?: WantedKey | undefined
   /** Called when the application asks for the first event. */
   readonly open: (signal: AbortSignal, meter: Meter) => Promise<EventSource>
 }
@@ -164,7 +178,7 @@ const YIELD_MS = 50
 /** The abort reason when the application closes the reader. The loop then ends without an error. */
 const CLOSED = new Error('The reader was closed')
 
-export class EventReader<T> implements Reader<T> {
+export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, E> {
   readonly #parts: EventReaderParts<T>
   readonly #clock: Clock
   readonly #meter: Meter
@@ -177,7 +191,7 @@ export class EventReader<T> implements Reader<T> {
   #windows: TimeWindows | undefined
   #cursor: EventCursor<T> | undefined
   /** The last delivered event. It is acknowledged when the application asks for the next one. */
-  #last: Event<T> | undefined
+  #last: E | undefined
   /** Thrown after the events before it have been delivered. */
   #failure: { readonly error: unknown } | undefined
   /** Settles when all queued steps are done. Undefined if there are none. */
@@ -201,12 +215,12 @@ export class EventReader<T> implements Reader<T> {
     context.open.add(this)
   }
 
-  [Symbol.asyncIterator](): AsyncIterator<Event<T>, undefined> {
+  [Symbol.asyncIterator](): AsyncIterator<E, undefined> {
     return this.#loop(() => this.#nextEvent())
   }
 
-  batches(): AsyncIterable<readonly Event<T>[]> {
-    const next = (): Promise<Result<readonly Event<T>[]>> => this.#enqueue(() => this.#nextBatch())
+  batches(): AsyncIterable<readonly E[]> {
+    const next = (): Promise<Result<readonly E[]>> => this.#enqueue(() => this.#nextBatch())
     return { [Symbol.asyncIterator]: () => this.#loop(next) }
   }
 
@@ -287,13 +301,13 @@ export class EventReader<T> implements Reader<T> {
   }
 
   /** Bypasses the step queue while the batch has more events. */
-  #nextEvent(): Promise<Result<Event<T>>> {
+  #nextEvent(): Promise<Result<E>> {
     if (this.#queue === undefined && !this.#ended.signal.aborted && !this.#isYieldDue) {
       this.#last?.ack()
       this.#last = this.#takeEvent()
       if (this.#last !== undefined) return Promise.resolve({ done: false, value: this.#last })
     }
-    return this.#enqueue<Event<T>>(async () => {
+    return this.#enqueue<E>(async () => {
       do {
         this.#last = this.#takeEvent()
       } while (this.#last === undefined && (await this.#fill()))
@@ -301,8 +315,8 @@ export class EventReader<T> implements Reader<T> {
     })
   }
 
-  async #nextBatch(): Promise<Result<readonly Event<T>[]>> {
-    const events: Event<T>[] = []
+  async #nextBatch(): Promise<Result<readonly E[]>> {
+    const events: E[] = []
     do {
       for (let event = this.#takeEvent(); event !== undefined; event = this.#takeEvent()) events.push(event)
     } while (events.length === 0 && (await this.#fill()))
@@ -311,12 +325,12 @@ export class EventReader<T> implements Reader<T> {
   }
 
   /** Undefined if the batch has no more events, or none before a failure. */
-  #takeEvent(): Event<T> | undefined {
+  #takeEvent(): E | undefined {
     const cursor = this.#cursor
     while (cursor !== undefined && !cursor.done && this.#failure === undefined) {
       try {
         const event = cursor.next()
-        if (event !== undefined) return event
+        if (event !== undefined) return event as E
       } catch (error) {
         const mayBeSkipped = isMillraceError(error) && error.code === 'decode'
         if (mayBeSkipped && this.#parts.options.onDecodeError === 'skip') this.#skip(error)
@@ -355,7 +369,7 @@ export class EventReader<T> implements Reader<T> {
       // The group may have reassigned the segment meanwhile.
       if (this.#isYieldDue) await source.confirm?.(signal)
     }
-    this.#cursor = new EventCursor(this.#parts.form, batch, this.#meter, this.#parts.options)
+    this.#cursor = new EventCursor(this.#parts.form, batch, this.#meter, this.#parts.options, this.#parts.key)
     return true
   }
 
@@ -425,7 +439,7 @@ export class EventReader<T> implements Reader<T> {
 }
 
 /** A reader without a group. `position` returns the cut after all acknowledged events. */
-export class StreamEventReader<T> extends EventReader<T> implements StreamReader<T> {
+export class StreamEventReader<T> extends EventReader<T, StreamEvent<T>> implements StreamReader<T> {
   readonly #position: () => StreamCut
 
   constructor(parts: EventReaderParts<T>, position: () => StreamCut) {

@@ -16,6 +16,7 @@ import {
 } from './segment-order.ts'
 import type { SegmentChunk, SegmentReaders } from './segment-readers.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+import type { WantedKey } from '../find/key.ts'
 
 /** Events lost to truncation or, if `error` is set, to corruption. */
 export interface Gap {
@@ -29,7 +30,9 @@ export interface Gap {
 interface StreamProgressOptions {
   readonly host: Host
   /** Shared by all streams of the reader. */
-  readonly readers: SegmentReaders<SegmentClaim>
+  readonly readers: Pick<SegmentReaders<SegmentClaim>, 'add' | 'remove'>
+  /** Segments that cannot hold this key are passed without reading. */
+  readonly key?: WantedKey | undefined
   readonly from: Cut
   readonly until: Cut | undefined
   readonly onGap: (gap: Gap) => void
@@ -76,6 +79,8 @@ export class StreamProgress {
   readonly #last = new Set<bigint>()
   /** Segments that have been read up to `until`. */
   readonly #atLimit = new Set<bigint>()
+  /** With a key: segments that are not being read, and whether their ranges are known to exclude it. */
+  readonly #deferred = new Map<bigint, boolean>()
   /** Cached from the last lookup, so that of thousands of forgotten segments only the first and last need one. */
   #isForgotten = (_id: bigint): boolean => false
 
@@ -104,12 +109,43 @@ export class StreamProgress {
   }
 
   start(signal: AbortSignal | undefined): Promise<void> {
-    return this.#metadata.unlessReplaced(this.#options.from, this.#start(signal), { signal })
+    return this.#step(this.#start(signal), signal)
   }
 
   /** Handles any chunk but one of events. */
   handle(taken: SegmentChunk<SegmentClaim>, signal: AbortSignal | undefined): Promise<void> {
-    return this.#metadata.unlessReplaced(this.#options.from, this.#handle(taken, signal), { signal })
+    return this.#step(this.#handle(taken, signal), signal)
+  }
+
+  /** Whether `findKey` must be repeated, because Kafka's producers can begin to put the key into other segments. */
+  get skipsSegments(): boolean {
+    return this.#deferred.size > 0
+  }
+
+  /** Reads the deferred segments that can hold the key, and passes the others once they are sealed. */
+  async findKey(signal: AbortSignal | undefined): Promise<void> {
+    const [metadata, key, wait] = [this.#metadata, this.#options.key!, { signal }]
+    for (let hasPassed = true; hasPassed && this.skipsSegments; ) {
+      const open = new Set((await metadata.current(wait)).map(({ id }) => id))
+      // During a scale, successors can be known before they are listed as open.
+      for (const { unread } of this.#waiting.values()) for (const id of unread) open.delete(id)
+      // Asked second, so that the answer covers all events of the sealed segments.
+      const isRouted = await key.isRoutedByHash(metadata, wait)
+      const fresh = [...this.#deferred].flatMap(([id, isOther]) => (isOther ? [] : [id]))
+      if (isRouted && fresh.length > 0)
+        for (const id of await key.othersAmong(metadata, fresh, wait)) this.#deferred.set(id, true)
+      for (const [id, isOther] of this.#deferred)
+        if (!isRouted || !isOther) this.#open(this.#reading.get(id)!)
+      const passed = [...this.#deferred.keys()].filter((id) => !open.has(id) || this.#part !== undefined)
+      for (const id of passed) if (this.#deferred.has(id)) await this.#leave(id, signal)
+      hasPassed = passed.length > 0
+    }
+  }
+
+  #step(step: Promise<void>, signal: AbortSignal | undefined): Promise<void> {
+    const { from, key } = this.#options
+    const whole = key === undefined ? step : step.then(() => this.findKey(signal))
+    return this.#metadata.unlessReplaced(from, whole, { signal })
   }
 
   close(): void {
@@ -190,6 +226,13 @@ export class StreamProgress {
     const claim = new SegmentClaim(this, id, offset)
     this.#reading.set(id, claim)
     if (this.#part?.segments.has(id) === false) return
+    if (this.#options.key === undefined) this.#open(claim)
+    else this.#deferred.set(id, false)
+  }
+
+  #open(claim: SegmentClaim): void {
+    const { id, offset } = claim
+    this.#deferred.delete(id)
     const segment = this.#metadata.nameOf(id)
     const endOffset = this.#part?.limits.get(id)
     this.#options.readers.add(claim, {
@@ -213,6 +256,7 @@ export class StreamProgress {
   }
 
   #stop(id: bigint): void {
+    this.#deferred.delete(id)
     const claim = this.#reading.get(id)
     if (claim !== undefined) this.#options.readers.remove(claim)
   }

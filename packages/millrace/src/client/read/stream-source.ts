@@ -15,11 +15,16 @@ import type { EventSource } from './reader.ts'
 import { SEGMENTS_AT_ONCE } from './segment-order.ts'
 import { type SegmentChunk, SegmentReaders } from './segment-readers.ts'
 import { type Gap, type SegmentClaim, StreamProgress } from './stream-progress.ts'
+import type { WantedKey } from '../find/key.ts'
+import { PositionLog } from './position-log.ts'
 
 export type { Gap }
 
-/** How often a reader of a set looks for new members. It reads them from their heads, so it misses nothing. */
-const MEMBERS_MS = 1000
+/**
+ * How often a reader of a set looks for new members, and a reader of a key for more segments that can hold it. Both then
+ * read from where those began, so they miss nothing.
+ */
+const REFRESH_MS = 1000
 
 export interface StreamSourceOptions {
   readonly kind: NameKind
@@ -27,6 +32,8 @@ export interface StreamSourceOptions {
   readonly from: Cuts
   /** A member of a set that has no cut here is not read. */
   readonly until?: Cuts | undefined
+  /** Selects segments. Their batches also have events of other keys. */
+  readonly key?: WantedKey | undefined
   readonly skipCorrupt: boolean
   /** See `SegmentReadersOptions`. */
   readonly bytesMax?: number | undefined
@@ -44,8 +51,10 @@ export class StreamSource implements EventSource {
   /** Members of a set that are not read, because the reader began in a stream that continues them. */
   readonly #passed = new Set<string>()
   #isStarted = false
-  /** When to look for new members. */
-  #membersMs = 0
+  /** Undefined after the position has gained or lost a segment. */
+  #positions: PositionLog | undefined
+  #lastClaim: SegmentClaim | undefined
+  #refreshMs = 0
   /** Ends the wait for that moment. */
   #waiting: AbortController | undefined
 
@@ -66,20 +75,26 @@ export class StreamSource implements EventSource {
 
   /** Undefined when everything has been read. Wait for each call before the next one. */
   async next(signal?: AbortSignal): Promise<EventBatch | undefined> {
-    const { kind, until } = this.#options
+    const { kind, key, until } = this.#options
+    if (this.#lastClaim !== undefined) this.#positions?.record(this.#lastClaim)
     if (!this.#isStarted) await this.#start(signal)
     for (;;) {
-      const taken = await (kind === 'set' && until === undefined
-        ? this.#nextOfSet(signal)
+      const taken = await ((kind === 'set' || key !== undefined) && until === undefined
+        ? this.#nextWithRefresh(signal)
         : this.#readers.next(signal))
       if (taken === undefined) {
         if (kind === 'alias' && (await this.#followSwitch(signal))) continue
         return undefined
       }
       const { id: claim, segment, chunk } = taken
-      if (chunk.kind === 'events')
-        return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form, claim }
+      if (chunk.kind === 'events') {
+        if (this.#positions?.isFull !== false) this.#positions = new PositionLog(this.position)
+        this.#lastClaim = claim
+        const positionAt = this.#positions.positionsIn(segment)
+        return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form, claim, positionAt }
+      }
       await this.#step(claim.progress, claim.progress.handle(taken, signal), signal)
+      if (chunk.kind !== 'limit' || key !== undefined) this.#positions = undefined
     }
   }
 
@@ -90,8 +105,16 @@ export class StreamSource implements EventSource {
   }
 
   #add(stream: string, from: Cut): StreamProgress {
-    const { until, onGap } = this.#options
-    const options = { host: this.#parts.host, readers: this.#readers, from, until: until?.get(stream), onGap }
+    const { key, until, onGap } = this.#options
+    this.#positions = undefined
+    const options = {
+      host: this.#parts.host,
+      readers: this.#readers,
+      from,
+      until: until?.get(stream),
+      key,
+      onGap,
+    }
     const progress = new StreamProgress(this.#metadata.of(stream), options)
     this.#streams.set(stream, progress)
     return progress
@@ -109,6 +132,7 @@ export class StreamSource implements EventSource {
     }
     await this.#startAll(all, signal)
     if (kind === 'set') await this.#addMembers(signal)
+    this.#refreshMs = this.#parts.host.clock.monotonicMs() + REFRESH_MS
     this.#isStarted = true
   }
 
@@ -138,16 +162,24 @@ export class StreamSource implements EventSource {
     return true
   }
 
-  async #nextOfSet(signal: Signal): Promise<SegmentChunk<SegmentClaim>> {
+  async #nextWithRefresh(signal: Signal): Promise<SegmentChunk<SegmentClaim> | undefined> {
     const { host, pool } = this.#parts
     for (;;) {
-      if (host.clock.monotonicMs() >= this.#membersMs) await this.#addMembers(signal)
+      if (host.clock.monotonicMs() >= this.#refreshMs) await this.#refresh(signal)
       const taken = this.#readers.take()
-      if (taken !== undefined) return taken
+      if (taken !== undefined || (this.#options.kind !== 'set' && this.#readers.size === 0)) return taken
       this.#waiting = new AbortController()
-      const waitMs = Math.max(0, this.#membersMs - host.clock.monotonicMs())
+      const waitMs = Math.max(0, this.#refreshMs - host.clock.monotonicMs())
       await orAborted(pause(host.clock, waitMs, this.#waiting.signal), signal, pool.closing)
     }
+  }
+
+  async #refresh(signal: Signal): Promise<void> {
+    if (this.#options.kind === 'set') await this.#addMembers(signal)
+    const skipping = [...this.#streams.values()].filter((one) => one.skipsSegments)
+    await mapInParallel(skipping, SEGMENTS_AT_ONCE, (one) => this.#step(one, one.findKey(signal), signal))
+    this.#positions = undefined
+    this.#refreshMs = this.#parts.host.clock.monotonicMs() + REFRESH_MS
   }
 
   async #addMembers(signal: Signal): Promise<void> {
@@ -165,7 +197,6 @@ export class StreamSource implements EventSource {
       return []
     })
     await this.#startAll(added.flat(), signal)
-    this.#membersMs = this.#parts.host.clock.monotonicMs() + MEMBERS_MS
   }
 
   /** A set goes on without a deleted member. If that is created again, it is a new member. */

@@ -19,7 +19,12 @@ import { withPartitions } from '../topics.ts'
 export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): StreamConfig {
   const { tags, hasDefaultAge: _, ...rest } = record.settings
   const config = { ...rest, retentionPolicy: retentionInForce(record), streamInfo, tags: { tag: tags } }
-  return rest.kind === 'topic' ? { ...config, compact: isCompacted(record.topic!.configs) } : config
+  const { configs = {}, layout } = record.topic ?? {}
+  return {
+    ...config,
+    ...(rest.kind === 'topic' && { compact: isCompacted(configs) }),
+    ...(layout && { partitions: { low: layout.partitions.map(({ low }) => low) } }),
+  }
 }
 
 /** For `patchStream`: those of the resulting settings that the update names. */

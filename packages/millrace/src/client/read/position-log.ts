@@ -1,0 +1,42 @@
+/**
+ * Remembers a reader's position at each batch, for events that are asked for theirs later. A copy for each batch would
+ * take time in proportion to the number of segments, so batches share one copy and a list of the changes since.
+ */
+import type { Cuts } from '../metadata/metadata.ts'
+import { positionsIn, type StreamCut } from './cuts.ts'
+import type { SegmentClaim } from './stream-progress.ts'
+
+const CHANGES_MIN = 32
+
+export class PositionLog {
+  readonly #first: Cuts
+  readonly #changesMax: number
+  readonly #changes: { readonly stream: string; readonly id: bigint; readonly offset: number }[] = []
+
+  constructor(first: Cuts) {
+    this.#first = first
+    this.#changesMax = [...first.values()].reduce((sum, { size }) => sum + size, CHANGES_MIN)
+  }
+
+  get isFull(): boolean {
+    return this.#changes.length >= this.#changesMax
+  }
+
+  /** The segment must be in the first position. */
+  record({ progress, id, offset }: SegmentClaim): void {
+    this.#changes.push({ stream: progress.metadata.stream, id, offset })
+  }
+
+  /** Returns a function that shows the present position, with one segment at another offset. */
+  positionsIn(segment: string): (offset: number) => StreamCut {
+    const count = this.#changes.length
+    let show: ((offset: number) => StreamCut) | undefined
+    return (offset) => (show ??= positionsIn(this.#after(count), segment))(offset)
+  }
+
+  #after(count: number): Cuts {
+    const cuts = new Map([...this.#first].map(([stream, cut]) => [stream, new Map(cut)]))
+    for (const { stream, id, offset } of this.#changes.slice(0, count)) cuts.get(stream)!.set(id, offset)
+    return cuts
+  }
+}
