@@ -58,9 +58,22 @@ export function recordStream(
   })
 }
 
+/** How `read({ key })` finds the key of an event that stores none. */
+export interface RawKeys extends Pick<Codec<Uint8Array>, 'prepareDecode'> {
+  readonly keyOf?: ((value: Uint8Array) => string | undefined) | undefined
+}
+
 /** For reading. It never creates the stream, and its readers also deliver malformed envelopes. */
-export function rawStream(store: Store, name: string): StreamHandle<Uint8Array> {
-  const options = { codec: codecs.bytes, create: false } as const
+export function rawStream(
+  store: Store,
+  name: string,
+  { keyOf, ...steps }: RawKeys = {},
+): StreamHandle<Uint8Array> {
+  const options = {
+    codec: { ...codecs.bytes, ...steps },
+    key: keyOf && ((value: Uint8Array) => keyOf(value)!),
+    create: false,
+  } as const
   return new StreamHandle(contextOf(store), parseSpelledName(name), options, {
     onMalformed: (payload) => (malformed.add(payload), payload),
   })

@@ -32,7 +32,7 @@ export interface Wait {
 /** Options of `stream.write()` and `stream.writeAll()`. */
 export interface WriteOptions extends Wait, EventOptions {}
 
-/** `'head'`, `'tail'`, the `position` of an event, a stream cut, or a time of arrival at the server. */
+/** `'head'`, `'tail'`, a saved position, or a time of arrival at the server. */
 export type Position = 'head' | 'tail' | (string & Record<never, never>) | Date
 
 /** Options of `stream.read()`. */
@@ -41,6 +41,13 @@ export interface ReadOptions extends Wait {
   readonly from?: Position | undefined
   /** Where to stop. `'tail'` is resolved again after a reconnect. By default the loop waits for new events. */
   readonly until?: Position | undefined
+  /** Starts with the last events between `from` and `until`, at most this many. With `key`, only stored keys match. */
+  readonly last?: number | undefined
+  /**
+   * Delivers only the events with this key. If the stream stores no keys, the handle needs the writers' `key` function, and
+   * downloads all events of the key's segments. Without one, or with `last`, the loop then rejects with `unsupported`.
+   */
+  readonly key?: string | undefined
   /** What to do with an event that cannot be decoded or fails the schema. The default is `'throw'`. */
   readonly onDecodeError?: 'throw' | 'skip' | undefined
 }
@@ -175,6 +182,8 @@ export function streamOf<T>(
     checkOptions('read()', given, {
       from: true,
       until: true,
+      last: true,
+      key: true,
       onDecodeError: true,
       tombstones: true,
       signal: true,
@@ -186,6 +195,11 @@ export function streamOf<T>(
       const position = given[end]
       if (position !== undefined) query.set(end, position instanceof Date ? position.toJSON() : position)
     }
+    if (given.key !== undefined) query.set('match-key', given.key)
+    if (given.last !== undefined) {
+      query.set('last', String(given.last))
+      if (given.tombstones !== true) query.set('tombstones', 'false')
+    } else if (given.key !== undefined && typeof keyOf === 'function') query.set('keyless', 'true')
     for await (const received of follow(transport, { stream: name, query, signal })) {
       // A chunk from the network can hold thousands of events.
       signal?.throwIfAborted()
@@ -207,6 +221,7 @@ export function streamOf<T>(
         const problem = `Cannot decode an event of ${name}: ${reasonOf(cause)}`
         throw new MillraceError('decode', problem, { stream: name, issues, cause })
       }
+      if (given.key !== undefined && key === undefined && keyIn(value) !== given.key) continue
       yield {
         value,
         key: key ?? (deleted ? undefined : keyIn(value)),

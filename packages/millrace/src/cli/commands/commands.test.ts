@@ -3,6 +3,7 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { connectController } from '../../client/wire/controller-client.ts'
 import { millrace, withServer } from '../../testing/harness/command-line.ts'
+import { tagOf } from '../../protocol/position.ts'
 
 const NOWHERE = ['--server', 'tcp://127.0.0.1:1']
 
@@ -49,7 +50,11 @@ test(
     deepStrictEqual(summary, { stream: 'default/bytes', events: 1, bytes: 1, durable: true })
     strictEqual(typeof ms, 'number')
     const read = await run(['read', 'bytes', '--json'])
-    deepStrictEqual(JSON.parse(read.stdout), { pointer: 'default/bytes/0.#epoch.0:0-9', base64: '/w==' })
+    deepStrictEqual(JSON.parse(read.stdout), {
+      pointer: 'default/bytes/0.#epoch.0:0-9',
+      position: `${tagOf('default/bytes')}_0.0.9`,
+      base64: '/w==',
+    })
   }),
 )
 

@@ -1,7 +1,6 @@
 /** Converts between JSON lines and events that begin with a schema's id. */
 import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { isMillraceError } from '../../client/errors.ts'
-import type { RawEvent } from '../../client/records.ts'
 import { framed, idOf, payloadOf, SchemaCache } from '../../client/registry/schema-cache.ts'
 import { contextOf, type Store } from '../../client/store.ts'
 import { parseStreamName } from '../../client/metadata/stream-name.ts'
@@ -12,8 +11,12 @@ export interface Decoded {
   readonly schemaId: number
 }
 
-/** For each event, its JSON if it has a schema. */
-type Decode = (events: readonly RawEvent[], signal: AbortSignal) => Promise<readonly (Decoded | undefined)[]>
+export interface JsonDecoder {
+  /** Fetches the schemas that `decoded` needs for these values. */
+  readonly prepare: (values: readonly (Uint8Array | null)[], signal: AbortSignal | undefined) => Promise<void>
+  /** The value's JSON, if it has a schema. */
+  readonly decoded: (value: Uint8Array | null) => Decoded | undefined
+}
 
 export type Encode = (json: Buffer) => Uint8Array
 
@@ -22,11 +25,11 @@ function cacheOf(store: Store, stream: string): SchemaCache {
 }
 
 /** Any binary event can look like a framed one, so an event that does not decode stays as it is. */
-export function jsonDecoder(terminal: Terminal, store: Store, stream: string): Decode {
+export function jsonDecoder(terminal: Terminal, store: Store, stream: string): JsonDecoder {
   let cache: SchemaCache | undefined
   let hasRegistry = true
   let hasWarned = false
-  function decoded({ value }: RawEvent): Decoded | undefined {
+  function decoded(value: Uint8Array | null): Decoded | undefined {
     const schemaId = value === null ? undefined : idOf(value)
     const schema = schemaId === undefined ? undefined : cache?.get(schemaId)
     if (schema === undefined || schemaId === undefined) return undefined
@@ -41,12 +44,12 @@ export function jsonDecoder(terminal: Terminal, store: Store, stream: string): D
       return undefined
     }
   }
-  return async (events, signal) => {
-    if (!hasRegistry || !events.some(({ value }) => value !== null && idOf(value) !== undefined)) return []
+  const prepare: JsonDecoder['prepare'] = async (values, signal) => {
+    if (!hasRegistry || !values.some((value) => value !== null && idOf(value) !== undefined)) return
     try {
       cache ??= cacheOf(store, stream)
       await cache.fetch(
-        events.map(({ value }) => value).filter((value) => value !== null),
+        values.filter((value) => value !== null),
         { signal },
       )
     } catch (error) {
@@ -55,8 +58,8 @@ export function jsonDecoder(terminal: Terminal, store: Store, stream: string): D
       if (error.code !== 'unsupported')
         terminal.note(`Printing events without decoding them: ${error.message}`)
     }
-    return events.map(decoded)
   }
+  return { prepare, decoded }
 }
 
 /** Encodes with the schema of this id, or else with the latest version. The function throws if a line is not JSON or does not fit. */

@@ -2,16 +2,15 @@
 import { Command, Option } from 'commander'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Group } from '../../client/group/group.ts'
-import { isMalformed, type RawEvent, recordOf } from '../../client/records.ts'
+import { isMalformed, type RawEvent, type RawKeys, rawStream, recordOf } from '../../client/records.ts'
 import type { Position } from '../../client/read/positions.ts'
 import type { Reader } from '../../client/read/reader.ts'
 import type { Store } from '../../client/store.ts'
 import { malformedMembers, metadataMembers } from '../../protocol/record-json.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withClientNotes } from '../client-notes.ts'
-import { type Decoded, jsonDecoder } from './framed-events.ts'
+import { type Decoded, type JsonDecoder, jsonDecoder } from './framed-events.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
-import { lastEvents } from './last-events.ts'
 import { parseName } from '../names.ts'
 import { contentOf, handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
@@ -23,10 +22,14 @@ const HELP = `
 Prints each event unchanged, followed by a newline. On a terminal, control characters are escaped, such as \\u001b.
 An event that begins with the id of a registered schema is printed as JSON, unless you pass --raw.
 With --json, each event is an object with "pointer" and one of "value" (JSON), "text" (other UTF-8) or "base64".
+Without --group it has a "position", which you can pass as --from to continue after it.
 Through an alias or a set, "stream" names the stream that stores the event.
 It also has its stored "key", "headers" and "time". If no key is stored, --key-field or --key finds one in the value.
 "raw" has the exact bytes of whatever JSON cannot show, so \`millrace write --records\` loses nothing.
 A tombstone has "deleted": true and no value. Without --json, it is printed as null.
+
+--match-key reads only the segments that can hold the key. If the stream stores no keys, also pass the --key or
+--key-field that they were written with.
 
 With --group, the next command resumes after the last printed event. An event counts as read once it is written to
 stdout, even if the next process in the pipe never handles it. The readers of a group, including Java readers, split
@@ -37,10 +40,13 @@ Examples:
   millrace read demo/orders --follow --from tail
   millrace read demo/orders --from 10m
   millrace read demo/orders --last 10 --follow
+  millrace read shop/orders --match-key ada --last 1
   millrace read shop/orders --group billing --max 100 --json`
 
 interface ReadOptions extends ServerOption, KeyOptions {
   readonly from?: Position
+  readonly until?: Position
+  readonly matchKey?: string
   readonly last?: number
   readonly follow?: boolean
   readonly group?: string
@@ -61,8 +67,14 @@ export function readCommand(terminal: Terminal): Command {
     .addOption(
       new Option('--last <n>', 'start with the n newest events')
         .argParser(parsePositiveInteger)
-        .conflicts(['from', 'group']),
+        .conflicts('group'),
     )
+    .addOption(
+      new Option('--until <position>', 'end position (default: tail)')
+        .argParser(parsePosition)
+        .conflicts('follow'),
+    )
+    .addOption(new Option('--match-key <key>', 'print only the events with this key').conflicts('group'))
     .option('-f, --follow', 'keep waiting for new events')
     .option('--group <name>', 'read as a member of this reader group')
     .addOption(new Option('--max <n>', 'exit after n events').argParser(parsePositiveInteger))
@@ -83,33 +95,26 @@ export function readCommand(terminal: Terminal): Command {
 
 type Options = ReadOptions & { readonly selector: KeySelector | undefined }
 
-/** `--last` prints this many events at a time, so that large ones fit into a string. */
-const LAST_BATCH_EVENTS = 8
+/** Each line has a position, which is long if the stream has many segments. So a batch is printed in parts. */
+const JSON_LINES_MAX = 256
 
 async function readEvents(terminal: Terminal, store: Store, stream: string, options: Options): Promise<void> {
   const { max = Number.POSITIVE_INFINITY } = options
   const signal = AbortSignal.any([terminal.stopSignal(), terminal.outputClosed])
   const show = options.json === true ? jsonOf(handle(store, stream).name, options.selector) : linesOf
-  const decode = options.raw === true ? undefined : jsonDecoder(terminal, store, stream)
-  let reader: Reader<Uint8Array | null> | undefined
-  async function* batches(): AsyncIterable<readonly RawEvent[]> {
-    let start = {}
-    if (options.last !== undefined) {
-      const { events, end } = await lastEvents(handle(store, stream), options.last, { signal })
-      for (let at = 0; at < events.length && !signal.aborted; at += LAST_BATCH_EVENTS)
-        yield events.slice(at, at + LAST_BATCH_EVENTS)
-      if (options.follow !== true) return
-      start = { from: end }
-    }
-    reader = openReader(store, stream, { ...options, ...start, signal })
-    yield* reader.batches()
-  }
+  const decoder = options.raw === true ? undefined : jsonDecoder(terminal, store, stream)
+  const reader = openReader(store, stream, { ...options, signal, keys: keysOf(options, decoder) })
   let left = max
   let malformed: string | undefined
   try {
-    for await (const batch of batches()) {
+    for await (const batch of reader.batches()) {
       const events = batch.length > left ? batch.slice(0, left) : batch
-      await terminal.write(show(events, (await decode?.(events, signal)) ?? []))
+      const values = events.map(({ value }) => value)
+      await decoder?.prepare(values, signal)
+      const decoded = decoder === undefined ? [] : values.map(decoder.decoded)
+      const step = options.json === true ? JSON_LINES_MAX : events.length
+      for (let at = 0; at < events.length && !terminal.outputClosed.aborted; at += step)
+        await terminal.write(show(events.slice(at, at + step), decoded.slice(at, at + step)))
       malformed ??= events.find(isMalformed)?.pointer
       if (terminal.outputClosed.aborted) break
       left -= events.length
@@ -131,20 +136,28 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   } catch (error) {
     if (!signal.aborted) throw error
   } finally {
-    await reader?.close()
+    await reader.close()
+  }
+}
+
+function keysOf({ matchKey, selector }: Options, decoder: JsonDecoder | undefined): RawKeys {
+  if (matchKey === undefined || selector === undefined) return {}
+  return {
+    prepareDecode: async (values, { signal }) => decoder?.prepare(values, signal),
+    keyOf: (value) => selector.select(decoder?.decoded(value)?.json ?? value),
   }
 }
 
 function openReader(
   store: Store,
   name: string,
-  options: Options & { readonly signal: AbortSignal },
+  options: Options & { readonly signal: AbortSignal; readonly keys: RawKeys },
 ): Reader<Uint8Array | null> {
-  const { from, group, signal } = options
-  const stream = handle(store, name)
-  const until = options.follow === true ? {} : { until: 'tail' as const }
+  const { from, last, matchKey: key, group, signal } = options
+  const stream = rawStream(store, name, options.keys)
+  const until = options.follow === true ? {} : { until: options.until ?? 'tail' }
   const start = from === undefined ? {} : { from }
-  if (group === undefined) return stream.read({ ...start, ...until, tombstones: true, signal })
+  if (group === undefined) return stream.read({ ...start, ...until, last, key, tombstones: true, signal })
   return groupOf(store, name, group, start).reader({ ...until, tombstones: true, signal })
 }
 
@@ -206,11 +219,12 @@ const linesOf: Show = (events, decoded) => {
 }
 
 function jsonOf(name: string, selector: KeySelector | undefined): Show {
-  const lineOf = (event: RawEvent, decoded: Decoded | undefined): string => {
-    const { pointer, stream } = event
+  const lineOf = (event: RawEvent & { readonly position?: string }, decoded: Decoded | undefined): string => {
+    const { pointer, position, stream } = event
     const place = JSON.stringify({
       ...(stream !== name && { stream }),
       pointer,
+      position,
       schemaId: decoded?.schemaId,
     }).slice(1, -1)
     const record = recordOf(event)

@@ -45,8 +45,8 @@ export class WantedKey {
    */
   async isRoutedByHash(metadata: StreamMetadata, wait: Wait): Promise<boolean> {
     const { stream } = metadata
-    const { kind, partitions } = await metadata.config(wait)
-    if (kind !== undefined || this.#isDerived) return partitions === undefined
+    const { kind, hasPartitions } = await metadata.config(wait)
+    if (kind !== undefined || this.#isDerived) return hasPartitions !== true
     throw new MillraceError(
       'unsupported',
       `Cannot find a key in ${stream}, which stores no keys. Say how to get the key from a value ` +

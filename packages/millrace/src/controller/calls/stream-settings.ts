@@ -23,7 +23,7 @@ export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): St
   return {
     ...config,
     ...(rest.kind === 'topic' && { compact: isCompacted(configs) }),
-    ...(layout && { partitions: { low: layout.partitions.map(({ low }) => low) } }),
+    ...(layout && { hasPartitions: true }),
   }
 }
 

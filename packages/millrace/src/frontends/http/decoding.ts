@@ -79,6 +79,12 @@ export class Decoder {
   }
 }
 
+/** The value in a result of `Decoder.decode`. */
+export function jsonOfDecoded(member: string): string | undefined {
+  const name = '"value":'
+  return member === '' ? undefined : member.slice(member.indexOf(name) + name.length, -1)
+}
+
 /** The id or the GUID of the event's schema, and the payload. Protobuf's message indexes follow the id, also in a header. */
 function frameOf({ value, headers }: Encoded): { name: number | string; payload: Buffer } | undefined {
   if (value === null) return undefined

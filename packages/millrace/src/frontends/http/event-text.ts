@@ -10,10 +10,11 @@ import type { EventBatch } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
 import type { StreamSource } from '../../client/read/stream-source.ts'
 import { EventWalker } from '../../client/read/event-walker.ts'
-import { bareRecord, type EventRecord } from '../../client/records.ts'
+import { bareRecord, type EventRecord, rawStream } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream.ts'
 import { showEventPointer } from '../../protocol/event-pointer.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
@@ -23,6 +24,7 @@ import type { Decoder, Encoded } from './decoding.ts'
 import { recordMembers } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
 import { positionsIn, showCuts } from '../../client/read/cuts.ts'
+import type { Filter } from './filter.ts'
 
 /** What one read holds of events that are not sent yet. It can be small, because the segment store is close. */
 const READ_AHEAD_BYTES = 512 * 1024
@@ -44,6 +46,12 @@ export interface Range {
   readonly stream: string
   readonly from: Position
   readonly until?: Position | undefined
+  readonly last?: number | undefined
+  /** False omits them, except in a compacted topic, whose readers must not miss one. */
+  readonly tombstones?: boolean | undefined
+  readonly filter?: Filter | undefined
+  /** The size of the events after which to stop, whether or not they match. */
+  readonly scanBytes?: number | undefined
   /** The number of events after which to stop. */
   readonly limit?: number | undefined
   readonly format: 'ndjson' | 'sse'
@@ -57,8 +65,7 @@ export interface Range {
 }
 
 interface Arrival {
-  /** A member of each event's object, with its comma. */
-  readonly json: string
+  readonly time?: string
   readonly until: number
 }
 
@@ -76,9 +83,13 @@ export class EventText {
   /** After the last event of the latest slice. */
   position: string
   readonly range: Range
-  readonly #stream: StreamHandle<never>
+  readonly #stream: StreamHandle<Uint8Array>
   readonly #source: StreamSource
   #eventsLeft: number
+  #scannedBytes = 0
+  #scanned = 0
+  #reached: string | undefined
+  #isDone = false
   /** The batch that is being sliced, and its next event. */
   #batch: EventBatch | undefined
   #walker: EventWalker | undefined
@@ -91,21 +102,29 @@ export class EventText {
 
   /** Resolves both ends of the range. Nothing is read before the first call of `next`. */
   static async open(store: Store, range: Range, signal: AbortSignal): Promise<EventText> {
-    const { from, until } = range
-    const stream = store.stream(range.stream, { key: null }) as StreamHandle<never>
-    const source = await stream.source({ from, until, signal }, READ_AHEAD_BYTES, (bytes) =>
-      text.#hold(bytes),
+    const { from, until, last, filter, tombstones = true } = range
+    const stream = rawStream(store, range.stream, { keyOf: filter?.keyOf })
+    const source = await stream.source(
+      { from, until, last, key: filter?.key, tombstones, signal },
+      READ_AHEAD_BYTES,
+      (bytes) => text.#hold(bytes),
     )
     const text: EventText = new EventText(range, stream, source)
     return text
   }
 
-  private constructor(range: Range, stream: StreamHandle<never>, source: StreamSource) {
+  private constructor(range: Range, stream: StreamHandle<Uint8Array>, source: StreamSource) {
     this.#stream = stream
     this.range = range
     this.#source = source
     this.#eventsLeft = range.limit ?? Infinity
     this.position = showCuts(source.position)
+  }
+
+  /** The last line of a read with `scanBytes`. */
+  get progress(): string {
+    const progress = { scanned: this.#scanned, reached: this.#reached, done: this.#isDone }
+    return `${JSON.stringify({ progress, position: showCuts(this.#source.position) })}\n`
   }
 
   /** A shared read outlives its first follower. */
@@ -116,14 +135,15 @@ export class EventText {
     sender?.charge(this.#heldBytes)
   }
 
-  /** Returns the text of the next events, or undefined after the last one. */
+  /** Returns the text of the next events, which is empty if none of them matches, or undefined after the last one. */
   async next(signal: AbortSignal, sender: Sender): Promise<Buffer | undefined> {
     this.chargeTo(sender)
-    if (this.#eventsLeft === 0) return undefined
+    if (this.#eventsLeft === 0 || this.#scannedBytes >= (this.range.scanBytes ?? Infinity)) return undefined
     while (!this.#batch?.data.length) {
       this.#batch = await this.#source.next(signal).catch((error: unknown) => {
         throw asMillraceError(error, this.range.stream)
       })
+      this.#isDone = this.#batch === undefined
       if (this.#batch === undefined) return undefined
       this.#walker = new EventWalker(this.#batch)
       this.#walker.next()
@@ -163,9 +183,8 @@ export class EventText {
     const ask = (about: 'arrived' | 'time', value: number): Promise<number | undefined> =>
       this.#stream.askIndex(segment, { about, value }, { signal })
     const ms = await ask('arrived', this.#walker!.offset)
-    if (ms === undefined) return { json: '', until: Infinity }
-    const json = `,"arrivedAt":"${dateOf(ms).toISOString()}"`
-    return { json, until: (await ask('time', ms + 2)) ?? Infinity }
+    if (ms === undefined) return { until: Infinity }
+    return { time: dateOf(ms).toISOString(), until: (await ask('time', ms + 2)) ?? Infinity }
   }
 
   /** About as many events as a slice holds. */
@@ -173,35 +192,47 @@ export class EventText {
     const events: Encoded[] = [recordAt(data, this.#walker!)]
     const rest = data.subarray(this.#walker!.end)
     const walker = new EventWalker({ data: rest, form, offset: 0 })
-    while (events.length < this.#eventsLeft && walker.next() && walker.end < SLICE_LENGTH)
+    const countMax = this.range.filter === undefined ? this.#eventsLeft : Infinity
+    while (events.length < countMax && walker.next() && walker.end < SLICE_LENGTH)
       events.push(recordAt(rest, walker))
     return events
   }
 
   #slice({ segment, data, form, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
-    const { decoder } = this.range
+    const { decoder, filter, tombstones, scanBytes = Infinity, eventBytesMax = Infinity } = this.range
     const walker = this.#walker!
     const cuts = this.#source.position
     const positionAt = positionsIn(cuts, segment)
     const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
     const stream = streamMember(this.range.stream, streamOfSegment(segment))
     const isSse = this.range.format === 'sse'
+    const arrivedAt = arrival?.time === undefined ? '' : `,"arrivedAt":"${arrival.time}"`
+    const skipsTombstones = tombstones === false && form !== Form.compacted
+    // The last event of a slice can stand for the others only if it is sure to be sent.
+    const omitsPositions = segments > SEGMENTS_MAX && filter === undefined && !skipsTombstones
+    const scannedMax = Math.min(scanBytes, this.#scannedBytes + SLICE_LENGTH)
+    this.#reached = arrival?.time
     let text = ''
     let end = 0
     for (let isLast = false; !isLast; ) {
-      const { offset } = walker
+      const { offset, isTombstone } = walker
+      const record = recordAt(data, walker)
+      const decoded = this.#decoded.pop() ?? ''
       end = walker.endOffset
-      let content = recordMembers(recordAt(data, walker), this.range) + stream
-      if (walker.isTombstone && form === Form.compacted) content += ',"compacted":true'
-      if (decoder !== undefined) content += this.#decoded.pop()
-      if (arrival !== undefined)
-        content += `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset })}"${arrival.json}`
+      this.#scanned++
+      this.#scannedBytes += EVENT_HEADER_BYTES + walker.end - walker.start
       if (!walker.next()) this.#walker = undefined
-      isLast =
-        --this.#eventsLeft === 0 || this.#walker === undefined || text.length + content.length > SLICE_LENGTH
+      isLast = this.#walker === undefined || this.#scannedBytes >= scannedMax
       isLast ||= arrival !== undefined && walker.offset >= arrival.until
       isLast ||= decoder !== undefined && this.#decoded.length === 0
-      if (segments > SEGMENTS_MAX && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
+      if ((isTombstone && skipsTombstones) || filter?.matches(record, decoded) === false) continue
+      let content = recordMembers(record, this.range) + stream
+      if (isTombstone && form === Form.compacted) content += ',"compacted":true'
+      if (decoded !== '' && record.value!.length <= eventBytesMax) content += decoded
+      if (arrival !== undefined)
+        content += `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset })}"${arrivedAt}`
+      if (--this.#eventsLeft === 0 || text.length + content.length > SLICE_LENGTH) isLast = true
+      if (omitsPositions && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
       else {
         const position = (this.position = positionAt(end))
         const json = `{${content},"position":"${position}"}`

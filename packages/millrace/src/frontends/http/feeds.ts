@@ -41,7 +41,7 @@ export class Feeds {
       const position = await join(sender, signal, (feed) => run(feed, text, { stream, waiting }))
       if (position === undefined) return
       await sender.ready(signal)
-      const range = { ...first.range, from: position }
+      const range = { ...first.range, from: position, last: undefined }
       text = await EventText.open(session.store, range, signal)
     }
   }
@@ -81,7 +81,7 @@ async function run(
   const { followers, unused } = feed
   try {
     for (let [first] = followers; first !== undefined; [first] = followers) {
-      const key = `${stream} ${text.range.encoding} ${text.position}`
+      const key = `${stream} ${text.range.encoding} ${text.range.tombstones} ${text.position}`
       const other = waiting.get(key)
       if (other?.unused.signal.aborted === false) return merge(feed, other)
       waiting.set(key, feed)

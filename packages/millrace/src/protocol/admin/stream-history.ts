@@ -76,8 +76,6 @@ export interface ArrivalsQuery {
   readonly fromMs: number
   readonly bucketMs: number
   readonly count: number
-  /** Counts each range of the index at its end, as a cut at a time does, instead of spreading it over its span. */
-  readonly isRounded?: boolean
 }
 
 export type Arrivals =

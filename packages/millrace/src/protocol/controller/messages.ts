@@ -154,8 +154,8 @@ export interface StreamConfig {
   readonly kind?: string | undefined
   /** Only for a topic. `updateStream` ignores it. */
   readonly compact?: boolean | undefined
-  /** Only in responses, once a stream of any kind has partitions: the lowest key of each, by its index. */
-  readonly partitions?: { readonly low: readonly number[] } | undefined
+  /** Only in responses: set once Kafka's producers can write to the stream, whatever its kind. */
+  readonly hasPartitions?: boolean | undefined
 }
 
 export const CreateStreamStatus = {

@@ -10,8 +10,7 @@ export function arrivalsIn(container: Container, query: ArrivalsQuery): Arrivals
   const { sparseIndex, startOffset, length } = segment
   const offsets = Array.from({ length: query.count + 1 }, (_, nth) => {
     const ms = container.time.ofWall(query.fromMs + nth * query.bucketMs)
-    const offset = query.isRounded ? sparseIndex.since(ms)?.offset : sparseIndex.bytesBefore(ms, length)
-    return Math.max(startOffset, offset ?? length)
+    return Math.max(startOffset, sparseIndex.bytesBefore(ms, length))
   })
   const eventsIn = (from: number, to: number): number =>
     eventsBefore(segment, to) - eventsBefore(segment, from)

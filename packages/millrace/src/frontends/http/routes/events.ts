@@ -18,7 +18,7 @@ import {
 } from '../event-bodies.ts'
 import { EVENT_BYTES_MAX_QUERY, EVENT_STREAM, EventText, type Range, Sender } from '../event-text.ts'
 import { Feeds } from '../feeds.ts'
-import { lastEvents } from '../last-events.ts'
+import { FILTER_QUERY, filterOf, type FilterQuery, PROGRESS } from '../filter.ts'
 import { BOOLEAN, object, STREAM_PARAMS, type StreamParams, TEXT } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
@@ -40,10 +40,8 @@ interface Write {
 
 interface Read {
   Params: StreamParams
-  Querystring: { from?: string; until?: string; last?: number; decode?: boolean } & Pick<
-    Range,
-    'limit' | 'encoding' | 'eventBytesMax' | 'details'
-  >
+  Querystring: { from?: string; until?: string; decode?: boolean } & FilterQuery &
+    Pick<Range, 'last' | 'tombstones' | 'scanBytes' | 'limit' | 'encoding' | 'eventBytesMax' | 'details'>
   Headers: { 'last-event-id'?: string }
 }
 
@@ -82,7 +80,27 @@ const READ = {
     until: POSITION,
     limit: { type: 'integer', minimum: 0 },
     encoding: { ...ENCODING, description: 'Shows the exact bytes of every event, also of JSON' },
-    last: { type: 'integer', minimum: 1, description: 'Starts with the newest events, instead of at `from`' },
+    last: {
+      type: 'integer',
+      minimum: 0,
+      description: 'Starts with the last events between `from` and `until`',
+    },
+    ...FILTER_QUERY,
+    key: { ...TEXT, description: 'For `match-key`: a JSON pointer to the key of events that store none' },
+    keyless: {
+      ...BOOLEAN,
+      description: "For `match-key`: also returns the events in the key's segments that store no key",
+    },
+    tombstones: {
+      ...BOOLEAN,
+      description: 'With false, `last` does not count tombstones, and only a compacted topic returns them',
+    },
+    scanBytes: {
+      type: 'integer',
+      minimum: 1,
+      description:
+        'Stops after scanning this many bytes, and ends with a line that has `progress` and `position`',
+    },
     eventBytesMax: EVENT_BYTES_MAX_QUERY,
     details: { ...BOOLEAN, description: 'Adds `bytes`, `pointer` and `arrivedAt` to each event' },
     decode: DECODE_QUERY,
@@ -106,6 +124,10 @@ const READ = {
             decoded: DECODED,
             stream: EVENT_STREAM,
             position: TEXT,
+            progress: object(
+              { ...PROGRESS, done: { ...BOOLEAN, description: 'Whether `until` is reached' } },
+              ['reached'],
+            ),
             bytes: { ...COUNT, description: 'The size of the whole event' },
             pointer: TEXT,
             arrivedAt: { ...TIME, description: 'Late by up to a second, or by 1% of its age' },
@@ -138,29 +160,34 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const { params, query, headers } = request
     const stream = nameOf(params)
     const format = headers.accept?.includes(SSE) === true ? 'sse' : 'ndjson'
-    if (query.last !== undefined && (query.from ?? query.until) !== undefined)
-      throw new HttpError(400, 'last cannot be combined with from or until')
+    const filter = filterOf(query)
+    const searchesValues = filter?.searchesValues === true
+    if (query.last !== undefined && (searchesValues || query['match-header'] !== undefined))
+      throw new HttpError(400, 'last can be combined with match-key, but with no other filter')
+    if (query.scanBytes !== undefined && (format === 'sse' || query.last !== undefined))
+      throw new HttpError(400, 'scanBytes cannot be combined with last or with server-sent events')
     const resumed = headers['last-event-id']
-    if (query.last !== undefined) await request.memory.reserve(SEARCH_BYTES)
-    const last =
-      query.last === undefined || resumed
-        ? undefined
-        : await lastEvents(context.backend, streamOf(request, params), {
-            count: query.last,
-            signal: signalOf(reply),
-          })
-    const until = query.until ?? (format === 'sse' ? undefined : (last?.until ?? 'tail'))
-    const from = positionOf(resumed || (last?.from ?? query.from ?? 'head'))
+    const last = resumed ? undefined : query.last
+    if (last !== undefined) await request.memory.reserve(SEARCH_BYTES)
+    const until = query.until ?? (format === 'sse' ? undefined : 'tail')
+    const from = positionOf(resumed || (query.from ?? 'head'))
     const range: Range = {
       stream,
       // The clock of a browser may be ahead of ours.
       from: isFuture(from, context.backend.host.clock.now()) ? 'tail' : from,
       until: until === undefined ? undefined : positionOf(until),
+      last,
+      filter,
+      tombstones: query.tombstones,
+      scanBytes: query.scanBytes,
       limit: query.limit,
       encoding: query.encoding,
       eventBytesMax: query.eventBytesMax,
       details: query.details,
-      decoder: query.decode === true ? new Decoder(context.backend, request, query) : undefined,
+      decoder:
+        query.decode === true
+          ? new Decoder(context.backend, request, searchesValues ? {} : query)
+          : undefined,
       format,
     }
     await (format === 'sse' ? follow(request, reply, range) : read(request, reply, range))
@@ -232,7 +259,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
         sender.write(first)
         await copy(text, sender, signal)
       }
-      sender.end()
+      sender.end(range.scanBytes === undefined ? '' : text.progress)
     } catch (error) {
       if (!reply.sent) throw error
       sender.abort(`{"error":${describe(error)}}\n`)
@@ -254,7 +281,12 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     sender.write(`id: ${text.position}\n\n`)
     keepAlive(request, sender, signal).catch((error: unknown) => refused.abort(error))
     const isShared =
-      (range.until ?? range.limit ?? range.eventBytesMax ?? range.details ?? range.decoder) === undefined
+      (range.until ??
+        range.limit ??
+        range.filter ??
+        range.eventBytesMax ??
+        range.details ??
+        range.decoder) === undefined
     let last = 'event: end\ndata: {}\n\n'
     try {
       if (isShared) await feeds.follow({ session, stream: range.stream, sender }, text, signal)

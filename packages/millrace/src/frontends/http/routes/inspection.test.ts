@@ -151,7 +151,7 @@ test('events over HTTP: the newest ones, cut to a size, with details, and whole 
     (await lines(http, 'last=12')).slice(0, 2).map(({ value }) => value),
     [8, 9],
   )
-  await refusal(call(`${ORDERS}/events?last=1&from=head`), 400)
+  await refusal(call(`${ORDERS}/events?last=1&match-text=a`), 400)
 
   const { position } = (await lines(http, '')).at(-1)!
   const body = `<script>${'x'.repeat(100_000)}`

@@ -30,6 +30,9 @@ import {
   RESET_PREVIEW,
   routesOf,
 } from './resources.ts'
+import { type Filter, FILTER_QUERY, filterOf, type FilterQuery, PROGRESS } from '../filter.ts'
+import { dateOf } from '../../../base/date.ts'
+import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
 
 const RECORDS_MAX = 10_000
 /** A client that is over its share of the memory gets short responses. */
@@ -155,12 +158,13 @@ export function topicRoutes(app: Router, context: RouteContext): void {
     )
   })
 
-  route<undefined, { from: string; limit: number; waitMs: number; decode?: boolean } & Shape>(
+  route<undefined, { from: string; limit: number; waitMs: number; decode?: boolean } & Shape & FilterQuery>(
     'GET /api/topics/:scope/:topic/partitions/:partition/records',
     {
       operationId: 'readRecords',
       summary: 'Read the committed records of a partition',
-      description: 'Responds with 409 until the partitions are fixed.',
+      description:
+        'Responds with 409 until the partitions are fixed. With a filter, one request scans about 1 MiB, and may find nothing.',
       querystring: optional({
         from: {
           type: 'string',
@@ -179,22 +183,28 @@ export function topicRoutes(app: Router, context: RouteContext): void {
         encoding: { ...ENCODING, description: 'Shows the exact bytes of every value, also of JSON' },
         eventBytesMax: EVENT_BYTES_MAX_QUERY,
         decode: DECODE_QUERY,
+        ...FILTER_QUERY,
       }),
-      response: ok('Offsets may have gaps, from transactions and compaction', {
-        records: arrayOf(
-          object(
-            {
-              offset: COUNT,
-              ...RECORD,
-              bytes: { ...COUNT, description: 'The size of a value that was cut' },
-              decoded: DECODED,
-            },
-            [...Object.keys(RECORD), 'bytes', 'decoded'],
+      response: ok(
+        'Offsets may have gaps, from transactions and compaction',
+        {
+          records: arrayOf(
+            object(
+              {
+                offset: COUNT,
+                ...RECORD,
+                bytes: { ...COUNT, description: 'The size of a value that was cut' },
+                decoded: DECODED,
+              },
+              [...Object.keys(RECORD), 'bytes', 'decoded'],
+            ),
           ),
-        ),
-        next: { ...COUNT, description: 'Pass it as `from` to continue' },
-        stable: { ...COUNT, description: 'The reader is at the tail when `next` has reached this offset' },
-      }),
+          next: { ...COUNT, description: 'Pass it as `from` to continue' },
+          stable: { ...COUNT, description: 'The reader is at the tail when `next` has reached this offset' },
+          progress: { ...object(PROGRESS, ['reached']), description: 'Only with a filter' },
+        },
+        ['progress'],
+      ),
     },
     async (request, reply) => {
       const {
@@ -207,20 +217,34 @@ export function topicRoutes(app: Router, context: RouteContext): void {
       const signal = signalOf(reply)
       const untilMs = clock.monotonicMs() + query.waitMs
       const name = { scope, topic, partition: Number(partition) }
+      const filter = filterOf(query)
+      const decoder =
+        query.decode === true
+          ? new Decoder(backend, request, filter?.searchesValues === true ? {} : query)
+          : undefined
       for (let [from, identity] = [fromOf(query.from), caller.identity]; ; ) {
         const bytesMax = flow.hasCapacity('session') ? READ_BYTES.max : READ_BYTES.short
         const service = await topics({ ...caller, identity })
         const { records, next, stable } = await service.read({ ...name, from, bytesMax, waitMs: 0 })
-        const startMs = clock.monotonicMs()
-        const { shown, texts, rest = next() } = showRecords(records, { ...query, bytesMax })
+        let startMs = clock.monotonicMs()
+        const { taken, after = next() } = takeRecords(
+          records,
+          filter === undefined ? query.limit : RECORDS_MAX,
+          bytesMax,
+        )
         flow.spend(clock.monotonicMs() - startMs)
-        if (query.decode === true)
-          for (const [nth, decoded] of (
-            await new Decoder(backend, request, query).decode(shown, signal)
-          ).entries())
-            texts[nth] = `${texts[nth]!.slice(0, -1)}${decoded}}`
-        if (texts.length > 0 || closing.aborted || (rest >= stable && clock.monotonicMs() >= untilMs))
-          return asJson(reply, `{"records":[${texts.join(',')}],"next":${rest},"stable":${stable}}`)
+        const decoded = (await decoder?.decode(taken, signal)) ?? []
+        startMs = clock.monotonicMs()
+        const { texts, scanned } = showRecords(taken, decoded, { ...query, filter, bytesMax })
+        flow.spend(clock.monotonicMs() - startMs)
+        const rest = taken[scanned]?.offset ?? after
+        if (scanned > 0 || closing.aborted || (rest >= stable && clock.monotonicMs() >= untilMs)) {
+          const progress = filter === undefined ? '' : progressMember(taken, scanned)
+          return asJson(
+            reply,
+            `{"records":[${texts.join(',')}],"next":${rest},"stable":${stable}${progress}}`,
+          )
+        }
         signal.throwIfAborted()
         from = rest
         const waitMs = Math.min(untilMs - clock.monotonicMs(), WAIT_STEP_MS)
@@ -350,19 +374,47 @@ function fromOf(text: string): From {
   return { ms }
 }
 
-/** `rest` is the offset of the first record that did not fit. */
-function showRecords(
+/** `after` is the offset of the first record that did not fit. */
+function takeRecords(
   records: Iterable<KafkaRecord>,
-  { limit, bytesMax, ...shape }: { limit: number; bytesMax: number } & Shape,
-): { shown: KafkaRecord[]; texts: string[]; rest?: number } {
-  const shown: KafkaRecord[] = []
-  const texts: string[] = []
-  let length = 0
+  countMax: number,
+  bytesMax: number,
+): { taken: KafkaRecord[]; after?: number } {
+  const taken: KafkaRecord[] = []
+  let bytes = 0
   for (const record of records) {
-    if (texts.length === limit || length >= bytesMax) return { shown, texts, rest: record.offset }
-    shown.push(record)
-    texts.push(`{"offset":${record.offset},${recordMembers(record, shape)}}`)
+    if (taken.length === countMax || bytes >= bytesMax) return { taken, after: record.offset }
+    taken.push(record)
+    bytes += packedBytesOf(record)
+  }
+  return { taken }
+}
+
+function showRecords(
+  records: readonly KafkaRecord[],
+  decoded: readonly string[],
+  {
+    limit,
+    bytesMax,
+    filter,
+    ...shape
+  }: { limit: number; bytesMax: number; filter: Filter | undefined } & Shape,
+): { texts: string[]; scanned: number } {
+  const texts: string[] = []
+  let scanned = 0
+  for (let length = 0; scanned < records.length && texts.length < limit && length < bytesMax; scanned++) {
+    const [record, member = ''] = [records[scanned]!, decoded[scanned]]
+    if (filter?.matches(record, member) === false) continue
+    const isCut = (record.value?.length ?? 0) > (shape.eventBytesMax ?? Infinity)
+    texts.push(`{"offset":${record.offset},${recordMembers(record, shape)}${isCut ? '' : member}}`)
     length += texts.at(-1)!.length
   }
-  return { shown, texts }
+  return { texts, scanned }
+}
+
+function progressMember(records: readonly KafkaRecord[], scanned: number): string {
+  const ms = records[scanned - 1]?.timestamp ?? -1
+  // `toJSON` gives null for a time that a Date cannot hold.
+  const reached = (ms === -1 ? undefined : dateOf(ms).toJSON()) ?? undefined
+  return `,"progress":${JSON.stringify({ scanned, reached })}`
 }

@@ -593,6 +593,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool compact = 1008;
    */
   compact?: boolean | undefined;
+
+  /**
+   * Ours, only in responses: set once Kafka's producers can write to the stream, whatever its kind.
+   *
+   * @generated from field: optional bool hasPartitions = 1009;
+   */
+  hasPartitions?: boolean | undefined;
 };
 
 /**
