@@ -4,7 +4,6 @@ import io.pravega.client.segment.impl.Segment;
 import io.pravega.client.stream.impl.StreamSegments;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 
@@ -16,14 +15,12 @@ final class Partitioner {
   private static final int STICKY_EVENTS = 1024;
 
   /** The open segment of each partition. */
-  final List<Segment> homes = new ArrayList<>();
+  final List<Segment> homes;
   private long keyless = (long) STICKY_EVENTS * ThreadLocalRandom.current().nextInt(1 << 20);
 
   Partitioner(RemoteStream stream, StreamSegments open) {
-    int count = open.getNumberOfSegments();
-    if (stream.policy.partitions.size() < count) stream.policy = Policy.fetch(stream);
-    // A partition keeps its lowest key when the topic grows. The client gives that key itself to the segment before.
-    for (double low : stream.policy.partitions.subList(0, count)) homes.add(open.getSegmentForKey(Math.nextUp(low)));
+    // All open segments of a topic are of one epoch, which is the upper half of their ids.
+    homes = Policy.homes(stream, (int) (open.getSegments().iterator().next().getSegmentId() >> 32));
   }
 
   /** @param key null for any partition */
