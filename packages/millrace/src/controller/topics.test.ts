@@ -1,6 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { codecs } from '../client/codecs.ts'
+import { createStore } from '../client/store.ts'
+import { connectLocalController } from '../client/wire/local-controller.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import { range, readAll } from '../testing/harness/values.ts'
 import { succeeded } from '../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
@@ -182,6 +185,25 @@ test(
     await rejects(
       controller.createStream({ ...config, streamInfo: { scope: 'default', stream: '_RGa' } }),
       /internal stream/,
+    )
+  }),
+)
+
+test(
+  "topics: Pravega's server gets no policy with metadata, partitions or compact",
+  withBroker(async ({ world, server }) => {
+    const ours = connectLocalController(world.node('client').host, { host: 'server', port: 9090 })
+    const missing = (): Promise<never> => Promise.reject(new ControllerError('unimplemented', 'No such call'))
+    const controller = { ...ours, describeName: missing, patchStream: missing }
+    const store = createStore({ host: world.node('client').host, controller })
+    await store.stream('default/old').create()
+    for (const policy of [{ metadata: true }, { partitions: 2 }, { compact: true }]) {
+      await rejects(store.stream('default/new').create(policy), { code: 'unsupported' })
+      await rejects(store.stream('default/old').update(policy), { code: 'unsupported' })
+    }
+    strictEqual(
+      (await server.controller.checkStreamExists({ scope: 'default', stream: 'new' })).exists,
+      false,
     )
   }),
 )

@@ -626,3 +626,41 @@ test('retention: truncating a topic frees its order log without a Kafka port', a
     ok(storedBytes(embedded) < 5000)
   })
 })
+
+test(
+  'compaction: through random transactions, deletions, growth and restarts, both protocols keep the same last values',
+  withBroker(async (broker) => {
+    const { random } = broker.world
+    await broker.createTopic('t', 1, { ...COMPACT, 'cleanup.policy': 'compact,delete' })
+    const lastValues = (text: string) =>
+      new Map(text.split(' ').map((one) => one.split('=') as [string, string]))
+    const consumed = async (): Promise<string> => (await contents(broker, COMMITTED)).replaceAll(/\d+:/g, '')
+    let [value, partitions] = [0, 1]
+    const texts = (): string =>
+      range(0, 1 + random.integer(3))
+        .map(() => `k${random.integer(12)}=${value++}`)
+        .join(' ')
+    for (let round = 0; round < sized(8, 120); round++) {
+      const ends = []
+      for (const id of ['one', 'two', 'three'])
+        if (random.chance(0.5)) ends.push(await begin(broker, id, texts()))
+        else await produce(broker, texts())
+      for (const end of ends) {
+        if (random.chance(0.3)) await broker.world.sleep(ROUND)
+        await end(random.chance(0.6))
+      }
+      if (random.chance(0.1)) await grow(broker, ++partitions)
+      const [start = 0, end = 0] = await bounds(broker)
+      const from = random.chance(0.3) ? start + random.integer(end - start + 1) : start
+      const kept = (await broker.client.readAll('t', COMMITTED)).filter(({ offset }) => offset >= from)
+      ok((await deleteRecords(broker, from)) >= from)
+      await broker.world.sleep(ROUND)
+      if (random.chance(0.2)) await broker.restart()
+      strictEqual(await records(broker), await consumed())
+      deepStrictEqual(
+        lastValues(await records(broker)),
+        lastValues(kept.map((one) => `${one.key}=${one.value}`).join(' ')),
+      )
+    }
+  }),
+)

@@ -67,11 +67,14 @@ test('topic configs: neither a new default nor a change of other configs changes
     await broker.restart()
     for (const name of ['inherits', 'updated', 'pravega']) await broker.createTopic(name)
     await broker.createTopic('kafka', 1, { [MS]: '-1' })
-    await streamOf(broker, 'created').create({ retention: null })
+    await streamOf(broker, 'created').create({ partitions: 1, retention: null })
     await streamOf(broker, 'updated').update({ retention: null })
     await broker.server.controller.updateStream(streamConfig('default/pravega'))
     const own = {
       scaling: { segments: 1 },
+      partitions: 1,
+      metadata: true,
+      compact: false,
       retention: { ageMs: 7, ageMsMax: 9, bytes: 5 },
       validate: 'id',
     } as const
@@ -104,7 +107,7 @@ test(
       const { world } = broker
       await broker.createTopic('t', 1, { 'cleanup.policy': 'compact' })
       const stream = streamOf(broker, 't')
-      await stream.write(1)
+      await stream.write(1, { key: 'a' })
       await world.sleep(100_000)
       const { events, policy } = await stream.info()
       deepStrictEqual([events, policy.retention], [1, undefined])
