@@ -30,6 +30,7 @@ const PARTS = [
   'mirrors',
   'http',
   'kafka',
+  'records',
   'ports',
   'connectors',
   'console',

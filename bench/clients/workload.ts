@@ -16,6 +16,8 @@ export interface Workload {
    * `puts` and `gets`: single entries of a key-value table, 100 in flight. An entry counts as an event, and a partition as a segment.
    */
   readonly load: 'single' | 'max' | 'transactions' | 'puts' | 'gets' | number
+  /** Whether the stream stores keys and times. Only for our client. */
+  readonly metadata?: boolean
   /** Events per transaction. */
   readonly transactionEvents?: number | undefined
   /** Each reads all events during the load, and measures the time from when an event was due until it is read. Java has one at most. */
@@ -134,6 +136,7 @@ export function readRunSpec(args: ReadonlyMap<string, string>): RunSpec {
     writers: number('writers', 1),
     load: isNamed ? load : number('load', 1),
     ...(load === 'transactions' ? { transactionEvents: number('transactionEvents', 1) } : {}),
+    ...(args.get('metadata') === 'true' && { metadata: true }),
     readers: number('readers', 0),
     warmupMs: number('warmupMs', 0),
     measureMs: number('measureMs', 1),

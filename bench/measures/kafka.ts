@@ -129,7 +129,7 @@ async function produce(
   return { events: Number(events), rate: Number(megabytesPerSecond) }
 }
 
-async function output(command: { command: string; args: readonly string[] }): Promise<string> {
+export async function output(command: { command: string; args: readonly string[] }): Promise<string> {
   const lines: string[] = []
   await new Child({ name: command.command, ...command, onLine: (line) => lines.push(line) }).finish(
     TOOL_MS_MAX,

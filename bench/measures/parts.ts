@@ -18,6 +18,7 @@ import { measureKafka, producerRate } from './kafka.ts'
 import { measureMemory } from './memory.ts'
 import { measureMirrors } from './mirrors.ts'
 import { measureOpening } from './opening.ts'
+import { measureRecords } from './records.ts'
 import { measureRestart } from './restart.ts'
 import { measureRetention } from './retention.ts'
 import { runWorkloads } from './runs.ts'
@@ -51,6 +52,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   mirrors: measureMirrors,
   http: measureHttp,
   kafka: measureKafka,
+  records: measureRecords,
   async ports(results, options) {
     const add = results.figuresOf('ports')
     add("Kafka's producer", 'MB/s', await producerRate(options))
