@@ -121,6 +121,7 @@ export function runMillrace(args: readonly string[], options: { cwd?: string; in
     ...options,
     encoding: 'utf8',
     stdio: 'pipe',
+    maxBuffer: 2 ** 28,
   }).trim()
 }
 

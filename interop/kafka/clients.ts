@@ -11,6 +11,7 @@ import { Peer } from '../peer.ts'
 import { needNodePackages, needProgram, needPythonPackages } from '../programs.ts'
 
 export interface KafkaRecord {
+  /** With -1, Java's producer chooses it by the key. */
   readonly partition: number
   readonly timestamp: number
   readonly key: string | null

@@ -9,6 +9,7 @@ import { CODECS, type Consumed, JAVA, type KafkaRecord, Program } from './client
 import { type KafkaCase, onServer, type Scene, SCOPE } from './scene.ts'
 
 const topic = 'orders'
+const STREAMS = { [topic]: { scaling: { segments: 2 } } }
 const KEYS = 20
 const BYTES = 100
 /** Even numbers, since no segment may span the border of the two partitions. */
@@ -17,11 +18,15 @@ const SCALES = [4, 8, 6, 2, 10, 4]
 export const mixedCases: readonly KafkaCase[] = [
   {
     name: "mixed: a Kafka group reads what Pravega's client, our client, HTTP and Kafka write during scales",
-    run: () => onServer({ [topic]: 2 }, toKafka, ['--http-port', '0']),
+    run: () => onServer(STREAMS, toKafka, ['--http-port', '0']),
   },
   {
     name: "mixed: Pravega's reader gets what Kafka's producers wrote, and nothing aborted",
-    run: () => onServer({ [topic]: 2 }, fromKafka),
+    run: () => onServer(STREAMS, fromKafka),
+  },
+  {
+    name: "records: Pravega's client reads and writes a topic that Kafka's client created, through kill -9",
+    run: () => onServer({}, onTopic),
   },
 ]
 
@@ -130,4 +135,35 @@ async function fromKafka(scene: Scene): Promise<void> {
   )
   expectInOrder(events, count)
   assert.equal((await pravega.events('batch', SCOPE, topic)).length, count)
+}
+
+async function onTopic(scene: Scene): Promise<void> {
+  await using pravega = await withPravega(scene)
+  await using kafka = await Program.start(JAVA, scene.brokers)
+  const [name, stream] = ['user_events', 'user.events']
+  await kafka.call('create', { topic: name, partitions: 2, retention: '-1' })
+  const consumer = await kafka.consume({ topic: name })
+  const produce = async (): Promise<void> => {
+    await until("Pravega's client writes", () => consumer.records().length > 0)
+    for (const [sequence, codec] of CODECS.entries()) {
+      await kafka.call('producer', { name: codec, codec, transactionalId: codec })
+      for (const [writer, end] of (['commit', 'abort'] as const).entries()) {
+        await kafka.call('begin', { name: codec })
+        await kafka.write(codec, name, roundOf(writer, sequence).map(recordOf))
+        // Pravega's events now wait behind the transaction.
+        if (sequence === 0 && end === 'commit') await sleep(200).then(() => scene.server.crash())
+        await kafka.call(end, { name: codec })
+      }
+    }
+  }
+  await Promise.all([pravega.command('write', SCOPE, stream, 2, KEYS, 200 * KEYS, BYTES, 6000), produce()])
+  const count = (200 + CODECS.length) * KEYS
+  await until('the consumer has read everything', () => consumer.records().length >= count)
+  expectInOrder(
+    consumer.records().map(({ value }) => decodeNumbered(Buffer.from(value!, 'latin1'))),
+    count,
+  )
+  await pravega.command('group', SCOPE, 'readers', stream)
+  expectInOrder(await pravega.events('read', SCOPE, 'readers', 'reader', count), count)
+  expectInOrder(await pravega.events('batch', SCOPE, stream), count)
 }

@@ -17,6 +17,7 @@ import { faultCases } from './faults.ts'
 import { mirrorCases } from './mirrors.ts'
 import { mixedCases } from './mixed.ts'
 import { quotaCases } from './quotas.ts'
+import { recordCases } from './records.ts'
 import { validationCases } from './validation.ts'
 import { securityCases } from './security.ts'
 import { tenantCases } from './tenants.ts'
@@ -30,6 +31,7 @@ const cases = [
   ...clientCases,
   ...toolCases,
   ...mixedCases,
+  ...recordCases,
   ...tenantCases,
   ...securityCases,
   ...faultCases,

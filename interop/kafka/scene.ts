@@ -1,6 +1,6 @@
 /** What all cases share: a server with a Kafka port, numbered records, and the checker. */
 import assert from 'node:assert/strict'
-import { codecs, connect, type Store } from 'millrace'
+import { codecs, connect, type Store, type StreamPolicy } from 'millrace'
 import { readAll } from '../../packages/millrace/src/testing/harness/values.ts'
 import { deploy, type Deployment, showLastOutput } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
@@ -32,9 +32,9 @@ export const SCOPE = 'default'
 /** The timestamp of record 0. Each further record is a second later. */
 export const START_MS: number = Date.now() - 86_400_000
 
-/** Runs a case on a new server or cluster without users, which has these topics with these numbers of partitions. */
+/** Runs a case on a new server or cluster without users, which has these topics with these numbers of partitions, or streams with these policies. */
 export function onServer(
-  topics: Readonly<Record<string, number>>,
+  topics: Readonly<Record<string, number | StreamPolicy>>,
   action: (scene: Scene) => Promise<void>,
   args: readonly string[] = [],
   start: typeof deploy = deploy,
@@ -44,8 +44,10 @@ export function onServer(
     try {
       await server.cluster?.untilServedBy()
       await using store = await connect(server.uri)
-      for (const [topic, segments] of Object.entries(topics))
-        await store.stream(`${SCOPE}/${topic}`, { key: null }).create({ scaling: { segments } })
+      for (const [topic, policy] of Object.entries(topics))
+        await store
+          .stream(`${SCOPE}/${topic}`)
+          .create(typeof policy === 'number' ? { partitions: policy } : policy)
       await action({ server, brokers: server.brokers, store, directory })
     } catch (error) {
       showLastOutput(server)

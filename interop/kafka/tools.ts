@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { codecs } from 'millrace'
 import type { Child } from '../child.ts'
 import { needJava, startJava } from '../java.ts'
 import { freePorts } from '../server.ts'
@@ -29,6 +30,10 @@ export const toolCases: readonly KafkaCase[] = [
   {
     name: 'streams: counts exactly once, and restores its state from a compacted changelog',
     run: () => onServer({ words: 2, counts: 2 }, streams),
+  },
+  {
+    name: 'records: Kafka Streams joins a topic that our client writes with one that it writes',
+    run: () => onServer({ orders: 5, payers: 1, payments: 5, paid_orders: 2 }, streamsJoin),
   },
   {
     name: 'connect: a distributed worker copies a file through a topic, and resumes',
@@ -208,6 +213,22 @@ async function streams(scene: Scene): Promise<void> {
       counts.map(({ value }) => Number(value)),
       Array.from({ length: rounds * REPEATS }, (_, n) => n + 1),
     )
+}
+
+async function streamsJoin(scene: Scene): Promise<void> {
+  const { brokers, directory, store } = scene
+  const customers = Array.from({ length: 200 }, (_, n) => `Kundin-ä-${n}`)
+  const orders = store.stream('default/orders', { codec: codecs.text })
+  await Promise.all(customers.map((key, n) => orders.write(`order ${n}`, { key })))
+  await kcat(brokers, ['-P', '-t', 'payers'], `${customers.join('\n')}\n`)
+  await whileRunning('Join', [brokers, join(directory, 'state')], () =>
+    untilCount(scene, 'paid_orders', customers.length),
+  )
+  const paid = store.stream('default/paid_orders', { codec: codecs.text }).read({ until: 'tail' })
+  assert.deepEqual(
+    (await Array.fromAsync(paid, ({ key, value }) => `${key}: ${value}`)).toSorted(),
+    customers.map((key, n) => `${key}: order ${n} paid by ${key}`).toSorted(),
+  )
 }
 
 async function connect({ brokers, directory }: Scene): Promise<void> {

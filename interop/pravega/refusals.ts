@@ -127,8 +127,7 @@ async function refuseInvalid(uri: string): Promise<void> {
   assert.equal((await orders.info()).bytes, 1000 * 108)
 }
 
-/** Writes until our client gets the typed error. */
-/** The store frees some space soon after its first refusal, so a full disk is one that refuses for a while. */
+/** Writes until our client gets the typed error. The store frees some disk space soon after its first refusal, so that error must last. */
 async function fill(store: Store, { code }: Cause): Promise<void> {
   const event = Buffer.alloc(BYTES)
   const signal = AbortSignal.timeout(120_000)

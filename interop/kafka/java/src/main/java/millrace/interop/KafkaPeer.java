@@ -187,7 +187,8 @@ public final class KafkaPeer {
     }
 
     private static ProducerRecord<byte[], byte[]> recordOf(String topic, JsonNode json) {
-        ProducerRecord<byte[], byte[]> record = new ProducerRecord<>(topic, json.get("partition").asInt(), json.get("timestamp").asLong(),
+        int partition = json.get("partition").asInt();
+        ProducerRecord<byte[], byte[]> record = new ProducerRecord<>(topic, partition < 0 ? null : partition, json.get("timestamp").asLong(),
                 bytesOf(json.get("key")), bytesOf(json.get("value")));
         json.get("headers").properties().forEach(header -> record.headers().add(header.getKey(), bytesOf(header.getValue())));
         return record;
