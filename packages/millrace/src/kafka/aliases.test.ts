@@ -2,6 +2,7 @@ import { deepStrictEqual, equal, match, notEqual, rejects } from 'node:assert/st
 import { test } from 'node:test'
 import { toArray } from '../base/concurrency/queues.ts'
 import { codecs } from '../client/codecs.ts'
+import type { StreamPolicy } from '../client/metadata/policy.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import { batchOf } from '../testing/kafka/batches.ts'
 import { succeeded } from '../testing/kafka/client.ts'
@@ -11,8 +12,8 @@ const ALIAS = 'default/orders'
 const producer = { producerId: 7, producerEpoch: 0 }
 
 /** `orders` names `v1`, which has two records. `v2` has a history of three. */
-async function prepare(broker: SimBroker): Promise<void> {
-  for (const name of ['v1', 'v2', 'v3']) await broker.createTopic(name)
+async function prepare(broker: SimBroker, policy: StreamPolicy = { partitions: 1 }): Promise<void> {
+  for (const name of ['v1', 'v2', 'v3']) await broker.store.stream(name).create(policy)
   await broker.store.alias(ALIAS).point('default/v1')
   succeeded(
     await broker.client.produce(
@@ -106,7 +107,7 @@ test(
 test(
   'kafka aliases: a switch aborts open transactions, and the records behind them reach the new stream',
   withBroker(async (broker) => {
-    await prepare(broker)
+    await prepare(broker, { scaling: { segments: 1 } })
     const { client } = broker
     const transactionalId = 'till'
     const { producerId, producerEpoch } = await client.request('InitProducerId', 4, {

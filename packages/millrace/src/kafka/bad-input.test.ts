@@ -12,6 +12,8 @@ import { sized } from '../testing/size.ts'
 import { HANDLERS } from './apis/all.ts'
 import { Reads, type Reserve } from './partition/memory.ts'
 import { type Client, topicService } from './service.ts'
+import { codecs } from '../client/codecs.ts'
+import { readAll } from '../testing/harness/values.ts'
 
 const MIB = 1024 * 1024
 const ZSTD = 4
@@ -108,9 +110,9 @@ test(
       )
     }
     deepStrictEqual(await client.values('orders'), [])
-    equal(
-      (await broker.store.stream('default/orders', { key: null }).info()).bytes,
-      bad.length * (8 + 'kept'.length),
+    deepStrictEqual(
+      await readAll(broker.store.stream('orders', { codec: codecs.text })),
+      bad.map(() => 'kept'),
     )
     equal((await client.produce('orders', good)).baseOffset, 0)
 
@@ -126,7 +128,7 @@ test(
   'kafka bad input: a small request that decompresses to much is stored a part at a time',
   withBroker(async (broker) => {
     const { client, server, world } = broker
-    await broker.createTopic('orders')
+    await broker.store.stream('orders').create({ scaling: { segments: 1 } })
     const records = compressed(batchOf([{ value: Buffer.alloc(4 * MIB) }]), ZSTD)
     const partitionData = Array.from({ length: 16 }, () => ({ index: 0, records }))
     let [peak, isDone] = [0, false]

@@ -386,7 +386,7 @@ test(
   withUsers(async (broker, logIn, admin) => {
     await admin.request('DeleteTopics', 6, { topics: [{ name }] })
     await broker.world.sleep(5000)
-    await broker.createTopic(name, 4)
+    await broker.store.stream(name).create({ scaling: { segments: 4 } })
     const { topics } = await broker.server.broker()
     const isFixed = async (): Promise<boolean> => (await topics.current('default', name))!.isFixed
     const watcher = await logIn('watcher', only({ scope: 'read', group: 'update', topic: 'describe' }))

@@ -49,6 +49,7 @@ test(
   withBroker(async (broker) => {
     const { client, world } = broker
     await broker.createTopic('t')
+    await broker.createTopic('idle')
     const transactionalId = 'till'
     const { producerId, producerEpoch } = await client.request('InitProducerId', 4, {
       transactionalId,
@@ -65,8 +66,11 @@ test(
     for (const { errorCode, errorMessage } of [
       await client.produce('t', ['refused']),
       (await client.request('CreateTopics', 7, { topics })).topics[0]!,
-      (await client.request('CreatePartitions', 3, { topics: [{ name: 't', count: 2, assignments: null }] }))
-        .results[0]!,
+      (
+        await client.request('CreatePartitions', 3, {
+          topics: [{ name: 'idle', count: 2, assignments: null }],
+        })
+      ).results[0]!,
     ]) {
       equal(errorCode, Code.POLICY_VIOLATION)
       match(errorMessage!, /quota/)
@@ -83,10 +87,10 @@ test(
 )
 
 test(
-  'kafka tenants: the write rate counts the decompressed values',
+  'kafka tenants: the write rate counts the decompressed values of a plain stream',
   withBroker(async (broker) => {
     const { client, world } = broker
-    await broker.createTopic('t')
+    await broker.store.stream('t').create({ scaling: { segments: 1 } })
     await broker.store.scope('default').update({ quota: { writeBytesPerSecond: RATE } })
     const startMs = world.nowMs
     for (let nth = 0; nth < 30; nth++) succeeded(await client.produce('t', batchOf([VALUE], { gzip: true })))
@@ -98,7 +102,7 @@ test(
   'kafka tenants: the values of a transaction count once, from before its commit',
   withBroker(async (broker) => {
     const { client } = broker
-    await broker.createTopic('t')
+    await broker.store.stream('t').create({ scaling: { segments: 1 } })
     const values = async (): Promise<number> =>
       Math.floor((await broker.store.scope('default').usage()).bytes / VALUE.length)
     const ends = []

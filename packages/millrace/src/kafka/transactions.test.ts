@@ -242,7 +242,7 @@ test(
 test(
   'kafka transactions: committed values reach the segment that has replaced the home',
   withBroker(async (broker) => {
-    await broker.createTopic('t')
+    await broker.store.stream('t').create({ scaling: { segments: 1 } })
     const producer = await begin(broker, 2)
     await producer.send('a')
     await streamOf(broker).scale(3)

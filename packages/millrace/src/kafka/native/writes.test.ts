@@ -1,5 +1,6 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Stream } from '../../client/stream.ts'
@@ -14,6 +15,8 @@ import { WireClient } from '../../testing/harness/wire-client.ts'
 import { batchOf } from '../../testing/kafka/batches.ts'
 import { succeeded } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
+import { SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 import { WRITER_ID } from '../../testing/stores/segments.ts'
 import { COMMITTER } from './writes.ts'
 
@@ -25,7 +28,7 @@ const SET_UP = { kind: 'setup-append', ...REQUEST, segment: HOME } as const
 /** Three steps of a commit. */
 const LARGE = range(0, 25).map((nth) => `${nth}`.padEnd(100_000))
 
-function streamOf({ store }: SimBroker, name = 't'): Stream<string> {
+function streamOf({ store }: Pick<SimBroker, 'store'>, name = 't'): Stream<string> {
   return store.stream(name, { key: () => 'key', codec: codecs.text })
 }
 
@@ -330,3 +333,37 @@ test(
     strictEqual((await reading).length, 2)
   }),
 )
+
+for (const force of [false, true])
+  test(`native commits: a ${force ? 'forced' : 'planned'} promotion during one leaves ${force ? 'none' : 'all'} of it`, async () => {
+    await simulate(1, async (world) => {
+      const sites = await SimSites.start(world, ['eu', 'us'], {
+        settings: (host) => ({ containers: host === 'eu' ? 2 : 5 }),
+      })
+      const [eu, us] = [sites.at('eu'), sites.at('us')]
+      const [source, copy] = [streamOf(eu), streamOf(us)]
+      await source.create({ partitions: 1 })
+      await source.write('first')
+      await eu.store.site('us').add({ uri: us.uri })
+      await us.store.site('eu').add({ uri: eu.uri })
+      await us.store.mirror(source.name).create({ from: 'eu' })
+      await world.sleep(2000)
+      const { log } = await (await eu.server.broker()).partitions.open(PARTITION)
+      const transaction = await source.transaction()
+      for (const value of LARGE) await transaction.write(value)
+      // The commit stops after its first step, and releases the stream's lock.
+      const { store } = eu.server
+      const diskSpace = store.diskSpace.bind(store)
+      store.diskSpace = (bytes) => (log.state.open.size > 0 ? 'full' : diskSpace(bytes))
+      const committing = transaction.commit()
+      await world.sleep(2000)
+      strictEqual(log.state.open.size, 1)
+      const promoting = us.store.mirror(source.name).promote({ force })
+      await world.sleep(500)
+      store.diskSpace = diskSpace
+      await Promise.all([promoting, committing])
+      await copy.write('last', { idempotencyKey: 'key' })
+      ok(isDeepStrictEqual(await readAll(copy), ['first', ...(force ? [] : LARGE), 'last']))
+      await sites.close()
+    })
+  })
