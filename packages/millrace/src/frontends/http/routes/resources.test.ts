@@ -66,6 +66,7 @@ test('quotas over HTTP: only an administrator sets one, and only members of the 
 
 test("usage: counts the headers of Kafka's records, which are not in the stream", async (t) => {
   const { call, store } = await serveHttp(t)
+  await store.stream('orders').create()
   const json = { value: 1, headers: { trace: 'x'.repeat(5000) } }
   await answer(call('/api/topics/default/orders/partitions/0/records', { json }))
   const { bytes } = await store.scope('default').usage()

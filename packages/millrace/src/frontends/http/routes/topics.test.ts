@@ -170,15 +170,13 @@ test('http topics: each route needs its right', async (t) => {
   await refusal(call(FIRST), 401)
 })
 
-test('http topics: no GET or dry run fixes the partitions of a stream or of a new topic', async (t) => {
+test('http topics: no GET or dry run fixes the partitions of a stream that is not a topic', async (t) => {
   const served = await serveHttp(t, { kafka: {} })
   const { call, store } = served
   const kafka = await connect(served)
   await store.stream('plain', { key: null, create: { scaling: { segments: 4 } } }).write(1)
-  await kafka.request('CreateTopics', 5, {
-    topics: [{ name: 'new', numPartitions: 4, replicationFactor: 1 }],
-  })
-  for (const name of ['plain', 'new']) {
+  await store.stream('keyed', { create: { metadata: true, scaling: { segments: 4 } } }).write(1)
+  for (const name of ['plain', 'keyed']) {
     const [topic, stream, group] = [
       `/api/topics/default/${name}`,
       `/api/streams/default/${name}`,
@@ -188,13 +186,13 @@ test('http topics: no GET or dry run fixes the partitions of a stream or of a ne
     const { partitions, pendingPartitions } = await answer<TopicInfo>(call(topic))
     deepStrictEqual([partitions, pendingPartitions], [[], 4])
     await refusal(call(`${topic}/partitions/0/records`), 409)
-    await refusal(call(`${group}/reset?dryRun=true`, { json: { to: 'head' } }), name === 'new' ? 409 : 404)
+    await refusal(call(`${group}/reset?dryRun=true`, { json: { to: 'head' } }), 404)
     for (const path of [`${stream}/topic`, `${stream}/transactions`, group, '/metrics', '/api/activity'])
       strictEqual((await call(path)).status, 200, path)
     await answer(call(stream, { method: 'PATCH', json: { scaling: { segments: 1 } } }))
 
     succeeded(await kafka.fetch(name, 0))
-    deepStrictEqual(valuesOf(await answer(call(`${topic}/partitions/0/records`))), name === 'new' ? [] : [1])
+    deepStrictEqual(valuesOf(await answer(call(`${topic}/partitions/0/records`))), [1])
   }
 })
 
