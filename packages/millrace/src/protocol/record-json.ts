@@ -83,7 +83,7 @@ export function malformedMembers(stored: Buffer): string {
 interface ParseOptions {
   /** The members that may hold the value. */
   readonly contents?: readonly string[] | undefined
-  /** For a caller that encodes every value anew. */
+  /** For a caller that encodes every value again. */
   readonly ignoresRawValue?: boolean
 }
 
