@@ -41,7 +41,9 @@ final class Policy {
       var method = ControllerServiceGrpc.getGetStreamConfigurationMethod();
       return new Policy(call(stream, method, nameOf(stream)).getUnknownFields());
     } catch (MillraceException error) {
-      if (RemoteStream.code(error) != Code.UNIMPLEMENTED) throw error;
+      // Millrace shows the configuration to everyone who may list the segments, which the caller has just done.
+      Code code = RemoteStream.code(error);
+      if (code != Code.UNIMPLEMENTED && code != Code.PERMISSION_DENIED) throw error;
       return new Policy(UnknownFieldSet.getDefaultInstance());
     }
   }

@@ -115,6 +115,22 @@ class MetadataTest {
     assertFails(() -> open(server.createStream("test/latest", "{\"compact\":true}")), "compacted topic");
   }
 
+  @Test
+  @DisplayName("metadata: a user who may only write detects the kind of a stream, over TLS")
+  void rights() {
+    try (TestServer secure = TestServer.startSecure()) {
+      secure.addUser("job", "the password of job", "write", "test");
+      for (TestStream stream : secure.createWithMetadata()) {
+        try (StreamClient client = open(stream, "username", "job", "password", "the password of job");
+            EventWriter writer = client.writer()) {
+          writer.write(FULL);
+          writer.flush();
+        }
+        assertEquals(List.of("1"), stream.read());
+      }
+    }
+  }
+
   private static byte[] bytes(String text) {
     return text.getBytes(UTF_8);
   }
