@@ -12,11 +12,11 @@ import {
   EVENT_OPTIONS,
   EventPusher,
   isCollection,
-  type EventOptions,
   removalOf,
   TOMBSTONE,
   type WriteOptions,
 } from './write/event-pusher.ts'
+import type { EventOptions } from './write/event-metadata.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
 import { movementOf, partsAfter } from './group/lag.ts'

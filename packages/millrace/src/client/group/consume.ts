@@ -12,7 +12,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { GroupIdentity } from './state/access.ts'
 import type { StreamPolicy } from '../metadata/policy.ts'
 import type { TombstonesOption } from '../read/reader.ts'
-import type { EventOptions } from '../write/event-pusher.ts'
+import type { EventOptions } from '../write/event-metadata.ts'
 import { resolve } from '../metadata/resolve.ts'
 
 /** Options of `group.consume()`. If the `signal` aborts, the call waits for a running handler and then rejects. */

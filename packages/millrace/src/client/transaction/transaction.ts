@@ -16,14 +16,8 @@ import {
   txnNotFound,
 } from '../errors.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from '../options.ts'
-import {
-  EVENT_OPTIONS,
-  EventPusher,
-  isCollection,
-  type EventOptions,
-  removalOf,
-  TOMBSTONE,
-} from '../write/event-pusher.ts'
+import { EVENT_OPTIONS, EventPusher, isCollection, removalOf, TOMBSTONE } from '../write/event-pusher.ts'
+import type { EventOptions } from '../write/event-metadata.ts'
 import type { EventForm } from '../read/events.ts'
 import { LeaseKeeper } from './lease-keeper.ts'
 import type { Wait } from '../wire/segment-calls.ts'

@@ -8,6 +8,25 @@ import type { EventHeaders } from '../value-types.ts'
 
 export type { EventHeaders }
 
+/**
+ * The options that every kind of write takes. Topics and streams with `metadata: true` store them with the event. Key
+ * and headers may have 64 KiB together there, including 8 bytes for each header.
+ */
+export interface EventOptions {
+  /**
+   * The routing key. Events with the same key stay in order. `null` means no key. The option is not allowed if the
+   * stream was opened with a key function. A plain stream does not store the key.
+   */
+  readonly key?: string | Uint8Array | null | undefined
+  /** Named values that travel with the event, such as a trace id. A plain stream rejects them with `unsupported`. */
+  readonly headers?: EventHeaders | undefined
+  /**
+   * The time to store. The default is the result of the stream's `time` function, or else this machine's clock when the
+   * event is queued for its segment. It does not affect watermarks. A plain stream rejects it with `unsupported`.
+   */
+  readonly time?: Date | undefined
+}
+
 /** Bytes only if they are not UTF-8. */
 export type Key = string | Buffer
 
@@ -26,6 +45,10 @@ export type EventMetadata = FullMetadata | string | undefined
 
 export function keyIn(metadata: EventMetadata): Key | undefined {
   return typeof metadata === 'object' ? metadata.key : metadata
+}
+
+export function isSameKey(one: Key | undefined, other: Key | undefined): boolean {
+  return typeof one === 'object' && typeof other === 'object' ? one.equals(other) : one === other
 }
 
 export function needsEnvelope(metadata: EventMetadata): boolean {

@@ -12,7 +12,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import {
   encodeHeaders,
-  type EventHeaders,
+  type EventOptions,
   type EventMetadata,
   type FullMetadata,
   isBytes,
@@ -21,25 +21,6 @@ import {
   refusalOf,
 } from './event-metadata.ts'
 import { SINGLE_ORDER } from './routing.ts'
-
-/**
- * The options that every kind of write takes. Topics and streams with `metadata: true` store them with the event. Key
- * and headers may have 64 KiB together there, including 8 bytes for each header.
- */
-export interface EventOptions {
-  /**
-   * The routing key. Events with the same key stay in order. `null` means no key. The option is not allowed if the
-   * stream was opened with a key function. A plain stream does not store the key.
-   */
-  readonly key?: string | Uint8Array | null | undefined
-  /** Named values that travel with the event, such as a trace id. A plain stream rejects them with `unsupported`. */
-  readonly headers?: EventHeaders | undefined
-  /**
-   * The time to store. The default is the result of the stream's `time` function, or else this machine's clock when the
-   * event is queued for its segment. It does not affect watermarks. A plain stream rejects it with `unsupported`.
-   */
-  readonly time?: Date | undefined
-}
 
 export const EVENT_OPTIONS = { key: true, headers: true, time: true } as const
 

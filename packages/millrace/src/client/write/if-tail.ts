@@ -1,5 +1,4 @@
 /** Writes with `ifTail`: one conditional append to the segment of the events' key. */
-import { isDeepStrictEqual } from 'node:util'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
@@ -13,7 +12,7 @@ import { isSegmentError, type Wait } from '../wire/segment-calls.ts'
 import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
 import { EVENT_BYTES_MAX, withHeaders } from './event-queue.ts'
-import { beginEnvelope, envelopeBytesMax, keyIn, refusalOf } from './event-metadata.ts'
+import { beginEnvelope, envelopeBytesMax, isSameKey, keyIn, refusalOf } from './event-metadata.ts'
 import { Routing, SINGLE_ORDER } from './routing.ts'
 
 interface Parts {
@@ -41,7 +40,7 @@ export async function writeIfTail(
   const cut = cuts.of(target.stream) ?? new Map<bigint, number>()
   if (events.length === 0) return
   const key = keyIn(events[0]!.metadata)
-  if (events.some((event) => !isDeepStrictEqual(keyIn(event.metadata), key)))
+  if (events.some((event) => !isSameKey(keyIn(event.metadata), key)))
     throw invalidArgument(`All events of a write to ${stream} with ifTail must have the same key`)
   if (key === undefined && parts.spreads && cut.size > 1)
     throw invalidArgument(`A write with ifTail needs a key, because ${stream} has several segments`)

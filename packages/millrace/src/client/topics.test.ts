@@ -1,0 +1,130 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { sleep } from '../base/concurrency/waiting.ts'
+import { parseEventPointer } from '../protocol/event-pointer.ts'
+import { partitionOfKey } from '../protocol/kafka/partitioner.ts'
+import { failsWith } from '../testing/harness/client.ts'
+import { collect, range, valuesOf } from '../testing/harness/values.ts'
+import { batchOf } from '../testing/kafka/batches.ts'
+import { succeeded } from '../testing/kafka/client.ts'
+import { withBroker } from '../testing/kafka/sim-broker.ts'
+import type { SegmentPart } from './read/reader.ts'
+
+const until = 'tail'
+const keyOf = (n: number): string => `é${n % 20}`
+
+function partOf(pointer: string): SegmentPart & { from: number } {
+  const { segment, offset, lengthBytes } = parseEventPointer(pointer)
+  return { id: segment.split('/')[2]!, from: offset, until: offset + lengthBytes }
+}
+
+test(
+  "topics: positions, pointers, parts and groups work inside Kafka's batches",
+  withBroker(async ({ store, client }) => {
+    const topic = store.stream<number>('t')
+    await topic.create({ partitions: 1 })
+    const all = range(0, 100)
+    const records = all.map((n) => ({ key: keyOf(n), value: `${n}`, timestamp: n, headers: { n: `${n}` } }))
+    succeeded(await client.produce('t', batchOf([{ key: 'gone', value: null }, ...records], { gzip: true })))
+    const events = await collect(topic.read({ until }))
+    deepStrictEqual(
+      events.map(({ key, value, time, headers }) => ({
+        key,
+        value: `${value}`,
+        timestamp: time!.getTime(),
+        headers,
+      })),
+      records,
+    )
+    const part = partOf(events[50]!.pointer)
+    deepStrictEqual(await valuesOf(topic.read({ segments: [part] })), [50])
+    await rejects(valuesOf(topic.read({ segments: [{ ...part, from: part.from + 1 }] })), failsWith('decode'))
+    const segments = await topic.segments({ parts: 4 })
+    deepStrictEqual([segments.length, await valuesOf(topic.read({ segments }))], [4, all])
+
+    const reader = topic.read()
+    for await (const { value } of reader) if (value === 29) break
+    const group = topic.group('g')
+    deepStrictEqual(await valuesOf(group.reader({ until: reader.cut() })), all.slice(0, 30))
+    const checkpoint = await group.checkpoint()
+    deepStrictEqual(await valuesOf(group.reader({ until })), all.slice(30))
+    strictEqual((await group.lag()).bytes, 0)
+    await group.reset(checkpoint)
+    await topic.truncate(reader.cut())
+    for (const rest of [group.reader({ until }), topic.read({ from: { agoMs: 3_600_000 }, until })])
+      deepStrictEqual(await valuesOf(rest), all.slice(30))
+  }),
+)
+
+test(
+  "topics: writes follow Kafka's partitioner, also those that are sent again after growth",
+  withBroker(async ({ store, client }) => {
+    const topic = store.stream<number>('t', { key: keyOf, create: { partitions: 2 } })
+    await topic.writeAll(range(0, 20))
+    await topic.update({ partitions: 5 })
+    await topic.writeAll(range(20, 60))
+    await topic.writeAll(range(60, 80), { idempotencyKey: 'once' })
+    await using begun = await topic.transaction()
+    const resumed = await topic.openTransaction(begun.id)
+    await resumed.writeAll(range(80, 100))
+    await resumed.commit()
+    for (const n of range(100, 105)) await topic.write(n, { ifTail: await topic.cut('tail') })
+    for (const partition of range(0, 5))
+      deepStrictEqual(
+        (await client.values({ topic: 't', partition })).map(Number).toSorted((a, b) => a - b),
+        range(0, 105).filter((n) => partitionOfKey(Buffer.from(keyOf(n)), n < 20 ? 2 : 5) === partition),
+      )
+  }),
+)
+
+test(
+  'topics: every reader keeps the order of a key while the topic grows',
+  withBroker(async ({ store, machine }) => {
+    const { clock } = machine.host
+    const topic = store.stream<number>('t', { create: { partitions: 2 } })
+    // One old partition takes many reads, so the successors of the other would overtake it.
+    const headers = { padding: 'x'.repeat(60_000) }
+    await topic.writeAll(range(-100, 0), { key: keyOf(0), headers })
+    await using writer = topic.writer()
+    let count = 0
+    for (const partitions of [3, 7]) {
+      const growing = topic.update({ partitions }).then(() => true)
+      for (let left = 3; left > 0; ) {
+        for (const n of range(count, (count += 20))) await writer.push(n, { key: keyOf(n) })
+        if ((await Promise.race([growing, sleep(clock, 3)])) === true) left--
+      }
+    }
+    await writer.flush()
+    const check = (values: readonly number[]): void =>
+      deepStrictEqual(
+        Map.groupBy(
+          values.filter((n) => n >= 0),
+          keyOf,
+        ),
+        Map.groupBy(range(0, count), keyOf),
+      )
+    check(await valuesOf(topic.read({ until })))
+    const segments = await topic.segments()
+    strictEqual(segments.at(-1)!.predecessors.length, 5)
+    check(await valuesOf(topic.read({ segments })))
+
+    const shared: number[] = []
+    const consume = (): Promise<void> =>
+      topic.group('g').consume(({ value }) => (value < 0 ? sleep(clock, 50) : shared.push(value)), { until })
+    await Promise.all([consume(), consume()])
+    check(shared)
+
+    const acks: Promise<unknown>[] = []
+    const open = new Set<string>()
+    for await (const segment of topic.group('h').segments({ until })) {
+      ok([...open].every((id) => id.at(-1) === segment.id.at(-1)))
+      open.add(segment.id)
+      acks.push(
+        sleep(clock, 10_000 * open.size)
+          .then(() => open.delete(segment.id))
+          .then(() => segment.ack()),
+      )
+    }
+    await Promise.all(acks)
+  }),
+)
