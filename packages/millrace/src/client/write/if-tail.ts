@@ -1,5 +1,5 @@
 /** Writes with `ifTail`: one conditional append to the segment of the events' key. */
-import { orAborted } from '../../base/concurrency/waiting.ts'
+import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
 import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'
@@ -8,7 +8,7 @@ import { targetOf } from '../metadata/resolve.ts'
 import { cutOfAnother, parseCuts, type StreamCut } from '../read/cuts.ts'
 import type { StoreContext } from '../store-context.ts'
 import { routeOf } from '../wire/routes.ts'
-import { isSegmentError, type Wait } from '../wire/segment-calls.ts'
+import { isSegmentError, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
 import { EVENT_BYTES_MAX, withHeaders } from './event-queue.ts'
@@ -54,11 +54,20 @@ export async function writeIfTail(
   })
   const data = oneAppendOf(payloads, stream)
   const hash = key === undefined ? SINGLE_ORDER : context.keyHashes.of(key.toString())
-  const { id, name } = routeOf(open, routing.hashOf(hash, events[0]!.metadata))!
+  const { id, name, kind } = routeOf(open, routing.hashOf(hash, events[0]!.metadata))!
   // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
   const expectedOffset = cut.get(id) ?? -1
-  const outcome =
-    expectedOffset < 0 ? 'sealed' : await orAborted(append(parts, name, { data, expectedOffset }), signal)
+  const attempt = (): ReturnType<typeof append> =>
+    orAborted(append(parts, name, { data, expectedOffset }), signal)
+  let outcome = expectedOffset < 0 ? 'sealed' : await attempt()
+  // Behind an open Kafka transaction, a partition refuses although its tail has not moved. After a `conflict`, the
+  // application would find the same tail and try again at once.
+  for (const backoff = new Backoff(context.host); kind === 'topic' && outcome === 'grown'; ) {
+    const state = await unlessMissing(context.segments.segmentState(name, { signal }))
+    if (state?.writeOffset !== expectedOffset) break
+    await backoff.wait(signal, context.closing)
+    outcome = await attempt()
+  }
   if (outcome === 'stored') return context.writes.count(events.length, data.length)
   const what = outcome === 'grown' ? 'no longer ends at the ifTail cut' : 'was sealed after the ifTail cut'
   const problem = `Nothing was written to ${stream}: the key's segment ${what}. Read up to the current tail, and decide again`

@@ -130,7 +130,7 @@ test(
 )
 
 test(
-  'native writes: a held event is stored once through a crash, and conditional writes conflict meanwhile',
+  'native writes: a held event is stored once through a crash, and conditional writes wait for it',
   withTopic(async (broker, topic) => {
     const commit = await beginKafka(broker)
     const before = await connect(broker)
@@ -140,10 +140,16 @@ test(
     const after = await connect(broker)
     strictEqual((await after.call(SET_UP, 'append-setup')).lastEventNumber, 1)
     await after.call(appendOf([Buffer.from('held')]), 'invalid-event-number')
-    await rejects(topic.write('no', { ifTail: (await topic.info()).tail }), failsWith('conflict'))
+    let isRefused = false
+    const conditional = topic
+      .write('no', { ifTail: (await topic.info()).tail })
+      .finally(() => (isRefused = true))
+    const refused = rejects(conditional, failsWith('conflict'))
     await topic.write('keyed', { idempotencyKey: 'once' })
     await checkBoth(broker, [])
+    strictEqual(isRefused, false)
     await commit()
+    await refused
     await topic.write('keyed', { idempotencyKey: 'once' })
     await topic.write('last', { ifTail: (await topic.info()).tail })
     await checkBoth(broker, ['kafka', 'held', 'keyed', 'last'])
