@@ -12,11 +12,8 @@ test(
         () => store.stream('a/b', { key, create: { segments: 8 } } as never),
         /Unknown option 'segments'.*scaling/,
       ],
-      [() => store.stream('a/b', {} as never), /`key`/],
-      [
-        () => store.stream('a/b', undefined as never),
-        /Expected an object for stream\(\). Valid options: key,/,
-      ],
+      [() => store.stream('a/b', { key: 'id' } as never), /`key`/],
+      [() => store.stream('a/b', null as never), /Expected an object for stream\(\). Valid options: key,/],
       [() => store.stream('a/b', { key, create: true } as never), /Expected an object for a stream policy/],
       [() => store.streams({ scopes: 'a' } as never), /Unknown option 'scopes' for streams\(\)/],
       [() => orders.read({ untill: 'tail' } as never), /Unknown option 'untill' for read\(\)/],

@@ -128,3 +128,47 @@ test(
     await Promise.all(acks)
   }),
 )
+
+test(
+  'topics: readers pass the gaps of compaction, and a tombstone is never skipped there',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, {
+      'cleanup.policy': 'compact',
+      'segment.ms': '1',
+      'min.cleanable.dirty.ratio': '0',
+    })
+    const before = broker.store.stream<number>('t')
+    const cuts: string[] = []
+    for (const [n, key] of ['a', 'b', 'a', 'c', 'a'].entries()) {
+      await before.write(n, { key })
+      cuts.push(await before.cut('tail'))
+    }
+    await before.remove('c')
+    const all = { until, tombstones: true }
+    const pointers = (await collect(before.read(all))).map(({ pointer }) => pointer)
+    await broker.world.sleep(40_000)
+    await broker.restart()
+    const topic = broker.store.stream<number>('t')
+    deepStrictEqual(
+      (await collect(topic.read(all))).map(({ value, pointer }) => [value, pointers.indexOf(pointer)]),
+      [
+        [1, 1],
+        [4, 4],
+        [null, 5],
+      ],
+    )
+    await rejects(collect(topic.read({ until })), failsWith('decode', /tombstones: true/))
+    deepStrictEqual(await valuesOf(topic.read({ segments: [partOf(pointers[2]!)] })), [])
+    const segments = await topic.segments({ parts: 6 })
+    deepStrictEqual(await valuesOf(topic.read({ segments, tombstones: true })), [1, 4, null])
+
+    const inGap = cuts[2]!
+    const reader = topic.read({ until: inGap })
+    deepStrictEqual([await valuesOf(reader), reader.cut()], [[1], inGap])
+    const group = topic.group('g')
+    deepStrictEqual(await valuesOf(group.reader({ until: inGap })), [1])
+    for (const rest of [topic.read({ ...all, from: inGap }), group.reader(all)])
+      deepStrictEqual(await valuesOf(rest), [4, null])
+    strictEqual((await group.lag()).events, 0)
+  }),
+)
