@@ -5,7 +5,6 @@ import { joinRetention, splitRetention } from '../../protocol/controller/retenti
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
 import {
   isSameRetention,
-  retentionInForce,
   type SettingsPatch,
   type StreamChange,
   type StreamRecord,
@@ -18,13 +17,18 @@ import { withPartitions } from '../topics.ts'
 
 export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): StreamConfig {
   const { tags, hasDefaultAge: _, ...rest } = record.settings
-  const config = { ...rest, retentionPolicy: retentionInForce(record), streamInfo, tags: { tag: tags } }
+  const config = { ...rest, retentionPolicy: shownRetention(record), streamInfo, tags: { tag: tags } }
   const { configs = {}, layout } = record.topic ?? {}
   return {
     ...config,
     ...(rest.kind === 'topic' && { compact: isCompacted(configs) }),
     ...(layout && { hasPartitions: true }),
   }
+}
+
+/** A compacted mirror shows the retention that its source applies for both. */
+function shownRetention({ topic, settings }: StreamRecord): RetentionPolicy | undefined {
+  return isDeleting(topic?.configs ?? {}) ? settings.retentionPolicy : undefined
 }
 
 /** For `patchStream`: those of the resulting settings that the update names. */
@@ -70,7 +74,7 @@ function withCompaction(
   const { configs } = before.topic!
   if (compact === undefined || (compact === isCompacted(configs) && (!compact || retention === undefined)))
     return record
-  const shown = retentionInForce(before)
+  const shown = shownRetention(before)
   const isDefault = before.settings.hasDefaultAge && splitRetention(shown).size === undefined
   const kept = compact && isDefault ? undefined : shown
   const retentionPolicy = retention === undefined ? kept : record.settings.retentionPolicy
@@ -108,7 +112,7 @@ export function replacedSettings(config: StreamConfig, settings: StreamSettings)
 
 /** Of a policy with two limits, Pravega's clients see only the age. So a request with an age keeps the size. */
 export function replacedRetention(record: StreamRecord, asked: RetentionPolicy | undefined): SettingsPatch {
-  const present = retentionInForce(record)
+  const present = shownRetention(record)
   const { age, size = age && present?.sizeLimit } = splitRetention(asked)
   const retentionPolicy = joinRetention({ age, size })
   return isSameRetention(retentionPolicy, present) ? {} : { retentionPolicy, hasDefaultAge: undefined }

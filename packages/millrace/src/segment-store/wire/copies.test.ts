@@ -119,7 +119,7 @@ test('copies: an event that exceeds a request is stored whole, and counts once',
     strictEqual(await calls.ask(MIRROR, { about: 'offset', value: data.length }), 3)
     deepStrictEqual(
       await calls.arrivals(MIRROR, { from: 0, to: data.length }),
-      [0, 2 ** 20, 10 * 2 ** 20].map((offset) => ({ ...arrival, offset })),
+      [0, 2 ** 20, 10 * 2 ** 20].map((offset, events) => ({ ...arrival, offset, events })),
     )
     await calls.close()
     await close()

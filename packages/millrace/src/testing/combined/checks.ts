@@ -52,7 +52,7 @@ export async function checkCopy(
   run: Run,
   site: Site,
   feed: Feed,
-  { hasCaughtUp = false } = {},
+  { hasCaughtUp = false }: { hasCaughtUp?: boolean } = {},
 ): Promise<void> {
   for (const view of feed.views) await checkView(run, site, feed, view)
   for (const stream of feed.streams) {

@@ -19,7 +19,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['controller/mirror/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
   "a promotion repeats the former source's deletions": {
-    seed: 2,
+    seed: 24,
     symptom: /lost: the stream/,
     edits: [
       [

@@ -4,7 +4,6 @@
  * if an earlier controller is still running.
  */
 import { inParallel, mapInParallel } from '../../../base/concurrency/queues.ts'
-import { isDeepStrictEqual } from '../../../base/equal.ts'
 import { unlessMissing } from '../../../client/wire/segment-calls.ts'
 import { BASE_ID_ATTRIBUTE, SNAPSHOT_ATTRIBUTE } from '../../../protocol/kafka/mirrors.ts'
 import { byKey } from '../../../protocol/key-range.ts'
@@ -109,8 +108,11 @@ export class Replica {
 
   /** Truncates the mirror to its source's head. */
   async adoptHead(head: Round['head']): Promise<void> {
-    const before = await this.record()
-    if (truncatedTo(before, head) !== before) await this.change((record) => truncatedTo(record, head))
+    const isBehind = await this.#with.streams.ask(this.open, this.name.stream, {
+      record: await this.record(),
+      question: (record) => truncatedTo(record, head) !== record,
+    })
+    if (isBehind) await this.change((record) => truncatedTo(record, head))
   }
 
   /** Copies the parts, which begin where the source's segments do. */
@@ -133,7 +135,7 @@ export class Replica {
     const id = uuidHex(randomUuid(host.random))
     const staged = {
       id,
-      parts: parts.map(({ weigh: _, ...part }) => part),
+      parts: parts.map((part) => ({ ...part, weigh: undefined })),
     }
     // The record names the staging segments before they exist, so that a crash leaks none.
     await this.#replaceStaged(undefined, staged)
@@ -303,7 +305,8 @@ function truncatedTo(record: StreamRecord, head: Round['head']): StreamRecord {
   const theirs = frontierOf(record, new Map(head.map(([id, offset]) => [BigInt(id), offset])))
   if ('refused' in theirs) return record
   const cut = cutOf(withFinished(record, laterOf(headOf(record), theirs)))
-  if (isDeepStrictEqual(cut, cutOf(headOf(record)))) return record
+  const own = cutOf(headOf(record))
+  if ([...cut].every(([id, offset]) => own.get(id) === offset)) return record
   const change = changeStream(record, { kind: 'truncate', cut, inUseSince: Infinity })
   return 'refused' in change ? record : change.record
 }
