@@ -23,7 +23,7 @@ export async function measureHttp(results: Results, options: Options): Promise<v
   await using empty = new Child({ name: 'fastify', command: process.execPath, args })
   const emptyRate = await post(String((await empty.event('ready', 60_000))['http']), single, options)
   await empty.kill()
-  const singleRate = await withStream(options, 16, (url) => post(url, single, options))
+  const singleRate = await withStream(options, 16, (url) => post(`${url}?spread=true`, single, options))
   add('single events', '/s', singleRate)
   add('rate of single events to an empty fastify route', '', singleRate / emptyRate)
 
