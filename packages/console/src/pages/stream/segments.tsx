@@ -77,7 +77,7 @@ export function Segments({ stream: { name, policy, topology } }: { stream: Strea
           <Loaded query={history}>{() => picture && <Canvas picture={picture} show={show} />}</Loaded>
         </div>
       </Card>
-      {picture && !isTopic(stream.policy) && (
+      {picture && !isTopic(policy) && (
         <Card key={span} title="Splits and merges">
           <PagedTable
             label="Splits and merges"

@@ -107,19 +107,3 @@ test('find: refuses a key that nothing stores, and the position of another strea
   await rejects(log.truncate(position), failsWith('stream-not-found'))
   await rejects(read(log, { from: position }), failsWith('stream-not-found'))
 })
-
-test('find: last counts the survivors of a compacted topic', async () => {
-  await using store = await testStore()
-  const log = store.stream<number>('a/log', {
-    key: (n) => (n < 3 ? `once-${n}` : 'often'),
-    create: { compact: true },
-  })
-  await log.writeAll(range(0, 500), { headers: { padding: 'x'.repeat(4096) } })
-  await store.clock.advance(2000)
-  await log.write(500)
-  await store.clock.advance(120_000)
-  const all = await read(log, {})
-  ok(all.length < 10)
-  for (const last of [1, 3, 20]) deepStrictEqual(await read(log, { last }), all.slice(-last))
-  deepStrictEqual(await read(log, { last: 1, key: 'once-1' }), [1])
-})

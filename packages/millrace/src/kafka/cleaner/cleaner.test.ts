@@ -664,3 +664,20 @@ test(
     }
   }),
 )
+
+test(
+  'compaction: a read of the last events counts only survivors',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    for (const texts of ['a=1 b=1 c=1', 'c=2 c=3', 'c=4 d=1 c=5', 'c=6', 'e=1']) {
+      await produce(broker, texts)
+      await broker.world.sleep(1100)
+    }
+    await broker.world.sleep(ROUND)
+    for (const last of range(1, 6)) {
+      let keys = ''
+      for await (const { key } of streamOf(broker).read({ last, until: 'tail' })) keys += key!
+      strictEqual(keys, 'abdce'.slice(-last))
+    }
+  }),
+)
