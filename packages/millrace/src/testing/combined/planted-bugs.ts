@@ -14,8 +14,8 @@ interface Bug {
 
 export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a mirror drops the entries that its source has dropped': {
-    seed: 1,
-    symptom: /are lost|is corrupt|lost: the stream/,
+    seed: 41,
+    symptom: /are lost/,
     edits: [['controller/mirror/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
   "a promotion repeats the former source's deletions": {
