@@ -3,8 +3,7 @@
  * followed by the epoch, number and offset of each segment, all in base 36. A position in a set repeats that for each
  * member. Pravega's text for a stream cut is compressed, which is too slow for every event.
  */
-import { createHash } from 'node:crypto'
-import { LruCache } from '../base/collections/lru.ts'
+import { murmur3OfText } from './murmur3.ts'
 import { scopedName, segmentIdOf, splitSegmentId } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
 import { looksLikeStreamCut, parseStreamCut } from './stream-cut.ts'
@@ -17,17 +16,11 @@ const TAG = /^p[\da-z]{1,10}$/
 const BEGINNING = /^p([\da-z]{1,10}_|[\da-z]{10}$)/
 const SEGMENT = /^([\da-z]{1,6})\.([\da-z]{1,6})\.(-1|[\da-z]{1,10})$/
 
-const tags = new LruCache<string, string>(1024 * 1024)
-
 /** Takes `scope/stream` in either spelling. With a weaker hash, similar names would accept each other's positions. */
 export function tagOf(stream: string): string {
-  let tag = tags.get(stream)
-  if (tag === undefined) {
-    const hash = createHash('sha256').update(stream.replaceAll('_', '.')).digest()
-    tag = `p${hash.readUIntBE(0, 6).toString(36).padStart(10, '0')}`
-    tags.set(stream, tag, stream.length + tag.length)
-  }
-  return tag
+  const { firstHigh, firstLow } = murmur3OfText(stream.replaceAll('_', '.'), 0)
+  const highest48Bits = (firstHigh >>> 0) * 2 ** 16 + (firstLow >>> 16)
+  return `p${highest48Bits.toString(36).padStart(10, '0')}`
 }
 
 /** The text before and after the offset of one segment. `cuts` is keyed by `scope/stream`. Equal cuts give equal text. */

@@ -6,8 +6,6 @@ import io.pravega.client.stream.Stream;
 import io.pravega.client.stream.StreamCut;
 import io.pravega.client.stream.impl.StreamCutImpl;
 import java.io.Serializable;
-import java.nio.ByteBuffer;
-import java.nio.charset.StandardCharsets;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
@@ -71,8 +69,8 @@ public final class Cut implements Serializable {
 
   /** See packages/millrace/src/protocol/position.ts. */
   private static String tagOf(String stream) {
-    byte[] hash = Hashing.sha256().hashString(stream.replace('_', '.'), StandardCharsets.UTF_8).asBytes();
-    String digits = Long.toString(ByteBuffer.wrap(hash).getLong() >>> 16, 36);
+    long hash = Hashing.murmur3_128().hashUnencodedChars(stream.replace('_', '.')).asLong();
+    String digits = Long.toString(hash >>> 16, 36);
     return "p" + "0".repeat(10 - digits.length()) + digits;
   }
 
