@@ -188,9 +188,13 @@ test('mirrored topic: a rejoin drops entries beyond the fork that have no events
     await us.mirror.promote({ force: true })
     await us.produce(['new'])
     sites.heal()
-    await eu.mirror.rejoin()
+    strictEqual((await eu.mirror.rejoin())[0]!.unreplicated, undefined)
     await eu.until('following')
     deepStrictEqual(await eu.values(), ['shared', 'new'])
+    const [ours, theirs] = [eu, us].map(({ kafka }) =>
+      kafka.call(FIRST, async (client) => ({ errorCode: 0, records: await client.readAll('t') })),
+    )
+    deepStrictEqual(await ours, await theirs)
   }))
 
 for (const policy of [{ metadata: true }, { partitions: 1 }, { partitions: 1, compact: true }])
