@@ -2,7 +2,7 @@
 import { utf8Of, withoutByteOrderMark } from '../base/parsing/text.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import { EventWalker, type StoredEvents } from './read/event-walker.ts'
-import { isBytes } from './write/event-metadata.ts'
+import { isBytes } from './write/headers.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from './write/event-queue.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'

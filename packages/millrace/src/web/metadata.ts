@@ -1,6 +1,7 @@
 /** Converts keys, headers and times to and from the JSON of the HTTP API. */
 import { invalidArgument, MillraceError } from '../client/millrace-error.ts'
 import type { EventHeaders } from '../client/value-types.ts'
+import { isBytes, pairsOf } from '../client/write/headers.ts'
 import type { Received } from './follow.ts'
 import { fromBase64, toBase64 } from './values.ts'
 
@@ -33,13 +34,12 @@ export function membersOf(stream: string, { key = null, headers = [], time }: Ev
   const encode = (part: unknown, what: string): string | null => {
     if (part === null) return null
     const bytes = typeof part === 'string' ? utf8Of(part) : part
-    if (!(bytes instanceof Uint8Array))
+    if (!isBytes(bytes))
       throw invalidArgument(`${what} for ${stream} must be a string or a Uint8Array, not ${typeof part}`)
     size += bytes.length
     return toBase64(bytes)
   }
   const list = pairsOf(headers).map(([name, value]) => {
-    if (typeof name !== 'string') throw invalidHeaders()
     size += HEADER_OVERHEAD_BYTES + utf8Of(name).length
     return { name, value: encode(value, `The header '${name}'`) }
   })
@@ -51,18 +51,6 @@ export function membersOf(stream: string, { key = null, headers = [], time }: Ev
   if (time !== undefined && (!(time instanceof Date) || Number.isNaN(time.getTime())))
     throw invalidArgument('The `time` of a write must be a valid Date')
   return { raw, time }
-}
-
-function pairsOf(headers: unknown): readonly (readonly unknown[])[] {
-  if (Array.isArray(headers))
-    return headers.map((one) => (Array.isArray(one) ? one : [one?.name, one?.value]))
-  // A `Map` or a `Headers` has no own members, and would look empty.
-  if (typeof headers !== 'object' || headers === null || Symbol.iterator in headers) throw invalidHeaders()
-  return Object.entries(headers).filter(([, value]) => value !== undefined)
-}
-
-function invalidHeaders(): MillraceError {
-  return invalidArgument('`headers` must be a plain object, or an array of [name, value] pairs')
 }
 
 /** The server sends `raw` only where text loses something. */

@@ -3,8 +3,9 @@
  * for a segment, because only the segment's stream decides whether they are stored.
  */
 import { ENVELOPE_BYTES, METADATA_BYTES_MAX, writeEnvelopeHead } from '../../protocol/segment/envelope.ts'
-import { invalidArgument, MillraceError } from '../millrace-error.ts'
+import { MillraceError } from '../millrace-error.ts'
 import type { EventHeaders } from '../value-types.ts'
+import { pairsOf } from './headers.ts'
 
 export type { EventHeaders }
 
@@ -122,18 +123,11 @@ export function writePart(target: Buffer, start: number, part: string | Uint8Arr
   return length
 }
 
-type Pair = readonly [name: string, value: string | Uint8Array | null]
-
 /** Undefined if there are none. Throws `invalid-argument`. */
 export function encodeHeaders(headers: EventHeaders): Buffer | undefined {
   const pairs = pairsOf(headers)
   let bytes = 0
-  for (const [name, value] of pairs) {
-    if (typeof name !== 'string') throw invalidHeaders()
-    if (typeof value !== 'string' && value !== null && !isBytes(value))
-      throw invalidArgument(`The header '${name}' must be a string or a Uint8Array, not ${typeof value}`)
-    bytes += 8 + Buffer.byteLength(name) + Buffer.byteLength(value ?? '')
-  }
+  for (const [name, value] of pairs) bytes += 8 + Buffer.byteLength(name) + Buffer.byteLength(value ?? '')
   if (bytes === 0) return undefined
   const encoded = Buffer.allocUnsafe(bytes)
   let at = 0
@@ -144,21 +138,4 @@ export function encodeHeaders(headers: EventHeaders): Buffer | undefined {
     at += 8 + nameBytes + valueBytes
   }
   return encoded
-}
-
-function pairsOf(headers: unknown): readonly Pair[] {
-  if (Array.isArray(headers))
-    return headers.map((one) => (Array.isArray(one) ? [one[0], one[1]] : [one?.name, one?.value]))
-  // A `Map` or a `Headers` has no own members, and would look empty.
-  if (typeof headers !== 'object' || headers === null || Symbol.iterator in headers) throw invalidHeaders()
-  return Object.entries(headers).filter(([, value]) => value !== undefined)
-}
-
-function invalidHeaders(): MillraceError {
-  return invalidArgument('`headers` must be a plain object, or an array of [name, value] pairs')
-}
-
-/** Under some test runners, a `Buffer` comes from another realm, and so is not `instanceof Uint8Array`. */
-export function isBytes(value: unknown): value is Uint8Array {
-  return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array'
 }

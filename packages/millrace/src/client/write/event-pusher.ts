@@ -15,11 +15,11 @@ import {
   type EventOptions,
   type EventMetadata,
   type FullMetadata,
-  isBytes,
   type Key,
   keyIn,
   refusalOf,
 } from './event-metadata.ts'
+import { isBytes } from './headers.ts'
 import { SINGLE_ORDER } from './routing.ts'
 
 export const EVENT_OPTIONS = { key: true, headers: true, time: true } as const
