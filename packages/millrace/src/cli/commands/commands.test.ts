@@ -64,7 +64,7 @@ test(
     await run(['write', 'mixed'], { input: '{"id": 12345678901234567890}\nhello\n"hello"\n\n' })
     const { stdout } = await run(['read', 'mixed', '--json'])
     deepStrictEqual(
-      stdout.split('\n').map((line) => line.replace(/^.*?",/, '')),
+      stdout.split('\n').map((line) => line.replace(/^.*?"position":"[^"]+",/, '')),
       ['"value":{"id": 12345678901234567890}}', '"text":"hello"}', '"value":"hello"}', '"text":""}', ''],
     )
   }),

@@ -90,6 +90,15 @@ test('find: last counts only what is delivered, also within a batch and through 
   deepStrictEqual(await read(alias, { last: 2, key: 'key-0' }), [994, 1001])
 })
 
+test('find: the last event of a removed key in a compacted topic is its tombstone', async () => {
+  await using store = await testStore()
+  const prices = store.stream<number>('a/prices', { create: { compact: true } })
+  await prices.write(1, { key: 'tea' })
+  await prices.remove('tea')
+  await using reader = prices.read({ key: 'tea', last: 1, until: 'tail' })
+  await rejects(reader[Symbol.asyncIterator]().next(), failsWith('decode', /tombstone/))
+})
+
 test('find: refuses a key that nothing stores, and the position of another stream', async () => {
   await using store = await testStore()
   // Java's hash codes of these names are equal.

@@ -4,6 +4,7 @@
  * that compaction has removed or that the reader skips.
  */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { Form } from '../../protocol/segment/segment-attributes.ts'
 import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
 import { invalidArgument } from '../errors.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
@@ -12,7 +13,7 @@ import { parseSegmentId } from '../metadata/topology.ts'
 import { wholeSegments } from '../parts/segments.ts'
 import { tailOf } from '../read/cuts.ts'
 import { EventWalker } from '../read/event-walker.ts'
-import { type EventForm, keyOfValue } from '../read/events.ts'
+import { type EventBatch, type EventForm, keyOfValue } from '../read/events.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { SegmentReaders } from '../read/segment-readers.ts'
 import { type SegmentClaim, StreamProgress } from '../read/stream-progress.ts'
@@ -166,17 +167,17 @@ class BackwardCounter<T> {
         if (chunk.kind !== 'events') return { count, end: at }
         if (key !== undefined) await form.values.prepareBatch?.(chunk, signal)
         for (const walker = new EventWalker(chunk); walker.next(); this.#scanned++)
-          if (this.#isWanted(chunk.data, walker) && ++count === countMax)
-            return { count, end: walker.endOffset }
+          if (this.#isWanted(chunk, walker) && ++count === countMax) return { count, end: walker.endOffset }
       }
     } finally {
       readers.close()
     }
   }
 
-  #isWanted(data: Buffer, walker: EventWalker): boolean {
+  #isWanted({ data, form: stored }: EventBatch, walker: EventWalker): boolean {
     const { form, key, tombstones } = this.#search
-    if (walker.isTombstone && !tombstones) return false
+    // A reader of a compacted topic must not get a removed value as the last one.
+    if (walker.isTombstone && !tombstones && stored !== Form.compacted) return false
     if (key === undefined) return true
     try {
       return (
