@@ -1,6 +1,7 @@
 /** One stream through Kafka's, Pravega's and our own protocols, while it splits and merges. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { within } from '../child.ts'
 import { needJava } from '../java.ts'
 import { decodeNumbered, encodeNumbered, keyName, type NumberedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
@@ -27,6 +28,10 @@ export const mixedCases: readonly KafkaCase[] = [
   {
     name: "records: Pravega's client reads and writes a topic that Kafka's client created, through kill -9",
     run: () => onServer({}, onTopic),
+  },
+  {
+    name: "records: Pravega's readers fail at once on a compacted topic, and say why",
+    run: () => onServer({}, onCompacted),
   },
 ]
 
@@ -166,4 +171,19 @@ async function onTopic(scene: Scene): Promise<void> {
   await pravega.command('group', SCOPE, 'readers', stream)
   expectInOrder(await pravega.events('read', SCOPE, 'readers', 'reader', count), count)
   expectInOrder(await pravega.events('batch', SCOPE, stream), count)
+}
+
+async function onCompacted(scene: Scene): Promise<void> {
+  await using pravega = await withPravega(scene)
+  const stream = scene.store.stream(`${SCOPE}/prices`, { create: { compact: true } })
+  await stream.write(1, { key: 'tea' })
+  await pravega.command('group', SCOPE, 'readers', 'prices')
+  for (const command of [
+    ['read', SCOPE, 'readers', 'reader', 1],
+    ['batch', SCOPE, 'prices'],
+  ])
+    await assert.rejects(
+      within(10_000, 'the reader fails', pravega.command(...command)),
+      /failed .*is compacted/,
+    )
 }

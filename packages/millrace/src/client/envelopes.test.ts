@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
+import { z } from 'zod'
 import { dateOf } from '../base/date.ts'
 import { pack } from '../protocol/segment/envelope.ts'
 import { failsWith } from '../testing/harness/client.ts'
@@ -106,9 +107,73 @@ for (const [kind, create] of Object.entries(KINDS)) {
   })
 }
 
+test('envelopes: a missing stream gets metadata if its first events need it', async () => {
+  await using store = await testStore()
+  const writes: ((log: Stream<number>) => Promise<unknown>)[] = [
+    (log) => Promise.all([log.write(1, { key: 'k' }), log.write(2, { headers })]),
+    (log) => log.write(1, { key: 'k', time, idempotencyKey: 'once' }),
+    (log) => log.remove('k'),
+    async (log) => {
+      await using writer = log.writer()
+      await writer.push(1, { key: 'k', headers })
+    },
+  ]
+  for (const [n, write] of writes.entries())
+    for (const register of [false, true]) {
+      const log = store.stream(`a/${register}-${n}`, { schema: z.number(), register })
+      await write(log)
+      strictEqual((await eventsOf(log))[0]!.key, 'k')
+    }
+  await rejects(store.stream('a/plain', { create: {} }).write(1, { headers }), /fixed at creation/)
+})
+
+for (const [kind, create] of Object.entries(KINDS)) {
+  test(`envelopes: a handle for a ${kind} with keys writes nothing to a plain stream`, async () => {
+    await using store = await testStore()
+    const [plain, log] = [store.stream('a/log'), store.stream('a/log', { create })]
+    await plain.write(0)
+    const writer = log.writer()
+    const ifTail = await plain.cut('tail')
+    await rejects(log.write(1, { ifTail }), failsWith('conflict'))
+    await writer.push(1)
+    const writes = [
+      log.write(1),
+      log.writeAll([1]),
+      log.write(1, { idempotencyKey: 'once' }),
+      log.transaction(),
+      writer.close(),
+    ]
+    await Promise.all([...writes.map((write) => rejects(write, failsWith('conflict'))), plain.write(2)])
+    deepStrictEqual(await pairsOf(plain), ['=0', '=2'])
+    await plain.delete()
+    await log.write(3, { key: 'k' })
+    deepStrictEqual(await pairsOf(log), ['k=3'])
+  })
+
+  test(`envelopes: the writers of a deleted ${kind} do not continue without keys`, async () => {
+    await using store = await testStore()
+    const [admin, log] = [store.stream('a/log'), store.stream('a/log', { key: () => 'k' })]
+    await admin.create(create)
+    const writer = log.writer()
+    await Promise.all([writer.push(1), writer.flush(), log.write(1)])
+    await admin.delete()
+    if (kind === 'topic') await rejects(log.write(2), failsWith('stream-not-found'))
+    else {
+      await log.write(2)
+      deepStrictEqual(await pairsOf(admin), ['k=2'])
+      await admin.delete()
+    }
+    await admin.write(3)
+    await writer.push(4)
+    await rejects(writer.close(), failsWith('conflict'))
+    await rejects(log.write(4), failsWith('conflict'))
+    deepStrictEqual(await pairsOf(admin), ['=3'])
+  })
+}
+
 test('envelopes: a plain stream refuses metadata, and stores the writes around it', async () => {
   await using store = await testStore()
-  const log = store.stream<number>('a/log')
+  const log = store.stream<number>('a/log', { create: {} })
   for (const n of [0, 2])
     await Promise.all([
       log.write(n, { key: 'k', headers: {} }),
@@ -144,6 +209,7 @@ test('envelopes: writes follow a stream that is created again with another kind'
     await log.write(1, { key: 'k', ...first })
     deepStrictEqual(await pairsOf(log), ['k=1'])
     await log.delete()
+    await log.create()
     await Promise.all([rejects(log.write(2, { headers }), namesPolicy), log.write(3, { key: 'k' })])
     deepStrictEqual(await pairsOf(log), ['=3'])
   }

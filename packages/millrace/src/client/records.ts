@@ -2,6 +2,7 @@
 import { dateOf } from '../base/date.ts'
 import type { Envelope } from '../protocol/segment/envelope.ts'
 import { codecs } from './codecs.ts'
+import { isMillraceError } from './errors.ts'
 import { parseSpelledName } from './metadata/stream-name.ts'
 import type { Event } from './read/events.ts'
 import { contextOf, type Store } from './store.ts'
@@ -48,6 +49,7 @@ export function recordStream(
     create: metadata ? { metadata } : undefined,
   }
   return new StreamHandle(contextOf(store), parseSpelledName(name), options, {
+    acceptsAnyKind: true,
     optionsOf: ({ key, headers, timestamp, value }) => ({
       key,
       headers:
@@ -56,6 +58,16 @@ export function recordStream(
       deleted: value === null,
     }),
   })
+}
+
+/** Whether writes go to an existing plain stream. */
+export async function isPlain(stream: StreamHandle<NewRecord>, signal?: AbortSignal): Promise<boolean> {
+  const { metadata } = StreamHandle.transactionsOf(stream).calls
+  const [segment] = await metadata.current({ signal }).catch((error: unknown) => {
+    if (isMillraceError(error) && error.code === 'stream-not-found') return []
+    throw error
+  })
+  return segment !== undefined && segment.kind === undefined
 }
 
 /** How `read({ key })` finds the key of an event that stores none. */

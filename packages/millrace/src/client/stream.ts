@@ -16,7 +16,8 @@ import {
   TOMBSTONE,
   type WriteOptions,
 } from './write/event-pusher.ts'
-import type { EventOptions } from './write/event-metadata.ts'
+import { type EventOptions, needsEnvelope } from './write/event-metadata.ts'
+import { KindGuard } from './write/kind-guard.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
 import { movementOf, partsAfter } from './group/lag.ts'
@@ -104,9 +105,11 @@ export interface StreamOptions<T> {
   /**
    * What to do if the stream does not exist.
    * - Omitted: the first write or transaction creates it with the default policy. Reads fail with `stream-not-found`,
-   *   which catches misspelled names.
+   *   which catches misspelled names. If the first writes have headers, a time or a tombstone, it gets `metadata: true`.
+   *   A handle or writer does not create a topic again that it has written to. Once it has stored keys, it rejects with
+   *   `conflict` if a plain stream takes the name.
    * - A policy, even `{}`: writing, reading, scaling or updating creates it with that policy. An existing stream is
-   *   left as it is.
+   *   left as it is. Writes reject with `conflict` if its kind contradicts `metadata`, `partitions` or `compact`.
    * - `false`: it is never created implicitly.
    */
   readonly create?: false | StreamPolicy | undefined
@@ -134,6 +137,7 @@ export interface Stream<T = Json> {
    * @throws `stream-sealed` if the stream is sealed.
    * @throws `schema-incompatible` if the handle registers a schema, and the registry refuses it.
    * @throws `conflict` if the condition of `ifTail` does not hold, or `idempotencyKey` was used for other events.
+   * @throws `conflict` if the stream has the wrong kind. See {@link StreamOptions.create}.
    * @throws `unsupported` for `headers` or `time` on a plain stream, and for `idempotencyKey` on a Pravega server.
    * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
    * @example
@@ -308,7 +312,19 @@ const BYTES_MAX = 16 * 1024 * 1024
  * The creation policy for each shared sink. All handles of a stream write through one sink, to keep their events in
  * order. If the stream is missing, the first pending write that is allowed to create it supplies the policy.
  */
-const creations = new WeakMap<EventSink, { create: false | StreamPolicy; completion: Completion }>()
+const creations = new WeakMap<EventSink, Creation & { readonly completion: Completion }>()
+
+/** What decides the policy of a missing stream. */
+interface Creation {
+  readonly create: StreamOptions<unknown>['create']
+  readonly guard: KindGuard
+  readonly needsMetadata?: boolean
+}
+
+interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'onMalformed'> {
+  /** The `create` policy is not the user's, so an existing stream need not have its kind. */
+  readonly acceptsAnyKind?: boolean
+}
 
 /** The writer behind each sink. */
 const writers = new WeakMap<EventSink, StreamWriter>()
@@ -323,18 +339,17 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #metadata: StreamMetadata
   readonly #form: EventForm<T>
   readonly #pusher: EventPusher<T>
-  readonly #create: false | StreamPolicy
+  readonly #create: Creation['create']
+  readonly #newGuard: () => KindGuard
+  #guard: KindGuard
+  /** Registering a schema creates the stream before the held writes reach a sink. */
+  #holdsMetadata = false
   readonly #isAskedToCreate: boolean
   readonly #onGap = (gap: Gap): void =>
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
   /** `hooks` are for front ends. See records.ts. */
-  constructor(
-    context: StoreContext,
-    name: SpelledName,
-    options: StreamOptions<T>,
-    hooks: Pick<EventForm<T>, 'optionsOf' | 'onMalformed'> = {},
-  ) {
+  constructor(context: StoreContext, name: SpelledName, options: StreamOptions<T>, hooks: Hooks<T> = {}) {
     checkOptions('stream()', options, {
       key: true,
       schema: true,
@@ -352,7 +367,13 @@ export class StreamHandle<T> implements Stream<T> {
     this.#metadata = new StreamMetadata(context.controller, name)
     this.name = this.#metadata.stream
     const ensureStream = (): Promise<unknown> =>
-      this.#call(() => this.#orCreate(() => this.#metadata.writable({}), {}))
+      this.#call(() =>
+        this.#orCreate(
+          () => this.#metadata.writable({}),
+          {},
+          () => ({ needsMetadata: this.#holdsMetadata }),
+        ),
+      )
     const bound = withRegistry({ controller: context.controller, name, ensureStream }, options)
     this.#form = {
       stream: this.name,
@@ -363,7 +384,10 @@ export class StreamHandle<T> implements Stream<T> {
       timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),
     }
     this.#pusher = this.#newPusher((ms) => this.#sharedTime().advance(ms))
-    this.#create = options.create ?? {}
+    this.#create = options.create
+    const required = hooks.acceptsAnyKind === true || options.create === false ? undefined : options.create
+    this.#newGuard = () => new KindGuard(this.name, required)
+    this.#guard = this.#newGuard()
     this.#isAskedToCreate = typeof options.create === 'object'
   }
 
@@ -374,6 +398,7 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => {
       checkOptions('write()', options, WRITE_OPTIONS)
       const kept = keptOptions(options)
+      this.#onHold(value, kept)
       return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (one) => this.#write(one, kept))
     })
   }
@@ -386,6 +411,7 @@ export class StreamHandle<T> implements Stream<T> {
       checkWriteAll(values, options, WRITE_OPTIONS)
       const kept = keptOptions(options)
       const value = isCollection(values) || isAtomic(kept) ? [...values] : values
+      this.#onHold(value, kept)
       return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (all) =>
         this.#writeAll(all, kept),
       )
@@ -396,12 +422,19 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => this.write(TOMBSTONE as T, removalOf(key, options)))
   }
 
+  #onHold(value: unknown, { headers, time }: EventOptions): void {
+    this.#holdsMetadata ||=
+      value === TOMBSTONE ||
+      time !== undefined ||
+      Object.values(headers ?? {}).some((one) => one !== undefined)
+  }
+
   #write(value: T, options: Wait & WriteOptions): Promise<void> {
     return this.#call(async () => {
       if (!hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
       options.signal?.throwIfAborted()
       if (isAtomic(options)) return await this.#writeAtomically([value], options)
-      const completion = new Completion()
+      const completion = new Completion(undefined, this.#guard)
       const release = this.#holdTime(completion)
       try {
         const queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
@@ -419,7 +452,7 @@ export class StreamHandle<T> implements Stream<T> {
       const { signal } = options
       signal?.throwIfAborted()
       if (isAtomic(options)) return await this.#writeAtomically(values, options)
-      const completion = new Completion()
+      const completion = new Completion(undefined, this.#guard)
       const release = this.#holdTime(completion)
       try {
         if (isCollection(values))
@@ -452,12 +485,24 @@ export class StreamHandle<T> implements Stream<T> {
     const release = time?.hold()
     try {
       if (idempotencyKey !== undefined) {
-        const write = (): Promise<void> => writeOnce(this.#transactions, events, { idempotencyKey, signal })
+        const write = (): Promise<void> =>
+          this.#ifKindFits(() => writeOnce(this.#transactions, events, { idempotencyKey, signal }), {
+            signal,
+          })
+        const needsMetadata = events.some(({ metadata }) => needsEnvelope(metadata))
         // The abort of an unfinished transaction may wait for the server, and continues in the background.
-        await orAborted(this.#orCreate(write, { signal }), signal)
+        await orAborted(
+          this.#orCreate(write, { signal }, () => ({ needsMetadata })),
+          signal,
+        )
       } else if (ifTail !== undefined)
         await writeIfTail(
-          { context: this.#context, metadata: this.#metadata, spreads: this.#form.keyOf === null },
+          {
+            context: this.#context,
+            metadata: this.#metadata,
+            guard: this.#guard,
+            spreads: this.#form.keyOf === null,
+          },
           events,
           { ifTail, signal },
         )
@@ -492,12 +537,15 @@ export class StreamHandle<T> implements Stream<T> {
     const { open, sharedSinks, writerTimes } = this.#context
     const source = sharedSinks.takeSource()
     const meter = new Meter(this.#context.writes)
-    const sink = this.#newSink(bytesMax, source, meter)
+    const guard = this.#newGuard()
+    const sink = this.#newSink(bytesMax, source, meter, guard)
     const pusher = this.#newPusher((ms) => made.advanceTime(ms))
     const timeKey = Symbol('writer')
     const made: EventWriter<T> = new EventWriter({
       stream: this.name,
       sink,
+      guard,
+      onHold: (value, options) => this.#onHold(value, options),
       meter,
       values: this.#form.values,
       heldWrites: this.#context.heldWrites,
@@ -619,16 +667,20 @@ export class StreamHandle<T> implements Stream<T> {
       from,
       keeps,
       orCreate: (call) => this.#orCreateIfAsked(call),
-      openOther: (other, create) => new StreamHandle(this.#context, other, { codec: codecs.bytes, create }),
+      openOther: (other, create) =>
+        new StreamHandle(this.#context, other, { codec: codecs.bytes, create }, { acceptsAnyKind: true }),
     })
   }
 
   transaction(options: TransactionOptions = {}): Promise<Transaction<T>> {
-    return this.#call(() => this.#orCreate(() => newTransaction(this.#transactions, options), options))
+    const begin = (): Promise<Transaction<T>> => newTransaction(this.#transactions, options)
+    return this.#call(() => this.#orCreate(() => this.#ifKindFits(begin, options), options))
   }
 
   openTransaction(id: string, options: TransactionOptions = {}): Promise<Transaction<T>> {
-    return this.#call(() => reopenTransaction(this.#transactions, id, options))
+    return this.#call(() =>
+      this.#ifKindFits(() => reopenTransaction(this.#transactions, id, options), options),
+    )
   }
 
   transactionStatus(id: string, options: Wait = {}): Promise<TransactionStatus> {
@@ -660,7 +712,7 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   create(
-    policy: Parameters<Stream<T>['create']>[0] = this.#create === false ? {} : this.#create,
+    policy: Parameters<Stream<T>['create']>[0] = this.#create === false ? {} : (this.#create ?? {}),
   ): Promise<boolean> {
     return this.#call(async () => {
       if (policy?.sites !== undefined) {
@@ -712,14 +764,15 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   delete(): Promise<void> {
-    const forgetTime = async (): Promise<void> => {
+    const forget = async (): Promise<void> => {
       const { writerTimes } = this.#context
-      // A recreated stream must not inherit this one's event time.
+      // A recreated stream must not inherit this one's kind or event time.
+      this.#guard = this.#newGuard()
       const time = writerTimes.get(this.name)
       writerTimes.delete(this.name)
       await time?.close()
     }
-    return this.#call(() => this.#changes.delete(forgetTime))
+    return this.#call(() => this.#changes.delete(forget))
   }
 
   /** For front ends, whose clients renew leases themselves. */
@@ -771,18 +824,28 @@ export class StreamHandle<T> implements Stream<T> {
     if (!this.#metadata.isStream) writers.get(sink)?.resolveAgain()
     const first = creations.get(sink)
     if (first === undefined || first.create === false || first.completion.settled)
-      creations.set(sink, { create: this.#create, completion })
+      creations.set(sink, { create: this.#create, guard: this.#guard, completion })
     return sink
   }
 
-  #newSink(bytesMax: number, source: Source, meter: Meter = this.#context.writes): EventSink {
+  #newSink(
+    bytesMax: number,
+    source: Source,
+    meter: Meter = this.#context.writes,
+    guard: KindGuard = this.#guard,
+  ): EventSink {
     const { host, locations, slabs, appendPool } = this.#context
     const writer: StreamWriter = new StreamWriter(
       { host, locations, slabs, pool: appendPool, source, meter },
       this.#metadata,
       {
         bytesMax,
-        orCreate: (call) => this.#orCreate(call, {}, sink),
+        orCreate: (call) =>
+          this.#orCreate(call, {}, () => ({
+            guard,
+            ...creations.get(sink),
+            needsMetadata: sink.needsEnvelopes,
+          })),
         onClosed: () => this.#context.sinks.delete(sink),
       },
     )
@@ -890,15 +953,34 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#isAskedToCreate ? this.#orCreate(call, wait) : call()
   }
 
-  /** If the stream is missing, creates it and retries the call, unless the options forbid that. */
-  async #orCreate<R>(call: () => Promise<R>, wait: Wait, sink?: EventSink): Promise<R> {
+  /** For transactions, whose events do not pass the handle's sinks. */
+  async #ifKindFits<R>(call: () => Promise<R>, { signal }: Wait): Promise<R> {
+    const metadata = this.#metadata
+    const [first] = this.#guard.acceptsAll ? [] : await metadata.current({ signal })
+    const conflict = first && this.#guard.refusalOf(first.kind, metadata.ofSegment(first.name) === metadata)
+    if (conflict !== undefined) throw conflict
+    return call()
+  }
+
+  /**
+   * If the stream is missing, creates it and retries the call, unless the options forbid that. `ofWrites` describes the
+   * writes that wait for the stream by then.
+   */
+  async #orCreate<R>(call: () => Promise<R>, wait: Wait, ofWrites?: () => Partial<Creation>): Promise<R> {
     try {
       return await call()
     } catch (error) {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
-      const create = (sink && creations.get(sink)?.create) ?? this.#create
+      const creation = { create: this.#create, guard: this.#guard, ...ofWrites?.() }
+      const create = creation.create ?? creation.guard.defaultPolicy(creation.needsMetadata === true)
       if (!isMissing || create === false) throw error
-      await orAborted(this.#changes.create(create), wait.signal)
+      try {
+        await orAborted(this.#changes.create(create), wait.signal)
+      } catch (failure) {
+        if (ofWrites === undefined || !isMillraceError(failure) || failure.code !== 'conflict') throw failure
+        // Another client has just created another kind. Each write decides whether it accepts that.
+        await this.#metadata.current(wait).catch(() => Promise.reject(failure))
+      }
       return call()
     }
   }

@@ -87,7 +87,9 @@ export function spellingProblem(thing: NamedThing, spelling: string): string | u
   if (shown !== spelling) return `Invalid ${thing} name '${shown}': it looks like a secret`
   if (spelling.length > GIVEN_NAME_LENGTH_MAX) return userNameProblem(thing, spelling)
   if (/^(?!_)[\w.-]+$/.test(spelling)) return undefined
-  return `Invalid ${thing} name '${shown}': use only letters, digits, '.', '-' and '_', and do not begin with '_'`
+  const problem = `Invalid ${thing} name '${shown}': use only letters, digits, '.', '-' and '_', and do not begin with '_'`
+  if (thing !== 'stream' || !/^[\w.-]+$/.test(spelling)) return problem
+  return `${problem}. For the Kafka topic of this name, use '.${shown.slice(1)}'`
 }
 
 /** The spelling if our clients take it for this name, and otherwise the name. Only Kafka's topics can begin with `_`. */

@@ -107,3 +107,24 @@ test(
     match(await output(run, 'stream describe b'), /plain stream.*Keys do not cross protocols.*stored twice/s)
   }),
 )
+
+test(
+  'cli: records keep their keys in a new stream, and a plain stream warns once',
+  withServer(async (run) => {
+    const input = '{"value":{"c":"a"}}\n{"key":"k","value":{"c":"b"}}\n{"key":"l","value":{"c":"c"}}\n'
+    await output(run, 'stream create plain')
+    for (const [name, warnings] of [
+      ['new', undefined],
+      ['plain', 1],
+    ] as const)
+      strictEqual(
+        (await run(['write', name, '--records'], { input })).stderr.match(/Warning/g)?.length,
+        warnings,
+      )
+    match(await output(run, 'read new --json'), /"key":"k"/)
+    await output(run, 'write keyed --records', await output(run, 'read plain --json --key /c'))
+    match(await output(run, 'read keyed --json'), /"key":"b"/)
+    match((await run(['read', 'plain', '--match-key', 'k'])).stderr, /parameter `key`, or `--key`/)
+    match((await run(['read', '_schemas'])).stderr, /use '\.schemas'/)
+  }),
+)

@@ -4,8 +4,9 @@ import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promi
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { isUtf16 } from '../../base/parsing/text.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import { needsMetadata, type NewRecord, recordStream } from '../../client/records.ts'
+import { isPlain, needsMetadata, type NewRecord, recordStream } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
+import type { StreamHandle } from '../../client/stream.ts'
 import type { Writer } from '../../client/write/writer.ts'
 import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
 import { parseHeader } from '../../protocol/record-json.ts'
@@ -29,7 +30,7 @@ With --records, each line is an object as \`millrace read --json\` prints it: "k
 "text", "base64" and "deleted". "raw" restores the exact bytes of what you have not edited. To remove a key or all headers,
 also remove them from "raw". An edited value with a "schemaId" is encoded with that schema.
 Headers, times and tombstones need a topic or a stream with metadata. A missing stream is created with metadata if you pass
---header, or if the first record has more than a value.
+--header or --records. An existing plain stream uses the keys of records only for routing, and the command warns of that.
 
 Examples:
   seq 1 1000 | millrace write demo/orders --key-field 1
@@ -119,6 +120,8 @@ class LineWriter {
   readonly #stop: AbortSignal
   /** Opened with the first record, which decides whether a missing stream gets metadata. */
   #writer: Writer<NewRecord> | undefined
+  #handle: StreamHandle<NewRecord> | undefined
+  #keysChecked: Promise<void> | undefined
   #events = 0
   #bytes = 0
   #durable = 0
@@ -155,6 +158,7 @@ class LineWriter {
     this.#terminal.endProgress()
     if (failures.length > 0) throw this.#stopped(failures[0])
     if (this.#stop.aborted) throw this.#stopped(undefined)
+    await this.#keysChecked
     await this.#summarize()
   }
 
@@ -206,13 +210,24 @@ class LineWriter {
   }
 
   #pushRecord(record: NewRecord): undefined | Promise<void> {
-    this.#writer ??= recordStream(this.#store, this.#stream, {
-      metadata: needsMetadata(record) || (this.#settings.records === true && record.key !== null),
+    const isRecords = this.#settings.records === true
+    this.#handle ??= recordStream(this.#store, this.#stream, {
+      metadata: isRecords || needsMetadata(record),
       spreads: this.#settings.spread === true,
-    }).writer()
+    })
+    this.#writer ??= this.#handle.writer()
+    if (isRecords && record.key !== null) this.#keysChecked ??= this.#warnIfPlain(this.#handle)
     const backpressure = this.#writer.push(record)
     this.#events++
     return backpressure
+  }
+
+  async #warnIfPlain(handle: StreamHandle<NewRecord>): Promise<void> {
+    // The writer reports why the stream cannot be reached.
+    if (await isPlain(handle, this.#stop).catch(() => false))
+      this.#terminal.note(
+        `Warning: ${this.#stream} is a plain stream, so it does not store the records' keys. To keep them, write to a new stream or a topic.`,
+      )
   }
 
   #tick(): void {

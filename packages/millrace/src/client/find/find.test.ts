@@ -116,3 +116,11 @@ test('find: refuses a key that nothing stores, and the position of another strea
   await rejects(log.truncate(position), failsWith('stream-not-found'))
   await rejects(read(log, { from: position }), failsWith('stream-not-found'))
 })
+
+test('find: a binary key matches by its bytes', async () => {
+  await using store = await testStore()
+  const log = store.stream<number>('a/log', { create: { metadata: true, scaling: { segments: 8 } } })
+  const bytes = [65, 200, 201]
+  for (const n of bytes) await log.write(n, { key: Uint8Array.of(0, n) })
+  for (const n of bytes) deepStrictEqual(await read(log, { key: Uint8Array.of(0, n), last: 1 }), [n])
+})

@@ -1,4 +1,5 @@
 /** Finds the events of one key, and the segments that can hold them. */
+import { isUtf8 } from 'node:buffer'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
@@ -7,19 +8,22 @@ import { invalidArgument, MillraceError } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import type { EventWalker } from '../read/event-walker.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { isBytes } from '../write/headers.ts'
 
 export class WantedKey {
-  readonly text: string
+  /** Null if the key is not UTF-8, so that it equals no derived key. */
+  readonly text: string | null
   readonly #bytes: Buffer
   readonly #hash: number
   readonly #isDerived: boolean
 
   /** `isDerived` says that the reader can derive a key from a value. */
-  constructor(text: string, { isDerived }: { readonly isDerived: boolean }) {
-    if (typeof text !== 'string')
-      throw invalidArgument(`The key to read must be a string, not ${typeof text}`)
-    this.text = text
-    this.#bytes = Buffer.from(text)
+  constructor(key: string | Uint8Array, { isDerived }: { readonly isDerived: boolean }) {
+    if (typeof key !== 'string' && !isBytes(key))
+      throw invalidArgument(`The key to read must be a string or a Uint8Array, not ${typeof key}`)
+    this.#bytes = Buffer.from(key)
+    const text = typeof key === 'string' ? key : this.#bytes.toString()
+    this.text = isUtf8(this.#bytes) ? text : null
     this.#hash = routingKeyHash(text)
     this.#isDerived = isDerived
   }
@@ -50,7 +54,7 @@ export class WantedKey {
     throw new MillraceError(
       'unsupported',
       `Cannot find a key in ${stream}, which stores no keys. Say how to get the key from a value ` +
-        '(the option `key` of the stream, `?key=` or `--key`), or create the stream with `metadata: true`',
+        '(the option `key` of the stream, the query parameter `key`, or `--key`), or create the stream with `metadata: true`',
       { stream },
     )
   }

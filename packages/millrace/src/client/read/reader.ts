@@ -106,7 +106,7 @@ export interface ReadOptions extends Wait {
    * Kafka's clients use, that is all of them. If the stream stores no keys, the handle needs the same `key` function as the
    * writers; without one the loop rejects with `unsupported`. The reader's positions are exact only for this key.
    */
-  readonly key?: string | undefined
+  readonly key?: string | Uint8Array | undefined
   /**
    * Reads exactly these segments (by id) or byte ranges, without following their successors. Segments that share keys
    * are read oldest first. Ranges must not overlap, and the option cannot be combined with `from`, `until`, `last` or `key`.

@@ -3,8 +3,11 @@
  * promise is created only when a caller waits, so an unobserved failure is never an unhandled rejection.
  */
 import { assert } from '../../base/assert.ts'
+import type { KindGuard } from './kind-guard.ts'
 
 export class Completion {
+  /** Says which kinds of streams the caller accepts. Callers that share a sink can differ. */
+  readonly guard: KindGuard | undefined
   #pending = 0
   #stored = 0
   #error: Error | undefined
@@ -13,7 +16,8 @@ export class Completion {
   readonly #onFailed: ((error: Error) => void) | undefined
 
   /** `onFailed` is called as soon as an event fails. */
-  constructor(onFailed?: (error: Error) => void) {
+  constructor(onFailed?: (error: Error) => void, guard?: KindGuard) {
+    this.guard = guard
     this.#onFailed = onFailed
   }
 
@@ -39,6 +43,7 @@ export class Completion {
 
   succeed(events: number): void {
     this.#stored += events
+    if (events > 0) this.guard?.onStored()
     this.#settle(events)
   }
 

@@ -90,7 +90,7 @@ export class EventPusher<T> {
   /** Throws if the value or its key is not valid; then nothing was pushed. */
   push(sink: EventSink, value: T, options: EventOptions | undefined, completion: Completion): void {
     const event = this.#encode(value, options)
-    const refusal = sink.check(event.metadata)
+    const refusal = sink.check(event.metadata, completion)
     if (refusal !== undefined) throw refusal
     this.#noteTime(event)
     put(sink, event, completion)
@@ -142,7 +142,7 @@ export class EventPusher<T> {
   ): WaitingEvent | undefined {
     const event = this.#encode(value, options)
     const { encoded, hash, metadata } = event
-    sink.check(metadata)
+    sink.check(metadata, completion)
     this.#noteTime(event)
     if (!sink.mustWait(hash, options, metadata)) {
       put(sink, event, completion)

@@ -6,7 +6,8 @@ import { storeClosed } from '../errors.ts'
 import type { Completion } from './completion.ts'
 import type { EventQueue } from './event-queue.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { type EventMetadata, mayBeRefused } from './event-metadata.ts'
+import { type EventMetadata, mayBeRefused, needsEnvelope } from './event-metadata.ts'
+import type { KindGuard } from './kind-guard.ts'
 
 /** Waiting producers resume when usage falls to this fraction of `bytesMax`. */
 const RESUME_FRACTION = 0.75
@@ -20,6 +21,8 @@ export interface EventSinkOptions {
   readonly queueOf: (hash: number, metadata: EventMetadata) => EventQueue
   /** Why the stream cannot take an event with this metadata, as far as its kind is known. */
   readonly refusalOf?: (metadata: EventMetadata) => Error | undefined
+  /** Why a caller does not accept the stream, as far as its kind is known. */
+  readonly conflictOf?: (guard: KindGuard) => Error | undefined
   /** Holds later events back until the stream's kind is confirmed. */
   readonly confirmKind?: () => void
   /** The queue for events that have no segment yet. It takes any metadata. */
@@ -46,6 +49,8 @@ export class EventSink {
   readonly #waiters = new Map<EventQueue, Set<Waiter>>()
   /** `#admit` will be called. */
   #admitsSoon = false
+  /** That of the last event that a plain stream would refuse. */
+  #withEnvelope: Completion | undefined
   #bytes = 0
   #closed = false
   #capacity: Deferred<void> | undefined
@@ -61,6 +66,11 @@ export class EventSink {
 
   get closed(): boolean {
     return this.#closed
+  }
+
+  /** Whether a plain stream would refuse a pending event. */
+  get needsEnvelopes(): boolean {
+    return this.#withEnvelope?.settled === false
   }
 
   get hasWaiters(): boolean {
@@ -138,8 +148,8 @@ export class EventSink {
    * Why the stream cannot take a new event with this metadata. The stream may have been created again with another kind,
    * so a refusal also starts a lookup. If the event is pushed anyway, that lookup decides.
    */
-  check(metadata: EventMetadata): Error | undefined {
-    const refusal = mayBeRefused(metadata) ? this.#options.refusalOf?.(metadata) : undefined
+  check(metadata: EventMetadata, completion: Completion): Error | undefined {
+    const refusal = this.#refusalOf(metadata, completion)
     if (refusal !== undefined) this.#options.confirmKind?.()
     return refusal
   }
@@ -179,10 +189,16 @@ export class EventSink {
 
   /** Fails the event if the queue's stream cannot take it. */
   #takes(queue: EventQueue, metadata: EventMetadata, completion: Completion): boolean {
-    if (!mayBeRefused(metadata) || queue === this.#options.early) return true
-    const refusal = this.#options.refusalOf?.(metadata)
+    if (needsEnvelope(metadata)) this.#withEnvelope = completion
+    if (queue === this.#options.early) return true
+    const refusal = this.#refusalOf(metadata, completion)
     if (refusal !== undefined) completion.fail(refusal, 0)
     return refusal === undefined
+  }
+
+  #refusalOf(metadata: EventMetadata, { guard }: Completion): Error | undefined {
+    const conflict = guard && this.#options.conflictOf?.(guard)
+    return conflict ?? (mayBeRefused(metadata) ? this.#options.refusalOf?.(metadata) : undefined)
   }
 
   /** Called when events have become durable or have failed, with their size. */

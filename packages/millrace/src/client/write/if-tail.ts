@@ -13,11 +13,13 @@ import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
 import { EVENT_BYTES_MAX, withHeaders } from './event-queue.ts'
 import { beginEnvelope, envelopeBytesMax, isSameKey, keyIn, refusalOf } from './event-metadata.ts'
+import type { KindGuard } from './kind-guard.ts'
 import { Routing, SINGLE_ORDER } from './routing.ts'
 
 interface Parts {
   readonly context: StoreContext
   readonly metadata: StreamMetadata
+  readonly guard: KindGuard
   /** Whether events without a key have no fixed segment. */
   readonly spreads: boolean
 }
@@ -46,6 +48,8 @@ export async function writeIfTail(
     throw invalidArgument(`A write with ifTail needs a key, because ${stream} has several segments`)
   const open = await target.writable({ signal })
   const routing = new Routing(open)
+  const conflict = parts.guard.refusalOf(routing.kind, target === metadata)
+  if (conflict !== undefined) throw conflict
   const nowMs = context.host.clock.now()
   const payloads = events.map((event) => {
     const refusal = refusalOf(stream, routing.hasEnvelopes, event.metadata)

@@ -9,14 +9,16 @@ export const SINGLE_ORDER = 0
 const scratch = Buffer.alloc(1024)
 
 export class Routing {
+  readonly kind: Segment['kind']
   readonly hasEnvelopes: boolean
   /** For each partition of a topic, a hash that selects its home. Empty for other streams. */
   readonly #homes: number[] = []
 
   /** Takes all segments of one epoch. */
   constructor(segments: readonly Segment[]) {
-    this.hasEnvelopes = segments[0]?.kind !== undefined
-    if (segments[0]?.kind !== 'topic') return
+    this.kind = segments[0]?.kind
+    this.hasEnvelopes = this.kind !== undefined
+    if (this.kind !== 'topic') return
     for (const { partition, high } of segments) if (partition !== undefined) this.#homes[partition] = high
   }
 

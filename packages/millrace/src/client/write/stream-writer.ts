@@ -59,6 +59,8 @@ export class StreamWriter {
   /** Sorted by key; empty until the segments are known. */
   #routes: readonly SegmentRoute[] = []
   #routing: Routing = new Routing([])
+  /** Whether the routes lead to the stream of this name, and not through an alias or a set. */
+  #isDirect = false
   readonly #writers = new Map<string, SegmentWriter>()
   /** The open segments, according to the controller. */
   readonly #segments: CoalescedRuns<readonly Segment[]>
@@ -84,6 +86,8 @@ export class StreamWriter {
       queueOf: (hash, event) => (this.#resolving ? this.#early : this.#queueOf(hash, event)),
       refusalOf: (event) =>
         this.#routes.length === 0 ? undefined : refusalOf(metadata.stream, this.#routing.hasEnvelopes, event),
+      conflictOf: (guard) =>
+        this.#routes.length === 0 ? undefined : guard.refusalOf(this.#routing.kind, this.#isDirect),
       confirmKind: () => this.#resolve(() => this.#segments.run()),
       early: this.#early,
       onClose: (error) => this.#close(error),
@@ -186,6 +190,7 @@ export class StreamWriter {
 
   #routeTo(segments: readonly Segment[]): void {
     this.#routing = new Routing(segments)
+    this.#isDirect = this.#target === this.#metadata
     this.#routes = segments.map((segment) => routeTo(segment, segment))
   }
 

@@ -8,6 +8,7 @@ import { EVENT_OPTIONS } from './event-pusher.ts'
 import type { EventOptions } from './event-metadata.ts'
 import type { EventSink } from './event-sink.ts'
 import { type HeldWrites, keptOptions } from './held-writes.ts'
+import type { KindGuard } from './kind-guard.ts'
 import type { ValueForm } from '../values.ts'
 import type { Meter, WriterStats } from '../stats.ts'
 import type { Closeable } from '../store-context.ts'
@@ -38,6 +39,7 @@ export interface Writer<T> extends Closeable {
    *   and the writer stays usable.
    * @throws `unsupported` in the same way, for headers or a time on a plain stream. Until the writer has reached the
    *   stream, `flush()` reports this instead.
+   * @throws `conflict` like `unsupported`, if the stream has the wrong kind. See the stream's `create` option.
    */
   push(value: T, options?: EventOptions): undefined | Promise<void>
   /**
@@ -65,6 +67,7 @@ export interface Writer<T> extends Closeable {
 export interface EventWriterParts<T> {
   readonly stream: string
   readonly sink: EventSink
+  readonly guard: KindGuard
   readonly meter: Meter
   readonly values: ValueForm<T>
   readonly heldWrites: HeldWrites
@@ -72,6 +75,8 @@ export interface EventWriterParts<T> {
   readonly push: (value: T, options: EventOptions | undefined, completion: Completion) => void
   /** Creates the writer's time. `flush` resolves when the events pushed so far are durable. */
   readonly newTime: (flush: () => Promise<void>) => WriterTime
+  /** Called before an event is held back. */
+  readonly onHold: (value: T, options: EventOptions) => void
   readonly onClosed: () => void
 }
 
@@ -84,7 +89,7 @@ export class EventWriter<T> implements Writer<T> {
       this.#failure = error
   }
   /** Covers the events pushed since the last flush. */
-  #pushed: Completion = new Completion(this.#onFailed)
+  #pushed: Completion
   /** The last flush. Each flush chains only to the previous one, because thousands can pile up during an outage. */
   #flushed: Promise<void> = Promise.resolve()
   /** Resolves when the events of all flushes are durable or have failed. */
@@ -96,6 +101,7 @@ export class EventWriter<T> implements Writer<T> {
 
   constructor(parts: EventWriterParts<T>) {
     this.#parts = parts
+    this.#pushed = new Completion(this.#onFailed, parts.guard)
   }
 
   push(value: T, options?: EventOptions): undefined | Promise<void> {
@@ -112,6 +118,7 @@ export class EventWriter<T> implements Writer<T> {
   #hold(value: T, options: EventOptions): Promise<void> {
     const { heldWrites, values, sink, push, stream } = this.#parts
     values.check(value)
+    this.#parts.onHold(value, options)
     const completion = this.#pushed
     const held = heldWrites.hold(this, values, { value }, (copy) => {
       try {
@@ -193,7 +200,7 @@ export class EventWriter<T> implements Writer<T> {
   #durable(): Promise<void> {
     this.#flushed = Promise.all([this.#flushed, this.#pushed.done()]).then(() => undefined)
     this.#settled = Promise.all([this.#settled, this.#pushed.stored()]).then(() => undefined)
-    this.#pushed = new Completion(this.#onFailed)
+    this.#pushed = new Completion(this.#onFailed, this.#parts.guard)
     return this.#flushed
   }
 

@@ -4,8 +4,14 @@ import type { FastifyRequest } from 'fastify'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
 import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
 import { isMillraceError } from '../../client/errors.ts'
-import { type EventRecord, needsMetadata, type NewRecord, recordStream } from '../../client/records.ts'
-import { StreamHandle } from '../../client/stream.ts'
+import {
+  type EventRecord,
+  isPlain,
+  needsMetadata,
+  type NewRecord,
+  recordStream,
+} from '../../client/records.ts'
+import type { StreamHandle } from '../../client/stream.ts'
 import { metadataUnsupported } from '../../client/write/event-metadata.ts'
 import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
 import { scopedName } from '../../protocol/names.ts'
@@ -207,22 +213,14 @@ export async function writeEvents(
   })
   try {
     // The client refuses events one by one. It would store the others, or abort their transaction.
-    if (isNeeded && ('transaction' in params || !events.every(needsMetadata))) await refusePlain(stream)
+    if (isNeeded && ('transaction' in params || !events.every(needsMetadata)) && (await isPlain(stream)))
+      throw metadataUnsupported(stream.name)
     await write(stream, events)
   } catch (error) {
     if (!isMillraceError(error) || error.code !== 'unsupported' || error.written !== undefined) throw error
     throw new HttpError(400, error.message, error.code)
   }
   return { written: events.length }
-}
-
-async function refusePlain(stream: StreamHandle<NewRecord>): Promise<void> {
-  const { metadata } = StreamHandle.transactionsOf(stream).calls
-  const [segment] = await metadata.current({}).catch((error: unknown) => {
-    if (isMillraceError(error) && error.code === 'stream-not-found') return []
-    throw error
-  })
-  if (segment !== undefined && segment.kind === undefined) throw metadataUnsupported(stream.name)
 }
 
 /** Node decodes headers as Latin-1. */

@@ -31,7 +31,7 @@ export function firstInvalid({ topic, limits, env }: OrderLog, data: Buffer): In
     if (metadataBytes + valueLength > bytesMax)
       return `is larger than the topic's max.message.bytes, ${bytesMax}`
     if (events.keyLength < 0 && limits.compaction !== undefined)
-      return `has no key, but ${topic.name} is compacted. Write it with a key, which Pravega's clients do not send`
+      return `has no key, but ${topic.name} is compacted. Write it with a key`
     const timestamp = limits.usesAppendTime ? nowMs : events.timestampOr(nowMs)
     if (timestamp >= earliestMs && timestamp <= latestMs) return undefined
     return `has a time that the topic's message.timestamp.${timestamp < earliestMs ? 'before' : 'after'}.max.ms does not allow`

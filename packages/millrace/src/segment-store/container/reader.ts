@@ -518,11 +518,8 @@ function unlessEnded<T>(request: ReadRequest, work: Promise<T>): Promise<T | und
 function refuseForm({ segment, asRecords, onlyWaits }: ReadRequest): Refusal | undefined {
   const isReadable = asRecords === true ? isComputed(segment) : formOf(segment) !== Form.compacted
   if (isReadable || onlyWaits === true || segment.deleted) return undefined
-  const reason =
-    asRecords === true
-      ? 'Only a topic has records'
-      : "The topic is compacted, and Pravega's readers cannot skip removed events. Read it with Millrace's or Kafka's clients"
-  return { code: 'invalid', segment: segment.name, reason }
+  if (asRecords !== true) return { code: 'compacted', segment: segment.name }
+  return { code: 'invalid', segment: segment.name, reason: 'Only a topic has records' }
 }
 
 function unlessLog(error: unknown): undefined {

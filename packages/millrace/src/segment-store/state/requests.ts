@@ -28,6 +28,8 @@ export type Refusal =
   | { readonly code: 'no-such-key'; readonly segment: string }
   | { readonly code: 'table-offset'; readonly segment: string; readonly length: number }
   | { readonly code: 'not-empty'; readonly segment: string }
+  /** A read of bytes, which a compacted topic does not have. */
+  | { readonly code: 'compacted'; readonly segment: string }
   | { readonly code: 'invalid'; readonly segment: string; readonly reason: string }
 
 export interface AppendRequest {

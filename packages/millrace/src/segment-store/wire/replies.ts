@@ -41,6 +41,14 @@ export function refusalReply(refused: Refusal, requestId: string, offset: Long =
     case 'event-number':
     case 'wrong-offset':
       return errorMessage(requestId, segment, `An append was refused: ${refused.code}`)
+    case 'compacted':
+      // Java's reader retries an `error-message` for 100 s, and looks idle meanwhile. It throws this one at once.
+      return {
+        kind: 'auth-token-check-failed',
+        requestId,
+        serverStackTrace: `The topic of ${segment} is compacted, and Pravega's readers cannot skip removed events. Read it with Millrace's or Kafka's clients`,
+        errorCode: UNSPECIFIED,
+      }
     case 'invalid':
       return errorMessage(requestId, segment, refused.reason)
     default:
