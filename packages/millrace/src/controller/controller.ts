@@ -521,7 +521,8 @@ function assemble(
     topics: {
       drain: async (name, record, how) =>
         (await options.leaders?.())?.drain(topicOf(name, record), how) ?? true,
-      admitGrowth: (name): boolean => transactions.admitGrowth(name),
+      mayCommit: (name): boolean => transactions.mayCommit(name),
+      pauseForGrowth: (name, grow): ReturnType<typeof grow> => transactions.pauseForGrowth(name, grow),
     },
     onScale: options.onScale,
     retention: options.retention && {

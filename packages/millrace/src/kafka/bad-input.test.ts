@@ -142,6 +142,55 @@ test(
 )
 
 test(
+  'kafka bad input: a topic decompresses a small request a part at a time, and keeps only the batches',
+  withBroker(async (broker) => {
+    const { client, server, world } = broker
+    await broker.createTopic('orders')
+    const { log } = await (await server.broker()).partitions.open({
+      scope: 'default',
+      topic: 'orders',
+      partition: 0,
+    })
+    const records = compressed(batchOf([{ value: Buffer.alloc(4 * MIB) }]), ZSTD)
+    const partitionData = Array.from({ length: 16 }, () => ({ index: 0, records }))
+    let [bytes, batches, isDone] = [0, 0, false]
+    const producing = client
+      .request('Produce', 9, { acks: -1, timeoutMs: 30_000, topicData: [{ name: 'orders', partitionData }] })
+      .finally(() => (isDone = true))
+    for (; !isDone; await world.sleep(0.1)) {
+      bytes = Math.max(bytes, server.store.inFlightBytes)
+      batches = Math.max(batches, log.state.end - log.visible.stable)
+    }
+    ok(batches > 0 && batches <= 8 && bytes < MIB, `${batches} batches and ${bytes} bytes were in flight`)
+    ok((await producing).responses[0]!.partitionResponses.every(({ errorCode }) => errorCode === Code.NONE))
+  }),
+)
+
+test(
+  'kafka bad input: a topic takes only keys and headers that our client can write again',
+  withBroker(async (broker) => {
+    const { client } = broker
+    await broker.createTopic('orders')
+    const largest = { key: 'k', value: 'v', headers: { a: 'x'.repeat(65_536 - 19), b: '' } }
+    for (const record of [
+      { ...largest, key: 'kk' },
+      { key: 'k'.repeat(65_537), value: 'v' },
+    ])
+      for (const gzip of [false, true])
+        equal(
+          (await client.produce('orders', batchOf(['good', record], { gzip }))).errorCode,
+          Code.INVALID_RECORD,
+        )
+    equal((await client.produce('orders', [largest, largest])).baseOffset, 0)
+    await broker.store
+      .stream('orders', { codec: codecs.text })
+      .group('g')
+      .consume(() => Promise.reject(new Error('No')), { attempts: 1, deadLetter: 'dead', until: 'tail' })
+    equal((await client.values('dead')).length, 2)
+  }),
+)
+
+test(
   'kafka bad input: repeating a name does not multiply the response',
   withBroker(async (broker) => {
     const { client } = broker

@@ -99,37 +99,57 @@ test(
 )
 
 test(
-  'kafka tenants: the values of a transaction count once, from before its commit',
+  'kafka tenants: the write rate counts the compressed batches of a topic',
   withBroker(async (broker) => {
-    const { client } = broker
-    await broker.store.stream('t').create({ scaling: { segments: 1 } })
-    const values = async (): Promise<number> =>
-      Math.floor((await broker.store.scope('default').usage()).bytes / VALUE.length)
-    const ends = []
-    for (const transactionalId of ['a', 'b', 'c']) {
-      const { producerId, producerEpoch } = await client.request('InitProducerId', 4, {
-        transactionalId,
-        transactionTimeoutMs: 600_000,
-      })
-      const batch = batchOf([VALUE], {
-        producerId,
-        producerEpoch,
-        baseSequence: 0,
-        isTransactional: true,
-        gzip: true,
-      })
-      succeeded(await client.produce('t', batch, { transactionalId }))
-      ends.push({ transactionalId, producerId, producerEpoch, committed: transactionalId === 'a' })
-    }
-    const counts = [await values()]
-    for (const end of ends) {
-      succeeded(await client.request('EndTxn', 3, end))
-      await broker.world.sleep(1000)
-      counts.push(await values())
-    }
-    deepStrictEqual(counts, [3, 3, 2, 1])
+    const { client, world } = broker
+    await broker.createTopic('t')
+    const batch = batchOf([VALUE], { gzip: true })
+    await broker.store.scope('default').update({ quota: { writeBytesPerSecond: 10 * batch.length } })
+    const startMs = world.nowMs
+    for (let nth = 0; nth < 60; nth++) succeeded(await client.produce('t', batch))
+    const ms = world.nowMs - startMs
+    ok(ms > 4000 && ms < 7000, `60 batches took ${ms} ms`)
   }),
 )
+
+// A topic stores only the batches, and keeps the aborted ones.
+for (const [kind, policy, gzip, expected] of [
+  ['a plain stream', { scaling: { segments: 1 } }, true, [3, 3, 2, 1]],
+  ['a topic', { partitions: 1 }, false, [3, 3, 3, 3]],
+  ['a compressed topic', { partitions: 1 }, true, [0, 0, 0, 0]],
+] as const)
+  test(
+    `kafka tenants: what a transaction stores in ${kind} counts once, from before its commit`,
+    withBroker(async (broker) => {
+      const { client } = broker
+      await broker.store.stream('t').create(policy)
+      const values = async (): Promise<number> =>
+        Math.floor((await broker.store.scope('default').usage()).bytes / VALUE.length)
+      const ends = []
+      for (const transactionalId of ['a', 'b', 'c']) {
+        const { producerId, producerEpoch } = await client.request('InitProducerId', 4, {
+          transactionalId,
+          transactionTimeoutMs: 600_000,
+        })
+        const batch = batchOf([VALUE], {
+          producerId,
+          producerEpoch,
+          baseSequence: 0,
+          isTransactional: true,
+          gzip,
+        })
+        succeeded(await client.produce('t', batch, { transactionalId }))
+        ends.push({ transactionalId, producerId, producerEpoch, committed: transactionalId === 'a' })
+      }
+      const counts = [await values()]
+      for (const end of ends) {
+        succeeded(await client.request('EndTxn', 3, end))
+        await broker.world.sleep(1000)
+        counts.push(await values())
+      }
+      deepStrictEqual(counts, expected)
+    }),
+  )
 
 test(
   'kafka tenants: beyond the allowance for metadata, offsets move but take no more room',

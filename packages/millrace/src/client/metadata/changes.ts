@@ -6,7 +6,7 @@ import {
   type StreamConfig,
   UpdateStreamStatus,
 } from '../../protocol/controller/messages.ts'
-import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import { ControllerError, type ControllerService, withoutSeal } from '../../protocol/controller/service.ts'
 import { invalidArgument, MillraceError, streamNotFound, streamSealed } from '../errors.ts'
 import { isTruncatedTo } from '../read/cuts.ts'
 import type { Cut, StreamMetadata } from './metadata.ts'
@@ -117,9 +117,16 @@ export class StreamChanges {
     await onFound()
     // The stream existed a moment ago. "Not found" now means a lost response or a concurrent delete, so it is
     // success.
-    const sealed = await this.#controller.sealStream(info, meant)
-    if (sealed.status === UpdateStreamStatus.STREAM_NOT_FOUND) return
-    this.#check(sealed.status, UpdateStreamStatus)
+    try {
+      const sealed = await this.#controller.sealStream(info, meant)
+      if (sealed.status === UpdateStreamStatus.STREAM_NOT_FOUND) return
+      this.#check(sealed.status, UpdateStreamStatus)
+    } catch (error) {
+      const { status } = await this.#controller.deleteStream(info, withoutSeal(error, meant))
+      // Pravega's controller requires the seal.
+      if (status !== DeleteStreamStatus.SUCCESS && status !== DeleteStreamStatus.STREAM_NOT_FOUND) throw error
+      return
+    }
     const { status } = await this.#controller.deleteStream(info, meant)
     // Pravega's controller may find a recreated stream, which is not sealed.
     const { STREAM_NOT_FOUND, STREAM_NOT_SEALED } = DeleteStreamStatus

@@ -20,6 +20,7 @@ import {
   ControllerError,
   type ControllerService,
   SEGMENT_NUMBER,
+  WITHOUT_SEAL,
 } from '../../protocol/controller/service.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
 import {
@@ -293,12 +294,17 @@ export function streamCalls(
     },
 
     async deleteStream(streamInfo, call) {
-      const event = { kind: 'delete', force: false } as const
-      const outcome = await change(streamInfo, call, (open, stream, which) =>
-        aliases.endStream(open, stream, { ...event, ...which }, () =>
-          transactions.deleteStream(open, stream, () => streams.apply(open, stream, { ...event, ...which })),
-        ),
-      )
+      const outcome = await change(streamInfo, call, (open, stream, which) => {
+        const event =
+          call?.metadata?.[WITHOUT_SEAL] === 'true'
+            ? ({ ...which, kind: 'delete', force: true, as: 'sealAndDelete' } as const)
+            : ({ ...which, kind: 'delete', force: false } as const)
+        return aliases.endStream(open, stream, event, () =>
+          event.force
+            ? transactions.endStream(open, stream, event)
+            : transactions.deleteStream(open, stream, () => streams.apply(open, stream, event)),
+        )
+      })
       if (outcome === 'done') return { status: DeleteStreamStatus.SUCCESS }
       if (outcome === 'missing') return { status: DeleteStreamStatus.STREAM_NOT_FOUND }
       if (outcome.refused.code === 'not-sealed') return { status: DeleteStreamStatus.STREAM_NOT_SEALED }

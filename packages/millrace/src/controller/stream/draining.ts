@@ -8,7 +8,8 @@ export interface DrainHooks {
   /** See `TopicLeaders`. */
   drain(name: StreamName, record: StreamRecord, how: { readonly aborts: boolean }): Promise<boolean>
   /** See `Transactions`. */
-  admitGrowth(name: StreamName): boolean
+  mayCommit(name: StreamName): boolean
+  pauseForGrowth<T>(name: StreamName, grow: () => Promise<T>): Promise<T>
 }
 
 /** Call under the stream's lock, before `next` is written. */
@@ -23,7 +24,7 @@ export async function drainFor(
     throw new ControllerError('unavailable', `The transactions of ${topic} have not ended yet. Retry`)
   if (next.topic?.layout?.partitions.length === record.topic?.layout?.partitions.length) return undefined
   // Keys move to other partitions, so an event that arrived in its old one later would be out of order.
-  if (hooks.admitGrowth(name) && (await hooks.drain(name, record, { aborts: false }))) return undefined
+  if (!hooks.mayCommit(name) && (await hooks.drain(name, record, { aborts: false }))) return undefined
   return refuse(
     'conflict',
     `Cannot add partitions to ${topic} while it has an open transaction. Commit or abort it, and retry`,

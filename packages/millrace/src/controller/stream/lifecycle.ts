@@ -180,7 +180,7 @@ export type ChangeKind =
 export type StreamEnd = (
   | { readonly kind: 'seal'; readonly continuedIn?: Continuation }
   /** Without `as`, it is part of deleting a scope, a group or another stream, and is never refused. */
-  | { readonly kind: 'delete'; readonly force: true; readonly as?: 'deleteMirror' }
+  | { readonly kind: 'delete'; readonly force: true; readonly as?: 'deleteMirror' | 'sealAndDelete' }
   | Extract<StreamUpdate, { kind: 'change' }>
 ) &
   IncarnationGuard

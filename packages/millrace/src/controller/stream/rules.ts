@@ -255,7 +255,7 @@ export async function refusalOf(
   for (const role of Object.keys(RULES) as Role[])
     for (const change of roles[role] ? changes : []) {
       const cell = RULES[role][change]
-      if (cell !== OK)
+      if (cell !== OK && !(cell === NOT_SEALED && changes.includes('seal')))
         return refuse(cell[0], `Cannot ${CHANGES[change]} stream ${name}: ${cell[1](String(roles[role]))}`)
     }
   return undefined
@@ -269,7 +269,8 @@ export function changesOf(event: StreamEvent): readonly ChangeKind[] {
     case 'seal':
       return [event.continuedIn === undefined ? 'seal' : 'switchFrom']
     case 'delete':
-      return event.force ? (event.as ? [event.as] : []) : ['delete']
+      if (event.force && event.as === 'sealAndDelete') return ['seal', 'delete']
+      return event.force ? (event.as ? ['deleteMirror'] : []) : ['delete']
     case 'roll':
       return []
     default:

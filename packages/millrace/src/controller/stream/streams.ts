@@ -370,7 +370,9 @@ export class Streams {
     stream: string,
     event: Exclude<StreamUpdate, { kind: 'truncate' }> & IncarnationGuard,
   ): Promise<StreamOutcome> {
-    return this.#change(scope, stream, () => event)
+    const change = (): Promise<StreamOutcome> => this.#change(scope, stream, () => event)
+    const grows = event.kind === 'change' && event.as === 'addPartitions'
+    return grows ? this.#topics.pauseForGrowth({ scope: scope.scope, stream }, change) : change()
   }
 
   /**

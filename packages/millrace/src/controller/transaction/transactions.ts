@@ -31,6 +31,8 @@ import { type FinishedTransaction, FinishedTransactions, type Time } from './fin
 import { IdempotencyKeys } from './idempotency-keys.ts'
 import { type KeyedQueue, inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
+import { GROWTH_WAIT_MS } from '../../protocol/kafka/topics.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
 import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
@@ -92,15 +94,16 @@ interface Dependencies {
   ) => Promise<void>
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
-  /** Reports failures of background work. */
   /** Aborts when the server begins to stop. */
   readonly closing: AbortSignal
+  /** Reports failures of background work. */
   readonly tasks: Tasks
 }
 
 /** Concurrent segment creations per transaction. Thousands at a time would stall other clients. */
 const CREATION_LANES = 8n
 const LISTED_MAX = 1000
+const GROWTH_POLL_MS = 20
 const EXPIRY_RETRY_MS = 1000
 /** If expiry runs this late, the process was paused or overloaded and could not receive pings either. */
 const STALL_MS_MIN = 1000
@@ -122,8 +125,6 @@ export class Transactions {
   /** By stream, only for those that mirrors copy. An evicted stream gets a new number, as after a commit. */
   readonly #commitCounts = new HeapCache<number>(4 * 1024 * 1024)
   #lastCount = 0
-  /** Topics that may be getting more partitions. */
-  readonly #growing = new Set<string>()
   /** Whether all unfinished transactions are in memory. */
   #isLoaded = false
   /** The error from the last failed `load`. */
@@ -185,13 +186,26 @@ export class Transactions {
     return [...unfinished].reduce((first, id) => Math.min(first, epochOfTransaction(id)), Infinity)
   }
 
-  /** False if a transaction may still commit. Otherwise the next one waits for the stream's lock, which the caller has. */
-  admitGrowth({ scope, stream }: { scope: string; stream: string }): boolean {
-    const name = scopedName(scope, stream)
-    const unfinished = [...(this.#byStream.get(name)?.unfinished.values() ?? [])]
-    if (unfinished.some((one) => ['open', 'committing'].includes(stateOf(one)))) return false
-    this.#growing.add(name)
-    return true
+  /** Whether a transaction of the stream is open or committing. */
+  mayCommit({ scope, stream }: { scope: string; stream: string }): boolean {
+    const unfinished = [...(this.#byStream.get(scopedName(scope, stream))?.unfinished.values() ?? [])]
+    return unfinished.some((one) => ['open', 'committing'].includes(stateOf(one)))
+  }
+
+  /**
+   * Runs `grow` while no transaction can begin. A topic's open ones get some time to end first. Their commits need the stream's
+   * lock, so the caller must not have it.
+   */
+  pauseForGrowth<T>(name: { scope: string; stream: string }, grow: () => Promise<T>): Promise<T> {
+    const { clock, streams, closing } = this.#with
+    return this.#withEndLock(name, async () => {
+      const open = await this.#with.findScope(name.scope)
+      const record = open && (await streams.peek(open, name.stream))
+      const untilMs = clock.monotonicMs() + (record?.settings.kind === 'topic' ? GROWTH_WAIT_MS : 0)
+      while (this.mayCommit(name) && clock.monotonicMs() < untilMs && !closing.aborted)
+        await pause(clock, GROWTH_POLL_MS, closing)
+      return grow()
+    })
   }
 
   /** A number that changes with each commit. Undefined inside one. Call it under the stream's lock. */
@@ -257,15 +271,9 @@ export class Transactions {
   async #begin(scope: ScopeTable, streamName: string, terms: Terms): Promise<NewTransaction> {
     const name = { scope: scope.scope, stream: streamName }
     const number = await this.#numbers.next()
-    // Wait for a seal or delete in progress, whose outcome decides whether the stream accepts transactions.
+    // Wait for a seal, delete or growth in progress, whose outcome decides whether and where the transaction can write.
     const { record, transaction } = await this.#withEndLock(name, async () => {
-      const { streams } = this.#with
-      const key = scopedName(scope.scope, streamName)
-      let record = await streams.describe(scope, name)
-      while (this.#growing.has(key)) {
-        await streams.hold(scope, streamName, async () => this.#growing.delete(key))
-        record = await streams.describe(scope, name)
-      }
+      const record = await this.#with.streams.describe(scope, name)
       this.#requireCanBegin(name, record)
       const stream = this.#ofStream(name)
       stream.openScope = scope
@@ -453,7 +461,6 @@ export class Transactions {
   ): Promise<StreamOutcome> {
     const record = await this.#with.streams.peek(scope, stream)
     const outcome = await remove()
-    if (outcome === 'done') this.#growing.delete(scopedName(scope.scope, stream))
     // Whatever remains after a failure expires.
     if (outcome === 'done' && record !== undefined)
       for (const kept of [this.#finished, this.#keys])

@@ -4,6 +4,7 @@ import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import {
+  GROWTH_WAIT_MS,
   type HeldRange,
   partitionSegmentName,
   type Topic,
@@ -19,14 +20,21 @@ import type { Partition } from '../partition/partition.ts'
 import { isNotHere, type PartitionName, type Partitions } from '../partition/partitions.ts'
 
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
-/** How long a topic's growth waits for Kafka's transactions to end by themselves. */
-const GROWTH_WAIT_MS = 2000
 const POLL_MS = 50
 const CALLS_AT_ONCE = 32
 
+/** See `NativeWrites.fence`. */
+interface Fence {
+  readonly admitted: readonly string[]
+}
+
+interface Held extends HeldRange {
+  /** The open transactions, if the call has set a fence. */
+  readonly open?: readonly string[]
+}
+
 export interface LeaderCalls {
-  /** With `fences`, no transaction of Kafka begins in the partition until the stream's lock is released. */
-  heldRange(request: PartitionName & { fences: boolean }): Promise<HeldRange>
+  heldRange(request: PartitionName & { fence?: Fence | undefined }): Promise<Held>
 }
 
 interface Broker {
@@ -37,7 +45,7 @@ interface Broker {
     name: 'heldRange',
     request: Parameters<LeaderCalls['heldRange']>[0],
     signal: AbortSignal,
-  ): Promise<HeldRange>
+  ): Promise<Held>
   abortTransactionsIn(scope: string, topic: string): Promise<void>
 }
 
@@ -82,16 +90,21 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   }
 
   held(topic: Topic): Promise<HeldRange[]> {
-    return this.#held(topic, { fences: false }).catch(asUnavailable)
+    return this.#held(topic).catch(asUnavailable)
   }
 
   async drain(topic: Topic, { aborts }: { readonly aborts: boolean }): Promise<boolean> {
     const { host, tasks } = this.#broker.env
     const untilMs = host.clock.monotonicMs() + (aborts ? READY.ms : GROWTH_WAIT_MS)
-    for (let fences = true; ; fences = false) {
-      const ranges = await this.#held(topic, { fences }).catch(asUnavailable)
-      if (ranges.every(({ from, to }) => from >= to)) return true
-      if (host.clock.monotonicMs() > untilMs) return false
+    for (let admitted: string[] = []; ; ) {
+      const ranges = await this.#held(topic, { admitted }).catch(asUnavailable)
+      const isEmpty = ranges.every(({ from, to }) => from >= to)
+      // An admitted transaction may begin in a partition that has already answered.
+      if (isEmpty && admitted.length === 0) return true
+      if (!isEmpty && host.clock.monotonicMs() > untilMs) return false
+      // A transaction that is open in one partition may have to write to others before it can end.
+      admitted = aborts || isEmpty ? [] : [...new Set(ranges.flatMap(({ open = [] }) => open))]
+      if (isEmpty) continue
       if (aborts) await this.#broker.abortTransactionsIn(topic.scope, topic.name).catch(asUnavailable)
       await sleep(host.clock, POLL_MS, tasks.signal).catch(asUnavailable)
     }
@@ -101,14 +114,14 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     heldRange: (request) =>
       withTimeout(this.#broker.env.host.clock, READY, async (signal) => {
         const { log, native, follower } = await this.#broker.partitions.open(request, signal)
-        if (request.fences) native.fence()
+        const open = request.fence && native.fence(request.fence.admitted)
         const range = follower.isSealed ? NOTHING : { from: log.state.copiedTo, to: log.state.heldTo }
         await orAborted(log.confirm(), signal)
-        return range
+        return { ...range, ...(open && { open }) }
       }),
   }
 
-  #held(topic: Topic, { fences }: { readonly fences: boolean }): Promise<HeldRange[]> {
+  #held(topic: Topic, fence?: Fence): Promise<Held[]> {
     const broker = this.#broker
     return mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (partition) =>
       broker
@@ -119,7 +132,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
             scope: topic.scope,
             topic: topic.name,
             partition,
-            fences,
+            fence,
           },
           broker.env.tasks.signal,
         )

@@ -1,10 +1,12 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Stream } from '../../client/stream.ts'
+import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import { withHeaders } from '../../client/write/event-queue.ts'
+import { WITHOUT_SEAL } from '../../protocol/controller/service.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Topic } from '../../protocol/kafka/topics.ts'
 import { type Envelope, pack } from '../../protocol/segment/envelope.ts'
@@ -82,8 +84,31 @@ async function configure({ client }: SimBroker, name: string, value: string): Pr
   succeeded((await client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
 }
 
-async function grow(broker: SimBroker): Promise<void> {
-  await (await broker.server.broker()).env.topics('addPartitions', { ...(await topicOf(broker)), count: 2 })
+async function grow(broker: SimBroker, count = 2): Promise<void> {
+  await (await broker.server.broker()).env.topics('addPartitions', { ...(await topicOf(broker)), count })
+}
+
+/** Commits `LARGE` on a disk that is full after the first step, until `free` is called. */
+async function stallCommit(broker: SimBroker, topic: Stream<string>) {
+  const { log, native } = await (await broker.server.broker()).partitions.open(PARTITION)
+  const transaction = await topic.transaction()
+  for (const value of LARGE) await transaction.write(value)
+  const { store } = broker.server
+  const diskSpace = store.diskSpace.bind(store)
+  let isFull = false
+  store.diskSpace = (bytes) => ((isFull ||= log.state.open.size > 0) ? 'full' : diskSpace(bytes))
+  transaction.commit().catch(() => undefined)
+  await broker.world.sleep(2000)
+  const source = log.container.byId(log.state.open.get(COMMITTER.producerId)!.number)!
+  const free = (): void => {
+    store.diskSpace = diskSpace
+    ok(broker.events.splice(0).some(({ kind }) => kind === 'task-failed'))
+  }
+  return { log, native, source, free }
+}
+
+function segmentOf({ id }: { readonly id: string }): string {
+  return `${HOME}#transaction.${id.replaceAll('-', '')}`
 }
 
 async function checkBoth(broker: SimBroker, values: readonly string[], name = 't'): Promise<void> {
@@ -242,6 +267,89 @@ test(
   }),
 )
 
+for (const by of ['our client', 'DeleteTopics'])
+  test(
+    `native commits: ${by} deletes a topic whose commit waits for free space`,
+    withTopic(async (broker, topic) => {
+      const { log, source, free } = await stallCommit(broker, topic)
+      await rejects(topic.seal(), failsWith('disk-full'))
+      if (by === 'our client') await topic.delete()
+      else succeeded((await broker.client.request('DeleteTopics', 5, { topicNames: ['t'] })).responses[0]!)
+      ok(source.deleted && log.entries.segment.deleted)
+      free()
+      await streamOf(broker).create({ partitions: 1 })
+      await checkBoth(broker, [])
+    }),
+  )
+
+test(
+  'native commits: a deletion that a rule refuses drops no commit',
+  withTopic(async (broker, topic) => {
+    const [alias, first] = [broker.store.alias('a'), streamOf(broker, 'first')]
+    await first.create({ partitions: 1 })
+    await alias.point(first.name)
+    await alias.switch(topic.name)
+    const { free } = await stallCommit(broker, topic)
+    const call = { metadata: { [WITHOUT_SEAL]: 'true' } }
+    await rejects(
+      broker.server.connectController().deleteStream({ scope: 'default', stream: 't' }, call),
+      /points at it/,
+    )
+    free()
+    await broker.world.sleep(5000)
+    await checkBoth(broker, LARGE)
+  }),
+)
+
+test(
+  'native commits: one that an interrupted deletion has dropped does not block a drain',
+  withTopic(async (broker, topic) => {
+    const { log, source, free } = await stallCommit(broker, topic)
+    log.container.submit({ kind: 'delete', name: source.name, type: 'stream', mustBeEmpty: false })
+    await log.durable()
+    deepStrictEqual(
+      (
+        await (
+          await broker.server.broker()
+        ).leaders.calls.heldRange({ ...PARTITION, fence: { admitted: [] } })
+      ).open,
+      [],
+    )
+    free()
+  }),
+)
+
+test(
+  'native commits: one that has begun takes no more events, and ends before the next begins',
+  withTopic(async (broker, topic) => {
+    const next = await topic.transaction()
+    await next.write('next')
+    await next.flush()
+    const { native, source, free } = await stallCommit(broker, topic)
+    ok(source.sealed)
+    free()
+    await native.commit([segmentOf(next), source.name])
+    await checkBoth(broker, [...LARGE, 'next'])
+  }),
+)
+
+test(
+  'native commits: the unchecked events of a segment that a client has created do not reach the topic',
+  withTopic(async (broker, topic) => {
+    const segment = segmentOf(await topic.transaction())
+    const { host } = broker.world.node('java')
+    await createSegmentCalls({ host, locate: broker.server.segmentStoreAddress! }).createSegment(segment)
+    const java = await connect(broker)
+    await java.call({ ...SET_UP, segment }, 'append-setup')
+    await java.call(appendOf([envelope({ key: Buffer.alloc(65_537) })]), 'data-appended')
+    const { log, native } = await (await broker.server.broker()).partitions.open(PARTITION)
+    await native.commit([segment])
+    await log.durable()
+    strictEqual(log.container.find(segment), undefined)
+    await checkBoth(broker, [])
+  }),
+)
+
 test(
   'native writes: sealing aborts the transaction that holds events back',
   withTopic(async (broker, topic) => {
@@ -310,6 +418,69 @@ test(
     await topic.write('after')
     deepStrictEqual(await readAll(topic), ['kafka', 'held', 'after'])
     await beginKafka(broker, 'later')
+  }),
+)
+
+test(
+  "native writes: growth lets Kafka's open transaction reach other partitions, and delays the producer's next one",
+  withBroker(async (broker) => {
+    const { client, world } = broker
+    await broker.createTopic('t', 2)
+    const transactionalId = 'id'
+    const { producerId, producerEpoch } = await client.request('InitProducerId', 4, {
+      transactionalId,
+      transactionTimeoutMs: 600_000,
+    })
+    const producer = { transactionalId, producerId, producerEpoch }
+    const send = async (partition: number, baseSequence: number): Promise<void> => {
+      const batch = batchOf(['kafka'], { ...producer, baseSequence, isTransactional: true })
+      succeeded(await client.produce({ topic: 't', partition }, batch, producer))
+    }
+    await send(0, 0)
+    const fence = mock.method(
+      (await (await broker.server.broker()).partitions.open(PARTITION)).native,
+      'fence',
+    )
+    const growing = grow(broker, 3)
+    await world.sleep(20)
+    await send(1, 0)
+    succeeded(await client.request('EndTxn', 3, { ...producer, committed: true }))
+    await Promise.all([send(0, 1), growing])
+    deepStrictEqual(fence.mock.calls.at(-1)!.arguments, [[]], 'The last round admits no transaction')
+    deepStrictEqual(await readAll(streamOf(broker)), ['kafka', 'kafka'])
+  }),
+)
+
+test(
+  'native writes: growth waits for an open native transaction, and delays the next one',
+  withTopic(async (broker, topic) => {
+    const first = await topic.transaction()
+    const growing = topic.update({ partitions: 2 })
+    await broker.world.sleep(500)
+    const writing = topic.writeAll(['second'], { idempotencyKey: 'key' })
+    await broker.world.sleep(500)
+    await first.write('first')
+    await Promise.all([first.commit(), growing, writing])
+    deepStrictEqual(await readAll(topic), ['first', 'second'])
+  }),
+)
+
+test(
+  'native writes: a switch carries over the held events of a partition that was corrupt during the drain',
+  withTopic(async (broker, topic) => {
+    const [alias, next] = [broker.store.alias('a'), streamOf(broker, 'next')]
+    await next.create({ partitions: 1 })
+    await alias.point(topic.name)
+    await beginKafka(broker)
+    await topic.write('held')
+    const { native } = await (await broker.server.broker()).partitions.open(PARTITION)
+    native.fence = () => {
+      throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'Corrupt')
+    }
+    await alias.switch(next.name)
+    deepStrictEqual(await broker.client.values('a', COMMITTED), ['held'])
+    await topic.delete()
+    deepStrictEqual(await readAll(next), ['held'])
   }),
 )
 

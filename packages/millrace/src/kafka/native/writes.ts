@@ -17,7 +17,7 @@ import { formOf, isComputed, type Segment } from '../../segment-store/state/segm
 import { isFullFor, weightOf } from '../../segment-store/wire/disk-full.ts'
 import { isOfTopic, type Leader, type LeaderRefusal } from '../../segment-store/wire/leaders.ts'
 import { whyFull } from '../../segment-store/wire/replies.ts'
-import { withTimeout } from '../env.ts'
+import { Changes, withTimeout } from '../env.ts'
 import { growthOf, Kind, readLocal } from '../partition/entries.ts'
 import type { Follower } from '../partition/follower.ts'
 import type { Reserve } from '../partition/memory.ts'
@@ -45,6 +45,10 @@ interface Partition {
   nextHome(signal: AbortSignal): Promise<void>
 }
 
+function transactionKey(producerId: number, number: number): string {
+  return `${producerId}/${number}`
+}
+
 export class NativeWrites implements Leader {
   readonly #partition: Partition
   readonly #log: OrderLog
@@ -52,6 +56,9 @@ export class NativeWrites implements Leader {
   /** The home's form when the configs were last loaded. It shows at once that the topic has become compacted. */
   #form: number | undefined
   #fences = 0
+  /** The transactions that may pass the fence. */
+  #admitted: ReadonlySet<string> = new Set()
+  readonly #fenceChanges = new Changes()
 
   constructor(partition: Partition) {
     this.#partition = partition
@@ -103,9 +110,7 @@ export class NativeWrites implements Leader {
     const log = this.#log
     const { container } = log
     return this.#commits.run(async () => {
-      const begun = log.state.open.get(COMMITTER.producerId)
-      const resumed = begun && container.byId(begun.number)
-      if (begun !== undefined && resumed === undefined) this.#end({ commits: false })
+      const resumed = this.#unfinishedCommit()
       let durableTo = log.position
       for (const source of [resumed, ...names.map((name) => container.find(name))])
         while (source?.deleted === false) {
@@ -122,15 +127,37 @@ export class NativeWrites implements Leader {
     })
   }
 
-  /** Keeps Kafka's transactions from beginning, also after a fail-over, until the controller releases the stream's lock. */
-  fence(): void {
-    this.#fences++
-    this.#setDraining(1)
+  /** The segment of a commit that has begun. If the controller has dropped that segment, this aborts the commit. */
+  #unfinishedCommit(): Segment | undefined {
+    const begun = this.#log.state.open.get(COMMITTER.producerId)
+    const source = begun && this.#log.container.byId(begun.number)
+    if (begun === undefined || source !== undefined) return source
+    this.#end({ commits: false })
+    this.#partition.copyInBackground()
+    return undefined
   }
 
-  /** What the first batch of a transaction must wait for. */
-  fenceObstacle(signal: AbortSignal): Promise<void> | undefined {
-    return this.#log.entries.segment.attributes.has(DRAINING) ? this.#liftFence(signal) : undefined
+  /**
+   * Keeps Kafka's transactions from beginning, also after a fail-over, until the controller releases the stream's lock. Those in
+   * `admitted` may begin until the next call. Returns the open ones.
+   */
+  fence(admitted: readonly string[]): string[] {
+    const { entries, state } = this.#log
+    const admitsMore = admitted.some((one) => !this.#admitted.has(one))
+    this.#fences++
+    this.#admitted = new Set(admitted)
+    if (!entries.segment.attributes.has(DRAINING)) this.#setDraining(1)
+    if (admitsMore) this.#fenceChanges.notify()
+    // A deletion that was interrupted may have dropped a commit, which no coordinator would end.
+    this.#unfinishedCommit()
+    return Array.from(state.open, ([producerId, { number }]) => transactionKey(producerId, number))
+  }
+
+  /** What a transaction's first batch in this partition must wait for. */
+  fenceObstacle(producerId: number, number: number, signal: AbortSignal): Promise<void> | undefined {
+    const isFenced = this.#log.entries.segment.attributes.has(DRAINING)
+    if (!isFenced || this.#admitted.has(transactionKey(producerId, number))) return undefined
+    return Promise.race([this.#liftFence(signal), this.#fenceChanges.next(signal)])
   }
 
   async #liftFence(signal: AbortSignal): Promise<void> {
@@ -139,7 +166,9 @@ export class NativeWrites implements Leader {
     await orAborted(env.topics('settle', { scope: topic.scope, stream: topic.stream, id: topic.id }), signal)
     await this.#partition.follower.catchUp('home', signal)
     if (this.#log.isOver) throw this.#log.signal.reason
-    if (this.#fences === fences) this.#setDraining(LONG_MIN)
+    if (this.#fences !== fences) return
+    this.#setDraining(LONG_MIN)
+    this.#fenceChanges.notify()
   }
 
   #setDraining(value: Long): void {

@@ -137,7 +137,7 @@ export class Partition {
       if (tenants.limitsWrites(log.entries.segment.name)) options.onLimited?.()
       if (tenants.isActive)
         turn = await tenants.turn(log.entries.segment.name, this.#costOf(batch, header), signal)
-      for (let obstacle; (obstacle = this.#obstacle(batch.length, header, signal)) !== undefined; )
+      for (let obstacle; (obstacle = this.#obstacle(batch.length, header, number, signal)) !== undefined; )
         await obstacle
       signal.throwIfAborted()
       const duplicate = log.state.checkSequence(header)
@@ -210,7 +210,8 @@ export class Partition {
     // The next stream carries it over instead.
     if (this.follower.isSealed) return
     const entry = { kind: Kind.carried, mark: end }
-    // The earlier topic may be deleted, so a topic needs the batch itself.
+    // A drain skips a corrupt partition, which still holds its batches after a repair. That topic may be deleted, so this one
+    // needs the batch itself.
     this.#appendWithEvents(this.log.isTopic ? { ...entry, body: batch } : entry, batch, this.#eventsOf(batch))
   }
 
@@ -299,6 +300,7 @@ export class Partition {
   #obstacle(
     bytes: number,
     { isTransactional, isCompressed, producerId }: BatchHeader,
+    transaction: number,
     signal: AbortSignal,
   ): Promise<void> | undefined {
     const { log, follower } = this
@@ -306,7 +308,10 @@ export class Partition {
     if (follower.isSealed) throw new KafkaError(Code.POLICY_VIOLATION, `The stream of ${log.name} is sealed`)
     if (isTransactional && env.host.clock.monotonicMs() < this.#refusesTransactionsUntilMs)
       throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${log.name} is moving to another site`)
-    const fence = isTransactional && !state.open.has(producerId) && this.native.fenceObstacle(signal)
+    const fence =
+      isTransactional &&
+      !state.open.has(producerId) &&
+      this.native.fenceObstacle(producerId, transaction, signal)
     if (fence) return fence
     const space = env.store.diskSpace(log.isTopic ? bytes : 2 * bytes)
     if (space === 'wait') return sleep(env.host.clock, POLL_MS, signal)

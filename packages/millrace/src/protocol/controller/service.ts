@@ -34,6 +34,18 @@ export const CALL_ID = 'millrace-call-id'
  */
 export const SEGMENT_NUMBER = 'millrace-segment-number'
 
+/**
+ * With this metadata, `deleteStream` also deletes a stream that is not sealed. A seal completes the stream's commits, and a full
+ * disk may have no room for those of a topic.
+ */
+export const WITHOUT_SEAL = 'millrace-without-seal'
+
+/** For a `sealStream` that has failed with `error`: the context of a `deleteStream` that needs no seal. Throws other errors. */
+export function withoutSeal(error: unknown, call: CallContext): CallContext {
+  if (!(error instanceof ControllerError) || error.code !== 'resource-exhausted') throw error
+  return { ...call, metadata: { ...call.metadata, [WITHOUT_SEAL]: 'true' } }
+}
+
 /** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 

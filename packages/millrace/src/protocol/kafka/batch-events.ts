@@ -1,7 +1,14 @@
 /** Computes the events of a topic from its batches, in one pass and without an object per record. See docs/formats/kafka.md. */
 import { EVENT_HEADER_BYTES } from '../limits.ts'
-import { ENVELOPE_BYTES, isTombstone, valueStartOf, writeEnvelopeHead } from '../segment/envelope.ts'
+import {
+  ENVELOPE_BYTES,
+  isTombstone,
+  METADATA_BYTES_MAX,
+  valueStartOf,
+  writeEnvelopeHead,
+} from '../segment/envelope.ts'
 import { copy, Records, type SplitBatch } from './batch.ts'
+import { Code, KafkaError } from './errors.ts'
 
 /** A tombstone's value for Pravega's readers. An empty event at the tail would stall Java's for 30 seconds. */
 const TOMBSTONE = Buffer.from('null')
@@ -32,6 +39,12 @@ export function measureBatch(batch: Buffer): MeasuredBatch {
   let [eventBytes, eventCount] = [0, 0]
   while (records.next()) {
     records.check(eventCount++)
+    // No native writer could write such a record again. After MESSAGE_TOO_LARGE, Java's producer would split the batch and retry.
+    if (records.metadataBytes > METADATA_BYTES_MAX)
+      throw new KafkaError(
+        Code.INVALID_RECORD,
+        `A record has ${records.metadataBytes} bytes of key and headers, but the limit is ${METADATA_BYTES_MAX}. Move the data into its value`,
+      )
     eventBytes += eventBytesOf(records.valueLength)
   }
   const { minTimestamp, maxTimestamp, hasNullKey } = records

@@ -331,6 +331,8 @@ export class Records {
   valueAt = 0
   valueLength = 0
   headerCount = 0
+  /** What the key and the headers take in an envelope. */
+  metadataBytes = 0
   /** Of the records that were checked. */
   minTimestamp: number = Infinity
   maxTimestamp = -1
@@ -372,10 +374,12 @@ export class Records {
     if (!this.#hasValues && this.valueLength > 0) end -= this.valueLength
     const count = (this.headerCount = this.#varint())
     this.elements += 1 + count
+    this.metadataBytes = Math.max(0, this.keyLength)
     for (let field = 0; field < 2 * count; field++) {
       const length = this.#length()
       if (length < 0 && field % 2 === 0) throw invalid('A header has no key')
       const at = this.#skip(length)
+      this.metadataBytes += 4 + this.#at - at
       if (headers === undefined) continue
       headers[2 * field] = at
       headers[2 * field + 1] = length

@@ -174,6 +174,9 @@ export interface HeldRange {
   readonly to: number
 }
 
+/** How long a topic's growth waits for native transactions to end by themselves, and then for Kafka's. */
+export const GROWTH_WAIT_MS = 2000
+
 /** What the controller asks the leaders of a topic, on all nodes. The calls reject with `ControllerError`. */
 export interface TopicLeaders {
   /** By partition. */
