@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from '../base/equal.ts'
 import type { Clock } from '../base/host.ts'
 import { mapInParallel } from '../base/concurrency/queues.ts'
-import type { SegmentCalls } from '../client/wire/segment-calls.ts'
+import { type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
 import { type RetentionPolicy, ScaleType } from '../protocol/controller/messages.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
@@ -264,6 +264,25 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       )
       return { isDone: !topic.hasPendingCut }
     },
+
+    async earlierLayout(key) {
+      const earlier = await ask(key, (record) => {
+        const { sinceEpoch } = topicOf(key, record).partitions.at(-1)!
+        const head = headOf(record)
+        return segmentsBetween(record, { from: head, to: tailFrontier(record) })
+          .filter(({ epoch }) => epoch < sinceEpoch)
+          .flatMap((segment) => retainedPart(head, segment) ?? [])
+      })
+      for (const { id, startOffset } of earlier) {
+        const state = await unlessMissing(segments.segmentState(segmentNameOfId(key.scope, key.stream, id)))
+        if (state !== undefined && state.writeOffset > startOffset) return { isRetained: true }
+      }
+      return { isRetained: false }
+    },
+
+    mirrors: async ({ scope, stream }) => ({
+      hasHold: (await streams.readByAll(await scopeOf(scope), stream, 'readByMirrors')) !== 'no-subscribers',
+    }),
   }
 }
 

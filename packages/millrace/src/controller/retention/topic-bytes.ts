@@ -1,18 +1,37 @@
 /**
  * Measures what a topic stores after a cut. Its offsets count uncompressed values, but limits by size are about its batches. The
- * result is exact where a range of the order log's index begins, and interpolated between those.
+ * result is never too high, because that would delete events within a limit. So only batches wholly after the cut count.
  */
+import { Mutex } from '../../base/concurrency/mutex.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
-import { PLACE_END, placeOfEntry } from '../../protocol/kafka/mirrors.ts'
+import { eventsOfEntry, PLACE_END, placeOfEntry, REFERENCE_END } from '../../protocol/kafka/mirrors.ts'
 import { PARTITION_SEGMENTS, type PartitionRange, partitionSegmentName } from '../../protocol/kafka/topics.ts'
-import type { StreamName } from '../../protocol/names.ts'
+import { splitSegmentId, type StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { readAtLeast, unlessGone } from './boundaries.ts'
+
+/** The fraction of the result that is not worth reading or remembering entries for. */
+const ERROR_MAX = 1 / 200
+const READ_BYTES = 64 * 1024
+/** Enough for a range of the index that was not merged. The unread part of a larger one does not count. */
+const READS_PER_RANGE = 32
+
+/** How far a range of the index has been read. */
+interface Scan {
+  position: number
+  reads: number
+  /** Where the events end that it has seen. */
+  eventsTo: number
+  /** Some of its batches, each with the offset of its first event. */
+  readonly batches: { readonly offset: number; readonly position: number }[]
+}
 
 /** Numbers the bytes of a partition's homes as if these were one segment. */
 interface Homes {
   readonly end: number
+  /** Whether no home is truncated away. */
+  readonly hasFirst: boolean
   /** -Infinity in a home that is truncated away. */
   offsetOf(place: { readonly segment: bigint; readonly from: number }): number
 }
@@ -28,6 +47,7 @@ export async function measureTopic(
     const own = byLow.get(low) ?? []
     const homes: Homes = {
       end: sum(own.map(({ end }) => end)),
+      hasFirst: own.some(({ id }) => splitSegmentId(id).number === home),
       offsetOf: ({ segment, from }) =>
         from > 0 && own.every(({ id }) => id > segment)
           ? -Infinity
@@ -59,34 +79,29 @@ class Entries {
   /** Where some entries begin, and where the last one ends. */
   readonly #positions: readonly number[]
   readonly #offsets = new Map<number, number>()
-  readonly #read: (position: number) => Promise<number | undefined>
-  readonly #end: number
+  readonly #scans = new Map<number, Scan>()
+  readonly #scanning = new Mutex()
+  readonly #segments: SegmentCalls
+  readonly #name: string
+  readonly #homes: Homes
 
   static async open(segments: SegmentCalls, name: string, homes: Homes): Promise<Entries> {
     const { startOffset: from, writeOffset: to } = await segments.segmentState(name)
     const inner = (await segments.arrivals(name, { from, to }))
       .map(({ offset }) => offset)
       .filter((at) => at > from)
-    return new Entries(from === to ? [to] : [from, ...inner, to], homes.end, async (position) => {
-      for (let at = position; at < to; ) {
-        const head = await unlessGone(readAtLeast(segments, name, { offset: at, bytes: PLACE_END }))
-        if (head === undefined) return undefined
-        const place = placeOfEntry(head)
-        if (place !== undefined) return homes.offsetOf(place)
-        at += 8 + head.readInt32BE(4)
-      }
-      return homes.end
-    })
+    return new Entries(segments, name, homes, from === to ? [to] : [from, ...inner, to])
   }
 
-  private constructor(
-    positions: readonly number[],
-    end: number,
-    read: (position: number) => Promise<number | undefined>,
-  ) {
+  private constructor(segments: SegmentCalls, name: string, homes: Homes, positions: readonly number[]) {
+    this.#segments = segments
+    this.#name = name
+    this.#homes = homes
     this.#positions = positions
-    this.#end = end
-    this.#read = read
+  }
+
+  get #end(): number {
+    return this.#positions.at(-1)!
   }
 
   firstOffset(): Promise<number> {
@@ -96,15 +111,69 @@ class Entries {
   /** The stored bytes for the events between two offsets. A base has no events after `to`, unless it is not in use yet. */
   async bytesBetween(from: number, to: number): Promise<number> {
     if (from >= to) return 0
-    const end = Math.min(to, this.#end)
-    const last = to === Infinity ? this.#positions.at(-1)! : await this.#positionOf(to, end)
+    const last = to === Infinity ? this.#end : await this.#positionBefore(to)
     // The usual case for a topic within its limit reads nothing.
-    return Math.max(0, last - (from === 0 ? this.#positions[0]! : await this.#positionOf(from, end)))
+    const first = from === 0 && this.#homes.hasFirst ? 0 : await this.#positionAfter(from)
+    return Math.max(0, last - Math.max(first, this.#positions[0]!))
   }
 
-  async #positionOf(offset: number, end: number): Promise<number> {
-    const positions = this.#positions
-    const last = positions.length - 1
+  /** No batch from this position on has an event before the offset. */
+  async #positionAfter(offset: number): Promise<number> {
+    const nth = await this.#rangeOf(offset)
+    const end = this.#positions[nth + 1]!
+    if (nth < 0 || end - this.#positions[nth]! <= ERROR_MAX * (this.#end - end)) return end
+    const { batches } = await this.#scan(nth, offset)
+    return batches.find((batch) => batch.offset >= offset)?.position ?? end
+  }
+
+  /** No batch of a base before this position has an event from the offset on. */
+  async #positionBefore(offset: number): Promise<number> {
+    const nth = await this.#rangeOf(offset)
+    if (nth < 0) return 0
+    const { batches, eventsTo, position } = await this.#scan(nth, offset)
+    if (eventsTo <= offset) return position
+    return batches.findLast((batch) => batch.offset <= offset)?.position ?? this.#positions[nth]!
+  }
+
+  /** Reads on in a range until it knows a batch from the offset on. */
+  #scan(nth: number, offset: number): Promise<Scan> {
+    const scan: Scan = this.#scans.get(nth) ?? {
+      position: this.#positions[nth]!,
+      reads: 0,
+      eventsTo: 0,
+      batches: [],
+    }
+    this.#scans.set(nth, scan)
+    const end = this.#positions[nth + 1]!
+    const isDone = (): boolean => scan.position >= end || (scan.batches.at(-1)?.offset ?? -1) >= offset
+    return this.#scanning.run(async () => {
+      while (!isDone() && scan.reads++ < READS_PER_RANGE) {
+        const needed = (): number => Math.min(REFERENCE_END, end - scan.position)
+        let data = await this.#read(scan.position, needed(), Math.min(READ_BYTES, end - scan.position))
+        if (data === undefined) break
+        while (scan.position < end && data.length >= needed()) {
+          this.#note(scan, data)
+          const bytes: number = 8 + data.readInt32BE(4)
+          scan.position += bytes
+          data = data.subarray(bytes)
+        }
+      }
+      return scan
+    })
+  }
+
+  #note(scan: Scan, entry: Buffer): void {
+    const place = placeOfEntry(entry)
+    const { length, batchAt: position } = eventsOfEntry(entry, scan.position)
+    if (place === undefined || length === 0) return
+    scan.eventsTo = this.#homes.offsetOf({ segment: place.segment, from: place.from + length })
+    if (position - (scan.batches.at(-1)?.position ?? -Infinity) > ERROR_MAX * (this.#end - position))
+      scan.batches.push({ offset: scan.eventsTo - length, position })
+  }
+
+  /** The last range that begins at or before the offset, or -1. */
+  async #rangeOf(offset: number): Promise<number> {
+    const last = this.#positions.length - 1
     // Most cuts are near the head, and each entry that is read may cost a request to the archive.
     let [low, high] = [-1, 0]
     while (high < last && (await this.#offsetAt(high)) <= offset)
@@ -114,17 +183,29 @@ class Entries {
       if ((await this.#offsetAt(middle)) <= offset) low = middle
       else high = middle
     }
-    if (low < 0) return positions[0]!
-    const [before, after] = [await this.#offsetAt(low), high === last ? end : await this.#offsetAt(high)]
-    const part = before === -Infinity || after <= offset ? 1 : (offset - before) / (after - before)
-    return Math.ceil(positions[low]! + part * (positions[high]! - positions[low]!))
+    return low
   }
 
   /** An unreadable entry counts as before every cut. The topic then looks smaller, and keeps more. */
   async #offsetAt(nth: number): Promise<number> {
     if (!this.#offsets.has(nth))
-      this.#offsets.set(nth, (await this.#read(this.#positions[nth]!)) ?? -Infinity)
+      this.#offsets.set(nth, (await this.#readOffset(this.#positions[nth]!)) ?? -Infinity)
     return this.#offsets.get(nth)!
+  }
+
+  async #readOffset(position: number): Promise<number | undefined> {
+    for (let at = position; at < this.#end; ) {
+      const head = await this.#read(at, PLACE_END)
+      if (head === undefined) return undefined
+      const place = placeOfEntry(head)
+      if (place !== undefined) return this.#homes.offsetOf(place)
+      at += 8 + head.readInt32BE(4)
+    }
+    return this.#homes.end
+  }
+
+  #read(offset: number, bytes: number, bytesMax?: number): Promise<Buffer | undefined> {
+    return unlessGone(readAtLeast(this.#segments, this.#name, { offset, bytes }, bytesMax))
   }
 }
 

@@ -94,7 +94,11 @@ export function refusalOf(scope: string, quota: Quota, limit: SoftLimit): string
   const remedy = { bytes: 'Truncate or delete', streams: 'Delete', segments: 'Scale down, seal or delete' }[
     limit
   ]
-  return `The scope ${scope} has used up its quota of ${quota[limit]} ${limit}. ${remedy} streams, or ask an administrator to raise the quota`
+  const hint =
+    limit === 'bytes'
+      ? '. To truncate a compacted topic, first set cleanup.policy=compact,delete, or update `compact` and `retention` together'
+      : ''
+  return `The scope ${scope} has used up its quota of ${quota[limit]} ${limit}. ${remedy} streams, or ask an administrator to raise the quota${hint}`
 }
 
 /** What a scope may not store once the grace period of its bytes has ended. */

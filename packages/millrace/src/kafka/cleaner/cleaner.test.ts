@@ -1,7 +1,8 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import type { Stream } from '../../client/stream.ts'
+import { failingTaskOf } from '../../protocol/admin/failing-tasks.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { isComputed } from '../../segment-store/state/segment.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -12,6 +13,7 @@ import { type FetchOptions, succeeded, type Where } from '../../testing/kafka/cl
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
 import { sized } from '../../testing/size.ts'
 import { URL } from '../../testing/stores/archived-store.ts'
+import { BaseWriter } from './base-writer.ts'
 
 const MINUTE = 60_000
 /** The cleaner has run when this time has passed. */
@@ -681,3 +683,141 @@ test(
     }
   }),
 )
+
+async function firstPartition({ server }: SimBroker) {
+  return (await server.broker()).partitions.open({ scope: 'default', topic: 't', partition: 0 })
+}
+
+const LARGE = 'x'.repeat(10_000)
+
+for (const older of ['uncompressed', 'committed', 'aborted'])
+  test(
+    `retention: a limit by size keeps the newest events after large ${older} batches`,
+    withBroker(async (broker) => {
+      await streamOf(broker).create({ partitions: 1, retention: { bytes: 25_000 } })
+      await produce(broker, 'first')
+      const end = older === 'uncompressed' ? undefined : await begin(broker, 'one', LARGE.repeat(20))
+      if (older !== 'aborted') for (const _ of range(0, 10)) await produce(broker, LARGE)
+      await end?.(older === 'committed')
+      succeeded(
+        await broker.client.produce(
+          't',
+          batchOf(
+            range(0, 50).map(() => LARGE),
+            { gzip: true },
+          ),
+        ),
+      )
+      await broker.world.sleep(2 * ROUND)
+      strictEqual((await readAll(streamOf(broker))).length, older === 'aborted' ? 51 : 53)
+    }),
+  )
+
+test(
+  'compaction: tombstones stay while there are records from before the topic grew',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, {
+      ...COMPACT,
+      'cleanup.policy': 'compact,delete',
+      'delete.retention.ms': '0',
+    })
+    await grow(broker, 2)
+    await produce(broker, 'a=1', { topic: 't', partition: 1 })
+    await grow(broker, 3)
+    for (const texts of ['a=', 'b=1', 'b=2']) {
+      await produce(broker, texts)
+      await broker.world.sleep(ROUND)
+    }
+    const { state } = (await firstPartition(broker)).log
+    const { base } = state
+    await broker.world.sleep(ROUND)
+    strictEqual(await records(broker), 'a=1 a= b=2')
+    strictEqual(state.base, base)
+    await deleteRecords(broker, 1, 1)
+    await broker.world.sleep(ROUND)
+    strictEqual(await records(broker), 'b=2')
+  }),
+)
+
+test(
+  'compaction: tombstones expire in a topic that was empty when it grew',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { ...COMPACT, 'delete.retention.ms': '0' })
+    await grow(broker, 2)
+    for (const texts of ['a=', 'b=1']) await produce(broker, texts)
+    await broker.world.sleep(2 * ROUND)
+    strictEqual(await records(broker), 'b=1')
+  }),
+)
+
+test(
+  'retention: deleted aborted batches count towards the quota only while a mirror may need them',
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const hold = (cut: 'head' | 'none') =>
+      broker.server.connectController().holdForMirror({ scope: 'default', stream: 't', holder: 'other', cut })
+    await hold('head')
+    await (await begin(broker, 'one', LARGE.repeat(20)))(false)
+    await broker.store.scope('default').update({ quota: { bytes: 100_000, graceMs: 0 } })
+    await deleteRecords(broker, -1)
+    await broker.world.sleep(ROUND)
+    ok(storedBytes(broker) > 200_000)
+    await hold('none')
+    await broker.world.sleep(ROUND)
+    await produce(broker, 'a')
+    strictEqual(await events(broker), 'a')
+  }),
+)
+
+test(
+  'compaction: over the quota, the refusal of a tombstone names a way to free space',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    await produce(broker, `a=${LARGE.repeat(20)}`)
+    await broker.store.scope('default').update({ quota: { bytes: 100_000, graceMs: 0 } })
+    await broker.world.sleep(ROUND)
+    await rejects(streamOf(broker).remove('a'), /update `compact` and `retention` together/)
+    await streamOf(broker).update({ compact: true, retention: { ageMs: 60 * MINUTE } })
+    await streamOf(broker).truncate('tail')
+    await broker.world.sleep(ROUND)
+    await produce(broker, 'b=1')
+  }),
+)
+
+test(
+  'retention: a deletion that has waited long for a predecessor is reported until it is done',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { 'retention.bytes': '5000' })
+    await produce(broker, 'old')
+    await grow(broker, 2)
+    for (const _ of range(0, 3)) await produce(broker, LARGE, { topic: 't', partition: 1 })
+    const { tasks } = (await firstPartition(broker)).log.env
+    await broker.world.sleep(9 * MINUTE)
+    strictEqual(tasks.failing().length, 0)
+    await broker.world.sleep(2 * MINUTE)
+    match(failingTaskOf(tasks.failing()[0]!).reason!, /with DeleteRecords.*delete it$/)
+    // The harness would take the expected reports for faults.
+    broker.events.length = 0
+    await deleteRecords(broker, 1)
+    await broker.world.sleep(ROUND)
+    deepStrictEqual([tasks.failing(), await events(broker)], [[], LARGE])
+  }),
+)
+
+test('compaction: a deletion meanwhile drops no entry that it has yet to read', (context) =>
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { ...COMPACT, 'cleanup.policy': 'compact,delete' })
+    for (const key of 'abcde') await produce(broker, `${key}=${LARGE}`)
+    await broker.world.sleep(5)
+    const { mock } = context.mock.method(
+      BaseWriter.prototype,
+      'add',
+      async function (this: BaseWriter, ...added: Parameters<BaseWriter['add']>) {
+        mock.restore()
+        await deleteRecords(broker, 3)
+        await this.add(...added)
+      },
+    )
+    await (await firstPartition(broker)).cleaner.run()
+    strictEqual((await records(broker)).replaceAll(LARGE, '1'), 'd=1 e=1')
+  })())

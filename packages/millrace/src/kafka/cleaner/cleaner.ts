@@ -23,6 +23,10 @@ import { cutBefore, headIn } from './places.ts'
 const MIRROR_MS = 10_000
 /** The mirror of a topic stops if it misses an entry. So this many bytes without events wait for the next events to go. */
 const TRAILING_BYTES_MAX = 16 * 1024 * 1024
+/** Fewer are not worth the snapshot that dropping them takes. */
+const TRAILING_BYTES_MIN = 4096
+/** A deletion that has waited for this long is reported as failing. */
+const PENDING_MS_MAX = 10 * 60_000
 
 export class Cleaner {
   readonly #log: OrderLog
@@ -36,7 +40,8 @@ export class Cleaner {
   readonly #checked = { drop: '', size: '' }
   /** The controller was asked to truncate the events of all records before this offset. */
   #requestedTo = 0
-  #hasPendingCut: boolean
+  /** Since when the controller has had a cut that it cannot apply yet. */
+  #pendingSinceMs: number | undefined
   #isCompacting = false
 
   constructor(log: OrderLog) {
@@ -44,7 +49,7 @@ export class Cleaner {
     this.#compactor = new Compactor(log)
     this.#inLog = new HeadCursor(log, log.entries)
     this.#storedStart = log.state.start
-    this.#hasPendingCut = log.topic.hasPendingCut === true
+    if (log.topic.hasPendingCut) this.#pendingSinceMs = log.env.host.clock.monotonicMs()
   }
 
   /** Moves the log start to the stream's head, and drops the entries that nothing needs. Resolves when that is durable. */
@@ -63,7 +68,7 @@ export class Cleaner {
     await this.#deleteBefore(offset)
   }
 
-  /** Call periodically. */
+  /** Call periodically. After its work, it also rejects if a deletion has waited for long. */
   async run(): Promise<void> {
     const log = this.#log
     log.state.expire((atMs) => log.container.time.ageOf(atMs))
@@ -71,11 +76,17 @@ export class Cleaner {
     await this.trim()
     if (this.#isReplica) return
     if (log.limits.isDeleting) {
-      if (this.#hasPendingCut) await this.#request(new Map())
+      if (this.#pendingSinceMs !== undefined) await this.#request(new Map())
       await this.#limitSize()
     }
     if (!log.isCopy && !log.env.store.isDiskFull && (await this.#turns.run(() => this.#compactor.isDue())))
       await this.#compact()
+    const waitedMs = log.env.host.clock.monotonicMs() - (this.#pendingSinceMs ?? Infinity)
+    if (log.limits.isDeleting && waitedMs > PENDING_MS_MAX)
+      throw new ControllerError(
+        'failed-precondition',
+        'Deleted records still take space. If partitions were added, delete the records from before that, with DeleteRecords or retention.ms. If a mirror is behind, let it catch up or delete it',
+      )
   }
 
   /** About the bytes of the batches that are retained. */
@@ -111,14 +122,16 @@ export class Cleaner {
   async #request(offsets: ReadonlyMap<bigint, number>): Promise<void> {
     const { scope, stream, id } = this.#log.topic
     // The controller may store the request, and its answer be lost.
-    this.#hasPendingCut = true
+    this.#pendingSinceMs ??= this.#log.env.host.clock.monotonicMs()
     const { isDone } = await this.#log.env
       .topics('truncate', { scope, stream, id, offsets })
       .catch((error: unknown) => {
         const isRefused = error instanceof ControllerError && error.code === 'failed-precondition'
         throw isRefused ? new KafkaError(Code.POLICY_VIOLATION, error.message) : error
       })
-    this.#hasPendingCut = !isDone
+    this.#pendingSinceMs = isDone
+      ? undefined
+      : (this.#pendingSinceMs ?? this.#log.env.host.clock.monotonicMs())
   }
 
   async #limitSize(): Promise<void> {
@@ -177,7 +190,15 @@ export class Cleaner {
     const log = this.#log
     const { state, entries } = log
     const [{ passedTo, neededFrom }, inBase] = [this.#inLog, this.#inBase]
-    const inputs = [offset, passedTo, inBase?.passedTo, state.base?.id, log.isCopy && log.snapshotAt].join()
+    const isOverQuota = log.env.tenants.refusalOf(entries.segment.name) !== undefined
+    const inputs = [
+      isOverQuota,
+      offset,
+      passedTo,
+      inBase?.passedTo,
+      state.base?.id,
+      log.isCopy && log.snapshotAt,
+    ].join()
     if (inputs === this.#checked.drop) return
     let unused = neededFrom
     if (unused > entries.segment.startOffset) {
@@ -188,7 +209,13 @@ export class Cleaner {
       )
       unused = kept?.position ?? neededFrom
     }
-    if (log.isTopic && unused - passedTo < TRAILING_BYTES_MAX) unused = Math.min(unused, passedTo)
+    const trailing = unused - Math.max(passedTo, entries.segment.startOffset)
+    const isForMirror =
+      log.isTopic &&
+      trailing >= TRAILING_BYTES_MIN &&
+      trailing < TRAILING_BYTES_MAX &&
+      (await this.#mayBeMirrored(isOverQuota))
+    if (isForMirror || (log.isTopic && trailing < TRAILING_BYTES_MIN)) unused = Math.min(unused, passedTo)
     // A copy is loaded from its source's last snapshot.
     const wanted = Math.min(
       Math.max(unused, state.base?.position ?? 0),
@@ -203,7 +230,16 @@ export class Cleaner {
     if (position > Math.max(entries.segment.startOffset, state.base?.position ?? 0))
       await this.#assertUnused(position)
     if (cuts.length > 0) await this.#commit(cuts)
-    if (position === wanted) this.#checked.drop = inputs
+    // Over the quota, no write will change the inputs after the mirror is deleted.
+    if (position === wanted && !(isForMirror && isOverQuota)) this.#checked.drop = inputs
+  }
+
+  /** After a promotion, other sites have no hold until they rejoin. That chance is not worth refusing a scope's writes. */
+  async #mayBeMirrored(isOverQuota: boolean): Promise<boolean> {
+    const { env, topic, isCopy } = this.#log
+    const { scope, stream, id, term = 0 } = topic
+    if ((isCopy || term > 0) && !isOverQuota) return true
+    return (await env.topics('mirrors', { scope, stream, id })).hasHold
   }
 
   /** A topic has no other copy of its events. The first entry that stays tells where those of the earlier ones end. */

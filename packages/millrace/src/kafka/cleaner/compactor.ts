@@ -52,10 +52,9 @@ export class Compactor {
     if (log.limits.compaction === undefined) return false
     const { dirtyRatio, lagMs, segment, tombstoneMs } = log.limits.compaction
     const { state, container, entries } = log
-    const { base } = state
     const [from, until] = this.#dirtyRange()
     if (from > until) return false
-    if (base?.tombstoneMs !== undefined && container.time.ageOf(base.tombstoneMs) > tombstoneMs) return true
+    if (await this.#dropsTombstones(tombstoneMs)) return true
     if (from === until) return false
     for await (const page of entries.pages(entries.positionOf(from))) {
       const first = page.find(({ offset, count }) => offset + count > from)
@@ -68,6 +67,18 @@ export class Compactor {
       return ageMs >= lagMs.max || (hasRolled && dirty >= dirtyRatio * (dirty + baseBytesOf(log)))
     }
     return false
+  }
+
+  /**
+   * Whether the base has tombstones of that age that may go. Growth moves keys between partitions, and a tombstone does not remove
+   * a value from another partition. Without the tombstone, readers of the stream would get that value as the key's last.
+   */
+  async #dropsTombstones(ageMs: number): Promise<boolean> {
+    const { state, container, env, topic } = this.#log
+    const oldestMs = state.base?.tombstoneMs
+    if (oldestMs === undefined || container.time.ageOf(oldestMs) <= ageMs) return false
+    const { scope, stream, id } = topic
+    return !(await env.topics('earlierLayout', { scope, stream, id })).isRetained
   }
 
   /** The `size` of the last entry of that age. Counting younger ones as dirty would rewrite the base in every round. */
@@ -102,13 +113,15 @@ export class Compactor {
       return undefined
     }
     const { offset: to, position } = last.stored
+    const dropsTombstones = await this.#dropsTombstones(tombstoneMs)
     const slot = state.base?.slot === 0 ? 1 : 0
     const writer = new BaseWriter(log, slot)
     const nowMs = container.time.now()
     for (const entries of log.base ? [log.base, log.entries] : [log.entries])
       for await (const { stored, records } of this.#committed(entries, to)) {
         const sinceMs = stored.kind === Kind.compacted && stored.mark > 0 ? stored.mark : nowMs
-        const keepsTombstones = sinceMs === nowMs || container.time.ageOf(sinceMs) <= tombstoneMs
+        const keepsTombstones =
+          !dropsTombstones || sinceMs === nowMs || container.time.ageOf(sinceMs) <= tombstoneMs
         const survives = ({ record: { key, value, offset } }: PlacedRecord): boolean =>
           key === null ||
           ((latest.get(key.toString('latin1')) ?? offset) === offset && (value !== null || keepsTombstones))

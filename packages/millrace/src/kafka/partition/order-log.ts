@@ -24,6 +24,8 @@ import { type Base, PartitionState } from './state.ts'
 const GAP_OFFSETS = 2 ** 30
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
+/** The time between snapshots for mirrors. `max` applies while a snapshot would be large beside the new entries. */
+const MIRROR_SNAPSHOT_MS = { min: 60_000, max: 3_600_000 }
 /** The heap that a producer's state takes, and an aborted transaction. */
 const PRODUCER_BYTES = 600
 const ABORTED_BYTES = 100
@@ -64,6 +66,8 @@ export class OrderLog {
   cuts: { readonly position: number; readonly atMs: number }[] = []
   readonly #closing = new AbortController()
   #snapshotDueAt = SNAPSHOT_EVERY_BYTES
+  /** `atMs` is when it was written or loaded. */
+  readonly #lastSnapshot: { end: number; atMs: number }
   #chargedBytes = 0
 
   /** The log must exist in a container of this node. */
@@ -91,6 +95,7 @@ export class OrderLog {
         if (part > 0) state.restore(entry.body)
         else state.apply(entry)
         log.position = entry.end
+        if (part > 0) log.#lastSnapshot.end = entry.end
       }
     log.#snapshotDueAt = from + SNAPSHOT_EVERY_BYTES
     if (log.isCopy || topic.term !== undefined) await log.#fitToCopy()
@@ -111,6 +116,7 @@ export class OrderLog {
     this.memory = memory
     this.topic = topic
     this.index = index
+    this.#lastSnapshot = { end: 0, atMs: env.host.clock.monotonicMs() }
     this.range = topic.partitions[index]!
     this.limits = limitsOf(topic)
     this.signal = this.#closing.signal
@@ -229,6 +235,17 @@ export class OrderLog {
       this.append({ kind: Kind.snapshot, mark, body })
     this.container.submit({ kind: 'policy', name: segment.name, values: [{ id: SNAPSHOT, value: position }] })
     this.#snapshotDueAt = segment.length + Math.max(SNAPSHOT_EVERY_BYTES, 8 * (segment.length - position))
+    this.#lastSnapshot.end = segment.length
+    this.#lastSnapshot.atMs = this.env.host.clock.monotonicMs()
+  }
+
+  /** Writes a snapshot if one is due. A mirror cannot write its own, and its retention frees no entry after the last one. */
+  snapshotForMirror(): void {
+    const { end, atMs } = this.#lastSnapshot
+    if (this.isCopy || this.position === end || this.env.store.isDiskFull) return
+    const isCheap = this.position - end >= 8 * (end - (this.snapshotAt ?? 0))
+    if (this.env.host.clock.monotonicMs() - atMs >= MIRROR_SNAPSHOT_MS[isCheap ? 'min' : 'max'])
+      this.snapshot()
   }
 
   durable(): Promise<void> {

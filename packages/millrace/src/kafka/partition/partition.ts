@@ -226,6 +226,7 @@ export class Partition {
     const { home } = this.follower
     if (!this.#isHeld() || !this.#holds.delete(token))
       throw new KafkaError(Code.REQUEST_TIMED_OUT, `The cut of ${log.name} has taken too long`)
+    log.snapshotForMirror()
     log.cuts = [...log.cuts.slice(-1), { position: log.position, atMs: log.env.host.clock.monotonicMs() }]
     const cut: PartitionCut = {
       log: { from: entries.segment.startOffset, to: log.position },

@@ -84,3 +84,14 @@ export function placeOfEntry(entry: Buffer): { segment: bigint; from: number } |
   if (KINDS_WITHOUT_PLACE.includes(entry[8]! & 0x7f)) return undefined
   return { segment: entry.readBigUInt64BE(41), from: entry.readDoubleBE(49) }
 }
+
+/** The bytes that `eventsOfEntry` needs, unless the entry is shorter. */
+export const REFERENCE_END = 73
+const KIND_COPIED = 5
+
+/** The size of the events of a topic's entry at this position, and the position of the entry with their batch. */
+export function eventsOfEntry(entry: Buffer, position: number): { length: number; batchAt: number } {
+  const length = entry.readUInt32BE(57)
+  const wasHeld = length > 0 && (entry[8]! & 0x7f) === KIND_COPIED
+  return { length, batchAt: wasHeld ? entry.readUIntBE(67, 6) : position }
+}

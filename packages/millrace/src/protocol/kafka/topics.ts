@@ -161,6 +161,10 @@ export interface TopicCalls {
    * request, and `isDone` is false. Each later call continues it, also one without offsets.
    */
   truncate(request: TopicKey & { offsets: ReadonlyMap<bigint, number> }): Promise<{ isDone: boolean }>
+  /** Whether the head is before an event that was written when the topic had fewer partitions. It may have been compacted. */
+  earlierLayout(request: TopicKey): Promise<{ isRetained: boolean }>
+  /** Whether a mirror has a hold on the stream, even one that is unreachable. */
+  mirrors(request: TopicKey): Promise<{ hasHold: boolean }>
 }
 
 export type TopicCall = <N extends keyof TopicCalls>(

@@ -54,7 +54,7 @@ class Site {
       { transactionalId: 'a', timeoutMs: 10_000, isVersion2: true },
     )
     await producer.init()
-    await producer.send(FIRST, [[{ id: 0, key: 'aborted', note: '' }]])
+    await producer.send(FIRST, [[{ id: 0, key: 'aborted', note: 'x'.repeat(5000) }]])
     await producer.end(false)
   }
 
@@ -282,3 +282,13 @@ for (const step of ['the round is being staged', 'the base is replaced', 'the en
       }))
       deepStrictEqual(consumed.values, values)
     }))
+
+test('mirrored topic: its own retention frees the order log while the source is idle', () =>
+  withSites({ partitions: 1 }, async ({ world }, eu, us) => {
+    await us.stream().update({ retention: { ageMs: 10_000 } })
+    await eu.produce(['x'.repeat(50_000)])
+    await world.sleep(95_000)
+    const name = `${NAME}/0.#epoch.0#kafka.log`
+    const { length, startOffset } = us.sim.server.store.containerOf(name).find(name)!
+    ok(startOffset > 50_000 && length - startOffset < 1000)
+  }))
