@@ -4,6 +4,7 @@ import { sleep } from '../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kafka/mirrors.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'
+import { planRescue } from './events/rescue.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
 import { groupResource } from './groups/names.ts'
 import type { SourceCommit } from './groups/offsets.ts'
@@ -53,6 +54,7 @@ interface Broker {
 }
 
 export class Mirrors implements MirroredTopics {
+  readonly planRescue: MirroredTopics['planRescue'] = planRescue
   readonly #broker: Broker
 
   constructor(broker: Broker) {

@@ -67,7 +67,8 @@ export interface Mirror {
    * Makes the old source a mirror, after a forced promotion at another site. Events that only the old source has move
    * to the stream `NAME.unreplicated`, and the stream is then copied again.
    *
-   * @throws `conflict` without `force`, if that would delete older events that the promoted site has truncated.
+   * @throws `conflict` without `force`, if that would delete older events that the promoted site has truncated,
+   * or if a compaction or a switch hides which events that site has.
    */
   rejoin(options?: Wait & RejoinOptions): Promise<readonly Rejoining[]>
   /**

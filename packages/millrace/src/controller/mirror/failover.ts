@@ -45,6 +45,7 @@ import {
   forksOnlyIn,
   orderLogsOf,
   stageRescue,
+  unreplicated,
 } from './forks.ts'
 import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
@@ -394,10 +395,11 @@ export class Failover implements CopierHooks {
         code: 'forked',
         reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
       } as const
-      // Records that wait behind an open transaction are rescued only as events.
+      // A commit that was acknowledged may still lack its markers.
       if (!before.mirror) await new SourceTopics(this.#with).endTransactions({ scope: open.scope, stream })
       await this.#demote(open, stream, { mirror: { ...mirror, stop } }, 'progress')
-      const { ranges, hasForked, hasOlder } = await differences()
+      const found = await differences()
+      const { hasForked, hasOlder } = found
       let { rescue } = mirror
       if (!hasForked && rescue === undefined) {
         await this.#change(open, stream, (now) =>
@@ -410,12 +412,18 @@ export class Failover implements CopierHooks {
           'conflict',
           `${name} has older events that site ${site} has truncated, and rejoining would delete them. Save the ones that you need, then run \`millrace mirror rejoin --force\``,
         )
-      while (rescue === undefined ? ranges.length > 0 : !(await finishRescue(this.#with, rescue))) {
+      const { events, isExact } = await unreplicated(this.#with, { open, stream }, found)
+      if (!isExact && force !== true)
+        throw rejection(
+          'conflict',
+          `After a compaction or a switch, ${name} cannot tell which of its last events site ${site} has too. Run \`millrace mirror rejoin --force\` to save all of them in ${name}${UNREPLICATED_SUFFIX}`,
+        )
+      while (rescue === undefined ? events.length > 0 : !(await finishRescue(this.#with, rescue))) {
         await this.#change(open, stream, (now) => ({
           ...now,
           mirror: { ...mirror, stop, rescue: undefined },
         }))
-        const staged = await stageRescue(this.#with, { open, stream }, ranges)
+        const staged = await stageRescue(this.#with, { open, stream }, events)
         await this.#change(open, stream, (now) => ({ ...now, mirror: { ...mirror, stop, rescue: staged } }))
         rescue = staged
       }

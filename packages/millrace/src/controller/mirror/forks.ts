@@ -2,14 +2,15 @@
  * A forced promotion forks a stream: the new source and the old one continue from the same events with different ones.
  * This module finds what lies beyond a fork, and saves it in the stream `<name>.unreplicated`.
  */
-import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
-import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import { readFully, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../../protocol/admin/mirror-rounds.ts'
 import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
-import type { Retained } from '../../protocol/kafka/mirrors.ts'
+import { eventBytesOfEnvelope } from '../../protocol/kafka/batch-events.ts'
+import type { ForkedLog, HomeRange, RescuePlan, Retained } from '../../protocol/kafka/mirrors.ts'
 import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { segmentNameOfId, transactionSegmentName } from '../../protocol/names.ts'
@@ -24,7 +25,7 @@ import type { ScopeTable } from '../stream/streams.ts'
 import type { MirrorParts } from './parts.ts'
 import { endsAlike } from './copying/transfer.ts'
 
-type Parts = Pick<MirrorParts, 'segments' | 'streams'>
+type Parts = Pick<MirrorParts, 'segments' | 'streams' | 'topics'>
 
 export interface LocalStream {
   readonly open: ScopeTable
@@ -64,8 +65,9 @@ export function forksOnlyIn(one: Pick<Round, 'forks'>, other: Pick<Round, 'forks
 
 /** How the local stream differs from a source that may have been promoted by force. */
 export interface Divergence {
-  /** The local events that the source does not share, in the order of each key. */
+  /** The local events beyond the fork, in the order of each key. */
   readonly ranges: readonly Range[]
+  readonly logs: readonly ForkedLog[]
   /** The stream cannot continue as a copy of the source, because of these events, or of other epochs or entries. */
   readonly hasForked: boolean
   /** The stream has events that the source has truncated. */
@@ -82,7 +84,7 @@ export async function divergence(
   { record, round, compare }: { record: StreamRecord; round: Round; compare?: Compare },
 ): Promise<Divergence> {
   const forks = [...forksOnlyIn(round, record), ...forksOnlyIn(record, round)]
-  if (forks.length === 0 && !compare) return { ranges: [], hasForked: false, hasOlder: false }
+  if (forks.length === 0 && !compare) return { ranges: [], logs: [], hasForked: false, hasOlder: false }
   const forkEpoch = Math.min(...forks.map(({ epoch }) => epoch))
   const last = currentEpoch(record)
   const cuts = forks.map(({ epoch, lengths }) => ({ epoch, lengths: new Map(lengths) }))
@@ -92,7 +94,11 @@ export async function divergence(
   const sorted = candidates.toSorted((one, other) => Number(one.id - other.id))
   let hasOlder = false
   const isComputed = record.settings.kind === 'topic'
-  const logs = await compareLogs(segments, orderLogsOf({ open, stream }, record), { forks, round, compare })
+  const { logs, isDifferent } = await compareLogs(segments, orderLogsOf({ open, stream }, record), {
+    forks,
+    round,
+    compare,
+  })
   const found = await mapInParallel(sorted, CALL_CONCURRENCY, async ({ id, epoch }): Promise<Range[]> => {
     const segment = segmentNameOfId(open.scope, stream, id)
     const state = await unlessMissing(segments.segmentState(segment))
@@ -102,7 +108,7 @@ export async function divergence(
     const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)), isComputed }
     const verdict = shared.from < shared.to ? await compare?.(shared) : undefined
     hasOlder ||= verdict === 'truncated'
-    const from = verdict === 'different' || logs === 'different' ? start : shared.to
+    const from = verdict === 'different' || isDifferent ? start : shared.to
     return from < end ? [{ segment, from, to: end, isComputed }] : []
   })
   const ranges = found.flat()
@@ -112,7 +118,8 @@ export async function divergence(
     isDeepStrictEqual(round.continuedIn, record.continuedIn)
   const hasOtherEpochs =
     forks.length > 0 && (last > forkEpoch || (record.state.kind === 'sealed' && !endsAsSource))
-  return { ranges, hasForked: ranges.length > 0 || hasOtherEpochs || logs !== 'same', hasOlder }
+  const hasOtherEntries = logs.some(({ sharedTo, end }) => sharedTo < end)
+  return { ranges, logs, hasForked: ranges.length > 0 || hasOtherEpochs || hasOtherEntries, hasOlder }
 }
 
 /** The order logs that hold the stream's data, so none unless it is a topic. */
@@ -127,7 +134,7 @@ export function orderLogsOf(
   }))
 }
 
-/** `longer`: an order log has entries beyond a fork, such as aborted batches. `different`: it has others before the forks. */
+/** `isDifferent`: an order log has other entries before the forks, so that none counts as shared. */
 async function compareLogs(
   segments: SegmentCalls,
   logs: ReturnType<typeof orderLogsOf>,
@@ -136,19 +143,21 @@ async function compareLogs(
     round: { topic },
     compare,
   }: { forks: readonly Fork[]; round: Round; compare: Compare | undefined },
-): Promise<'same' | 'longer' | 'different'> {
+): Promise<{ logs: ForkedLog[]; isDifferent: boolean }> {
   const cuts = forks.map((fork) => new Map(fork.logs))
   const retained = new Map(topic?.partitions.map(({ home }, nth) => [home, topic.cuts[nth]!.log]))
-  let [isLonger, isDifferent] = [false, false]
-  await inParallel(logs, CALL_CONCURRENCY, async ({ home, segment }) => {
+  let isDifferent = false
+  const found = await mapInParallel(logs, CALL_CONCURRENCY, async ({ home, segment }) => {
     const { startOffset: from = 0, writeOffset = 0 } =
       (await unlessMissing(segments.segmentState(segment))) ?? {}
     const to = Math.min(writeOffset, ...cuts.map((cut) => cut.get(home) ?? 0))
-    if (to < writeOffset) isLonger = true
     const theirs = retained.get(home) ?? { from: 0, to: 0 }
     if (from < to && (await compare?.({ segment, from, to, theirs })) === 'different') isDifferent = true
+    const read: ForkedLog['read'] = (start, end) =>
+      readFully(segments, { segment, from: start, to: end }, undefined)
+    return { name: segment, start: from, end: writeOffset, sharedTo: to, read }
   })
-  return isDifferent ? 'different' : isLonger ? 'longer' : 'same'
+  return { logs: found.map((log) => (isDifferent ? { ...log, sharedTo: 0 } : log)), isDifferent }
 }
 
 type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated'>
@@ -172,11 +181,41 @@ export async function compareRange(
   return state.startOffset > from ? 'truncated' : 'same'
 }
 
+type RescuePart = Range | RescuePlan['held'][number]
+
+/** The committed events that the source lacks, in the order of each key. Unless `isExact`, the source may have some of them. */
+export async function unreplicated(
+  parts: Parts,
+  { open, stream }: LocalStream,
+  { ranges, logs }: Divergence,
+): Promise<{ events: readonly RescuePart[]; isExact: boolean }> {
+  if (logs.every(({ sharedTo, end }) => sharedTo === end)) return { events: ranges, isExact: true }
+  const { known, shared, held } = await (await parts.topics()).planRescue(logs)
+  const without = (holes: readonly HomeRange[]): Range[] => {
+    const byHome = Map.groupBy(holes, ({ id }) => segmentNameOfId(open.scope, stream, id))
+    return ranges.flatMap((range) => rangesBetween(range, byHome.get(range.segment) ?? []))
+  }
+  const isKnown = logs.every(({ sharedTo }) => sharedTo === 0) || without(known).length === 0
+  const mayBeCarried = held.length > 0 && (await parts.streams.peek(open, stream))?.continuedIn !== undefined
+  return { events: [...without(shared), ...held], isExact: isKnown && !mayBeCarried }
+}
+
+/** The holes ascend. */
+function rangesBetween(range: Range, holes: readonly Retained[]): Range[] {
+  return [range.from, ...holes.map(({ to }) => to)]
+    .map((from, nth) => ({
+      ...range,
+      from: Math.max(from, range.from),
+      to: Math.min(holes[nth]?.from ?? Infinity, range.to),
+    }))
+    .filter(({ from, to }) => from < to)
+}
+
 /** Collects the events in a transaction segment of `<name>.unreplicated`. Nobody can read them before `finishRescue`. */
 export async function stageRescue(
   { segments, streams }: Parts,
   { open, stream }: LocalStream,
-  ranges: readonly Range[],
+  parts: readonly RescuePart[],
 ): Promise<Rescue> {
   const name = stream + UNREPLICATED_SUFFIX
   const kind = (await streams.peek(open, stream))?.settings.kind && ('metadata' as const)
@@ -192,10 +231,9 @@ export async function stageRescue(
   await segments.deleteSegment(staging)
   await segments.createSegment(staging, { tiering: transactionAttributesOf(record, { low: 0 }) })
   let [offset, events] = [0, 0]
-  for (const range of ranges) {
-    const { segment, from } = range
+  for (const part of parts) {
     let data = Buffer.alloc(0)
-    for await (const read of bytesOf(segments, range)) {
+    for await (const read of 'segment' in part ? bytesOf(segments, part) : piecesOf(await part())) {
       data = Buffer.concat([data, read])
       const bytes = wholeEventBytes(data)
       if (bytes === 0) continue
@@ -206,16 +244,21 @@ export async function stageRescue(
       events += batches.reduce((sum, batch) => sum + batch.events, 0)
       data = data.subarray(bytes)
     }
-    if (data.length > 0)
+    if (data.length > 0 && 'segment' in part)
       throw rejection(
         'conflict',
-        `Only this site has the bytes of ${segment} from offset ${from}, and they are not events. Save them, then delete the mirror and create it again`,
+        `Only this site has the bytes of ${part.segment} from offset ${part.from}, and they are not events. Save them, then delete the mirror and create it again`,
       )
   }
   return { target, events }
 }
 
-/** The events of a range that reaches the end of its segment. Those of a topic come in envelopes. */
+/** A decompressed batch may be too large for one write. */
+function* piecesOf(events: Buffer): Generator<Buffer> {
+  for (let at = 0; at < events.length; at += READ_BYTES) yield events.subarray(at, at + READ_BYTES)
+}
+
+/** The events of a range. Those of a topic come in envelopes. */
 async function* bytesOf(
   segments: SegmentCalls,
   { segment, from, to, isComputed }: Range,
@@ -226,10 +269,15 @@ async function* bytesOf(
       const { data, next } = await segments.readRecords(segment, part)
       const events = Buffer.from(data)
       // A record has the size of a gap where an event has its type.
-      for (let at = 0; at < events.length; at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4))
+      let at = 0
+      while (at < events.length && offset + events.readUInt32BE(at) < to) {
+        const end = at + EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
+        offset += events.readUInt32BE(at) + eventBytesOfEnvelope(events, at + EVENT_HEADER_BYTES, end)
         events.writeUInt32BE(0, at)
+        at = end
+      }
       offset = next
-      yield events
+      yield events.subarray(0, at)
     } else {
       const data = await segments.readSegment(segment, part)
       offset += data.length

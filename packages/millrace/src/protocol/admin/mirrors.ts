@@ -46,7 +46,7 @@ export interface Promotion {
 export interface RejoinOptions {
   /** The promoted site. A set or a scope requires it. */
   readonly from?: string | undefined
-  /** Allows deleting the older events that only this site still retains. Default: false. */
+  /** Allows deleting the older events that only this site still retains, and saving some events that both sites have. Default: false. */
   readonly force?: boolean | undefined
 }
 

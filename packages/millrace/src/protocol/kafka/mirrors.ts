@@ -1,4 +1,4 @@
-/** What the controller asks a broker about a mirrored topic, at the source and at the mirror. All of it is plain JSON. */
+/** What the controller asks a broker about a mirrored topic, at the source and at the mirror. What crosses a link is plain JSON. */
 import type { Topic } from './topics.ts'
 
 /** The attribute of an order log with the position of its last complete snapshot. */
@@ -54,6 +54,30 @@ export interface GroupOffsets {
   }[]
 }
 
+/** The retained bytes of a topic's order log at a site that rejoins. */
+export interface ForkedLog {
+  readonly name: string
+  readonly start: number
+  readonly end: number
+  /** The new source has had the entries before this position. */
+  readonly sharedTo: number
+  read(from: number, to: number): Promise<Buffer>
+}
+
+export interface HomeRange extends Retained {
+  readonly id: bigint
+}
+
+/** The lists are in the order of each partition. */
+export interface RescuePlan {
+  /** The events whose origin the order logs tell. Others were compacted, or carried over by a switch. */
+  readonly known: readonly HomeRange[]
+  /** The events beyond the fork that the new source has too. */
+  readonly shared: readonly HomeRange[]
+  /** Each reads the envelopes of a committed batch that is neither in a home nor at the new source. */
+  readonly held: readonly (() => Promise<Buffer>)[]
+}
+
 /** The calls check no rights, and reach the leaders and coordinators on all nodes. */
 export interface MirroredTopics {
   /** Opens every partition, and gives offsets to the events that have none. */
@@ -65,6 +89,8 @@ export interface MirroredTopics {
   cut(topic: Topic): Promise<PartitionCut[]>
   /** Aborts the open transactions, waits for all markers, and admits no new transaction for some seconds. */
   endTransactions(topic: Topic): Promise<void>
+  /** Takes all order logs of one topic. It needs no open partition. */
+  planRescue(logs: readonly ForkedLog[]): Promise<RescuePlan>
   /** `resource` is what the rights on the group are granted for. */
   committedOffsets(topic: Topic): Promise<(GroupOffsets & { resource: string })[]>
   /**

@@ -15,7 +15,6 @@ const REFUSALS: ReadonlySet<unknown> = new Set([
   'quota-exceeded',
   'read-only',
   'stream-sealed',
-  'unsupported',
   Code.INVALID_CONFIG,
   Code.INVALID_RECORD,
   Code.POLICY_VIOLATION,
@@ -23,6 +22,11 @@ const REFUSALS: ReadonlySet<unknown> = new Set([
 
 export function isRefusal(error: unknown): boolean {
   return (isMillraceError(error) || error instanceof KafkaError) && REFUSALS.has(error.code)
+}
+
+/** Only for a feature that the model knows the stream to lack. Anywhere else, this error is a fault. */
+export function isUnsupported(error: unknown): boolean {
+  return isMillraceError(error) && error.code === 'unsupported'
 }
 
 /** Checks one view, and returns it. A new record may take a while to appear, for example behind an open transaction. */
@@ -128,13 +132,14 @@ export async function attempt(
   site: Site,
   feed: Feed,
   change: () => Promise<unknown>,
+  isExpected: typeof isRefusal = isRefusal,
 ): Promise<boolean> {
   const before = await settingsOf(site, feed)
   try {
     await run.retry(change)
     return true
   } catch (error) {
-    if (!isRefusal(error)) throw error
+    if (!isExpected(error)) throw error
     run.note(`  refused: ${(error as Error).message}`)
   }
   deepStrictEqual(await settingsOf(site, feed), before)
@@ -146,8 +151,9 @@ export async function checkRefused(
   site: Site,
   feed: Feed,
   change: () => Promise<unknown>,
+  isExpected?: typeof isRefusal,
 ): Promise<void> {
-  if (await attempt(run, site, feed, change))
+  if (await attempt(run, site, feed, change, isExpected))
     fail(`accepted: ${site.name} has not refused the change of ${feed.name}`)
   await checkCopy(run, site, feed)
 }

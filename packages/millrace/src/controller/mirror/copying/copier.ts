@@ -1,7 +1,7 @@
 /** Copies one stream in rounds, checks that the source is still the same stream, and knows how far behind it is. */
 import { isDeepStrictEqual } from '../../../base/equal.ts'
 import type { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
-import { inParallel } from '../../../base/concurrency/queues.ts'
+import { inParallel, mapInParallel } from '../../../base/concurrency/queues.ts'
 import { anyOf, Backoff, orAborted, pause } from '../../../base/concurrency/waiting.ts'
 import type { Task } from '../../../base/concurrency/tasks.ts'
 import { isSegmentError, unlessMissing } from '../../../client/wire/segment-calls.ts'
@@ -299,6 +299,7 @@ export class Copier {
       [...events, ...stored].some(({ segment, from }) => from > (lengths.get(segment) ?? 0))
     requireHistoryKept(record, round, {
       hasGap,
+      hasNewBase: await this.#hasNewBase(round),
       isEmpty: sinceEpoch === 0 && ![...lengths.values()].some(Boolean),
     })
     const isExact = [record, round].some(({ topic }) => isCompacted(topic?.configs ?? {}))
@@ -474,6 +475,17 @@ export class Copier {
     )
   }
 
+  async #hasNewBase({ topic }: Round): Promise<boolean> {
+    const { replica } = this
+    const bases = (topic?.cuts ?? []).flatMap(({ base }, nth) =>
+      base ? [{ ...base, home: topic!.partitions[nth]!.home }] : [],
+    )
+    const arePresent = await mapInParallel(bases, CALL_CONCURRENCY, ({ home, slot, id }) =>
+      replica.hasBase(partitionSegmentName(replica.name, home, `base${slot}`), id),
+    )
+    return arePresent.includes(false)
+  }
+
   #logsOf({ topic }: Round): readonly Part[] {
     return (topic?.partitions ?? []).map(({ home }, nth) => ({
       segment: partitionSegmentName(this.replica.name, home, 'log'),
@@ -495,12 +507,15 @@ export class Copier {
 function requireHistoryKept(
   { mirror, topic, settings }: MirroredRecord,
   round: Round,
-  { hasGap, isEmpty }: { readonly hasGap: boolean; readonly isEmpty: boolean },
+  { hasGap, hasNewBase, isEmpty }: Readonly<Record<'hasGap' | 'hasNewBase' | 'isEmpty', boolean>>,
 ): void {
   const isFirstCopy = !mirror.isComplete && mirror.caughtUpAtMs === undefined
   if (isFirstCopy || isCompacted(topic?.configs ?? {})) return
+  // The source may have added `compact` and removed it again since the last round.
   const compacts =
-    isCompacted(round.topic?.configs ?? {}) || (round.settings.wasCompacted && !settings.wasCompacted)
+    hasNewBase ||
+    isCompacted(round.topic?.configs ?? {}) ||
+    (round.settings.wasCompacted && !settings.wasCompacted)
   if (compacts && (hasGap || !isEmpty))
     throw new SourceLost('compacted', 'has become a compacted topic, which would delete events of the mirror')
   if (hasGap) throw new SourceLost('truncated', 'was truncated beyond what the mirror is known to have')

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { toArray } from '../../../base/concurrency/queues.ts'
 import { codecs } from '../../../client/codecs.ts'
 import type { StreamPolicy } from '../../../client/metadata/policy.ts'
+import { headIn } from '../../../kafka/cleaner/places.ts'
 import { Kafka } from '../../../testing/combined/kafka.ts'
 import { batchOf, type BatchOptions, type NewRecord } from '../../../testing/kafka/batches.ts'
 import { succeeded } from '../../../testing/kafka/client.ts'
@@ -12,6 +13,7 @@ import { type SimSite, SimSites } from '../../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 
 const NAME = 'default/t'
+const RESCUED = `${NAME}.unreplicated`
 const FIRST = { topic: 't', partition: 0 }
 const CONTAINERS: Record<string, number> = { eu: 2, us: 5, asia: 3 }
 
@@ -39,8 +41,8 @@ class Site {
     return events.map(({ key, value, headers, time }) => ({ key, value, headers: { ...headers }, time }))
   }
 
-  async values(): Promise<unknown[]> {
-    return (await this.events()).map(({ value }) => value)
+  async values(name = NAME): Promise<unknown[]> {
+    return (await this.events(name)).map(({ value }) => value)
   }
 
   async produce(records: NewRecord[], options?: BatchOptions): Promise<void> {
@@ -49,13 +51,22 @@ class Site {
 
   /** Adds entries without events. */
   async abort(): Promise<void> {
+    await (await this.begin('aborted')).end(false)
+  }
+
+  async keys(name = NAME): Promise<unknown[]> {
+    return (await this.events(name)).map(({ key }) => key)
+  }
+
+  /** Leaves a transaction with one record open. */
+  async begin(key: string): Promise<Producer> {
     const producer = new Producer(
       { world: this.#sites.world, router: this.kafka, history: { place: () => undefined } },
-      { transactionalId: 'a', timeoutMs: 10_000, isVersion2: true },
+      { transactionalId: key, timeoutMs: 600_000, isVersion2: true },
     )
     await producer.init()
-    await producer.send(FIRST, [[{ id: 0, key: 'aborted', note: 'x'.repeat(5000) }]])
-    await producer.end(false)
+    await producer.send(FIRST, [[{ id: 0, key, note: 'x'.repeat(5000) }]])
+    return producer
   }
 
   /** Writes each value under its first letter, and then runs the cleaner. */
@@ -195,6 +206,113 @@ test('mirrored topic: a rejoin drops entries beyond the fork that have no events
       kafka.call(FIRST, async (client) => ({ errorCode: 0, records: await client.readAll('t') })),
     )
     deepStrictEqual(await ours, await theirs)
+  }))
+
+test('mirrored topic: a third site rescues the committed batches that are still held', () =>
+  withSites(
+    { partitions: 1 },
+    async (sites, eu, us, asia) => {
+      await eu.begin('open')
+      await eu.stream().write('', { key: 'shared' })
+      const late = await eu.begin('late')
+      await asia.until('following')
+      sites.cut('us', 'asia')
+      await late.end(true)
+      await eu.abort()
+      await eu.stream().write('', { key: 'own' })
+      await us.until('following')
+      eu.sim.kill()
+      await asia.mirror.promote({ force: true })
+      sites.heal()
+      await us.mirror.rejoin({ from: 'asia' })
+      await us.until('following')
+      deepStrictEqual([await us.keys(), await us.keys(RESCUED)], [['shared'], ['late', 'own']])
+    },
+    ['eu', 'us', 'asia'],
+  ))
+
+test('mirrored topic: a rejoin rescues a batch that was held at the fork only if the new source has aborted it', () =>
+  withSites({ partitions: 1 }, async (sites, eu, us) => {
+    const late = await eu.begin('late')
+    await eu.stream().write('', { key: 'shared' })
+    await (await eu.begin('early')).end(true)
+    await us.until('following')
+    sites.cut('eu', 'us')
+    await eu.stream().write('', { key: 'own' })
+    await late.end(true)
+    await us.mirror.promote({ force: true })
+    sites.heal()
+    await eu.mirror.rejoin()
+    await eu.until('following')
+    deepStrictEqual(await eu.keys(), ['shared', 'early'])
+    deepStrictEqual(await eu.keys(RESCUED), ['late', 'own'])
+  }))
+
+test('compacted mirror: a rejoin needs force if a compaction hides what was held at the fork', () =>
+  withSites({ partitions: 1, compact: true }, async (sites, eu, us) => {
+    const open = await eu.begin('open')
+    await eu.compact('a1')
+    await us.until('following')
+    sites.cut('eu', 'us')
+    await open.end(false)
+    await sites.world.sleep(11_000)
+    await eu.compact('b1', 'c1')
+    await us.mirror.promote({ force: true })
+    sites.heal()
+    await rejects(eu.mirror.rejoin(), /cannot tell which/)
+    await eu.mirror.rejoin({ force: true })
+    deepStrictEqual(await eu.values(RESCUED), ['a1', 'b1', 'c1'])
+  }))
+
+test('mirrored topic: a snapshot beyond the fork costs no history without force', () =>
+  withSites({ partitions: 1 }, async (sites, eu, us) => {
+    await eu.produce(['a'])
+    const cut = await eu.stream().cut('tail')
+    await eu.produce(['b'])
+    await us.until('following')
+    sites.cut('eu', 'us')
+    await us.mirror.promote({ force: true })
+    await eu.stream().truncate(cut)
+    await eu.clean()
+    await us.stream().truncate('tail')
+    sites.heal()
+    await rejects(eu.mirror.rejoin(), /has older events/)
+    await eu.clean()
+    deepStrictEqual(await eu.values(), ['b'])
+  }))
+
+test('mirrored topic: stops if a source that was compacted before has compacted again unseen', () =>
+  withSites({ partitions: 1, compact: true }, async ({ world }, eu, us) => {
+    await eu.compact('a1', 'b1')
+    await eu.stream().update({ compact: false })
+    await eu.compact('a2', 'c1')
+    await us.until('following')
+    us.sim.kill()
+    await world.sleep(12_000)
+    await eu.stream().update({ compact: true })
+    await eu.clean()
+    await eu.clean()
+    await eu.stream().update({ compact: false })
+    await us.sim.start()
+    match((await us.until('stopped')).reason!, /compacted/)
+    deepStrictEqual(await us.values(), ['a1', 'b1', 'a2', 'c1'])
+  }))
+
+test('mirrored topic: the cleaner does not take a home that has yet to be created for a truncated one', () =>
+  withSites({ partitions: 1 }, async (_, eu, us) => {
+    await eu.produce(['only copy'])
+    await us.until('following')
+    const { partitions } = await us.sim.server.broker()
+    const { log, cleaner } = await partitions.open(
+      { scope: 'default', ...FIRST },
+      new AbortController().signal,
+    )
+    const ofNextEpoch = (1n << 32n) | 1n
+    strictEqual(await headIn(log, ofNextEpoch), 0)
+    // The record names an epoch before its homes exist.
+    log.source.state = async () => undefined
+    await cleaner.trim()
+    strictEqual(log.state.start, 0)
   }))
 
 for (const policy of [{ metadata: true }, { partitions: 1 }, { partitions: 1, compact: true }])

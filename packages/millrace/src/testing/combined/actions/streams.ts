@@ -3,7 +3,7 @@ import { isMillraceError } from '../../../client/errors.ts'
 import type { StreamPolicy } from '../../../client/metadata/policy.ts'
 import { KafkaError } from '../../../protocol/kafka/errors.ts'
 import type { SimRandom } from '../../sim/sim-random.ts'
-import { attempt, checkCopy, checkRefused } from '../checks.ts'
+import { attempt, checkCopy, checkRefused, isRefusal, isUnsupported } from '../checks.ts'
 import { Feed, type StreamKind } from '../model.ts'
 import { type Actions, DAY_MS, HOUR_MS, type Run, SET, SET_TAGS } from '../run.ts'
 import { scoped, type Site } from '../site.ts'
@@ -125,7 +125,9 @@ export const STREAMS: Actions = {
         run.sitesOf(feed).flatMap((one) => forbidden(run, one, feed)),
       )
       run.note(`  ${name} at ${site.name}`)
-      await checkRefused(run, site, feed, () => change(random))
+      const isExpected = (error: unknown): boolean =>
+        isRefusal(error) || (name === 'write headers' && isUnsupported(error))
+      await checkRefused(run, site, feed, () => change(random), isExpected)
     },
   },
 }
