@@ -2,7 +2,7 @@
 import { NetworkError, TlsError } from '../base/host.ts'
 import { parseRejection } from '../protocol/controller/rejection.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { EVENT_BYTES_MAX } from './write/event-queue.ts'
+import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
 import { parseCodedMessage } from '../protocol/wire/coded-message.ts'
 import { SegmentError } from './wire/segment-calls.ts'
 import { IncompatibleStoreError } from './wire/store-connection.ts'

@@ -4,7 +4,7 @@ import { orAborted } from '../base/concurrency/waiting.ts'
 import { EventWalker, type StoredEvents } from './read/event-walker.ts'
 import { isBytes } from './write/headers.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
-import { EVENT_BYTES_MAX } from './write/event-queue.ts'
+import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'
 import type { Codec } from './value-types.ts'
 

@@ -5,6 +5,8 @@ export const INT32_MAX: number = 2 ** 31 - 1
 
 /** What precedes each event in a segment: its type, which is 0, and its length. */
 export const EVENT_HEADER_BYTES = 8
+/** The limit of Pravega's clients, without the header. */
+export const EVENT_BYTES_MAX: number = 8 * 1024 * 1024
 
 /** Maximum open segments per stream. The stream's record, including one full cut, must fit in one table value. */
 export const SEGMENTS_MAX = 10_000

@@ -8,7 +8,7 @@ import { isPlain, needsMetadata, type NewRecord, recordStream } from '../../clie
 import type { Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream.ts'
 import type { Writer } from '../../client/write/writer.ts'
-import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
+import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 import { parseHeader } from '../../protocol/record-json.ts'
 import type { Header } from '../../protocol/segment/envelope.ts'
 import { withClientNotes } from '../client-notes.ts'

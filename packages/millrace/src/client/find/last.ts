@@ -174,7 +174,7 @@ class BackwardCounter<T> {
     }
   }
 
-  #isWanted({ data, form: stored }: EventBatch, walker: EventWalker): boolean {
+  #isWanted({ data, form: stored }: Omit<EventBatch, 'segment'>, walker: EventWalker): boolean {
     const { form, key, tombstones } = this.#search
     // A reader of a compacted topic must not get a removed value as the last one.
     if (walker.isTombstone && !tombstones && stored !== Form.compacted) return false

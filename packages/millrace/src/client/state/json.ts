@@ -6,7 +6,7 @@ import {
   type StateChange,
 } from '../../protocol/serialization/state-changes.ts'
 import { encodeFailed, eventTooLarge } from '../errors.ts'
-import { EVENT_BYTES_MAX } from '../write/event-queue.ts'
+import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 
 export type JsonChange = StateChange<unknown, unknown>
 

@@ -28,8 +28,6 @@ export function withHeaders(payloads: readonly Uint8Array[]): Buffer {
   }
   return data
 }
-/** The limit of Pravega's clients, without the header. */
-export const EVENT_BYTES_MAX: number = 8 * 1024 * 1024
 
 /** A batch of this size gains nothing from growing further. */
 export const BATCH_BYTES_FULL: number = 256 * 1024

@@ -334,7 +334,7 @@ test('quotas: internal names, tables, merges and schemas count and are refused',
         value: -1e9,
         expected: undefined,
       }),
-      /Only the server/,
+      /belong to the server/,
     )
     await stock.put('tea', KILOBYTE.repeat(600))
     await rejects(stock.put('rice', KILOBYTE.repeat(600)), OVER_QUOTA)

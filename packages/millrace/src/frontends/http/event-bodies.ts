@@ -13,7 +13,7 @@ import {
 } from '../../client/records.ts'
 import type { StreamHandle } from '../../client/stream.ts'
 import { metadataUnsupported } from '../../client/write/event-metadata.ts'
-import { EVENT_BYTES_MAX } from '../../client/write/event-queue.ts'
+import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 import { scopedName } from '../../protocol/names.ts'
 import {
   InvalidRecordError,

@@ -96,7 +96,10 @@ async function stallCommit(broker: SimBroker, topic: Stream<string>) {
   const { store } = broker.server
   const diskSpace = store.diskSpace.bind(store)
   let isFull = false
-  store.diskSpace = (bytes) => ((isFull ||= log.state.open.size > 0) ? 'full' : diskSpace(bytes))
+  store.diskSpace = (bytes) => {
+    isFull ||= log.state.open.size > 0
+    return isFull ? 'full' : diskSpace(bytes)
+  }
   transaction.commit().catch(() => undefined)
   await broker.world.sleep(2000)
   const source = log.container.byId(log.state.open.get(COMMITTER.producerId)!.number)!

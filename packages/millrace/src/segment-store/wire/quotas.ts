@@ -1,6 +1,5 @@
 /** Applies the quota of a scope to the requests that store bytes in it. */
 import { isGroupOrMarkStream, primarySegmentName } from '../../protocol/names.ts'
-import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
@@ -8,7 +7,7 @@ import { storedKindOf } from '../load/stored-bytes.ts'
 import type { Segment } from '../state/segment.ts'
 import type { ClientConnection } from './client-connection.ts'
 import type { WriteRefusal } from './refused-writers.ts'
-import { codedReply, errorMessage } from './replies.ts'
+import { codedReply } from './replies.ts'
 
 /** Well below the time after which clients give up a request. The rest of the debt delays the scope's later writes. */
 const TABLE_DELAY_MS_MAX = 5000
@@ -35,8 +34,6 @@ export function quotaReply(
 ): AnyMessage | undefined {
   if (!('requestId' in message)) return undefined
   const [name = '', ...sources] = segmentsOf(message)
-  if (setsHeldBytes(message))
-    return errorMessage(message.requestId, name, 'Only the server can set this attribute')
   const segment = writer.tenants.isActive ? container.find(name) : undefined
   if (segment === undefined) return undefined
   // The bytes of a segment's own transactions and large events were admitted when they were appended.
@@ -68,12 +65,4 @@ function growthOf({ table }: Segment, message: AnyMessage): number {
 function entryBytesOf(message: AnyMessage): number {
   if (message.kind !== 'update-table-entries') return 0
   return message.entries.reduce((sum, { key, value }) => sum + key.length + value.length, 0)
-}
-
-function setsHeldBytes(message: AnyMessage): boolean {
-  if (message.kind === 'update-segment-attribute') return message.attributeId === HELD_BYTES
-  return (
-    message.kind === 'merge-segments' &&
-    message.attributeUpdates.some(({ attributeId }) => attributeId === HELD_BYTES)
-  )
 }

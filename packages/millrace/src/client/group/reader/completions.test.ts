@@ -108,7 +108,8 @@ class Race {
 
   #metadata(): StreamMetadata {
     const streams = {
-      describe: () => this.#turn().then(() => ({ ...this.#history, state: { kind: 'active' } })),
+      describe: () =>
+        this.#turn().then(() => ({ ...this.#history, settings: {}, state: { kind: 'active' } })),
       ask: (_scope: unknown, _name: string, asked: { record: History; question(of: History): unknown }) =>
         asked.question(asked.record),
     }
