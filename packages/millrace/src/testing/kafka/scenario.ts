@@ -98,8 +98,10 @@ function oneServer(world: World): Deployment {
       onEvent(event) {
         // A store whose fsync has failed fails all calls.
         if (!isServerFault(event) || server.store.failure !== undefined) return
-        if (!fillsDisk || (event.error as { code?: unknown }).code !== 'resource-exhausted')
-          failed.reject(event.error)
+        const { code } = event.error as { code?: unknown }
+        const awaitsSpace =
+          code === 'disk-full' && event.kind === 'task-failed' && event.name === 'transactions'
+        if (!fillsDisk || (code !== 'resource-exhausted' && !awaitsSpace)) failed.reject(event.error)
       },
     },
   )
