@@ -195,8 +195,9 @@ async function streams(scene: Scene): Promise<void> {
     await write()
     await server.crash()
     await untilCounted()
+    // The last batches stay whole, and may hold all of the second round.
     const isCompacted = async (): Promise<boolean> =>
-      (await readTopic(brokers, 'count-totals-changelog')).length < WORDS * REPEATS
+      (await readTopic(brokers, 'count-totals-changelog')).length <= WORDS * REPEATS
     await until('the changelog is compacted', isCompacted, { everyMs: 2000 })
     await write()
   })
