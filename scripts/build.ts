@@ -89,6 +89,7 @@ export async function build(): Promise<void> {
     'SECURITY.md',
     'docs/cli.md',
     'docs/errors.md',
+    'docs/formats/envelopes.md',
     'docs/guide',
     'deploy/grafana-dashboard.json',
     'deploy/prometheus-alerts.yaml',
