@@ -90,14 +90,19 @@ export function envelopeBytesMax(metadata: EventMetadata): number {
 }
 
 /** Writes an envelope up to its value, and returns where that begins. */
-export function beginEnvelope(target: Buffer, start: number, metadata: EventMetadata, nowMs: number): number {
+export function beginEnvelope(
+  { bytes: target, view }: { readonly bytes: Buffer; readonly view: DataView },
+  start: number,
+  metadata: EventMetadata,
+  nowMs: number,
+): number {
   const full = typeof metadata === 'object' ? metadata : undefined
   const key = keyIn(metadata)
   const keyBytes = key === undefined ? -1 : writePart(target, start + ENVELOPE_BYTES, key)
   const at = start + ENVELOPE_BYTES + Math.max(0, keyBytes)
   const headersBytes = full?.headers === undefined ? 0 : writePart(target, at, full.headers)
   const timestamp = full?.timeMs ?? Math.floor(nowMs)
-  writeEnvelopeHead(target, start, {
+  writeEnvelopeHead(view, start, {
     timestamp,
     keyBytes,
     headersBytes,

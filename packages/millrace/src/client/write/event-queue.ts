@@ -145,7 +145,7 @@ export class EventQueue {
   #begin({ slab, end }: Batch, metadata: EventMetadata): number {
     const start = end + EVENT_HEADER_BYTES
     if (!this.#hasEnvelope(metadata)) return start
-    return beginEnvelope(slab.bytes, start, metadata, this.#envelopeClock?.now() ?? -1)
+    return beginEnvelope(slab, start, metadata, this.#envelopeClock?.now() ?? -1)
   }
 
   /** Describes the batch that `send` takes next; undefined if all have been sent. */
@@ -269,10 +269,10 @@ export class EventQueue {
   }
 
   #add(batch: Batch, end: number): number {
-    const { bytes } = batch.slab
+    const { view } = batch.slab
     const size = end - batch.end
-    bytes.writeInt32BE(0, batch.end)
-    bytes.writeInt32BE(size - EVENT_HEADER_BYTES, batch.end + 4)
+    view.setInt32(batch.end, 0)
+    view.setInt32(batch.end + 4, size - EVENT_HEADER_BYTES)
     batch.end = end
     this.#bytes += size
     return size

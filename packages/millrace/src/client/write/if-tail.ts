@@ -12,6 +12,7 @@ import { isSegmentError, unlessMissing, type Wait } from '../wire/segment-calls.
 import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
 import { withHeaders } from './event-queue.ts'
+import { viewOf } from '../../protocol/segment/envelope.ts'
 import { beginEnvelope, envelopeBytesMax, isSameKey, keyIn, refusalOf } from './event-metadata.ts'
 import type { KindGuard } from './kind-guard.ts'
 import { Routing, SINGLE_ORDER } from './routing.ts'
@@ -105,7 +106,7 @@ async function append(
 
 function envelopeOf({ bytes, metadata }: EncodedEvent, nowMs: number): Buffer {
   const envelope = Buffer.allocUnsafe(envelopeBytesMax(metadata) + bytes.length)
-  const at = beginEnvelope(envelope, 0, metadata, nowMs)
+  const at = beginEnvelope({ bytes: envelope, view: viewOf(envelope) }, 0, metadata, nowMs)
   return envelope.subarray(0, at + bytes.copy(envelope, at))
 }
 

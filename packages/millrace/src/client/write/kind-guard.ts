@@ -11,6 +11,8 @@ export class KindGuard {
   /** The kind of the stream for which the last event was queued. It may be stale until an event is stored. */
   #queued: Kind
   #stored: Kind
+  /** A kind that fits the policy. It saves each event the check. */
+  #fitting: Kind | null = null
 
   /** Without a policy, any kind is accepted, except a plain stream that replaces one with keys. */
   constructor(stream: string, policy: StreamPolicy | undefined) {
@@ -25,11 +27,14 @@ export class KindGuard {
 
   /** `isDirect` is false for an alias, which may be pointed at any kind on purpose. */
   refusalOf(kind: Kind, isDirect: boolean): MillraceError | undefined {
+    if (kind === this.#fitting) return undefined
     const stream = this.#stream
     if (this.#policy !== undefined) {
       const problem = kindProblem(this.#policy, kind)
-      if (problem === undefined) return undefined
-      return new MillraceError('conflict', `${stream} already exists, but ${problem}`, { stream })
+      if (problem !== undefined)
+        return new MillraceError('conflict', `${stream} already exists, but ${problem}`, { stream })
+      this.#fitting = kind
+      return undefined
     }
     if (kind === undefined && this.#stored !== undefined && isDirect) {
       const problem = `${stream} was deleted and created again as a plain stream, which stores no keys. Create it with its earlier policy, or open a new handle to write only values`

@@ -4,6 +4,7 @@
  * to the pool.
  */
 import { assert } from '../../base/assert.ts'
+import { viewOf } from '../../protocol/segment/envelope.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -22,12 +23,14 @@ const IDLE_BYTES_MAX = 16 * MIB
 
 export class Slab {
   readonly bytes: Buffer
+  readonly view: DataView
   readonly #pool: SlabPool
   #pins = 0
 
   constructor(pool: SlabPool, bytes: Buffer) {
     this.#pool = pool
     this.bytes = bytes
+    this.view = viewOf(bytes)
   }
 
   pin(): this {

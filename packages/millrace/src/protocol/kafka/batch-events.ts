@@ -5,6 +5,7 @@ import {
   isTombstone,
   METADATA_BYTES_MAX,
   valueStartOf,
+  viewOf,
   writeEnvelopeHead,
 } from '../segment/envelope.ts'
 import { copy, Records, type SplitBatch } from './batch.ts'
@@ -80,6 +81,7 @@ export function envelopesOf(batch: Buffer, gapBefore?: (nth: number) => number):
   const records = new Records(batch)
   const { input } = records
   let bytes = Buffer.allocUnsafe(input.length + records.count * (RECORD_HEAD_BYTES + ENVELOPE_BYTES))
+  let view = viewOf(bytes)
   const head = { timestamp: 0, keyBytes: 0, headersBytes: 0, isTombstone: false }
   const headers: number[] = []
   let [at, eventBytes] = [0, 0]
@@ -94,11 +96,14 @@ export function envelopesOf(batch: Buffer, gapBefore?: (nth: number) => number):
     const length = ENVELOPE_BYTES + Math.max(0, keyLength) + head.headersBytes + Math.max(0, valueLength)
     const end = at + RECORD_HEAD_BYTES + length
     // Headers take more bytes in an envelope than in a batch.
-    if (end > bytes.length) bytes = Buffer.concat([bytes.subarray(0, at)], Math.ceil(1.25 * end))
+    if (end > bytes.length) {
+      bytes = Buffer.concat([bytes.subarray(0, at)], Math.ceil(1.25 * end))
+      view = viewOf(bytes)
+    }
     const gap = gapBefore?.(nth) ?? 0
     eventBytes += gap + eventBytesOf(valueLength)
     at = bytes.writeUInt32BE(length, bytes.writeUInt32BE(gap, at))
-    writeEnvelopeHead(bytes, at, head)
+    writeEnvelopeHead(view, at, head)
     at = copy(input, keyAt, keyAt + keyLength, bytes, at + ENVELOPE_BYTES)
     for (let field = 0; field < 4 * headerCount; field += 4) {
       at = bytes.writeInt32BE(headers[field + 3]!, bytes.writeUInt32BE(headers[field + 1]!, at))

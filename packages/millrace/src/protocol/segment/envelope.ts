@@ -102,14 +102,19 @@ export interface EnvelopeHead {
   readonly isTombstone: boolean
 }
 
+/** A `DataView` writes numbers faster than a `Buffer`, which checks their ranges. */
+export function viewOf({ buffer, byteOffset, length }: Buffer): DataView {
+  return new DataView(buffer, byteOffset, length)
+}
+
 /** Writes the first `ENVELOPE_BYTES`, for a caller that writes the rest in place. */
-export function writeEnvelopeHead(target: Buffer, start: number, head: EnvelopeHead): void {
-  target.writeUInt32BE(MAGIC.first, start)
-  target.writeUInt16BE(MAGIC.last, start + 4)
-  target[start + AT.flags] = head.isTombstone ? TOMBSTONE : 0
-  target.writeDoubleBE(head.timestamp, start + AT.time)
-  target.writeInt32BE(head.keyBytes, start + AT.keyBytes)
-  target.writeUInt32BE(head.headersBytes, start + AT.headersBytes)
+export function writeEnvelopeHead(target: DataView, start: number, head: EnvelopeHead): void {
+  target.setUint32(start, MAGIC.first)
+  target.setUint16(start + 4, MAGIC.last)
+  target.setUint8(start + AT.flags, head.isTombstone ? TOMBSTONE : 0)
+  target.setFloat64(start + AT.time, head.timestamp)
+  target.setInt32(start + AT.keyBytes, head.keyBytes)
+  target.setUint32(start + AT.headersBytes, head.headersBytes)
 }
 
 /** Returns the position after them. */
@@ -129,7 +134,7 @@ export function packInto(
   start: number,
   { key, timestamp, headers, value }: Envelope,
 ): number {
-  writeEnvelopeHead(target, start, {
+  writeEnvelopeHead(viewOf(target), start, {
     timestamp,
     keyBytes: key?.length ?? ABSENT,
     headersBytes: headersBytesOf(headers),
