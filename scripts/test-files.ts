@@ -22,9 +22,11 @@ for (const [index, file] of process.argv.splice(2).entries()) {
   const loaded = deferred<void>()
   if (index > 0) {
     // Tests run in order, so this resolves when those of the previous file have finished.
-    await test(NEXT_FILE, () => undefined)
-    // Without this, the file's first test would start before the rest of its module has been evaluated.
+    const finished = test(NEXT_FILE, () => undefined)
+    // Without this, the file's first test would start before the rest of its module has been evaluated. It is queued
+    // before the wait: once the event loop has been empty, `node:test` ends the run as soon as no test is queued.
     void test('load file', () => loaded.promise)
+    await finished
     // Lets the reporter print, so that `npm test` attributes the time to the right file.
     await setImmediate()
   }
