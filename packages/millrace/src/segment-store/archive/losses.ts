@@ -1,0 +1,21 @@
+/** The losses that an operator has accepted. Each is an object `lost/NAME` in the archive. See docs/formats/chunks.md. */
+import type { Objects } from './objects.ts'
+
+const LOST_PREFIX = 'lost/'
+
+/** The object that records the loss of the object `name`. */
+export function lostName(name: string): string {
+  return LOST_PREFIX + name
+}
+
+/** The names of the objects whose loss is accepted. Some may have been put back since. */
+export async function listLosses(objects: Pick<Objects, 'list'>): Promise<Set<string>> {
+  const names = new Set<string>()
+  await objects.list(LOST_PREFIX, ({ name }) => names.add(name.slice(LOST_PREFIX.length)))
+  return names
+}
+
+/** The record of an accepted loss, or undefined. Only its existence matters, so it cannot be corrupt. */
+export function readLoss(objects: Pick<Objects, 'read'>, name: string): Promise<Buffer | undefined> {
+  return objects.read(lostName(name))
+}
