@@ -56,6 +56,23 @@ export function positionOfBlock(chunk: ByteRange, offset: number): number {
   return HEADER_BYTES + ((offset - chunk.from) / CHUNK_BLOCK_BYTES) * STORED_BLOCK_BYTES
 }
 
+function prefixOfSegment(name: string, id: number): string {
+  const partition = parsePartitionSegment(name)
+  // Jobs that read a stream's directory must find only its events there.
+  const { scope, stream, epoch, number } =
+    partition === undefined
+      ? parseSegmentName(name)
+      : { scope: partition.scope, stream: `${partition.stream}_kafka`, epoch: 0, number: partition.home }
+  return `${streamPrefix(scope, stream)}${padded(epoch, 10)}-${padded(number, 10)}-${padded(id, 16)}/`
+}
+
+/** What a stored chunk tells about its segment. */
+interface Directory {
+  readonly id: number
+  readonly prefix: string
+  readonly hasEnvelopes: boolean
+}
+
 /** The chunks of one segment. */
 export class ChunkFormat {
   /** The directory of its chunks. */
@@ -66,18 +83,23 @@ export class ChunkFormat {
   readonly #hasEnvelopes: boolean
 
   /** `storeId` is the public half, in hexadecimal. Users can download chunks, so they must not have the secret half. */
-  constructor(storeId: string, container: number, segment: Pick<Segment, 'id' | 'name' | 'attributes'>) {
-    this.#hasEnvelopes = formOf(segment) === Form.envelopes
-    const partition = parsePartitionSegment(segment.name)
-    // Jobs that read a stream's directory must find only its events there.
-    const { scope, stream, epoch, number } =
-      partition === undefined
-        ? parseSegmentName(segment.name)
-        : { scope: partition.scope, stream: `${partition.stream}_kafka`, epoch: 0, number: partition.home }
+  constructor(
+    storeId: string,
+    container: number,
+    segment: Pick<Segment, 'id' | 'name' | 'attributes'> | Directory,
+  ) {
     const id = segment.id * CONTAINERS_MAX + container
-    this.prefix = `${streamPrefix(scope, stream)}${padded(epoch, 10)}-${padded(number, 10)}-${padded(id, 16)}/`
+    this.#hasEnvelopes = 'prefix' in segment ? segment.hasEnvelopes : formOf(segment) === Form.envelopes
+    this.prefix = 'prefix' in segment ? segment.prefix : prefixOfSegment(segment.name, id)
     this.#identity.write(storeId, 'hex')
     this.#identity.writeBigUInt64BE(BigInt(id), 8)
+  }
+
+  /** For a tool that has a chunk's name, but not its segment. Only the object's header says if it holds envelopes. */
+  static ofObject(storeId: string, name: string, object?: Buffer): ChunkFormat {
+    const { container, id } = parseChunkName(name)!
+    const prefix = name.slice(0, name.lastIndexOf('/') + 1)
+    return new ChunkFormat(storeId, container, { id, prefix, hasEnvelopes: ((object?.[7] ?? 0) & 2) !== 0 })
   }
 
   nameOf({ from, to, term, continues }: NamedChunk): string {
@@ -103,6 +125,15 @@ export class ChunkFormat {
       start.equals(object.subarray(0, start.length)) &&
       object.readUInt32BE(end) === crc32(object.subarray(0, end))
     )
+  }
+
+  /** Turns the intact object of a longer chunk with the same start into that of `chunk`, in place. */
+  shorten(longer: Buffer, chunk: NamedChunk): Buffer {
+    const object = longer.subarray(0, storedBytesOf(chunk))
+    object.set(this.#headerStart(chunk))
+    object.writeUInt32BE(crc32(object.subarray(0, HEADER_BYTES - CRC_BYTES)), HEADER_BYTES - CRC_BYTES)
+    this.seal(object, chunk, chunk.to - 1 - ((chunk.to - 1 - chunk.from) % CHUNK_BLOCK_BYTES))
+    return object
   }
 
   /** The part of an object that holds the block at this offset of the segment. */

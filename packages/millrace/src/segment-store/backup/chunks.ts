@@ -1,0 +1,145 @@
+/** Copies chunks between an archive and a backup, in either direction. Single servers and clusters both use it. */
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
+import {
+  CHUNK_BLOCK_BYTES,
+  ChunkFormat,
+  parseChunkName,
+  STREAMS_PREFIX,
+  storedBytesOf,
+} from '../archive/chunk-format.ts'
+import { listLosses, lostName, readLoss } from '../archive/losses.ts'
+import type { Objects } from '../archive/objects.ts'
+import { findSubstitute } from '../archive/pieces.ts'
+import type { StoredSegment } from '../inspection/contents.ts'
+import { LogError } from '../log/durable-log.ts'
+
+/** A download from S3 takes twice its size, and finished ones wait for the garbage collector. */
+const IN_FLIGHT_BYTES_MAX = 100 * 1024 * 1024
+/** Small chunks are bound by the latency of requests. */
+const IN_FLIGHT_MAX = 32
+
+export interface NamedChunk {
+  /** The name of its object. */
+  readonly name: string
+  /** The size of its object. */
+  readonly bytes: number
+}
+
+export interface CopyChunksOptions {
+  readonly from: Objects
+  readonly to: Objects
+  /** The id in the archive's `store` object, which every checksum covers. */
+  readonly store: string
+  readonly chunks: readonly NamedChunk[]
+  readonly signal?: AbortSignal | undefined
+  readonly onProgress?: ((step: string, doneBytes: number, totalBytes?: number) => void) | undefined
+  /** The last sentence of the error about a missing or corrupt chunk. The default fits a copy from an archive. */
+  readonly remedy?: string
+}
+
+/** The chunks that these segments name. */
+export function chunksOf(segments: Iterable<Pick<StoredSegment, 'container' | 'segment'>>): NamedChunk[] {
+  const chunks: NamedChunk[] = []
+  for (const { container, segment } of segments) {
+    if (segment.chunks === undefined) continue
+    const format = new ChunkFormat('', container, segment)
+    for (const chunk of segment.chunks)
+      chunks.push({ name: format.nameOf(chunk), bytes: storedBytesOf(chunk) })
+  }
+  return chunks
+}
+
+/**
+ * Copies the chunks that `to` lacks, and checks all their checksums. A chunk whose loss is accepted is copied as it is,
+ * with the record of the loss. `bytes` is the size of all chunks, and `copiedBytes` what this call wrote.
+ *
+ * Rejects with `LogError` `damaged` if any other chunk is missing or corrupt. Its `path` is the object's name. Also rejects
+ * with `ObjectStoreError`, or the signal's reason. Another call continues the work.
+ */
+export async function copyChunks(
+  options: CopyChunksOptions,
+): Promise<{ bytes: number; copiedBytes: number }> {
+  const { to, chunks, signal, onProgress } = options
+  const sizes = new Map<string, number>()
+  await to.list(STREAMS_PREFIX, ({ name, bytes }) => sizes.set(name, bytes))
+  const losses = await listLosses(to)
+  // A lost chunk may have been put back since.
+  const needed = chunks.filter(({ name, bytes }) => sizes.get(name) !== bytes || losses.has(name))
+  const totalBytes = bytesOf(needed)
+  const memory = new ByteBudget({ bytesMax: IN_FLIGHT_BYTES_MAX })
+  const failed = new AbortController()
+  let [doneBytes, copiedBytes] = [0, 0]
+  if (needed.length > 0) onProgress?.('Copying chunks', 0, totalBytes)
+  await inParallel(needed, IN_FLIGHT_MAX, async ({ name, bytes }) => {
+    await memory.acquire(bytes)
+    try {
+      signal?.throwIfAborted()
+      failed.signal.throwIfAborted()
+      const written = await copyChunk(options, name, {
+        hasObject: sizes.has(name),
+        hasLoss: losses.has(name),
+      })
+      copiedBytes += written
+      doneBytes += bytes
+      onProgress?.('Copying chunks', doneBytes, totalBytes)
+    } catch (error) {
+      failed.abort(error)
+      throw error
+    } finally {
+      memory.release(bytes)
+    }
+  })
+  return { bytes: bytesOf(chunks), copiedBytes }
+}
+
+/** Says what is wrong with a chunk's object, as in "is missing". Undefined if it is intact. */
+export function faultOfChunk(store: string, name: string, object: Buffer | undefined): string | undefined {
+  if (object === undefined) return 'is missing'
+  const chunk = parseChunkName(name)!
+  const format = ChunkFormat.ofObject(store, name, object)
+  if (object.length !== storedBytesOf(chunk))
+    return `is corrupt: it has ${object.length} bytes instead of ${storedBytesOf(chunk)}`
+  if (!format.hasHeader(object, chunk)) return 'is corrupt: its header is invalid, or that of another chunk'
+  const blocks = format.checkedBlocks(object.subarray(format.storedRange(chunk, chunk).from), chunk)
+  const nth = blocks.indexOf(undefined)
+  if (nth < 0) return undefined
+  return `is corrupt: the block at offset ${chunk.from + nth * CHUNK_BLOCK_BYTES} fails its checksum`
+}
+
+/** Resolves with the bytes written. The order of the steps ensures that a damaged copy always has its record of loss. */
+async function copyChunk(
+  { from, to, store, signal, remedy = "Run 'millrace repair' to see what can be done" }: CopyChunksOptions,
+  name: string,
+  target: { hasObject: boolean; hasLoss: boolean },
+): Promise<number> {
+  const object = (await from.read(name)) ?? (await readSubstitute(from, store, name))
+  const fault = faultOfChunk(store, name, object)
+  if (fault !== undefined) {
+    const loss = await readLoss(from, name)
+    if (loss === undefined)
+      throw new LogError('damaged', `${from.store.url}/${name} ${fault}. ${remedy}`, { path: name })
+    if (!target.hasLoss) await to.create(lostName(name), [loss], signal)
+    if (target.hasObject) return 0
+  }
+  if (object === undefined) return 0
+  if (target.hasObject) await to.remove(name)
+  await to.create(name, [object], signal)
+  if (fault === undefined && target.hasLoss) await to.remove(lostName(name))
+  return object.length
+}
+
+/** A small chunk may have been written again with later bytes. The copy gets only the bytes that the state names. */
+async function readSubstitute(from: Objects, store: string, name: string): Promise<Buffer | undefined> {
+  const named = parseChunkName(name)!
+  const format = ChunkFormat.ofObject(store, name)
+  const longer = await findSubstitute(from, format, named)
+  if (longer === undefined) return undefined
+  const object = await from.read(format.nameOf(longer))
+  if (faultOfChunk(store, format.nameOf(longer), object) !== undefined) return undefined
+  return ChunkFormat.ofObject(store, name, object).shorten(object!, named)
+}
+
+function bytesOf(chunks: readonly NamedChunk[]): number {
+  return chunks.reduce((sum, { bytes }) => sum + bytes, 0)
+}
