@@ -18,6 +18,7 @@ interface Wait {
 
 export interface S3Store {
   readonly url: string
+  readonly endpoint: string | undefined
   create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
   read(name: string, range?: { from: number; to: number }, wait?: Wait): Promise<Buffer | undefined>
   list(
@@ -53,7 +54,8 @@ const silent = (): void => undefined
 export async function openS3(options: S3Options): Promise<S3Store> {
   const { url, bucket: Bucket, root, endpoint, ObjectStoreError, withTimeout } = options
   const client = await clientFor(endpoint)
-  const where = endpoint === undefined ? url : `${url} at ${new URL(endpoint).origin}`
+  const origin = endpoint && new URL(endpoint).origin
+  const where = origin === undefined ? url : `${url} at ${origin}`
 
   const call = <T>(
     action: string,
@@ -78,6 +80,7 @@ export async function openS3(options: S3Options): Promise<S3Store> {
 
   return {
     url,
+    endpoint: origin,
 
     create: (name, pieces, wait) =>
       call(`create ${name}`, 's3:PutObject', wait, async (sending, isRepeat) => {

@@ -20,6 +20,8 @@ export interface ObjectStores {
 export interface ObjectStore {
   /** For messages. It has no secrets. */
   readonly url: string
+  /** The origin of the server, if the URL does not determine it, as with S3 outside AWS. */
+  readonly endpoint?: string | undefined
   /** Atomic, and durable when it resolves. Of concurrent calls for one name, at most one gets `created`. */
   create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
   /** Undefined if there is no such object. The result is shorter than the range only at the end of the object. */

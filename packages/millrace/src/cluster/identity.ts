@@ -110,7 +110,21 @@ export async function refuseIfLocked(objects: Objects): Promise<void> {
     )
 }
 
-/** What precedes the first roster. */
+/** The roster with which a tool begins a new instance. `archive` is the `url` of the opened object store. */
+export function firstRoster(
+  { random }: Pick<Host, 'random'>,
+  identity: Omit<ClusterIdentity, 'peers'>,
+  archive: string,
+): Roster {
+  return {
+    ...noRoster(identity),
+    version: identity.firstVersion,
+    instance: random.bytes(8).toString('hex'),
+    locations: [{ url: archive }],
+  }
+}
+
+/** What precedes the first roster. Concurrent founders must agree on the instance, so it is the store's id. */
 export function noRoster({
   store,
   format,
@@ -118,5 +132,15 @@ export function noRoster({
   containers,
 }: Omit<ClusterIdentity, 'peers'>): Roster {
   const owners = Array.from({ length: containers }, () => ({ member: NOBODY, term: 0 }))
-  return { version: firstVersion - 1, store, format, lastMember: 0, members: [], owners, ended: [] }
+  return {
+    version: firstVersion - 1,
+    store,
+    instance: store,
+    locations: [],
+    format,
+    lastMember: 0,
+    members: [],
+    owners,
+    ended: [],
+  }
 }

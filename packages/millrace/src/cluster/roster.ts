@@ -44,10 +44,21 @@ export interface Owner {
   readonly next?: MemberId
 }
 
+/** An address of the archive. */
+export interface Location {
+  readonly url: string
+  /** See `ObjectStore.endpoint`. Empty for none. Absent until the first node joins, since a tool often uses another endpoint. */
+  readonly endpoint?: string
+}
+
 export interface Roster {
   readonly version: number
   /** The id of the archive. */
   readonly store: string
+  /** The id that clients and sites see: 16 hex digits. A restore or a take-over makes a new one. */
+  readonly instance: string
+  /** Where nodes have reached the archive, latest first. At any other location it may be a copy. */
+  readonly locations: readonly Location[]
   /** The format that nodes write. It only grows. */
   readonly format: number
   readonly lastMember: MemberId

@@ -48,7 +48,7 @@ export class Routes {
       const owner = await this.ownerOf(this.#containerOf(segment), { signal: context.signal, untilMs })
       return isInside(context)
         ? uriOf(insideAddressOf(owner))
-        : { ...uriOf(owner.store), storeId: rosters.current.store }
+        : { ...uriOf(owner.store), storeId: rosters.current.instance }
     },
     controllers: () => {
       const { members } = this.#parts.rosters.current

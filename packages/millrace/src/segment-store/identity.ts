@@ -33,9 +33,9 @@ const MAGIC = 'MILLRACE'
  * A store keeps its version until `millrace upgrade --finish`, and new formats must not be
  * written before that.
  */
-export const VERSION = 6
+export const VERSION = 7
 /** The oldest format that this release opens. Until the first release, raise it together with `VERSION`. */
-export const VERSION_MIN = 6
+export const VERSION_MIN = 7
 const BYTES = 36
 const CONTAINERS_MAX = 4096
 
