@@ -13,10 +13,11 @@ export function addDataOption(command: Command, help: string): Command {
   return command
     .addOption(new Option('--data <dir>', help).env(env).default(fallback))
     .hook('preAction', () => {
-      if (process.env['MILLRACE_CONFIG'] === undefined) return
+      const file = command.opts<{ config?: string }>().config ?? process.env['MILLRACE_CONFIG']
+      if (file === undefined) return
       const given =
         command.getOptionValueSource('data') === 'cli' ? command.opts<{ data: string }>() : undefined
-      const { data, users } = readConfig({ flags: { data: given?.data }, env: process.env })
+      const { data, users } = readConfig({ flags: { data: given?.data }, env: process.env, file })
       command.setOptionValue('data', data)
       command.setOptionValue('users', command.getOptionValue('users') ?? users)
     })

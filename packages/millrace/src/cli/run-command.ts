@@ -109,11 +109,11 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
     },
     backup: {
       summary: 'back up a store, even while it is in use',
-      load: async () => (await import('./commands/backup.ts')).backupCommand,
+      load: async () => (await import('./commands/recovery/backup.ts')).backupCommand,
     },
     restore: {
       summary: 'create a store from a backup',
-      load: async () => (await import('./commands/backup.ts')).restoreCommand,
+      load: async () => (await import('./commands/recovery/restore.ts')).restoreCommand,
     },
     verify: {
       summary: 'check a store or a backup for corruption',

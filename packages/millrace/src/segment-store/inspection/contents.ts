@@ -38,10 +38,11 @@ export function logOf(snapshot: Snapshot): Snapshot {
   return { ...snapshot, directory: `${snapshot.directory}/log` }
 }
 
-/** Rejects with `LogError` `damaged` if the store would refuse to open. */
-export async function readContents(snapshot: Snapshot): Promise<Contents> {
-  const containers = new Map<number, CheckpointParts>()
-  const recover = (container: number): ContainerRecovery => {
+/** Rebuilds only the state of each container, and puts it into `containers`. */
+export function recoverInto(
+  containers: Map<number, CheckpointParts>,
+): (container: number) => ContainerRecovery {
+  return (container) => {
     const parts = { state: new ContainerState(), extents: new Extents(() => undefined) }
     containers.set(container, parts)
     let operations = 0
@@ -64,10 +65,17 @@ export async function readContents(snapshot: Snapshot): Promise<Contents> {
       corrupt: () => undefined,
     }
   }
-  const log = await readLog({ ...logOf(snapshot), recover })
-  const segments = [...containers].flatMap(([container, { state, extents }]) =>
-    [...state.segments].map((segment) => ({ container, segment, extents })),
-  )
+}
+
+export function segmentsOf(container: number, { state, extents }: CheckpointParts): StoredSegment[] {
+  return [...state.segments].map((segment) => ({ container, segment, extents }))
+}
+
+/** Rejects with `LogError` `damaged` if the store would refuse to open. */
+export async function readContents(snapshot: Snapshot): Promise<Contents> {
+  const containers = new Map<number, CheckpointParts>()
+  const log = await readLog({ ...logOf(snapshot), recover: recoverInto(containers) })
+  const segments = [...containers].flatMap(([container, parts]) => segmentsOf(container, parts))
   return {
     log,
     containers,

@@ -20,8 +20,8 @@ export interface Ended {
 }
 
 export interface ReplayParts {
-  readonly journals: Journals
-  readonly checkpoints: Checkpoints
+  readonly journals: Pick<Journals, 'read' | 'pace'>
+  readonly checkpoints: Pick<Checkpoints, 'list' | 'load'>
   readonly formatMax: number
   readonly ended: readonly Ended[]
   /** Checked before each step that touches a container. */

@@ -5,7 +5,7 @@
  * over under new names. Afterwards the directory is refused, and only idempotent steps remain.
  */
 import type { Host } from '../../base/host.ts'
-import { anyOf, sleep } from '../../base/concurrency/waiting.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
 import { Tasks } from '../../base/concurrency/tasks.ts'
 import {
   type ClusterIdentity,
@@ -14,12 +14,13 @@ import {
   noRoster,
   readIdentity,
 } from '../../cluster/identity.ts'
-import { kindOf, openBackend } from '../../cluster/open.ts'
+import { openStorage } from '../../cluster/maintenance/storage.ts'
+import { kindOf } from '../../cluster/open.ts'
 import { ClusterError, type ClusterOptions } from '../../cluster/options.ts'
 import type { Roster } from '../../cluster/roster.ts'
 import { readArchiveFile, readOwnArchiveFile } from '../../segment-store/archive/archive-file.ts'
 import { padded } from '../../segment-store/archive/chunk-format.ts'
-import { Objects } from '../../segment-store/archive/objects.ts'
+import type { Objects } from '../../segment-store/archive/objects.ts'
 import { checkIdentity, endRosters, Ownership } from '../../segment-store/archive/ownership.ts'
 import {
   ARCHIVE_NAME,
@@ -100,25 +101,14 @@ export async function convertStore(options: ConvertOptions): Promise<Converted> 
     throw new ClusterError(
       `The store in ${directory} has already moved to another cluster: --cluster ${known.cluster} --archive ${known.archive}`,
     )
-  const closing = new AbortController()
-  const signal = anyOf(options.signal, closing.signal)
-  const bucket = await host.objectStores.open(archive)
-  let backend: ClusterBackend<Roster> | undefined
+  const storage = await openStorage({ ...options, archive, cluster: { ...cluster, intervalMs: 0 } })
   try {
-    const objects = new Objects({ host, store: bucket, closing: signal, failsFast: true })
-    backend = await openBackend(
-      host,
-      { ...cluster, intervalMs: 0 },
-      { objects, closing: signal, onRequest: ({ error }) => error && options.onRetry?.(error) },
-    )
-    const parts = { ...options, archive, signal, objects, backend }
+    const parts = { ...options, ...storage, archive }
     const moved = known ?? (await move(parts))
     await finish(parts, moved)
     return { archive, containers: moved.identity.containers, hasAuthentication: moved.hasAuthentication }
   } finally {
-    closing.abort(new ClusterError('The conversion has ended'))
-    await backend?.close()
-    bucket.close()
+    await storage.close()
   }
 }
 

@@ -6,8 +6,8 @@ import { nodeHost } from '../../../base/node/host.ts'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { checkStore } from '../../session.ts'
-import { showBytes } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
+import { withProgress } from '../recovery/progress.ts'
 import { clusterOptionsOf } from '../serve/serve-cluster.ts'
 
 const HELP = `
@@ -34,8 +34,6 @@ const HELPS: Partial<Record<(typeof KEYS)[number], string>> = {
   users: "the server's users file, if it is outside the data directory",
 }
 const STEPS = { archive: 'Archiving events', journal: 'Copying the rest' }
-/** Without a terminal, progress is printed this often. */
-const NOTE_MS = 10_000
 
 export function convertCommand(terminal: Terminal): Command {
   const command = new Command('convert').description("turn a stopped server's store into a cluster")
@@ -58,35 +56,17 @@ export function convertCommand(terminal: Terminal): Command {
         )
       if (!existsSync(join(data, 'moved'))) await checkStore(data)
       const { convertStore } = await import('../../../server/maintenance/convert.ts')
-      const signal = terminal.stopSignal()
-      let [progress, problem] = ['Opening the store', '']
-      // Also keeps the process alive, which the pauses between retries do not.
-      const timer = setInterval(() => {
-        if (problem !== '') terminal.note(`Requests fail, and are retried: ${problem}`)
-        if (!terminal.watched) terminal.note(progress)
-        problem = ''
-      }, NOTE_MS)
-      const converted = await convertStore({
-        host: nodeHost(),
-        directory: data,
-        archive,
-        cluster,
-        hasAuthentication: (config.users ?? config.oidcIssuer) !== undefined,
-        signal,
-        onRetry: ({ message }) => (problem = message),
-        onProgress: (step, doneBytes, totalBytes) =>
-          terminal.progress(
-            (progress = `${STEPS[step]}: ${showBytes(doneBytes)} of ${showBytes(totalBytes)}`),
-          ),
-      })
-        .catch((cause: unknown) => {
-          if (!signal.aborted) throw cause
-          throw new CommandError(Exit.failed, 'Interrupted. Run the command again to continue', { cause })
-        })
-        .finally(() => {
-          clearInterval(timer)
-          terminal.endProgress()
-        })
+      const converted = await withProgress(terminal, (watched) =>
+        convertStore({
+          ...watched,
+          host: nodeHost(),
+          directory: data,
+          archive,
+          cluster,
+          hasAuthentication: (config.users ?? config.oidcIssuer) !== undefined,
+          onProgress: (step, ...bytes) => watched.onProgress(STEPS[step], ...bytes),
+        }),
+      )
       const users = config.users ?? (existsSync(join(data, 'users')) ? join(data, 'users') : undefined)
       const lines = [
         `The store in ${data} is now a cluster. Start each node with an empty data directory:`,

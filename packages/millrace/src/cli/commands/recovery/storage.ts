@@ -1,0 +1,63 @@
+/** The options by which a command finds the storage of a cluster. They are those of `millrace serve`. */
+import { type Command, Option } from 'commander'
+import { readConfig, SETTINGS } from '../../../server/config.ts'
+import type { ServerOptions } from '../../../server/server.ts'
+import { CommandError, Exit } from '../../exit.ts'
+import { clusterOptionsOf } from '../serve/serve-cluster.ts'
+
+const KEYS = [
+  'cluster',
+  'archive',
+  'bookkeeperQuorum',
+  'bookkeeperTlsCa',
+  'bookkeeperTlsCert',
+  'bookkeeperTlsKey',
+] as const
+const HELPS: Partial<Record<(typeof KEYS)[number], string>> = {
+  cluster: 'where the cluster keeps its log: archive, or zk://HOST:PORT,.../ledgers',
+  archive: 'the archive: a directory or s3://BUCKET/PREFIX',
+}
+
+export type StorageFlags = { readonly [Key in (typeof KEYS)[number] | 'config']?: string | undefined } & {
+  /** `--data` is on the command line. */
+  readonly hasDataFlag?: boolean
+}
+
+export interface NamedStorage {
+  readonly archive: string
+  readonly cluster: NonNullable<ServerOptions['cluster']>
+}
+
+export function addStorageOptions(command: Command): Command {
+  for (const key of KEYS) {
+    const { flag, argument, help, env } = SETTINGS[key]
+    command.addOption(new Option(`${flag} <${argument}>`, `${HELPS[key] ?? help} (${env})`))
+  }
+  return command
+    .option('--config <file>', 'JSON configuration file of the server (MILLRACE_CONFIG)')
+    .on('option:data', () => command.setOptionValue('hasDataFlag', true))
+}
+
+/** Undefined for a single server. `--data` wins over a cluster in the environment or the configuration file. */
+export function storageOf(flags: StorageFlags): NamedStorage | undefined {
+  if (flags.hasDataFlag === true) {
+    if (flags.cluster === undefined) return undefined
+    throw new CommandError(
+      Exit.usage,
+      '--data names a single server, and --cluster a cluster. Pass only one of them',
+    )
+  }
+  const given = Object.fromEntries(KEYS.map((key) => [key, flags[key]]))
+  const config = readConfig({ flags: given, env: process.env, file: flags.config })
+  const cluster = clusterOptionsOf(config)
+  if (cluster === undefined) {
+    if (flags.archive === undefined) return undefined
+    throw new CommandError(
+      Exit.usage,
+      '--archive also needs --cluster archive or --cluster zk://HOST:PORT/ledgers. For a single server, pass --data',
+    )
+  }
+  if (config.archive === undefined)
+    throw new CommandError(Exit.usage, "--cluster also needs the cluster's archive. Add --archive URL")
+  return { archive: config.archive, cluster }
+}

@@ -1,0 +1,73 @@
+/** Rebuilds the containers of a cut, from a cluster's storage or from a backup. */
+import type { Objects } from '../../segment-store/archive/objects.ts'
+import type { CheckpointParts } from '../../segment-store/container/checkpoint.ts'
+import { VERSION } from '../../segment-store/identity.ts'
+import { recoverInto, segmentsOf, type StoredSegment } from '../../segment-store/inspection/contents.ts'
+import type { ContainerRecovery } from '../../segment-store/log/durable-log.ts'
+import type { Journals } from '../../segment-store/shared-log/backend.ts'
+import { type CheckpointId, Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
+import { type Ended, replay, type Replayed } from '../../segment-store/shared-log/replay.ts'
+import type { ClusterIdentity } from '../identity.ts'
+import type { Roster } from '../roster.ts'
+
+/** More take more memory, and fewer read each journal more often. */
+const CONTAINERS_AT_ONCE = 8
+
+/** A state of the cluster that a crash of all nodes at one instant could have left. */
+export interface Cut {
+  readonly identity: Omit<ClusterIdentity, 'peers'>
+  readonly roster: Roster
+  readonly atMs: number
+  /** By container. Undefined if it has none. */
+  readonly checkpoints: readonly (CheckpointId | undefined)[]
+  /** The end of every journal that a checkpoint replays. */
+  readonly ended: readonly Ended[]
+}
+
+export interface CutSource {
+  readonly cut: Cut
+  /** Has the checkpoints, the chunks, `lost/` and `cluster/locked`, by their names in the archive. */
+  readonly objects: Objects
+  readonly journals: Pick<Journals, 'read' | 'pace'>
+  readonly signal: AbortSignal
+}
+
+/** With an `error`, it has what was recovered before the damage. */
+export interface ReadContainer extends Omit<Replayed, 'recovery'> {
+  readonly parts: CheckpointParts
+  readonly segments: readonly StoredSegment[]
+}
+
+/** Ignores the checkpoints and records that are later than the cut. */
+export function replayCut(
+  { cut, objects, journals, signal }: CutSource,
+  ids: readonly number[],
+  recover: (id: number) => ContainerRecovery,
+): Promise<Replayed[]> {
+  const stored = new Checkpoints(objects, VERSION)
+  const chosen = new Map(cut.checkpoints.flatMap((id) => (id ? [[id.container, [id]]] : [])))
+  const checkpoints = { list: async () => chosen, load: (id: CheckpointId) => stored.load(id) }
+  return replay(
+    { journals, checkpoints, formatMax: VERSION, ended: cut.ended, signal, recover },
+    ids.map((id) => ({ ...cut.roster.owners[id]!, id })),
+  )
+}
+
+/** Yields the containers in no order. Those of one owner are replayed together, because they share a journal. */
+export async function* readContainers(
+  source: CutSource,
+  ids: readonly number[] = [...source.cut.roster.owners.keys()],
+): AsyncGenerator<ReadContainer> {
+  for (const owned of Map.groupBy(ids, (id) => source.cut.roster.owners[id]!.member).values())
+    while (owned.length > 0) {
+      const containers = new Map<number, CheckpointParts>()
+      for (const one of await replayCut(
+        source,
+        owned.splice(0, CONTAINERS_AT_ONCE),
+        recoverInto(containers),
+      )) {
+        const parts = containers.get(one.id)!
+        yield { ...one, parts, segments: segmentsOf(one.id, parts) }
+      }
+    }
+}
