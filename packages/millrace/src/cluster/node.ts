@@ -24,6 +24,7 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
+import { Holds } from './maintenance/hold.ts'
 import { type Dependency, type NodeOptions, type OpenedNode, openNode } from './open.ts'
 import { ClusterError } from './options.ts'
 import type { NodeState, PeerCalls, ServerState } from './peer-calls.ts'
@@ -286,6 +287,12 @@ export class ClusterNode {
     const { rosters, backend, checkpoints, log, newContainer } = this.#opened
     const { store, peers, routes } = this
     const { onEvent } = this.#options
+    const holds = new Holds({
+      clock: this.#host.clock,
+      log,
+      holdChunks: () => store.archive!.holdChunks(),
+      terms: () => containers.terms,
+    })
     const controller = new ClusterController({
       ...services,
       tasks: this.#tasks,
@@ -297,7 +304,13 @@ export class ClusterNode {
       routes,
       onEvent,
       served: () => containers.served,
-      collect: () => collect({ journals: backend.journals, checkpoints, readRoster: () => rosters.read() }),
+      collect: () =>
+        collect({
+          journals: backend.journals,
+          checkpoints,
+          isHeld: () => holds.holdsJournals,
+          readRoster: () => rosters.read(),
+        }),
     })
     const containers: Containers = new Containers({
       clock: this.#host.clock,
@@ -312,7 +325,7 @@ export class ClusterNode {
       onQuarantined: (id, error) => this.#options.onBroken?.(id, error),
     })
     this.#started = { services, controller, containers }
-    Object.assign(this.#calls, controller.calls, this.#ownCalls)
+    Object.assign(this.#calls, controller.calls, holds.calls, this.#ownCalls)
   }
 
   /** Resolves once this node has its share of the containers, or after a few seconds. Rejects with `ClusterError`. */

@@ -8,10 +8,11 @@ import type { SegmentGrowth, SegmentLoad } from '../protocol/segment/segment-loa
 import type { Arrivals, ArrivalsQuery } from '../protocol/admin/stream-history.ts'
 import type { StoredBytes, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
 import type { Position } from '../segment-store/shared-log/backend.ts'
+import type { CutCalls } from './maintenance/hold.ts'
 import type { Destination } from './peer-port.ts'
 import type { Roster } from './roster.ts'
 
-export interface PeerCalls {
+export interface PeerCalls extends CutCalls {
   /** Each side sends its roster if the other has an older one. */
   heartbeat(request: {
     version: number

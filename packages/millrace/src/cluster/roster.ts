@@ -67,6 +67,8 @@ export interface Roster {
   readonly owners: readonly Owner[]
   /** Fenced journals, for as long as an adoption may replay them. */
   readonly ended: readonly Ended[]
+  /** The last complete backup has all that was acknowledged before this time. */
+  readonly backedUpMs?: number
   /** The brokers that have left, latest first. Nodes have no state, so this is where one finds its id again. */
   readonly formerBrokers?: readonly (Broker & Pick<Member, 'name'>)[]
 }
@@ -172,6 +174,10 @@ export function moved(roster: Roster, container: number, to: MemberId): Roster |
 export function withoutEnded(roster: Roster, members: readonly MemberId[]): Roster | undefined {
   const ended = roster.ended.filter(({ member }) => !members.includes(member))
   return ended.length === roster.ended.length ? undefined : { ...roster, ended }
+}
+
+export function backedUp(roster: Roster, atMs: number): Roster | undefined {
+  return roster.backedUpMs === atMs ? undefined : { ...roster, backedUpMs: atMs }
 }
 
 /** Completes every change, so that all containers head for active members. */

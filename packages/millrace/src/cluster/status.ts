@@ -143,6 +143,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
     format: roster.format,
     containers: roster.owners.length,
     controller: memberOf(roster, roster.owners[CONTROLLER_CONTAINER]!.member)?.name,
+    backedUpMs: roster.backedUpMs,
     nodes: nodes.toSorted((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
     problems: [
       ...problemsOfCluster(parts, nodes),

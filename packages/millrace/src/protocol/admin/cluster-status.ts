@@ -11,6 +11,8 @@ export interface ClusterStatus {
   readonly containers: number
   /** The node that has the controller. Absent if there is none. */
   readonly controller?: string | undefined
+  /** The time of the last complete backup, in milliseconds since 1970. Absent if there has been none. */
+  readonly backedUpMs?: number | undefined
   readonly nodes: readonly NodeStatus[]
   /** Sentences for the operator. Empty if the cluster is healthy. */
   readonly problems: readonly string[]

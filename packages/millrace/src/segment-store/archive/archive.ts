@@ -252,6 +252,11 @@ export class Archive implements ContainerArchive {
     return listed
   }
 
+  /** Keeps the chunks that the state names now or later, until the returned function is called. */
+  holdChunks(): () => void {
+    return this.#removal.hold()
+  }
+
   onDropped(container: Container, segment: Segment, chunks: Iterable<Chunk>): void {
     const format = this.formatOf(container, segment)
     for (const chunk of chunks) this.#removal.schedule(format.nameOf(chunk))

@@ -6,8 +6,9 @@
  * become durable. Its name is never used again, so it stays safe to remove however late the request arrives.
  */
 import type { Clock } from '../../base/host.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { pause } from '../../base/concurrency/waiting.ts'
+import { orAborted, pause } from '../../base/concurrency/waiting.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Container } from '../container/container.ts'
 import type { Chunk } from '../state/chunks.ts'
@@ -65,6 +66,7 @@ export class Removal {
   readonly #parts: RemovalParts
   /** When each unused chunk may be removed, in ascending order. */
   readonly #dueMs = new Map<string, number>()
+  readonly #holds = new Set<Promise<void>>()
   #isRunning = false
 
   constructor(parts: RemovalParts) {
@@ -80,6 +82,16 @@ export class Removal {
   schedule(name: string): void {
     if (!this.#dueMs.has(name)) this.#dueMs.set(name, this.#parts.clock.monotonicMs() + GRACE_MS)
     this.resume()
+  }
+
+  /** See `Archive.holdChunks`. */
+  hold(): () => void {
+    const { promise, resolve } = deferred<void>()
+    this.#holds.add(promise)
+    return () => {
+      this.#holds.delete(promise)
+      resolve()
+    }
   }
 
   /** Call when the directory has become the owner. */
@@ -169,7 +181,9 @@ export class Removal {
   }
 
   async #remove(names: readonly string[]): Promise<void> {
-    const { objects, ownership } = this.#parts
+    const { objects, ownership, closing } = this.#parts
+    // These chunks are unused already, so a hold that begins after this loop does not need them.
+    for (const hold of this.#holds) await orAborted(hold, closing)
     await inParallel(names, CONCURRENCY, async (name) => {
       // Another copy may take over during an outage, so every attempt asks again.
       const isDone = await objects.unlessRefused('remove', async () => {

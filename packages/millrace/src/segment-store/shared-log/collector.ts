@@ -8,6 +8,8 @@ const CONCURRENCY = 8
 export interface CollectorParts {
   readonly journals: Journals
   readonly checkpoints: Checkpoints
+  /** Whether a tool reads a cut. */
+  isHeld(): boolean
   /** Reads the newest roster from its store. */
   readRoster(): Promise<{
     readonly members: readonly { readonly id: MemberId }[]
@@ -23,13 +25,20 @@ export interface CollectorParts {
  * The order of the three reads matters. A listed file was begun before the roster was read, and so before any adoption that
  * the roster does not show.
  */
-export async function collect({ journals, checkpoints, readRoster }: CollectorParts): Promise<MemberId[]> {
+export async function collect({
+  journals,
+  checkpoints,
+  isHeld,
+  readRoster,
+}: CollectorParts): Promise<MemberId[]> {
   const files = await journals.list()
   const { members, owners, ended } = await readRoster()
   const listed = await checkpoints.list()
   const newest = owners.map((_, container) => listed.get(container)?.at(-1))
   if (owners.some(({ term }, container) => (newest[container]?.term ?? -1) < term)) return []
   const headers = await mapInParallel(newest, CONCURRENCY, (id) => checkpoints.header(id!))
+  // A hold that begins after this leads to a cut with these checkpoints or later ones.
+  if (isHeld()) return []
 
   const pinned = new Set(headers.flatMap(({ pins }) => pins.map(({ file }) => file)))
   const keptFrom = new Map<MemberId, number>()

@@ -40,6 +40,12 @@ export interface RecordWriterParts {
   onFenced(error: LogError): void
 }
 
+export interface Paused {
+  readonly end: Promise<Position | undefined>
+  /** Call it once. */
+  resume(): void
+}
+
 export class RecordWriter {
   /** After the last acknowledged record. */
   position: Position
@@ -53,6 +59,7 @@ export class RecordWriter {
   #begunMs = 0
   /** The time until which earlier records have used up the intervals. */
   #pacedMs = Number.NEGATIVE_INFINITY
+  #pauses = 0
   #isDeferred = false
   #paceTimer: Timer | undefined
   #idleTimer: Timer | undefined
@@ -98,6 +105,19 @@ export class RecordWriter {
     if (this.#failure !== undefined) throw this.#failure
   }
 
+  /**
+   * Closes the file, and takes no frames until `resume`. `end` resolves with the position after all earlier frames, once they
+   * are durable, or with undefined if the journal ends first.
+   */
+  pause(): Paused {
+    this.#pauses++
+    const resume = (): void => {
+      this.#pauses--
+      this.resume()
+    }
+    return { end: this.#append([], true), resume }
+  }
+
   /** Fails the frames in flight with this error. */
   close(error: LogError): void {
     if (this.#failure !== undefined) return
@@ -109,7 +129,7 @@ export class RecordWriter {
 
   #pump(): void {
     const { clock, pace, inFlight, isBlocked } = this.#parts
-    while (this.#woken.size > 0 && this.#failure === undefined && !isBlocked()) {
+    while (this.#woken.size > 0 && this.#failure === undefined && this.#pauses === 0 && !isBlocked()) {
       const { records, bytes } = this.#inFlight
       const isEager = inFlight.bytes - bytes >= pace.eagerBytes
       if (records >= (isEager ? pace.inFlightMax : 1)) return
@@ -145,8 +165,8 @@ export class RecordWriter {
     return frames
   }
 
-  /** Never rejects. */
-  async #append(frames: readonly TakenFrame[], endsFile: boolean): Promise<void> {
+  /** Resolves with the position after the record, or with undefined if the journal has ended. */
+  async #append(frames: readonly TakenFrame[], endsFile: boolean): Promise<Position | undefined> {
     const { clock, journal, pace, fileCostMax } = this.#parts
     const record = encodeRecord(this.#parts.format(), frames)
     const begun = { monotonicMs: clock.monotonicMs(), wallMs: clock.now() }
@@ -162,13 +182,14 @@ export class RecordWriter {
     this.#inFlight.bytes -= record.length
     if (position === undefined || this.#failure !== undefined) {
       for (const { frame } of frames) frame.failed(this.#failure!)
-      return
+      return undefined
     }
     this.position = { file: position.file, record: position.record + 1 }
     this.#proven = begun
     const tookMs = clock.monotonicMs() - begun.monotonicMs
     this.#parts.onDurable({ position, record, frames, isLast, tookMs })
     this.resume()
+    return this.position
   }
 
   #onRefused(cause: Error): undefined {

@@ -25,7 +25,7 @@ import { type Journals, type MemberId, memberOfFile, type Position } from './bac
 import type { Checkpoints } from './checkpoints.ts'
 import { LocalCopies } from './local-copies.ts'
 import { bytesOfFrame, decodeRecord } from './record.ts'
-import { costOf, RecordWriter, type WriterSource, type WrittenRecord } from './record-writer.ts'
+import { costOf, type Paused, RecordWriter, type WriterSource, type WrittenRecord } from './record-writer.ts'
 import { type Adoption, type ReplayParts, replay } from './replay.ts'
 
 const FILE_COST_MAX = 64 * 1024 * 1024
@@ -178,6 +178,11 @@ export class SharedLog implements DurableLog {
       })
       left = again.map(({ id, term }) => ({ id, term }))
     }
+  }
+
+  /** See `RecordWriter.pause`. */
+  pause(): Paused {
+    return this.#writer?.pause() ?? { end: Promise.resolve(undefined), resume: () => undefined }
   }
 
   /** Takes no more frames from a container whose frames are all durable. It can be read until `forget`. */
@@ -386,7 +391,7 @@ export class SharedLog implements DurableLog {
 
   holdFiles(): Promise<HeldLog> {
     return Promise.reject(
-      new Error('A cluster has no backups. Replicate its archive and its journals instead'),
+      new Error('This directory is only the cache of a node. Pass --cluster and --archive instead of --data'),
     )
   }
 

@@ -44,7 +44,7 @@ export function statusCommand(terminal: Terminal): Command {
 }
 
 function showStatus(status: ClusterStatus): string {
-  const { nodes, containers, format, archive, backend, seenBy, problems } = status
+  const { nodes, containers, format, archive, backend, seenBy, backedUpMs, problems } = status
   const hasKafka = nodes.some(({ kafka }) => kafka !== undefined)
   const rowOf = ({ name, state, controller, release, formatMax, health, ...node }: NodeStatus): string[] => [
     name,
@@ -60,7 +60,7 @@ function showStatus(status: ClusterStatus): string {
   const head = ['NODE', 'STATE', 'ADDRESS', 'RELEASE', 'FORMAT', 'CONTAINERS', 'LOAD', 'UNARCHIVED']
   if (hasKafka) head.push('KAFKA', 'BROKER')
   return [
-    `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}`,
+    `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}\nLast backup: ${backedUpMs === undefined ? 'never' : new Date(backedUpMs).toISOString()}`,
     showTable([head, ...nodes.map(rowOf)], { right: [4, 5, 6, 7] }),
     showDependencies(nodes),
     problems.length === 0
