@@ -34,7 +34,9 @@ import { replaceFile } from '../../segment-store/log/files/files.ts'
 import { openSegmentStore } from '../../segment-store/open-store.ts'
 import { type ClusterBackend, type MemberId, memberOfFile } from '../../segment-store/shared-log/backend.ts'
 import { Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
-import { exportStore } from '../../segment-store/shared-log/export-store.ts'
+import { exportStore } from '../../segment-store/export/export-store.ts'
+import { journalSink } from '../../segment-store/export/sinks.ts'
+import { fileLogSource } from '../../segment-store/export/sources.ts'
 
 const HOLDER = 'millrace cluster convert'
 const ATTEMPTS = 'cluster/conversions/'
@@ -130,11 +132,15 @@ async function move(parts: Parts): Promise<Moved> {
     while ((await objects.create(ATTEMPTS + padded(member, 10), [])) === 'exists') member++
     await exportStore({
       ...parts,
-      identity,
-      member,
-      journals: backend.journals,
-      checkpoints: new Checkpoints(objects, identity.version),
-      number: term,
+      source: fileLogSource(target, identity),
+      sink: journalSink({
+        host,
+        format: identity.version,
+        member,
+        journals: backend.journals,
+        checkpoints: new Checkpoints(objects, identity.version),
+        number: term,
+      }),
       onProgress: (doneBytes, totalBytes) => parts.onProgress?.('journal', doneBytes, totalBytes),
     })
     // BookKeeper keeps the last file of a journal that is not fenced.
