@@ -41,6 +41,7 @@ import type { Routes } from './routes.ts'
 
 /** How long calls may go on before a hand-over, and how long a new controller waits for the first reports. */
 const PATIENCE_MS = 500
+const RUN_OBJECTS_MS = 300_000
 const IDLE: ControllerStats = { calls: 0, changes: 0, transactions: 0, leases: 0, watermarkWriters: 0 }
 
 /** A controller, and its service for callers with all rights and for those that must be authorized. */
@@ -79,6 +80,8 @@ export interface ClusterControllerParts extends ControllerHost {
   served(): number[]
   /** See `collect`. */
   collect(): Promise<MemberId[]>
+  /** See `runObjectCollector`. */
+  collectRunObjects(): Promise<void>
   onEvent(event: ClusterEvent): void
 }
 
@@ -307,6 +310,9 @@ export class ClusterController {
     const tasks = this.#parts.tasks.child({ signal })
     tasks.every({ name: 'cluster', part: 'reports' }, REPORT_MS, () => void reports.ask())
     tasks.every({ name: 'cluster', part: 'balance' }, BALANCE_MS, () => this.#tidy(reports))
+    tasks.every({ name: 'cluster', part: 'run objects' }, RUN_OBJECTS_MS, () =>
+      this.#parts.collectRunObjects(),
+    )
     tasks.every({ name: 'cluster', part: 'journals' }, BALANCE_MS, async () => {
       const unused = await this.#parts.collect()
       await rosters.change((next) => withoutEnded(next, unused))

@@ -25,6 +25,8 @@ import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
 import { Holds } from './maintenance/hold.ts'
+import { copyOfRunningError, isProofOfCopy, withLocation } from './copies/original.ts'
+import { runObjectCollector } from './copies/run-objects.ts'
 import { type Dependency, type NodeOptions, type OpenedNode, openNode } from './open.ts'
 import { ClusterError } from './options.ts'
 import type { NodeState, PeerCalls, ServerState } from './peer-calls.ts'
@@ -143,6 +145,8 @@ export class ClusterNode {
     this.#port = new PeerPort({
       host,
       identity,
+      runObject: opened.runObject,
+      instance: () => this.self && this.roster.instance,
       guard: (abort) => this.#started!.services.guard(abort),
       run: () => this.#tenure?.run.name,
       onConnection: (connection, purpose) => this.#take(connection, purpose),
@@ -304,6 +308,7 @@ export class ClusterNode {
       routes,
       onEvent,
       served: () => containers.served,
+      collectRunObjects: runObjectCollector(this.#opened.objects, () => rosters.read()),
       collect: () =>
         collect({
           journals: backend.journals,
@@ -435,7 +440,7 @@ export class ClusterNode {
 
   /** Tries until the time by the monotonic clock. */
   async #admit(peer: Address, untilMs: number): Promise<Tenure> {
-    const { rosters, selfCheck, formatMax, closing } = this.#opened
+    const { rosters, selfCheck, formatMax, closing, objects, runObject } = this.#opened
     const { cluster, onEvent } = this.#options
     const { clock, processes } = this.#host
     const tenure = (this.#tenure = { run: processes.begin(), ended: new AbortController() })
@@ -443,12 +448,17 @@ export class ClusterNode {
     const member = {
       ...addresses,
       run: tenure.run.name,
+      runObject: runObject.name,
       name: cluster.name ?? showAddress(peer),
       release: VERSION,
       formatMax,
       peer,
     }
-    const checkFormat = ({ format }: Roster): void => {
+    const checkRoster = ({ format, takenOverAt }: Roster): void => {
+      if (takenOverAt !== this.#opened.takenOverAt)
+        throw new ClusterError(
+          '`millrace cluster take-over` has run since this node started. Restart the node with the archive that was taken over',
+        )
       if (format > formatMax)
         throw new ClusterError(
           `The cluster uses format ${format}, but this node supports only up to ${formatMax}. Upgrade Millrace, or remove --cluster-format`,
@@ -457,13 +467,18 @@ export class ClusterNode {
     for (let told = ''; ; ) {
       try {
         await orAborted(selfCheck.run(), closing.signal)
-        checkFormat(await rosters.read())
+        checkRoster(await rosters.read())
         const problems = await Promise.all(this.peers.all.map((other) => this.#problemWith(other, member)))
         const problem = problems.find((one) => one !== undefined)
         if (problem !== undefined) throw new UnreachableError(problem)
+        // It may have been collected while this node was no member.
+        await objects.create(runObject.name, [])
         closing.signal.throwIfAborted()
         if (this.#draining !== undefined) throw new ControllerError('unavailable', 'The node is stopping')
-        await rosters.change((next) => (checkFormat(next), admitted(next, member, kafkaAddress())))
+        await rosters.change((next) => {
+          checkRoster(next)
+          return admitted(withLocation(next, objects.store, runObject.name), member, kafkaAddress())
+        })
         return tenure
       } catch (error) {
         const mayPass =
@@ -482,6 +497,8 @@ export class ClusterNode {
     const { id, name } = other.member
     const { time } = this.store
     if (!(await other.heartbeats.run())) {
+      if (isProofOfCopy(other.problem, this.roster))
+        throw copyOfRunningError(this.#opened.objects.store, other.member)
       await this.peers.judge(other)
       if (other.left.signal.aborted) return undefined
       return `This node cannot reach the running node ${name} at ${showAddress(other.member.peer)}: ${other.problem?.message}. Open its peer port, or start it with a --peer-host or --advertise host that the other nodes reach`

@@ -27,6 +27,8 @@ import { bucketBackend } from '../segment-store/shared-log/bucket.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
+import { refuseCopy } from './copies/original.ts'
+import { RunObject } from './copies/run-objects.ts'
 import {
   type ClusterIdentity,
   found,
@@ -62,6 +64,9 @@ export interface Dependency extends OperationCounts {
 
 export interface OpenedNode {
   readonly identity: ClusterIdentity
+  readonly runObject: RunObject
+  /** Of the roster at the start. */
+  readonly takenOverAt: number | undefined
   readonly formatMax: number
   readonly backend: ClusterBackend<Roster>
   readonly rosters: Rosters
@@ -103,6 +108,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   const closing = new AbortController()
   const requests = new RequestCounts(host, onEvent)
   let bucket: ObjectStore | undefined
+  let runObject: RunObject | undefined
   let backend: ClusterBackend<Roster> | undefined
   try {
     await options.onHeld?.()
@@ -147,6 +153,10 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
         `The cluster at ${cluster.backend} has another archive than ${bucket.url}. Give all its nodes the same --archive. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
       )
     checkIdentity(identity, options, kind)
+    runObject = new RunObject(host.random, first)
+    await runObject.create()
+    if (roster !== undefined)
+      await refuseCopy({ host, kind, objects: first, backend, identity, runObject }, roster)
     await (options.hasAuthentication() ? lockCluster(first) : refuseIfLocked(first))
     if (roster === undefined) await markArchive(first, identity.store)
     if (known === undefined) onEvent({ kind: 'founded', archive: bucket.url })
@@ -186,7 +196,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       onEvent: (event) => options.onArchive?.(event),
     })
     const storeIdentity = {
-      storeId: Buffer.from(identity.store, 'hex'),
+      storeId: Buffer.from(rosters.current.instance, 'hex'),
       containers: identity.containers,
       version: formatMax,
     }
@@ -213,6 +223,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     ]
     return {
       identity,
+      runObject,
+      takenOverAt: roster?.takenOverAt,
       formatMax,
       backend,
       rosters,
@@ -226,6 +238,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       dependencies,
     }
   } catch (error) {
+    await runObject?.remove()
     closing.abort(error)
     await backend?.close()
     bucket?.close()

@@ -1,6 +1,7 @@
 /**
  * Connections between nodes. They always use mutual TLS with the cluster's own certificates. The first message says whom a
  * connection is for and what it carries, and the reply accepts it. A node reaches itself in the same way, without a socket.
+ * Both messages name a run object, which the other side must find in its own bucket (rule C1).
  */
 import {
   type Address,
@@ -13,8 +14,10 @@ import {
   NetworkError,
   showAddress,
 } from '../base/host.ts'
+import { ObjectStoreError } from '../base/object-store.ts'
 import { anyOf, orAborted } from '../base/concurrency/waiting.ts'
 import { encodeLocalFrame, LocalFrameReader } from '../protocol/controller/local-messages.ts'
+import type { RunObject } from './copies/run-objects.ts'
 import { type ClusterIdentity, PEER_NAME } from './identity.ts'
 
 const OWN_ADDRESS: Address = { host: 'peer.millrace', port: 1 }
@@ -33,13 +36,59 @@ export interface Destination {
   readonly run: string
 }
 
+interface Greeting {
+  /** Of the node that is called. */
+  readonly run: string
+  readonly purpose: Purpose
+  readonly runObject: string
+  /** A run object was missing at the first attempt. It may have been collected, so both sides create theirs again. */
+  readonly isRepeat: boolean
+}
+
+interface Reply {
+  readonly isAccepted: boolean
+  /** Absent if the caller's was not found. */
+  readonly runObject?: string | undefined
+  readonly instance?: string | undefined
+}
+
+/** The other side has the cluster's keys, but another bucket. The code is not `refused`, which would evict a member. */
+export class OtherBucketError extends NetworkError {
+  /** The instance of which the other side is a member, if any. */
+  readonly instance: string | undefined
+
+  constructor(peer: Address, instance: string | undefined) {
+    super('unreachable', `The node at ${showAddress(peer)} uses another copy of the archive`)
+    this.instance = instance
+  }
+}
+
 export interface PeerPortParts {
   readonly host: Pick<Host, 'clock' | 'network'>
   readonly identity: ClusterIdentity
+  readonly runObject: RunObject
   readonly guard: HandshakeGuard
+  /** Undefined while this node is not a member. */
+  instance(): string | undefined
   /** The present run of this node. */
   run(): string | undefined
   onConnection(connection: PeerConnection, purpose: Purpose): void
+}
+
+/** A port that never listens: for a tool, or for a node before it joins. */
+export function outgoingPort(
+  parts: Pick<PeerPortParts, 'host' | 'identity' | 'runObject'>,
+): Pick<PeerPort, 'connect' | 'close'> {
+  const unused = (): never => {
+    throw new Error('An outgoing port accepts no connections')
+  }
+  return new PeerPort({
+    ...parts,
+    run: () => undefined,
+    guard: unused,
+    instance: unused,
+    onConnection: unused,
+  })
 }
 
 export class PeerPort {
@@ -63,8 +112,20 @@ export class PeerPort {
   }
 
   /** Rejects with `NetworkError`. The code `refused` means that the run is not at its address any more. */
-  async connect({ peer, run }: Destination, purpose: Purpose, signal?: AbortSignal): Promise<PeerConnection> {
-    const { host, identity } = this.#parts
+  connect(to: Destination, purpose: Purpose, signal?: AbortSignal): Promise<PeerConnection> {
+    const greeting = { run: to.run, purpose, runObject: this.#parts.runObject.name, isRepeat: false }
+    return this.#connect(to, greeting, signal).catch((error: unknown) => {
+      if (!(error instanceof OtherBucketError)) throw error
+      return this.#connect(to, { ...greeting, isRepeat: true }, signal)
+    })
+  }
+
+  async #connect(
+    { peer, run }: Destination,
+    greeting: Greeting,
+    signal?: AbortSignal,
+  ): Promise<PeerConnection> {
+    const { host, identity, runObject } = this.#parts
     const timeout = new AbortController()
     const timer = host.clock.setTimer(CONNECT_MS, () =>
       timeout.abort(new NetworkError('unreachable', `${showAddress(peer)} did not answer in time`)),
@@ -73,15 +134,23 @@ export class PeerPort {
     const tls = { ...identity.peers.client, ca: identity.peers.ca, serverName: PEER_NAME }
     let connection: PeerConnection | undefined
     try {
+      if (greeting.isRepeat) await orAborted(runObject.create({ again: true }), either)
       const address = run === this.#parts.run() ? OWN_ADDRESS : peer
       connection = this.#track(await host.network.connect(address, { signal: either, tls }))
-      connection.write(encodeLocalFrame({ id: 0, response: { run, purpose } }))
-      const { isAccepted } = (await orAborted(connection.greeting, either)) as { isAccepted: boolean }
-      if (isAccepted) return connection
+      connection.write(encodeLocalFrame({ id: 0, response: greeting }))
+      const reply = (await orAborted(connection.greeting, either)) as Reply
+      if (
+        reply.runObject === undefined ||
+        !(await orAborted(runObject.sharesBucketWith(reply.runObject), either))
+      )
+        throw new OtherBucketError(peer, reply.instance)
+      if (reply.isAccepted) return connection
       throw new NetworkError('refused', `Another node answers at ${showAddress(peer)}`)
     } catch (error) {
       connection?.destroy()
       if (error instanceof NetworkError || signal?.aborted === true) throw error
+      if (error instanceof ObjectStoreError)
+        throw new NetworkError('unreachable', error.message, { cause: error })
       const problem = `${showAddress(peer)} is not a peer port of this cluster: ${(error as Error).message}`
       throw new NetworkError('unreachable', problem, { cause: error })
     } finally {
@@ -100,10 +169,25 @@ export class PeerPort {
   }
 
   async #accept(connection: PeerConnection): Promise<void> {
-    const greeting = await connection.greeting.catch(() => undefined)
-    const { run, purpose } = (greeting ?? {}) as { run?: string; purpose: Purpose }
-    const isAccepted = run !== undefined && run === this.#parts.run()
-    connection.write(encodeLocalFrame({ id: 0, response: { isAccepted } }))
+    const { runObject } = this.#parts
+    let greeting: Greeting
+    let isProved: boolean
+    try {
+      greeting = (await connection.greeting) as Greeting
+      isProved = await runObject.sharesBucketWith(greeting.runObject)
+      if (isProved && greeting.isRepeat) await runObject.create({ again: true })
+    } catch {
+      // An error of the bucket says nothing about the caller, so it gets no reply.
+      return connection.destroy()
+    }
+    const { run, purpose } = greeting
+    const isAccepted = isProved && run === this.#parts.run()
+    const reply: Reply = {
+      isAccepted,
+      runObject: isProved ? runObject.name : undefined,
+      instance: this.#parts.instance(),
+    }
+    connection.write(encodeLocalFrame({ id: 0, response: reply }))
     if (!isAccepted) return connection.end()
     this.#callers.add(connection)
     connection.onClosed(() => this.#callers.delete(connection))

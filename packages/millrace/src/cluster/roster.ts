@@ -16,6 +16,8 @@ export interface Member {
   readonly id: MemberId
   /** See `Processes.begin`. */
   readonly run: string
+  /** The name of its `RunObject`. */
+  readonly runObject?: string
   readonly name: string
   readonly release: string
   readonly formatMax: number
@@ -59,6 +61,10 @@ export interface Roster {
   readonly instance: string
   /** Where nodes have reached the archive, latest first. At any other location it may be a copy. */
   readonly locations: readonly Location[]
+  /** The `RunObject` of the last admission or take-over. A bucket without it is an older copy. */
+  readonly runObject?: string
+  /** The version that the last take-over wrote. A node that started before it must not join again. */
+  readonly takenOverAt?: number
   /** The format that nodes write. It only grows. */
   readonly format: number
   readonly lastMember: MemberId

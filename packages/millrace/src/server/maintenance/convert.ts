@@ -10,8 +10,8 @@ import { Tasks } from '../../base/concurrency/tasks.ts'
 import {
   type ClusterIdentity,
   createIdentity,
+  firstRoster,
   lockCluster,
-  noRoster,
   readIdentity,
 } from '../../cluster/identity.ts'
 import { openStorage } from '../../cluster/maintenance/storage.ts'
@@ -26,6 +26,7 @@ import {
   ARCHIVE_NAME,
   MOVED_NAME,
   openIdentity,
+  publicIdOf,
   readMoved,
   refuseOtherFormat,
   USERS_NAME,
@@ -69,6 +70,8 @@ interface Moved {
   readonly archive: string
   readonly cluster: string
   readonly identity: Omit<ClusterIdentity, 'peers'>
+  /** The single server's public id. To clients and sites, the cluster is the same store. */
+  readonly instance: string
   /** Wrote the journal. */
   readonly member: MemberId
   readonly hasAuthentication: boolean
@@ -152,6 +155,7 @@ async function move(parts: Parts): Promise<Moved> {
       cluster: cluster.backend,
       // The term after this directory's is that of the last roster of the single server.
       identity: { store, containers, backend: kindOf(cluster), format, firstVersion: term + 2 },
+      instance: publicIdOf(identity),
       member,
       hasAuthentication:
         parts.hasAuthentication === true || (await host.disk.list(directory)).includes(USERS_NAME),
@@ -204,7 +208,7 @@ async function archiveAll(parts: Parts): Promise<void> {
 }
 
 /** No node starts before the identity exists, so that comes last. */
-async function finish(parts: Parts, { identity, member, hasAuthentication }: Moved): Promise<void> {
+async function finish(parts: Parts, { identity, instance, member, hasAuthentication }: Moved): Promise<void> {
   const { host, directory, objects, backend } = parts
   // A killed attempt may have left the file `moved` undurable.
   await host.disk.syncDirectory(directory)
@@ -218,8 +222,8 @@ async function finish(parts: Parts, { identity, member, hasAuthentication }: Mov
   // The roster tells the nodes that this back end is the one with the journal.
   if ((await backend.membership.read()) === undefined)
     await backend.membership.propose({
-      ...noRoster(identity),
-      version: identity.firstVersion,
+      ...firstRoster(host, identity, objects.store.url),
+      instance,
       lastMember: member,
     })
   if ((await backend.membership.read())?.store !== identity.store) throw takenError(parts)
