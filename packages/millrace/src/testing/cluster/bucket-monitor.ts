@@ -44,7 +44,7 @@ export class BucketMonitor {
 
   /** Throws if the change breaks a rule. `content` is undefined for a removal. */
   onChange(name: string, content: Buffer | undefined, before: Buffer | undefined): void {
-    if (name.startsWith('probes/')) return
+    if (name.startsWith('probes/') || name.startsWith('cluster/runs/')) return
     const position = positionOf(name)
     if (content === undefined) return this.#onRemoved(name, position, before!)
     // A fence may take the name of a collected record. Rule F3 keeps that from becoming the journal's end.
