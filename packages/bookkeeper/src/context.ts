@@ -27,8 +27,8 @@ export class Context {
     this.#options = options
   }
 
-  error(code: LogErrorCode, message: string): Error {
-    return new this.#options.LogError(code, message)
+  error(code: LogErrorCode, message: string, options?: { path: string }): Error {
+    return new this.#options.LogError(code, message, options)
   }
 
   report(request: DependencyRequest): void {
@@ -82,4 +82,10 @@ export class Context {
       await this.pause(delayMs)
     }
   }
+}
+
+/** Whether something stored is missing or corrupt. A server that does not answer never causes such an error. */
+export function isDamage(error: unknown): error is Error & { code: 'not-found' | 'damaged' } {
+  const { name, code } = error as Error & { code?: unknown }
+  return name === 'LogError' && (code === 'not-found' || code === 'damaged')
 }

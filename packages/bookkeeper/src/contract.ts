@@ -55,7 +55,7 @@ export interface BookKeeperOptions {
   readonly tls: Tls | undefined
   readonly closing: AbortSignal
   readonly onRequest: (request: DependencyRequest) => void
-  readonly LogError: new (code: LogErrorCode, message: string) => Error
+  readonly LogError: new (code: LogErrorCode, message: string, options?: { path?: string }) => Error
 }
 
 export interface Tls {

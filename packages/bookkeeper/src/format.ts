@@ -86,7 +86,9 @@ export class Znodes {
     try {
       state = JSON.parse(znode.data.toString()) as typeof state
     } catch {
-      throw this.#context.error('damaged', `The znode ${path} is not JSON`)
+      throw this.#context.error('damaged', `The znode ${path} is not JSON`, {
+        path: path === this.roster ? 'cluster/rosters' : path,
+      })
     }
     if (state.format === FORMAT) return { state, version: znode.version }
     const message = `The znode ${path} has format ${state.format}; upgrade Millrace, which reads only ${FORMAT}`

@@ -1,4 +1,4 @@
-import type { Context } from './context.ts'
+import { type Context, isDamage } from './context.ts'
 import { FILES_PER_MEMBER, type Journals, type Position } from './contract.ts'
 import { encodeState, type FileState, type JournalState, partOf, type Znodes } from './format.ts'
 import type { Ledger, Ledgers } from './ledgers.ts'
@@ -6,6 +6,9 @@ import { Writer } from './writer.ts'
 
 /** A bookie forgets the fence of a deleted ledger. By this time its writer has long given up. */
 const FENCE_KEPT_MS = 24 * 3600 * 1000
+
+/** The length of a journal's last file if its ledger was lost before the fence. No replay can take that file for complete. */
+const RECORDS_UNKNOWN = 2 ** 32
 
 /** A bookie joins concurrent adds into one fsync, so a record need not wait for the one before it. */
 const PACE: Journals['pace'] = {
@@ -32,10 +35,17 @@ export function bookKeeperJournals(context: Context, znodes: Znodes, ledgers: Le
       const { state, version } = stored
       if (state.records !== undefined) return { file: state.file, record: state.records }
       const progress =
-        state.fencedMs === undefined
-          ? { fencedMs }
-          : { fencedMs, records: await countRecords(await ledgers.recover(state.ledger!)) }
+        state.fencedMs === undefined ? { fencedMs } : { fencedMs, records: await recover(state.ledger!) }
       await zooKeeper.write({ set: path, data: encodeState({ ...state, ...progress }), version })
+    }
+  }
+
+  async function recover(ledger: number): Promise<number> {
+    try {
+      return await countRecords(await ledgers.recover(ledger))
+    } catch (error) {
+      if (isDamage(error)) return RECORDS_UNKNOWN
+      throw error
     }
   }
 
@@ -59,11 +69,29 @@ export function bookKeeperJournals(context: Context, znodes: Znodes, ledgers: Le
   }
 
   async function* read(from: Position, until?: number): AsyncGenerator<Buffer> {
+    try {
+      yield* readLedger(from, until)
+    } catch (error) {
+      if (!isDamage(error)) throw error
+      const numbers = [Math.floor(from.file / FILES_PER_MEMBER), from.file % FILES_PER_MEMBER]
+      const path = `cluster/journals/${numbers.map((one) => String(one).padStart(10, '0')).join('/')}`
+      throw context.error(
+        error.code,
+        `${path} cannot be read. ${error.message}. Put back an intact copy, or restore a backup. \`millrace repair\` shows how`,
+        { path },
+      )
+    }
+  }
+
+  async function* readLedger(from: Position, end?: number): AsyncGenerator<Buffer> {
+    const until = end === RECORDS_UNKNOWN ? undefined : end
     if (until !== undefined && until <= from.record) return
     const missing = (what: string): Error => context.error('not-found', `Journal file ${from.file} ${what}`)
     const file = await znodes.read<FileState>(`${znodes.files}/${from.file}`)
     if (file === undefined) throw missing(`is not in ${znodes.files}`)
-    const ledger = await ledgers.load(file.state.ledger)
+    const ledger = await (end === RECORDS_UNKNOWN
+      ? ledgers.recover(file.state.ledger)
+      : ledgers.load(file.state.ledger))
     if (!ledger.isClosed) throw missing('is still open')
     let next = from.record
     let parts: Buffer[] = []

@@ -10,11 +10,13 @@ import type { Adoption } from '../segment-store/shared-log/replay.ts'
 import type { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { StateMemory } from '../segment-store/state/state-memory.ts'
 import type { ClusterEvent } from './options.ts'
-import { CONTROLLER_CONTAINER, handedOver } from './roster.ts'
+import { CONTROLLER_CONTAINER, handedOver, withSaved } from './roster.ts'
 import type { Rosters } from './rosters.ts'
 
 /** Requests wait at most this long for a container that moves, because they hold up the rest of their connections. */
 const HOLD_MS = 10_000
+/** A quarantined container is adopted again, in case its object is back. The pause is a multiple of the last attempt's time. */
+const RETRY = { pauseMsMin: 5000, factor: 20 }
 
 export type NewContainer = (id: number, memory?: StateMemory) => Container
 
@@ -97,7 +99,7 @@ export class Containers {
   /** Runs until the signal aborts. After any other rejection the node must fence its journal. */
   async run(self: MemberId, signal: AbortSignal): Promise<never> {
     const { rosters, clock, onEvent } = this.#parts
-    for (;;) {
+    for (let pauseMs = RETRY.pauseMsMin; ; ) {
       signal.throwIfAborted()
       const own = rosters.current.owners.flatMap((owner, id) =>
         owner.member === self ? [{ ...owner, id }] : [],
@@ -107,15 +109,32 @@ export class Containers {
       const startMs = clock.monotonicMs()
       const [kind, some] =
         arriving.length > 0 ? (['adopted', arriving] as const) : (['released', leaving] as const)
-      if (some.length === 0) await rosters.changed(signal)
-      else {
+      const quarantined = own.filter(({ id }) => this.#loaded.get(id)?.isInLog === false)
+      if (some.length > 0) {
         await orAborted(kind === 'adopted' ? this.#adopt(some, signal) : this.#release(some, signal), signal)
         onEvent({ kind, containers: some.map(({ id }) => id), tookMs: clock.monotonicMs() - startMs })
+      } else if (quarantined.length === 0) await rosters.changed(signal)
+      else if (await this.#isUnchangedFor(pauseMs, signal)) {
+        await orAborted(this.#adopt(quarantined, signal, 1), signal)
+        const tookMs = clock.monotonicMs() - startMs - pauseMs
+        const containers = quarantined.map(({ id }) => id).filter((id) => this.#loaded.get(id)?.isInLog)
+        if (containers.length > 0) onEvent({ kind: 'adopted', containers, tookMs })
+        pauseMs = Math.max(RETRY.pauseMsMin, RETRY.factor * tookMs)
       }
     }
   }
 
-  async #adopt(adoptions: readonly Adoption[], signal: AbortSignal): Promise<void> {
+  /** Resolves with false as soon as the roster changes or the signal aborts. */
+  async #isUnchangedFor(ms: number, signal: AbortSignal): Promise<boolean> {
+    const { rosters, clock } = this.#parts
+    const [before, over] = [rosters.current, new AbortController()]
+    const timer = clock.setTimer(ms, () => over.abort(), { weak: true })
+    await rosters.changed(signal, over.signal).catch(() => undefined)
+    timer.cancel()
+    return rosters.current === before && !signal.aborted
+  }
+
+  async #adopt(adoptions: readonly Adoption[], signal: AbortSignal, attempts?: number): Promise<void> {
     const { store, log, rosters, newContainer, controller, onQuarantined } = this.#parts
     const built = new Map<number, Pick<Loaded, 'container' | 'memory'>>()
     const recover = (id: number): ReturnType<Container['recovery']> => {
@@ -125,7 +144,11 @@ export class Containers {
       return built.get(id)!.container.recovery()
     }
     try {
-      await log.adopt(adoptions, { ended: rosters.current.ended, recover, signal })
+      const { ended, saved } = rosters.current
+      await log.adopt(adoptions, { ended, saved, recover, signal }, attempts)
+      signal.throwIfAborted()
+      const checkpoints = log.latestCheckpoints(adoptions)
+      await rosters.change((next) => withSaved(next, checkpoints))
       signal.throwIfAborted()
     } catch (error) {
       for (const { memory } of built.values()) memory.releaseAll()
@@ -135,6 +158,18 @@ export class Containers {
       store.time.start(Array.from(built.values(), ({ container }) => container.storedTime))
     for (const { id, term } of adoptions) {
       const { container, memory } = built.get(id)!
+      const quarantined = this.#loaded.get(id)
+      if (quarantined !== undefined) {
+        if (
+          container.failure !== undefined &&
+          container.failure.message === quarantined.container.failure?.message
+        ) {
+          memory.releaseAll()
+          continue
+        }
+        this.#unload(id, quarantined)
+        this.#parts.onUnloaded()
+      }
       container.open(log)
       this.#loaded.set(id, { container, term, memory, isInLog: container.failure === undefined })
       store.replace(container)
@@ -144,7 +179,7 @@ export class Containers {
       for (const segment of container.segments)
         if (segment.length > segment.startOffset && userStreamOf(segment.name) !== undefined)
           store.loads.grown.record(segment, segment.length - segment.startOffset)
-      if (id === CONTROLLER_CONTAINER) controller.start(term)
+      if (id === CONTROLLER_CONTAINER && quarantined === undefined) controller.start(term)
     }
     store.compact()
   }
@@ -170,14 +205,15 @@ export class Containers {
     signal.throwIfAborted()
     await log.release(states)
     const terms = new Map(releases.map(({ id, term }) => [id, term]))
-    await rosters.change((next) => handedOver(next, terms))
+    const checkpoints = log.latestCheckpoints(states)
+    await rosters.change((next) => handedOver(withSaved(next, checkpoints) ?? next, terms))
     announce()
   }
 
-  #unload(id: number, { container, memory }: Loaded): void {
+  #unload(id: number, { container, memory, isInLog }: Loaded): void {
     const { store, log, newContainer } = this.#parts
     this.#loaded.delete(id)
-    log.forget(id)
+    if (isInLog) log.forget(id)
     container.unload(movedError(id))
     memory.releaseAll()
     store.replace(absentContainer(newContainer, id))

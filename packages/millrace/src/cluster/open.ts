@@ -181,6 +181,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       format: () => rosters.current.format,
       blockBuffer: () => shared.cache.spareBuffer(),
       onProgress: () => opened.store?.onDiskSpace(),
+      onSkipped: ({ path, code }) =>
+        onEvent({ kind: 'skipped', object: path!, problem: code === 'not-found' ? 'missing' : 'corrupt' }),
       fileCostMax: cluster.fileCostMax,
     })
     const archive = new Archive({

@@ -43,6 +43,8 @@ export type ClusterEvent =
   /** This node has lost its containers, and joins again. */
   | { readonly kind: 'rejoining'; readonly reason: string }
   | { readonly kind: 'adopted' | 'released'; readonly containers: readonly number[]; readonly tookMs: number }
+  /** An object of a journal is damaged, but the containers of this node have lost nothing by it. */
+  | { readonly kind: 'skipped'; readonly object: string; readonly problem: 'missing' | 'corrupt' }
   | { readonly kind: 'controller'; readonly isHere: boolean }
   | { readonly kind: 'format'; readonly format: number }
   /** These nodes have had other users than this one for several seconds. Empty when all agree again. */

@@ -7,7 +7,7 @@ import type { TopicCalls } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment/segment-load.ts'
 import type { Arrivals, ArrivalsQuery } from '../protocol/admin/stream-history.ts'
 import type { StoredBytes, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
-import type { Position } from '../segment-store/shared-log/backend.ts'
+import type { JournalProgress } from '../segment-store/shared-log/shared-log.ts'
 import type { CutCalls } from './maintenance/hold.ts'
 import type { Destination } from './peer-port.ts'
 import type { Roster } from './roster.ts'
@@ -86,7 +86,7 @@ export interface NodeState extends ServerState {
   readonly version: number
   readonly wallMs: number
   /** See `SharedLog.progress`. */
-  readonly journal: { readonly position: Position; readonly silentMs: number } | undefined
+  readonly journal: JournalProgress | undefined
   /** See `SelfCheck.failure`. */
   readonly failure: string | undefined
   readonly quarantined: readonly number[]

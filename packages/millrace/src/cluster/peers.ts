@@ -8,7 +8,13 @@ import { CoalescedRuns } from '../base/concurrency/queues.ts'
 import { anyOf, sleep } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { type CallContext, ControllerError } from '../protocol/controller/service.ts'
-import type { ClusterBackend, MemberId } from '../segment-store/shared-log/backend.ts'
+import {
+  type ClusterBackend,
+  isBefore,
+  type MemberId,
+  type Position,
+} from '../segment-store/shared-log/backend.ts'
+import type { Ended } from '../segment-store/shared-log/replay.ts'
 import type { ClusterEvent } from './options.ts'
 import type { NodeState, PeerCalls } from './peer-calls.ts'
 import type { PeerConnection, PeerPort, Purpose } from './peer-port.ts'
@@ -212,7 +218,7 @@ export class Peers {
     if (end === 'alive' || memberOf(rosters.current, member.id) === undefined) return
     onEvent({ kind: 'evicted', node: member.name, reason })
     let proposed: Roster | undefined
-    await rosters.change((next) => (proposed = evicted(next, { member: member.id, end })))
+    await rosters.change((next) => (proposed = evicted(next, endedAt(member.id, end, state?.journal))))
     if (proposed !== undefined) this.evictions++
     this.announce()
   }
@@ -277,4 +283,10 @@ export class Peers {
     })
     return connection
   }
+}
+
+/** A fence before the position of the last heartbeat means that records are lost. Replay must look for them, and report that. */
+function endedAt(member: MemberId, end: Position, heard: NodeState['journal']): Ended {
+  if (heard === undefined || isBefore(heard.position, end)) return { member, end }
+  return { member, end: heard.position, counts: heard.counts }
 }

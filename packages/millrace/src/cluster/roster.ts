@@ -5,7 +5,7 @@
 import { assert } from '../base/assert.ts'
 import { type Address, showAddress } from '../base/host.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
-import type { Ended } from '../segment-store/shared-log/replay.ts'
+import type { Ended, Saved } from '../segment-store/shared-log/replay.ts'
 
 /** The controller runs on the owner of this container. */
 export const CONTROLLER_CONTAINER = 0
@@ -75,6 +75,8 @@ export interface Roster {
   readonly ended: readonly Ended[]
   /** The last complete backup has all that was acknowledged before this time. */
   readonly backedUpMs?: number
+  /** By container: the checkpoint of its last adoption or release. Rule R1: if the newest has an earlier term, one is lost. */
+  readonly saved?: readonly Saved[]
   /** The brokers that have left, latest first. Nodes have no state, so this is where one finds its id again. */
   readonly formerBrokers?: readonly (Broker & Pick<Member, 'name'>)[]
 }
@@ -169,6 +171,18 @@ export function handedOver(roster: Roster, terms: ReadonlyMap<number, number>): 
     isReleased(owner, container) ? assigned(roster, owner, destinationOf(owner)) : owner,
   )
   return { ...roster, owners }
+}
+
+/** Rule R1. A checkpoint counts only while its term lasts: a later owner may have begun without it. */
+export function withSaved(roster: Roster, checkpoints: ReadonlyMap<number, Saved>): Roster | undefined {
+  let isChanged = false
+  const saved = roster.owners.map(({ term }, container) => {
+    const [known = { term: 0, number: 0 }, one] = [roster.saved?.[container], checkpoints.get(container)]
+    if (one?.term !== term || (known.term === term && known.number >= one.number)) return known
+    isChanged = true
+    return one
+  })
+  return isChanged ? { ...roster, saved } : undefined
 }
 
 export function moved(roster: Roster, container: number, to: MemberId): Roster | undefined {

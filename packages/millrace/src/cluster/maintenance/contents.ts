@@ -6,7 +6,7 @@ import { recoverInto, segmentsOf, type StoredSegment } from '../../segment-store
 import type { ContainerRecovery } from '../../segment-store/log/durable-log.ts'
 import type { Journals } from '../../segment-store/shared-log/backend.ts'
 import { type CheckpointId, Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
-import { type Ended, replay, type Replayed } from '../../segment-store/shared-log/replay.ts'
+import { type Ended, replay, type Replayed, type ReplayParts } from '../../segment-store/shared-log/replay.ts'
 import type { ClusterIdentity } from '../identity.ts'
 import type { Roster } from '../roster.ts'
 
@@ -24,7 +24,7 @@ export interface Cut {
   readonly ended: readonly Ended[]
 }
 
-export interface CutSource {
+export interface CutSource extends Pick<ReplayParts, 'onSkipped'> {
   readonly cut: Cut
   /** Has the checkpoints, the chunks, `lost/` and `cluster/locked`, by their names in the archive. */
   readonly objects: Objects
@@ -40,7 +40,7 @@ export interface ReadContainer extends Omit<Replayed, 'recovery'> {
 
 /** Ignores the checkpoints and records that are later than the cut. */
 export function replayCut(
-  { cut, objects, journals, signal }: CutSource,
+  { cut, objects, journals, signal, onSkipped }: CutSource,
   ids: readonly number[],
   recover: (id: number) => ContainerRecovery,
 ): Promise<Replayed[]> {
@@ -48,7 +48,16 @@ export function replayCut(
   const chosen = new Map(cut.checkpoints.flatMap((id) => (id ? [[id.container, [id]]] : [])))
   const checkpoints = { list: async () => chosen, load: (id: CheckpointId) => stored.load(id) }
   return replay(
-    { journals, checkpoints, formatMax: VERSION, ended: cut.ended, signal, recover },
+    {
+      journals,
+      checkpoints,
+      formatMax: VERSION,
+      ended: cut.ended,
+      saved: cut.roster.saved,
+      onSkipped,
+      signal,
+      recover,
+    },
     ids.map((id) => ({ ...cut.roster.owners[id]!, id })),
   )
 }

@@ -53,6 +53,7 @@ export interface Journals {
    * Ends a journal, even one that was never opened. Resolves with its end: every acknowledged record is before it, all
    * records before it can be read, and none at or after it is ever acknowledged. Concurrent calls agree. `alive` means
    * that the writer was too fast to be stopped. `known` is a position after an acknowledged record, which shortens the search.
+   * Damage to the journal does not prevent a fence. Reading reports it.
    * Once the last files are removed, only the roster has the end. They stay until the member has left the roster.
    */
   fence(member: MemberId, known?: Position): Promise<Position | 'alive'>
@@ -60,8 +61,11 @@ export interface Journals {
    * The records of one file from this one on, to the file's end or to before the record `until`. The file must be
    * closed, or its journal fenced. Rejects with `LogError`: `not-found` if a record is missing or the file is removed,
    * `damaged` if the engine finds it corrupt. Records have checksums of their own. The caller may keep the buffers.
+   *
+   * With `onDamage`, an engine may report an error there and continue. It then yields the record if only its envelope is
+   * corrupt, and otherwise an empty buffer in its place. One empty buffer stands for all that a file lacks at its end.
    */
-  read(from: Position, until?: number): AsyncIterable<Buffer>
+  read(from: Position, until?: number, onDamage?: (error: LogError) => void): AsyncIterable<Buffer>
   /** The files of all journals, ascending. */
   list(): Promise<readonly FileNumber[]>
   /** Idempotent. The engine may keep a file for a while, and list it again, if its fence depends on that. */

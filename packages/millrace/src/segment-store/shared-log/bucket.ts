@@ -6,7 +6,6 @@ import { crc32 } from 'node:zlib'
 import type { Host } from '../../base/host.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
-import { padded } from '../archive/chunk-format.ts'
 import type { Objects } from '../archive/objects.ts'
 import { type FileNumber, LogError } from '../log/durable-log.ts'
 import {
@@ -21,10 +20,17 @@ import {
   type Pace,
   type Position,
 } from './backend.ts'
+import {
+  fileName,
+  journalName,
+  JOURNALS,
+  lossError,
+  positionOf,
+  recordName,
+  rosterName,
+  ROSTERS,
+} from './names.ts'
 
-const JOURNALS = 'cluster/journals/'
-const ROSTERS = 'cluster/rosters/'
-const NAME = /^cluster\/journals\/(\d+)\/(\d+)\/(\d+)$/
 const ENVELOPE_BYTES = 21
 const MIB = 1024 * 1024
 const AHEAD = { records: 32, bytes: 32 * MIB }
@@ -62,6 +68,9 @@ interface Envelope {
   readonly durableThrough: Position
 }
 
+/** What has the name of a record. */
+type Found = Envelope | 'end' | 'damaged' | undefined
+
 class BucketJournals implements Journals {
   readonly pace: Pace
   readonly #options: BucketOptions
@@ -79,25 +88,43 @@ class BucketJournals implements Journals {
   }
 
   async fence(member: MemberId, known?: Position): Promise<Position | 'alive'> {
-    let at = await this.#durableThrough(member, known)
-    for (let races = 0; races < RACES_MAX; ) {
-      let found = await this.#envelope(at)
-      if (found === undefined) {
-        if ((await this.#objects.create(nameOf(at), [])) === 'created') found = 'end'
-        else found = await this.#envelope(at)
-        if (found !== 'end') races++
+    const acknowledged = known?.record ? { file: known.file, record: known.record - 1 } : undefined
+    let at = await this.#durableThrough(member, acknowledged ?? known)
+    let races = 0
+    const endAt = async (position: Position): Promise<Found> => {
+      let found = await this.#envelope(position)
+      if (found !== undefined) return found
+      if ((await this.#objects.create(recordName(position), [])) === 'created') return 'end'
+      found = await this.#envelope(position)
+      if (found !== 'end') races++
+      return found
+    }
+    while (races < RACES_MAX) {
+      let found: Found
+      if (acknowledged === undefined || isBefore(acknowledged, at)) found = await endAt(at)
+      else {
+        // An end in place of an acknowledged record would hide its loss.
+        found = await this.#envelope((at = acknowledged))
+        if (typeof found !== 'object') found = 'damaged'
       }
       if (found === 'end') {
         // Rule F3: the name may have been free only because the collector had removed its record.
         const durable = await this.#durableThrough(member, at)
         if (!isBefore(at, durable)) return at
         at = durable
+      } else if (found === 'damaged') {
+        // The record may have closed its file, so the writer must find both possible names taken.
+        at = after(at, (await endAt(after(at, false))) === 'end' && (await endAt(after(at, true))) !== 'end')
       } else if (found !== undefined) at = after(at, found.isLast)
     }
     return 'alive'
   }
 
-  async *read(from: Position, until = Infinity): AsyncGenerator<Buffer> {
+  async *read(
+    from: Position,
+    until = Infinity,
+    onDamage: (error: LogError) => void = raise,
+  ): AsyncGenerator<Buffer> {
     const { file } = from
     const listed = await this.#list(`${fileName(file)}/`)
     // Only the record before `from` can tell that the file ends there.
@@ -105,25 +132,28 @@ class BucketJournals implements Journals {
     const wanted = listed.filter(({ record }) => record >= first && record < until)
     const reads: Promise<Buffer | undefined>[] = []
     let aheadBytes = 0
-    for (let nth = 0; first + nth < until; nth++) {
-      const at = { file, record: first + nth }
-      if (wanted[nth]?.record !== at.record) throw this.#missing(at)
+    for (let record = first, nth = 0; record < until; record++) {
+      const at = { file, record }
       for (let next = nth + reads.length; next < wanted.length; next++) {
         if (reads.length >= AHEAD.records || aheadBytes >= AHEAD.bytes) break
-        reads.push(this.#objects.read(nameOf(wanted[next]!)))
+        reads.push(this.#objects.read(recordName(wanted[next]!)))
         reads.at(-1)!.catch(() => undefined)
         aheadBytes += wanted[next]!.bytes
       }
-      const object = await reads.shift()
-      aheadBytes -= wanted[nth]!.bytes
-      if (object === undefined) throw this.#missing(at)
-      if (object.length === 0) {
-        if (until < Infinity || isBefore(at, await this.#durableThrough(memberOfFile(file), at)))
-          throw this.#missing(at)
-        return
+      let object: Buffer | undefined
+      if (wanted[nth]?.record === record) {
+        object = await reads.shift()
+        aheadBytes -= wanted[nth++]!.bytes
       }
-      const { isLast } = this.#decode(at, object)
-      if (at.record >= from.record) yield object.subarray(ENVELOPE_BYTES)
+      const isEnd = object?.length === 0 && until === Infinity
+      if (isEnd && !isBefore(at, await this.#durableThrough(memberOfFile(file), at))) return
+      const envelope = object && decodeEnvelope(at, object)
+      if (record >= from.record) {
+        if (envelope === undefined) onDamage(this.#damageOf(at, object))
+        yield object?.subarray(ENVELOPE_BYTES) ?? Buffer.alloc(0)
+        if (object === undefined && nth === wanted.length) return
+      }
+      const isLast = envelope?.isLast ?? (object !== undefined && nth === wanted.length)
       if (isLast && until === Infinity) return
     }
   }
@@ -140,7 +170,7 @@ class BucketJournals implements Journals {
   /** Rule F2: an end object stays, because its writer may be paused for any length of time. */
   async remove(file: FileNumber): Promise<void> {
     const records = (await this.#list(`${fileName(file)}/`)).filter(({ bytes }) => bytes > 0)
-    await inParallel(records, REMOVALS_MAX, (record) => this.#objects.remove(nameOf(record)))
+    await inParallel(records, REMOVALS_MAX, (record) => this.#objects.remove(recordName(record)))
   }
 
   /** Whether the journal gets another record within a few seconds. */
@@ -148,7 +178,7 @@ class BucketJournals implements Journals {
     const newest = (await this.#listFrom(member, known)).at(-1)
     for (let looks = 0; looks < ALIVE.looks && newest?.bytes !== 0; looks++) {
       await sleep(this.#options.host.clock, ALIVE.pauseMs, this.#objects.wait.signal)
-      const later = await this.#list(`${journalName(member)}/`, newest && nameOf(newest))
+      const later = await this.#list(`${journalName(member)}/`, newest && recordName(newest))
       if (later.length > 0) return later.at(-1)!.bytes > 0
     }
     return false
@@ -156,11 +186,14 @@ class BucketJournals implements Journals {
 
   /** The best lower bound of the journal's end that its newest record gives. */
   async #durableThrough(member: MemberId, known: Position | undefined): Promise<Position> {
-    for (;;) {
-      const newest = (await this.#listFrom(member, known)).findLast(({ bytes }) => bytes > 0)
+    for (let damaged: Position | undefined; ; ) {
+      const newest = (await this.#listFrom(member, known)).findLast(
+        (one) => one.bytes > 0 && (damaged === undefined || isBefore(one, damaged)),
+      )
       if (newest === undefined) return known ?? { file: member * FILES_PER_MEMBER, record: 0 }
       const envelope = await this.#envelope(newest)
       if (typeof envelope === 'object') return envelope.durableThrough
+      damaged = envelope === 'damaged' ? newest : undefined
     }
   }
 
@@ -178,21 +211,45 @@ class BucketJournals implements Journals {
     return listed
   }
 
-  async #envelope(at: Position): Promise<Envelope | 'end' | undefined> {
-    const bytes = await this.#objects.read(nameOf(at), { from: 0, to: ENVELOPE_BYTES })
-    return bytes && (bytes.length === 0 ? 'end' : this.#decode(at, bytes))
+  async #envelope(at: Position): Promise<Found> {
+    const bytes = await this.#objects.read(recordName(at), { from: 0, to: ENVELOPE_BYTES })
+    return bytes && (bytes.length === 0 ? 'end' : (decodeEnvelope(at, bytes) ?? 'damaged'))
   }
 
-  #decode(at: Position, bytes: Buffer): Envelope {
-    if (bytes.length < ENVELOPE_BYTES || bytes.readUInt32BE(ENVELOPE_BYTES - 4) !== crcOf(at, bytes))
-      throw new LogError('damaged', `${nameOf(at)} in ${this.#objects.store.url} is corrupt`)
-    const file = memberOfFile(at.file) * FILES_PER_MEMBER + bytes.readUInt32BE(1)
-    return { isLast: bytes[0] === 1, durableThrough: { file, record: bytes.readUInt32BE(5) } }
+  #damageOf(at: Position, object: Buffer | undefined): LogError {
+    const [path, { url }] = [recordName(at), this.#objects.store]
+    if (!object?.length) return lossError('not-found', path, `${path} is missing from ${url}`)
+    if (object.length <= ENVELOPE_BYTES) return lossError('damaged', path, `${path} in ${url} is corrupt`)
+    return new LogError('damaged', `The envelope of ${path} in ${url} is corrupt. Run \`millrace repair\``, {
+      path,
+    })
   }
+}
 
-  #missing(at: Position): LogError {
-    return new LogError('not-found', `${nameOf(at)} is missing from ${this.#objects.store.url}`)
-  }
+function raise(error: LogError): never {
+  throw error
+}
+
+/** Undefined if it is corrupt. */
+function decodeEnvelope(at: Position, bytes: Buffer): Envelope | undefined {
+  if (bytes.length < ENVELOPE_BYTES || bytes.readUInt32BE(ENVELOPE_BYTES - 4) !== crcOf(at, bytes))
+    return undefined
+  const file = memberOfFile(at.file) * FILES_PER_MEMBER + bytes.readUInt32BE(1)
+  return { isLast: bytes[0] === 1, durableThrough: { file, record: bytes.readUInt32BE(5) } }
+}
+
+export function encodeEnvelope(
+  { random }: Pick<Host, 'random'>,
+  at: Position,
+  { isLast, durableThrough }: Envelope,
+): Buffer {
+  const envelope = Buffer.allocUnsafe(ENVELOPE_BYTES)
+  envelope.writeUInt8(isLast ? 1 : 0)
+  envelope.writeUInt32BE(durableThrough.file % FILES_PER_MEMBER, 1)
+  envelope.writeUInt32BE(durableThrough.record, 5)
+  envelope.set(random.bytes(8), 9)
+  envelope.writeUInt32BE(crcOf(at, envelope), ENVELOPE_BYTES - 4)
+  return envelope
 }
 
 class BucketWriter implements JournalWriter {
@@ -234,13 +291,8 @@ class BucketWriter implements JournalWriter {
 
   async #store(position: Position, record: Buffer, isLast: boolean): Promise<void> {
     const { host, objects } = this.#options
-    const name = nameOf(position)
-    const envelope = Buffer.allocUnsafe(ENVELOPE_BYTES)
-    envelope.writeUInt8(isLast ? 1 : 0)
-    envelope.writeUInt32BE(this.#durable.file % FILES_PER_MEMBER, 1)
-    envelope.writeUInt32BE(this.#durable.record, 5)
-    envelope.set(host.random.bytes(8), 9)
-    envelope.writeUInt32BE(crcOf(position, envelope), ENVELOPE_BYTES - 4)
+    const name = recordName(position)
+    const envelope = encodeEnvelope(host, position, { isLast, durableThrough: this.#durable })
     if ((await objects.create(name, [envelope, record], this.#closing.signal)) === 'created') return
     // An earlier attempt may have created it.
     if ((await objects.read(name, { from: 0, to: ENVELOPE_BYTES }))?.equals(envelope) === true) return
@@ -252,7 +304,6 @@ function bucketMembership<Roster extends { readonly version: number }>(
   objects: Objects,
   isAlive: Membership<Roster>['isAlive'],
 ): Membership<Roster> {
-  const rosterName = (version: number): string => `${ROSTERS}${padded(version, 10)}`
   let known: { readonly name: string; readonly roster: Roster } | undefined
   const membership: Membership<Roster> = {
     isAlive,
@@ -265,7 +316,7 @@ function bucketMembership<Roster extends { readonly version: number }>(
       let name: string | undefined
       await objects.list(ROSTERS, (object) => (name = object.name), before?.name)
       if (name === undefined) return before?.roster
-      const roster = parseRoster<Roster>(await objects.read(name), `${name} in ${objects.store.url}`)
+      const roster = parseRoster<Roster>(await objects.read(name), name, objects.store.url)
       known = { name, roster }
       return roster
     },
@@ -285,11 +336,14 @@ function bucketMembership<Roster extends { readonly version: number }>(
   return membership
 }
 
-function parseRoster<Roster>(bytes: Buffer | undefined, where: string): Roster {
+function parseRoster<Roster>(bytes: Buffer | undefined, path: string, url: string): Roster {
   try {
     return JSON.parse(String(bytes)) as Roster
   } catch (cause) {
-    throw new LogError('damaged', `The roster ${where} is missing or corrupt. Put it back`, { cause })
+    throw new LogError('damaged', `The roster ${path} in ${url} is corrupt. Run \`millrace repair\``, {
+      cause,
+      path,
+    })
   }
 }
 
@@ -297,23 +351,6 @@ function after({ file, record }: Position, isLast: boolean): Position {
   return isLast ? { file: file + 1, record: 0 } : { file, record: record + 1 }
 }
 
-function journalName(member: MemberId): string {
-  return `${JOURNALS}${padded(member, 10)}`
-}
-
-function fileName(file: FileNumber): string {
-  return `${journalName(memberOfFile(file))}/${padded(file % FILES_PER_MEMBER, 10)}`
-}
-
-function nameOf({ file, record }: Position): string {
-  return `${fileName(file)}/${padded(record, 10)}`
-}
-
-function positionOf(name: string): Position | undefined {
-  const [, member, file, record] = NAME.exec(name)?.map(Number) ?? []
-  return record === undefined ? undefined : { file: member! * FILES_PER_MEMBER + file!, record }
-}
-
 function crcOf(position: Position, envelope: Buffer): number {
-  return crc32(envelope.subarray(0, ENVELOPE_BYTES - 4), crc32(nameOf(position)))
+  return crc32(envelope.subarray(0, ENVELOPE_BYTES - 4), crc32(recordName(position)))
 }

@@ -2,8 +2,9 @@
 import { crc32 } from 'node:zlib'
 import { padded } from '../archive/chunk-format.ts'
 import type { Objects } from '../archive/objects.ts'
-import { type FileNumber, LogError } from '../log/durable-log.ts'
+import type { FileNumber, LogError } from '../log/durable-log.ts'
 import type { Position } from './backend.ts'
+import { lossError } from './names.ts'
 import { tooNew } from './record.ts'
 
 const PREFIX = 'cluster/checkpoints/'
@@ -29,6 +30,8 @@ export interface CheckpointHeader {
   readonly format: number
   /** Absent if the owner has released the container, so that no record follows. */
   readonly replayFrom?: Position | undefined
+  /** The number of frames in the journal before `replayFrom`. */
+  readonly framesBefore?: number | undefined
   /** The files that hold bytes of the container. */
   readonly pins: readonly FileSize[]
 }
@@ -55,7 +58,7 @@ export class Checkpoints {
 
   /** An empty state stands for a container that has never been used. Only the owner of a term writes under it. */
   async save(id: CheckpointId, header: CheckpointHeader, state: readonly Buffer[]): Promise<void> {
-    const name = nameOf(id)
+    const name = checkpointName(id)
     const text = Buffer.from(JSON.stringify(header))
     const stateCrc = state.reduce((crc, piece) => crc32(piece, crc), 0)
     const pieces = [uint32(text.length), text, uint32(crc32(text, crc32(name))), ...state, uint32(stateCrc)]
@@ -77,34 +80,39 @@ export class Checkpoints {
   }
 
   remove(id: CheckpointId): Promise<void> {
-    return this.#objects.remove(nameOf(id))
+    return this.#objects.remove(checkpointName(id))
   }
 
   async #read(id: CheckpointId, range?: { from: number; to: number }): Promise<Buffer> {
-    const bytes = await this.#objects.read(nameOf(id), range)
+    const bytes = await this.#objects.read(checkpointName(id), range)
     if (bytes !== undefined) return bytes
-    throw new LogError('not-found', `The checkpoint ${nameOf(id)} is missing from ${this.#objects.store.url}`)
+    throw lossError(
+      'not-found',
+      checkpointName(id),
+      `The checkpoint ${checkpointName(id)} is missing from ${this.#objects.store.url}`,
+    )
   }
 
   #parse(id: CheckpointId, bytes: Buffer): CheckpointHeader {
     const end = endOfHeader(bytes)
     const text = bytes.subarray(4, end - 4)
-    if (bytes.length < end || crc32(text, crc32(nameOf(id))) !== bytes.readUInt32BE(end - 4))
+    if (bytes.length < end || crc32(text, crc32(checkpointName(id))) !== bytes.readUInt32BE(end - 4))
       throw this.#corrupt(id)
     const header = JSON.parse(text.toString()) as CheckpointHeader
     if (header.format <= this.#formatMax) return header
-    throw tooNew(`The checkpoint ${nameOf(id)}`, header.format, this.#formatMax)
+    throw tooNew(`The checkpoint ${checkpointName(id)}`, header.format, this.#formatMax)
   }
 
   #corrupt(id: CheckpointId): LogError {
-    return new LogError(
+    return lossError(
       'damaged',
-      `The checkpoint ${nameOf(id)} in ${this.#objects.store.url} is corrupt. Replace it with an intact copy, and restart the node`,
+      checkpointName(id),
+      `The checkpoint ${checkpointName(id)} in ${this.#objects.store.url} is corrupt`,
     )
   }
 }
 
-function nameOf({ container, term, number }: CheckpointId): string {
+export function checkpointName({ container, term, number }: CheckpointId): string {
   return `${PREFIX}${padded(container, 4)}/${padded(term, 10)}-${padded(number, 10)}`
 }
 

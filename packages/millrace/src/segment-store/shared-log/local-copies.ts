@@ -17,7 +17,7 @@ import { asLogError } from '../log/files/disk-failure.ts'
 import { blockCrc } from '../log/format/block-crc.ts'
 import { type BlockKey, INDEX_BYTES_MAX, MemoryIndex, StoredIndex } from '../log/format/block-index.ts'
 import { ReadAhead } from '../log/read-ahead.ts'
-import { decodeRecord, type StoredRecord, verifyBlocks } from './record.ts'
+import { type ReadRecord, type StoredRecord, verifyBlocks } from './record.ts'
 
 /** Each copy keeps a descriptor. */
 const COPIES_MAX = 256
@@ -32,9 +32,10 @@ export interface LocalCopiesParts {
   /** Must exist and be empty. */
   readonly directory: string
   readonly bytesMax: number
-  readonly formatMax: number
   readonly closing: AbortSignal
-  download(file: FileNumber): AsyncIterable<Buffer>
+  download(file: FileNumber): AsyncIterable<ReadRecord>
+  /** Called with a damaged object that held no blocks, or whose record is intact. */
+  onSkipped(error: LogError): void
   blockBuffer(): Buffer
   /** Called when `isBehind` may have become false. */
   onWritten(): void
@@ -211,22 +212,35 @@ export class LocalCopies {
 
   /** Never rejects. A copy keeps what it could get. */
   async #download(copy: Copy): Promise<void> {
-    const { download, formatMax, host } = this.#parts
+    const { download, onSkipped, host } = this.#parts
     const note = (error: unknown): void => {
-      const { code, message } = asLogError(error)
-      copy.problem ??= new LogError(code === 'not-found' ? 'damaged' : code, message, { cause: error })
+      const { code, message, path } = asLogError(error)
+      copy.problem ??= new LogError(code === 'not-found' ? 'damaged' : code, message, {
+        cause: error,
+        ...(path && { path }),
+      })
     }
     const file = copy.fileNumber
-    let count = 0
+    let frames: number | undefined
+    let hole: LogError | undefined
+    // At either end of the file, a hole is the cause of a failed read only if nothing else is.
+    let firstHole: LogError | undefined
     try {
-      for await (const record of copy.isDropped ? [] : download(file)) {
+      for await (const { at, record, error: damage } of copy.isDropped ? [] : download(file)) {
         if (copy.isDropped) break
+        if (record === undefined) {
+          hole ??= damage
+          continue
+        }
+        if (damage !== undefined) onSkipped(damage)
+        if (frames === undefined) firstHole = hole
+        else if (hole !== undefined) (record.before.frames === frames ? onSkipped : note)(hole)
+        hole = undefined
+        frames = record.before.frames + record.frames.length
         try {
-          const where = { file, record: count++ }
-          const stored = decodeRecord(record, formatMax, where)
-          this.#add(copy, stored)
+          this.#add(copy, record)
           // Otherwise a read could not tell a corrupt journal from a failing scratch disk.
-          verifyBlocks(stored, where)
+          verifyBlocks(record, at)
         } catch (error) {
           note(error)
         }
@@ -235,6 +249,7 @@ export class LocalCopies {
     } catch (error) {
       note(error)
     }
+    if ((hole ??= firstHole) !== undefined) note(hole)
     copy.downloadedMs = host.clock.monotonicMs()
     if (!copy.isDropped) this.#complete(copy)
   }

@@ -2,7 +2,7 @@
 import type { Clock, Timer } from '../../base/host.ts'
 import { FILE_BLOCKS_MAX, type FrameSource, LogError } from '../log/durable-log.ts'
 import { FILES_PER_MEMBER, type JournalWriter, type MemberId, type Pace, type Position } from './backend.ts'
-import { bytesOfFrame, encodeRecord, type TakenFrame } from './record.ts'
+import { bytesOfFrame, encodeRecord, type FrameCounts, type TakenFrame } from './record.ts'
 
 /** An idle node appends an empty record this often. It proves to the node and to its peers that the journal is open. */
 const IDLE_MS = 2000
@@ -49,6 +49,11 @@ export interface Paused {
 export class RecordWriter {
   /** After the last acknowledged record. */
   position: Position
+  /** Of the frames before `position`. */
+  counts: FrameCounts = { frames: 0, latest: [], since: 0 }
+  /** Also of the frames in flight. */
+  #sent: FrameCounts = this.counts
+  readonly #latest = new Map<number, number>()
   readonly #parts: RecordWriterParts
   readonly #woken = new Set<WriterSource>()
   #failure: LogError | undefined
@@ -168,13 +173,14 @@ export class RecordWriter {
   /** Resolves with the position after the record, or with undefined if the journal has ended. */
   async #append(frames: readonly TakenFrame[], endsFile: boolean): Promise<Position | undefined> {
     const { clock, journal, pace, fileCostMax } = this.#parts
-    const record = encodeRecord(this.#parts.format(), frames)
+    const record = encodeRecord(this.#parts.format(), frames, this.#sent)
     const begun = { monotonicMs: clock.monotonicMs(), wallMs: clock.now() }
     this.#begunMs = begun.monotonicMs
     this.#file.cost += costOf(pace, record, frames.length)
     for (const { frame } of frames) this.#file.blocks += frame.blocks.length
     const isLast = endsFile || this.#file.cost >= fileCostMax || this.#file.blocks >= FILE_BLOCKS_MAX
     if (isLast) this.#file = { cost: 0, blocks: 0 }
+    const counts = (this.#sent = this.#countsAfter(frames, isLast))
     this.#inFlight.records++
     this.#inFlight.bytes += record.length
     const position = await journal.append(record, { isLast }).catch((error: Error) => this.#onRefused(error))
@@ -185,11 +191,21 @@ export class RecordWriter {
       return undefined
     }
     this.position = { file: position.file, record: position.record + 1 }
+    this.counts = counts
     this.#proven = begun
     const tookMs = clock.monotonicMs() - begun.monotonicMs
     this.#parts.onDurable({ position, record, frames, isLast, tookMs })
     this.resume()
     return this.position
+  }
+
+  /** A record describes the one before it. The first of a file describes all, because a ledger is lost as a whole. */
+  #countsAfter(taken: readonly TakenFrame[], isLast: boolean): FrameCounts {
+    const since = this.#sent.frames
+    const frames = since + taken.length
+    const latest = new Map(taken.map(({ container }, nth) => [container, since + nth]))
+    for (const [container, frame] of latest) this.#latest.set(container, frame)
+    return isLast ? { frames, latest: [...this.#latest], since: 0 } : { frames, latest: [...latest], since }
   }
 
   #onRefused(cause: Error): undefined {

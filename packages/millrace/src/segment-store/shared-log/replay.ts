@@ -2,8 +2,9 @@
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { type ContainerRecovery, type FileNumber, LogError } from '../log/durable-log.ts'
 import { isBefore, type Journals, type MemberId, memberOfFile, type Position } from './backend.ts'
-import type { CheckpointId, Checkpoints, FileSize } from './checkpoints.ts'
-import { blocksOf, decodeRecord } from './record.ts'
+import { type CheckpointId, checkpointName, type Checkpoints, type FileSize } from './checkpoints.ts'
+import { lossError, recordName } from './names.ts'
+import { blocksOf, type FrameCounts, isDamage, readRecords, wasEmpty } from './record.ts'
 import { costOf } from './record-writer.ts'
 
 const LOADS_MAX = 16
@@ -17,13 +18,22 @@ export interface Adoption {
 export interface Ended {
   readonly member: MemberId
   readonly end: Position
+  /** Of the frames before `end`, if the member's last heartbeat gave them. No record describes the last one. */
+  readonly counts?: FrameCounts
 }
+
+/** A checkpoint that is known to have been saved. */
+export type Saved = Pick<CheckpointId, 'term' | 'number'>
 
 export interface ReplayParts {
   readonly journals: Pick<Journals, 'read' | 'pace'>
   readonly checkpoints: Pick<Checkpoints, 'list' | 'load'>
   readonly formatMax: number
   readonly ended: readonly Ended[]
+  /** By container. See `Roster.saved`. */
+  readonly saved?: readonly Saved[] | undefined
+  /** Called with a damaged object from which these containers have lost nothing. */
+  readonly onSkipped?: ((error: LogError) => void) | undefined
   /** Checked before each step that touches a container. */
   readonly signal: AbortSignal
   /** Returns an empty container to rebuild. */
@@ -38,6 +48,7 @@ export interface Replayed extends Adoption {
    */
   error?: LogError
   from?: Position | undefined
+  framesBefore?: number | undefined
   pins: readonly FileSize[]
 }
 
@@ -52,7 +63,16 @@ export async function replay(parts: ReplayParts, adoptions: readonly Adoption[])
   const sizes = new Map(all.flatMap(({ pins }) => pins.map((size) => [size.file, size])))
   const waiting = all.filter(({ error, from }) => error === undefined && from !== undefined)
   for (const [member, some] of Map.groupBy(waiting, ({ from }) => memberOfFile(from!.file)))
-    for (let left = some; left.length > 0; ) left = await replayJournal(parts, { member, sizes }, left)
+    await replayJournal(parts, { member, sizes }, some).catch((error: unknown) => fail(some, error))
+  for (const one of waiting) {
+    const newest = listed.get(one.id)!.at(-1)!
+    const saved = savedOf(parts, one.id)
+    // An older checkpoint of the same term serves as well, but only while its journal is there.
+    if (isDamage(one.error) && newest.term === saved.term && newest.number < saved.number)
+      one.error = missingCheckpoint(saved)
+    else if (one.error?.code === 'not-found' && one.error.path === undefined)
+      one.error = missingCheckpoint({ ...newest, number: newest.number + 1 })
+  }
   signal.throwIfAborted()
   for (const one of all)
     attempt(one, () => {
@@ -62,56 +82,89 @@ export async function replay(parts: ReplayParts, adoptions: readonly Adoption[])
 }
 
 async function restore(parts: ReplayParts, one: Replayed, newest: CheckpointId | undefined): Promise<void> {
-  if (newest === undefined) throw new LogError('not-found', `Container ${one.id} has no checkpoint`)
+  const saved = savedOf(parts, one.id)
+  // Rule R1. No journal connects the checkpoints of term 0.
+  if (newest === undefined || newest.term < saved.term || (newest.term === 0 && newest.number < saved.number))
+    throw missingCheckpoint(saved)
   if (newest.term > one.term) throw new LogError('fenced', `Container ${one.id} has a later owner`)
   const { header, state } = await parts.checkpoints.load(newest)
   parts.signal.throwIfAborted()
   one.from = header.replayFrom
+  one.framesBefore = header.framesBefore
   one.pins = header.pins
   if (state.length > 0) one.recovery.checkpoint(state)
 }
 
-/** An unreadable record fails only the containers that need it. Resolves with those whose replay begins after it. */
+function savedOf({ saved }: ReplayParts, container: number): CheckpointId {
+  return { container, term: 0, number: 0, ...saved?.[container] }
+}
+
+function missingCheckpoint(id: CheckpointId): LogError {
+  const name = checkpointName(id)
+  return lossError(
+    'not-found',
+    name,
+    `The newest checkpoint of container ${id.container} is missing: ${name}, or a later one of that term`,
+  )
+}
+
+/** Rule R2: an unreadable record fails only the containers that may have had a frame in it. */
 async function replayJournal(
-  { journals, ended, formatMax, signal }: ReplayParts,
+  parts: ReplayParts,
   { member, sizes }: { member: MemberId; sizes: Map<FileNumber, FileSize> },
   containers: readonly Replayed[],
-): Promise<Replayed[]> {
-  const end = ended.find((one) => one.member === member)?.end
-  if (end === undefined) {
-    fail(containers, new LogError('not-found', `The roster does not have the end of journal ${member}`))
-    return []
-  }
+): Promise<void> {
+  const { end, counts } = parts.ended.find((one) => one.member === member) ?? {}
+  if (end === undefined)
+    throw new LogError('not-found', `The roster does not have the end of journal ${member}`)
   const byId = new Map(containers.map((one) => [one.id, one]))
-  let at = containers.map(({ from }) => from!).reduce((one, other) => (isBefore(other, one) ? other : one))
-  try {
-    for (; isBefore(at, end); at = { file: at.file + 1, record: 0 }) {
-      const { file } = at
-      // An estimate for the first file, since a checkpoint may have counted some of these records.
-      let { bytes, cost } = (at.record > 0 ? sizes.get(file) : undefined) ?? { bytes: 0, cost: 0 }
-      for await (const stored of journals.read(at, file === end.file ? end.record : undefined)) {
-        signal.throwIfAborted()
-        const { frames, blocks } = decodeRecord(stored, formatMax, at)
-        bytes += blocks.length
-        cost += costOf(journals.pace, stored, frames.length)
-        for (const frame of frames) {
-          const one = byId.get(frame.container)
-          if (one === undefined || isBefore(at, one.from!)) continue
-          attempt(one, () => one.recovery.frame({ metadata: frame.metadata, blocks: blocksOf(frame), file }))
-        }
-        at = { file, record: at.record + 1 }
-      }
-      sizes.set(file, { file, bytes, cost })
-    }
-    return []
-  } catch (error) {
-    const later = containers.filter(({ from }) => isBefore(at, from!))
-    fail(
-      containers.filter((one) => !later.includes(one)),
-      error,
+  const first = containers.reduce((one, other) => (isBefore(other.from!, one.from!) ? other : one))
+  let frames = first.framesBefore ?? 0
+  let hole: LogError | undefined
+  const endHole = (error: LogError, at: Position, before: FrameCounts | undefined): void => {
+    const hit = containers.filter(
+      ({ id, from, framesBefore = 0 }) =>
+        isBefore(from!, at) &&
+        (before === undefined || mayHaveFrame(before, id, Math.max(frames, framesBefore))),
     )
-    return later
+    if (hit.length === 0) parts.onSkipped?.(error)
+    fail(hit, error)
+    hole = undefined
   }
+  for (let from = first.from!; isBefore(from, end); from = { file: from.file + 1, record: 0 }) {
+    const { file } = from
+    // An estimate for the first file, since a checkpoint may have counted some of these records.
+    let { bytes, cost } = (from.record > 0 ? sizes.get(file) : undefined) ?? { bytes: 0, cost: 0 }
+    for await (const read of readRecords(parts, from, file === end.file ? end.record : undefined)) {
+      parts.signal.throwIfAborted()
+      const { at, record, error } = read
+      if (error !== undefined && (record !== undefined || wasEmpty(read.bytes))) parts.onSkipped?.(error)
+      else hole ??= error
+      if (record === undefined) continue
+      if (record.before.frames > frames)
+        hole ??= lossError(
+          'not-found',
+          recordName(at),
+          `Journal records before ${recordName(at)} are missing`,
+        )
+      if (hole !== undefined) endHole(hole, at, record.before)
+      frames = record.before.frames + record.frames.length
+      bytes += record.blocks.length
+      cost += costOf(parts.journals.pace, read.bytes, record.frames.length)
+      for (const frame of record.frames) {
+        const one = byId.get(frame.container)
+        if (one === undefined || isBefore(at, one.from!)) continue
+        attempt(one, () => one.recovery.frame({ metadata: frame.metadata, blocks: blocksOf(frame), file }))
+      }
+    }
+    sizes.set(file, { file, bytes, cost })
+  }
+  if (hole !== undefined) endHole(hole, end, counts)
+}
+
+/** False if the counts prove that the container has no frame from this number on. */
+function mayHaveFrame({ frames, latest, since }: FrameCounts, container: number, from: number): boolean {
+  return from < frames && (from < since || latest.some(([id, frame]) => id === container && frame >= from))
 }
 
 function attempt(one: Replayed, step: () => void): void {

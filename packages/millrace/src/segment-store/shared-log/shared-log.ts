@@ -24,9 +24,9 @@ import {
 import { type Journals, type MemberId, memberOfFile, type Position } from './backend.ts'
 import type { Checkpoints } from './checkpoints.ts'
 import { LocalCopies } from './local-copies.ts'
-import { bytesOfFrame, decodeRecord } from './record.ts'
+import { bytesOfFrame, decodeRecord, type FrameCounts, readRecords } from './record.ts'
 import { costOf, type Paused, RecordWriter, type WriterSource, type WrittenRecord } from './record-writer.ts'
-import { type Adoption, type ReplayParts, replay } from './replay.ts'
+import { type Adoption, type ReplayParts, replay, type Saved } from './replay.ts'
 
 const FILE_COST_MAX = 64 * 1024 * 1024
 /** Checkpoints are due after this many files, which bounds the time of a fail-over, but not before a multiple of their size. */
@@ -49,8 +49,17 @@ export interface SharedLogParts {
   blockBuffer(): Buffer
   /** Called after each record, when `isStalled` or `diskSpace` may have changed. */
   onProgress(): void
+  /** Called with a damaged object of a journal from which this node has lost nothing. */
+  onSkipped(error: LogError): void
   /** For tests. */
   readonly fileCostMax?: number | undefined
+}
+
+/** See `RecordWriter`. */
+export interface JournalProgress {
+  readonly position: Position
+  readonly counts: FrameCounts
+  readonly silentMs: number
 }
 
 /** A container that this node owns. */
@@ -89,7 +98,7 @@ export class SharedLog implements DurableLog {
   #costSinceCheckpoints = 0
 
   constructor(parts: SharedLogParts) {
-    const { journals, scratch } = parts
+    const { scratch } = parts
     const closeIfOpen = (file: FileNumber): Promise<void> => this.#closeFileIf(file === this.#openFile)
     const confirmJournal = (): Promise<void> | undefined => this.#writer?.mark({ isLast: false })
     this.#parts = parts
@@ -99,12 +108,12 @@ export class SharedLog implements DurableLog {
       ...scratch,
       async *download(file) {
         await closeIfOpen(file)
-        try {
-          yield* journals.read({ file, record: 0 })
-        } catch (error) {
-          // A missing file is a loss only if this node has not been replaced.
-          await confirmJournal()
-          throw error
+        let isConfirmed = false
+        for await (const read of readRecords(parts, { file, record: 0 })) {
+          // A missing record is a loss only if this node has not been replaced.
+          if (read.record === undefined && !isConfirmed) await confirmJournal()
+          isConfirmed = read.record === undefined
+          yield read
         }
       },
       onWritten: () => this.#writer?.resume(),
@@ -116,9 +125,10 @@ export class SharedLog implements DurableLog {
     return this.#owned.size > 0 && this.#writer?.isCurrent !== true
   }
 
-  /** See `RecordWriter`. Undefined without a journal. */
-  get progress(): { readonly position: Position; readonly silentMs: number } | undefined {
-    return this.#writer && { position: this.#writer.position, silentMs: this.#writer.silentMs }
+  /** Undefined without a journal. */
+  get progress(): JournalProgress | undefined {
+    const writer = this.#writer
+    return writer && { position: writer.position, counts: writer.counts, silentMs: writer.silentMs }
   }
 
   /** Opens the journal of a new member, and resolves when it works. Rejects with `LogError` if it ends first. */
@@ -154,19 +164,22 @@ export class SharedLog implements DurableLog {
    */
   async adopt(
     adoptions: readonly Adoption[],
-    how: Pick<ReplayParts, 'ended' | 'recover' | 'signal'>,
+    how: Pick<ReplayParts, 'ended' | 'saved' | 'recover' | 'signal'>,
+    attempts: number = ADOPTION.attempts,
   ): Promise<void> {
     for (let attempt = 1, left = adoptions; left.length > 0; attempt++) {
       if (attempt > 1) await sleep(this.#parts.host.clock, ADOPTION.pauseMs, how.signal)
       const replayed = await replay({ ...this.#parts, ...how }, left)
-      const again = replayed.filter(({ error }) => error?.code === 'not-found' && attempt < ADOPTION.attempts)
+      const again = replayed.filter(({ error }) => error?.code === 'not-found' && attempt < attempts)
       await inParallel(replayed, SAVES_MAX, async (one) => {
         const { id, term, recovery, error, pins } = one
         how.signal.throwIfAborted()
         if (error?.code === 'fenced') throw error
         if (again.includes(one)) return
         if (error !== undefined)
-          return recovery.corrupt(new LogError('damaged', error.message, { cause: error }))
+          return recovery.corrupt(
+            new LogError('damaged', error.message, { cause: error, ...(error.path && { path: error.path }) }),
+          )
         const take = (): ReturnType<FrameSource['take']> => owned.source?.take()
         const owned: Owned = { id, term, pins: new Set(), source: undefined, checkpoints: 0, bytes: 0, take }
         this.#owned.set(id, owned)
@@ -174,7 +187,7 @@ export class SharedLog implements DurableLog {
           if (!this.#files.has(file)) this.#grow(file, { bytes, cost })
           this.#pin(owned, file)
         }
-        await this.#beginCheckpoint(owned, this.#writer!.position)(recovery.state())
+        await this.#beginCheckpoint(owned, this.#writer)(recovery.state())
       })
       left = again.map(({ id, term }) => ({ id, term }))
     }
@@ -183,6 +196,12 @@ export class SharedLog implements DurableLog {
   /** See `RecordWriter.pause`. */
   pause(): Paused {
     return this.#writer?.pause() ?? { end: Promise.resolve(undefined), resume: () => undefined }
+  }
+
+  /** The latest checkpoint of each of these containers that is in the log. It is saved once `adopt` or `release` resolves. */
+  latestCheckpoints(containers: readonly { id: number }[]): Map<number, Saved> {
+    const owned = containers.flatMap(({ id }) => this.#owned.get(id) ?? [])
+    return new Map(owned.map(({ id, term, checkpoints }) => [id, { term, number: checkpoints - 1 }]))
   }
 
   /** Takes no more frames from a container whose frames are all durable. It can be read until `forget`. */
@@ -223,7 +242,7 @@ export class SharedLog implements DurableLog {
       wake: () => writer.wake(owned),
       unpin: (file) => this.#unpin(owned, file),
       beginCheckpoint: () => {
-        const save = this.#beginCheckpoint(owned, writer.position)
+        const save = this.#beginCheckpoint(owned, writer)
         return {
           save: async (state) => {
             if (owned.source === undefined) throw new LogError('moved', `Container ${id} was released`)
@@ -242,10 +261,11 @@ export class SharedLog implements DurableLog {
   /** Checkpoints are numbered as they begin, so that a slow one cannot overtake a later one. */
   #beginCheckpoint(
     owned: Owned,
-    replayFrom: Position | undefined,
+    writer: RecordWriter | undefined,
   ): (state: readonly Buffer[]) => Promise<void> {
     const { checkpoints, format } = this.#parts
     const id = { container: owned.id, term: owned.term, number: owned.checkpoints++ }
+    const [replayFrom, framesBefore] = [writer?.position, writer?.counts.frames]
     return async (state) => {
       // Its pins are gone, and a checkpoint without them would let the collector remove its bytes.
       if (this.#owned.get(owned.id) !== owned) throw new LogError('moved', `Container ${owned.id} is gone`)
@@ -253,7 +273,7 @@ export class SharedLog implements DurableLog {
         const { bytes, cost } = this.#files.get(file)!
         return { file, bytes, cost }
       })
-      await checkpoints.save(id, { format: format(), replayFrom, pins }, state)
+      await checkpoints.save(id, { format: format(), replayFrom, framesBefore, pins }, state)
     }
   }
 

@@ -20,6 +20,12 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
       const { kind, containers, tookMs } = event
       return log.write('info', { containers, tookMs: Math.round(tookMs) }, `${kind} containers`)
     }
+    case 'skipped':
+      return log.write(
+        'warn',
+        { object: event.object },
+        `${event.object} is ${event.problem}, but this node has lost nothing by it. Run \`millrace verify\` to check the other objects`,
+      )
     case 'controller':
       return log.write('info', {}, `the controller ${event.isHere ? 'now runs on' : 'has left'} this node`)
     case 'format':

@@ -1,0 +1,39 @@
+/** The names of a cluster's objects, and the errors for their loss. On BookKeeper, errors use the same names. */
+import { padded } from '../archive/chunk-format.ts'
+import { LogError } from '../log/durable-log.ts'
+import { FILES_PER_MEMBER, type MemberId, memberOfFile, type Position } from './backend.ts'
+
+export const JOURNALS = 'cluster/journals/'
+export const ROSTERS = 'cluster/rosters/'
+const RECORD = /^cluster\/journals\/(\d+)\/(\d+)\/(\d+)$/
+
+export function journalName(member: MemberId): string {
+  return `${JOURNALS}${padded(member, 10)}`
+}
+
+export function fileName(file: number): string {
+  return `${journalName(memberOfFile(file))}/${padded(file % FILES_PER_MEMBER, 10)}`
+}
+
+export function recordName({ file, record }: Position): string {
+  return `${fileName(file)}/${padded(record, 10)}`
+}
+
+/** Undefined unless the name is a record's. */
+export function positionOf(name: string): Position | undefined {
+  const [, member, file, record] = RECORD.exec(name)?.map(Number) ?? []
+  return record === undefined ? undefined : { file: member! * FILES_PER_MEMBER + file!, record }
+}
+
+export function rosterName(version: number): string {
+  return `${ROSTERS}${padded(version, 10)}`
+}
+
+/** For a checkpoint or a record, which nothing can rebuild. `what` must name the object. */
+export function lossError(code: 'not-found' | 'damaged', object: string, what: string): LogError {
+  return new LogError(
+    code,
+    `${what}. Put back an intact copy, or restore a backup. \`millrace repair\` shows how`,
+    { path: object },
+  )
+}
