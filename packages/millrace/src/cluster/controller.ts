@@ -30,6 +30,7 @@ import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { StateMemory } from '../segment-store/state/state-memory.ts'
 import { BALANCE_MS } from './balance.ts'
+import type { CutCalls } from './maintenance/hold.ts'
 import type { ClusterEvent } from './options.ts'
 import type { PeerCalls, Report } from './peer-calls.ts'
 import type { PeerConnection } from './peer-port.ts'
@@ -173,7 +174,7 @@ export class ClusterController {
 
   readonly calls: Omit<
     PeerCalls,
-    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker' | 'activity'
+    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker' | 'activity' | keyof CutCalls
   > = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)

@@ -43,6 +43,7 @@ const OF_CLUSTER = {
   format: INTEGER,
   containers: INTEGER,
   controller: { ...TEXT, description: 'The node that has the controller' },
+  backedUpMs: { ...INTEGER, description: 'The time of the last complete backup, if there has been one' },
   nodes: arrayOf(NODE),
   problems: { ...arrayOf(TEXT), description: 'Empty if the cluster is healthy' },
 }
