@@ -23,6 +23,10 @@ export const BEGUN_NAME = 'begun'
 export const ARCHIVE_NAME = 'archive'
 /** JSON that names the cluster into which the store was converted. */
 export const MOVED_NAME = 'moved'
+/** Present until a restore into the directory is complete. */
+export const RESTORING_NAME = 'restoring'
+/** The time of the last complete backup. */
+export const BACKED_UP_NAME = 'backed-up'
 /** The subdirectory in which a node of a cluster keeps its cache. */
 export const SCRATCH_NAME = 'scratch'
 const MAGIC = 'MILLRACE'
@@ -79,6 +83,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
   await host.disk.syncDirectory(directory)
   const names = await host.disk.list(directory)
   await refuseClusterDirectory({ disk: host.disk, directory }, names)
+  refuseUnfinishedRestore(directory, names)
   if (names.includes(IDENTITY_NAME)) {
     const known = await readIdentity({ disk: host.disk, directory }, IDENTITY_NAME, (corruption) =>
       options.onCorruption?.(corruption),
@@ -100,7 +105,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
   if (await hasLog(host.disk, directory))
     throw new LogError(
       'damaged',
-      `${directory} has a log, but its identity file ${directory}/${IDENTITY_NAME} is missing. Put it back or choose another directory. If a restore was interrupted, empty the directory and restore again`,
+      `${directory} has a log, but its identity file ${directory}/${IDENTITY_NAME} is missing. Put it back or choose another directory`,
       { path: `${directory}/${IDENTITY_NAME}` },
     )
   refuseNew(names, options)
@@ -121,6 +126,7 @@ export async function refuseForeignDirectory(disk: Disk, options: IdentityOption
     throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
   })
   await refuseClusterDirectory({ disk, directory }, names)
+  refuseUnfinishedRestore(directory, names)
   if (names.includes(IDENTITY_NAME)) return refuseOtherFormat({ disk, directory })
   // A lock file may belong to a process that is creating or restoring a store.
   if (names.includes(LOCK_NAME) || (await hasLog(disk, directory))) return
@@ -173,6 +179,12 @@ export async function readMoved<T extends { readonly cluster: string; readonly a
   } catch (cause) {
     throw new LogError('damaged', `The store has moved to a cluster, but ${path} is corrupt`, { path, cause })
   }
+}
+
+function refuseUnfinishedRestore(directory: string, names: readonly string[]): void {
+  if (!names.includes(RESTORING_NAME)) return
+  const message = `${directory} holds an unfinished restore. If \`millrace restore\` is no longer running, run it again`
+  throw new DiskError('exists', directory, message)
 }
 
 /** Throws unless a store may be created in a directory with these entries. */

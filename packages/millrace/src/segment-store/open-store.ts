@@ -8,10 +8,11 @@ import type { Tasks } from '../base/concurrency/tasks.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container, type CorruptRead } from './container/container.ts'
-import { ARCHIVE_NAME, markBegun, openIdentity, refuseForeignDirectory } from './identity.ts'
+import { ARCHIVE_NAME, BACKED_UP_NAME, markBegun, openIdentity, refuseForeignDirectory } from './identity.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
 import { type FileLogOptions, openFileLog } from './log/file-log.ts'
+import { readWholeFile } from './log/files/files.ts'
 import { SegmentStore, type SegmentStoreParts } from './segment-store.ts'
 import { StateMemory } from './state/state-memory.ts'
 import { type ClockEvent, StoreTime } from './store-time.ts'
@@ -76,7 +77,8 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
   try {
     await options.onHeld?.()
     const { url, localBytesMax, takeOver = false } = options.archive ?? {}
-    const hasFile = (await disk.list(directory)).includes(ARCHIVE_NAME)
+    const names = await disk.list(directory)
+    const hasFile = names.includes(ARCHIVE_NAME)
     if (!hasFile && url === undefined && (takeOver || localBytesMax !== undefined))
       throw new ObjectStoreError(
         'invalid',
@@ -141,6 +143,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
         onEvent,
       })
     store = new SegmentStore({ ...shared, archive, host, directory, identity, lock, log, containers })
+    if (names.includes(BACKED_UP_NAME)) store.backedUpMs = await readBackedUpMs(disk, directory)
     await markBegun({ disk: host.disk, directory })
     // Otherwise processes that exit before the log rolls over would accumulate files. This comes last, so that startup
     // does not wait for the checkpoints.
@@ -190,6 +193,12 @@ export function sharedByContainers(
       hasSpace: (bytes) => store()?.diskSpace(bytes) === 'open',
     })
   return { ...shared, newContainer }
+}
+
+/** Only a metric needs the file, so an unreadable one counts as no backup. */
+async function readBackedUpMs(disk: Host['disk'], directory: string): Promise<number | undefined> {
+  const text = String(await readWholeFile(disk, `${directory}/${BACKED_UP_NAME}`, 64).catch(() => undefined))
+  return Number(text) > 0 ? Number(text) : undefined
 }
 
 function hasChunks({ segments }: Container): boolean {

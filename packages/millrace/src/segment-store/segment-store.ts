@@ -19,7 +19,8 @@ import type { SegmentLoads } from './load/segment-loads.ts'
 import { storedBytesOf, storedKindOf } from './load/stored-bytes.ts'
 import { scopeOf, type StateMemory } from './state/state-memory.ts'
 import type { StoreTime } from './store-time.ts'
-import { heldIdentity, publicIdOf, type StoreIdentity } from './identity.ts'
+import { replaceFile } from './log/files/files.ts'
+import { BACKED_UP_NAME, heldIdentity, publicIdOf, type StoreIdentity } from './identity.ts'
 import { SEGMENT_NAME_BYTES_MAX } from './limits.ts'
 import {
   type DiskSpace,
@@ -86,6 +87,8 @@ export class SegmentStore {
   rejectedAppends = 0
   /** Events of any protocol that were refused because they failed their stream's `validate`. */
   invalidEvents = 0
+  /** The time of a single server's last complete backup, in milliseconds since 1970. */
+  backedUpMs: number | undefined
   /** Called when `diskSpace` may have changed. */
   onDiskSpace: () => void = () => undefined
   /** Set by the server before the first request. */
@@ -227,13 +230,21 @@ export class SegmentStore {
   }
 
   /**
-   * Freezes the store's current files for a backup. The store keeps running, but cannot free these files until they are
-   * released.
+   * Freezes the store's current files for a backup. The store keeps running, but frees neither these files nor any chunk
+   * until they are released.
    */
   async holdFiles(): Promise<HeldFiles> {
     const { log, identity, archive } = this.#parts
     const atMs = this.host.clock.now()
-    const { files, missing, shutThrough, release } = await log.holdFiles()
+    const releaseChunks = archive?.holdChunks()
+    const { files, missing, shutThrough, release } = await log.holdFiles().catch((error: unknown) => {
+      releaseChunks?.()
+      throw error
+    })
+    const releaseLog = async (): Promise<void> => {
+      await release()
+      this.compact()
+    }
     return {
       atMs,
       storeId: identity.storeId.toString('hex'),
@@ -245,9 +256,14 @@ export class SegmentStore {
       ],
       missing: missing.map((name) => `log/${name}`),
       shutThrough,
-      release: async () => {
-        await release()
-        this.compact()
+      releaseLog,
+      release: () => releaseLog().finally(releaseChunks),
+      noteBackup: async () => {
+        if (this.#closed) return
+        this.backedUpMs = atMs
+        await replaceFile({ disk: this.host.disk, directory: this.directory }, BACKED_UP_NAME, [
+          Buffer.from(`${atMs}\n`),
+        ])
       },
     }
   }

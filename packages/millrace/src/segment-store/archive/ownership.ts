@@ -181,7 +181,7 @@ export class Ownership implements Claim {
     if (isOldCopy) return this.giveUp('This data directory is a restored backup or a copy')
     // The previous start may have crashed before it created its roster, or even before its file was durable.
     await this.update({})
-    const isNewest = term === 0 || (await this.#createRoster())
+    const isNewest = term === 0 || (await createRoster(this.#parts.objects, this.#file))
     if (!isNewest || !(await this.#begin({ term: term + 1 })))
       await this.giveUp('Another copy of this data directory has used the archive since')
   }
@@ -239,21 +239,26 @@ export class Ownership implements Claim {
     const { host, directory } = this.#parts
     const inode = await inodeOfArchiveFile({ disk: host.disk, directory })
     await this.update({ ...change, inode, run: host.random.bytes(16).toString('hex') })
-    const isCreated = await this.#createRoster()
+    const isCreated = await createRoster(this.#parts.objects, this.#file)
     this.#isOwner = isCreated && this.#file.isOldCopy !== true
     return isCreated
   }
+}
 
-  /** Resolves with whether the roster of the file's term is this directory's. */
-  async #createRoster(): Promise<boolean> {
-    const { objects } = this.#parts
-    const { term, run } = this.#file
-    const [name, content] = [rosterName(term), jsonOf({ version: term, run })]
-    return (
-      (await objects.create(name, [content])) === 'created' ||
-      (await objects.read(name))?.equals(content) === true
-    )
-  }
+/** Resolves with whether the roster of this term is this run's. */
+export async function createRoster(
+  objects: Objects,
+  file: Pick<ArchiveFile, 'term' | 'run'>,
+): Promise<boolean> {
+  const outcome = await objects.create(rosterName(file.term), [jsonOf({ version: file.term, run: file.run })])
+  return outcome === 'created' || hasRoster(objects, file)
+}
+
+export async function hasRoster(
+  objects: Objects,
+  { term, run }: Pick<ArchiveFile, 'term' | 'run'>,
+): Promise<boolean> {
+  return (await objects.read(rosterName(term)))?.equals(jsonOf({ version: term, run })) === true
 }
 
 function rosterName(term: number): string {

@@ -1,9 +1,9 @@
 /**
- * The list of files in a backup (docs/formats/backup.md). It is replaced atomically, so it always describes the last
- * complete backup.
+ * The list of files in a backup (docs/formats/backup.md). It is replaced atomically, so it always describes
+ * complete backups.
  */
 import { crc32 } from 'node:zlib'
-import type { Disk } from '../../base/host.ts'
+import { type Disk, DiskError } from '../../base/host.ts'
 import { type EndMarker, LogError } from '../log/durable-log.ts'
 import { readStart, sizeOf } from '../log/files/files.ts'
 import { FORMAT_VERSION, PREFACE_BYTES, readPreface, writePreface } from '../log/format/preface.ts'
@@ -51,6 +51,40 @@ export interface BackupManifest {
   readonly users?: string | undefined
   /** As in `HeldFiles`. */
   readonly archive?: string | undefined
+  /** Absent if the store has no archive, or the backup was made without chunks. */
+  readonly chunks?: { readonly count: number; readonly bytes: number } | undefined
+  /** The other kept backups, oldest first. They have neither this field nor `dropped`. */
+  readonly earlier?: readonly BackupManifest[] | undefined
+  /** The chunks in the directory that this backup does not need, each with the number of the last one that may. */
+  readonly dropped?: Readonly<Record<string, number>> | undefined
+}
+
+/** The object store that has the chunks of all backups in a directory, by their names in the archive. */
+export function chunksUrlOf(directory: string): string {
+  return `${directory}/chunks`
+}
+
+/** The complete backups, oldest first. */
+export function backupsOf({ earlier = [], dropped: _, ...newest }: BackupManifest): BackupManifest[] {
+  return newest.number === 0 ? [] : [...earlier, newest]
+}
+
+/** The size of a backup with its chunks. */
+export function bytesOfBackup({ files, chunks }: BackupManifest): number {
+  return files.reduce((total, { bytes }) => total + bytes, chunks?.bytes ?? 0)
+}
+
+/** The newest backup by default. Throws `DiskError` `not-found` if the directory does not keep this one. */
+export function chooseBackup(
+  directory: string,
+  manifest: BackupManifest,
+  number: number | undefined,
+): BackupManifest {
+  const backups = backupsOf(manifest)
+  const chosen = backups.find((backup) => backup.number === (number ?? manifest.number))
+  if (chosen !== undefined) return chosen
+  const message = `There is no backup ${number} in ${directory}. Choose one of: ${backups.map((one) => one.number).join(', ')}`
+  throw new DiskError('not-found', `${directory}/${BACKUP_MANIFEST_NAME}`, message)
 }
 
 export function writeBackupManifest(disk: Disk, directory: string, manifest: BackupManifest): Promise<void> {
@@ -92,5 +126,6 @@ function decode(bytes: Buffer): BackupManifest | undefined {
   if (end < PREFACE_BYTES || readPreface(bytes, 'backup') !== FORMAT_VERSION) return undefined
   if (crc32(bytes.subarray(0, end)) !== bytes.readUInt32BE(end)) return undefined
   const manifest = JSON.parse(bytes.toString('utf8', PREFACE_BYTES, end)) as BackupManifest
-  return manifest.files.every(({ name, copy }) => NAME.test(name) && COPY.test(copy)) ? manifest : undefined
+  const files = backupsOf(manifest).flatMap((backup) => backup.files)
+  return files.every(({ name, copy }) => NAME.test(name) && COPY.test(copy)) ? manifest : undefined
 }

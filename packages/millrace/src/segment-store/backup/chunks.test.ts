@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { simulate } from '../../testing/sim/simulate.ts'
+import { play } from '../../testing/stores/archived-store.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { CHUNK_BLOCK_BYTES, ChunkFormat } from '../archive/chunk-format.ts'
 import { lostName } from '../archive/losses.ts'
@@ -39,7 +39,7 @@ async function setUp(world: World) {
 }
 
 test('backup: copies only the chunks that the target lacks, or has in part', () =>
-  simulate('chunks', async (world) => {
+  play(async (world) => {
     const { from, to, copy } = await setUp(world)
     strictEqual(await copy(), FIRST.bytes + SECOND.bytes)
     strictEqual(await copy(), 0)
@@ -49,7 +49,7 @@ test('backup: copies only the chunks that the target lacks, or has in part', () 
   }))
 
 test('backup: a chunk with a wrong bit is named, and is not copied', () =>
-  simulate('chunks', async (world) => {
+  play(async (world) => {
     const { from, to, copy } = await setUp(world)
     for (const position of [7, 50, 64, FIRST.bytes - 1]) {
       from.get(FIRST.name)![position]! ^= 2
@@ -62,7 +62,7 @@ test('backup: a chunk with a wrong bit is named, and is not copied', () =>
   }))
 
 test('backup: an accepted loss is copied, until the chunk is put back', () =>
-  simulate('chunks', async (world) => {
+  play(async (world) => {
     const { from, to, copy } = await setUp(world)
     from.get(FIRST.name)![100]! ^= 1
     from.delete(SECOND.name)
@@ -76,7 +76,7 @@ test('backup: an accepted loss is copied, until the chunk is put back', () =>
   }))
 
 test('backup: a chunk that was written again with later bytes is copied without them', () =>
-  simulate('chunks', async (world) => {
+  play(async (world) => {
     const { from, to, copy } = await setUp(world)
     const longer = chunkOf(100_000, 300_000)
     from.delete(SECOND.name)

@@ -1,6 +1,8 @@
 /** Copies chunks between an archive and a backup, in either direction. Single servers and clusters both use it. */
 import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
+import type { Host } from '../../base/host.ts'
+import type { OnProgress } from '../../base/progress.ts'
 import {
   CHUNK_BLOCK_BYTES,
   ChunkFormat,
@@ -9,7 +11,7 @@ import {
   storedBytesOf,
 } from '../archive/chunk-format.ts'
 import { listLosses, lostName, readLoss } from '../archive/losses.ts'
-import type { Objects } from '../archive/objects.ts'
+import { Objects } from '../archive/objects.ts'
 import { findSubstitute } from '../archive/pieces.ts'
 import type { StoredSegment } from '../inspection/contents.ts'
 import { LogError } from '../log/durable-log.ts'
@@ -33,9 +35,30 @@ export interface CopyChunksOptions {
   readonly store: string
   readonly chunks: readonly NamedChunk[]
   readonly signal?: AbortSignal | undefined
-  readonly onProgress?: ((step: string, doneBytes: number, totalBytes?: number) => void) | undefined
+  readonly onProgress?: OnProgress | undefined
   /** The last sentence of the error about a missing or corrupt chunk. The default fits a copy from an archive. */
   readonly remedy?: string
+  /** If set, it gets that error, and the chunk is copied as it is. */
+  readonly onCorruption?: ((error: LogError) => void) | undefined
+}
+
+export interface ToolAccess {
+  readonly host: Pick<Host, 'clock' | 'random' | 'objectStores'>
+  readonly signal?: AbortSignal | undefined
+}
+
+/** Opens an object store for the duration of `use`. A refusal or a lasting outage rejects with `ObjectStoreError`. */
+export async function withObjects<T>(
+  { host, signal = new AbortController().signal }: ToolAccess,
+  url: string,
+  use: (objects: Objects) => Promise<T>,
+): Promise<T> {
+  const store = await host.objectStores.open(url)
+  try {
+    return await use(new Objects({ host, store, closing: signal, failsFast: true }))
+  } finally {
+    store.close()
+  }
 }
 
 /** The chunks that these segments name. */
@@ -107,9 +130,16 @@ export function faultOfChunk(store: string, name: string, object: Buffer | undef
   return `is corrupt: the block at offset ${chunk.from + nth * CHUNK_BLOCK_BYTES} fails its checksum`
 }
 
-/** Resolves with the bytes written. The order of the steps ensures that a damaged copy always has its record of loss. */
+/** Resolves with the bytes written. A record of loss is written first and removed last, so that no crash hides damage. */
 async function copyChunk(
-  { from, to, store, signal, remedy = "Run 'millrace repair' to see what can be done" }: CopyChunksOptions,
+  {
+    from,
+    to,
+    store,
+    signal,
+    onCorruption,
+    remedy = "Run 'millrace repair' to see what can be done",
+  }: CopyChunksOptions,
   name: string,
   target: { hasObject: boolean; hasLoss: boolean },
 ): Promise<number> {
@@ -117,9 +147,11 @@ async function copyChunk(
   const fault = faultOfChunk(store, name, object)
   if (fault !== undefined) {
     const loss = await readLoss(from, name)
-    if (loss === undefined)
-      throw new LogError('damaged', `${from.store.url}/${name} ${fault}. ${remedy}`, { path: name })
-    if (!target.hasLoss) await to.create(lostName(name), [loss], signal)
+    if (loss === undefined) {
+      const error = new LogError('damaged', `${from.store.url}/${name} ${fault}. ${remedy}`, { path: name })
+      if (onCorruption === undefined) throw error
+      onCorruption(error)
+    } else if (!target.hasLoss) await to.create(lostName(name), [loss], signal)
     if (target.hasObject) return 0
   }
   if (object === undefined) return 0

@@ -10,6 +10,8 @@ const SYNC_BYTES = 4 * 1024 * 1024
 const PAUSE_FACTOR = 1
 
 export interface CopyProgress {
+  /** As in `OnProgress`. */
+  readonly step: string
   readonly doneBytes: number
   readonly totalBytes: number
 }
@@ -66,7 +68,7 @@ export class Copier {
       this.#bytes += piece.length
       if ((at - start) % SYNC_BYTES === 0 || at === end) await to.sync()
       await this.#rest()
-      onProgress?.({ doneBytes: this.#doneBytes, totalBytes })
+      onProgress?.({ step: 'Copying the log', doneBytes: this.#doneBytes, totalBytes })
     }
     return checksum
   }

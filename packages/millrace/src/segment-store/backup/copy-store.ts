@@ -1,7 +1,7 @@
 /**
  * Incremental backup of a store into a directory. Log files are append-only, so their copies are extended in place. Any
  * other file that has changed gets a new copy next to the old one. The previous backup stays complete until the new one
- * is.
+ * is. The chunks come last, when the store has its log files back.
  */
 import { crc32 } from 'node:zlib'
 import {
@@ -25,7 +25,10 @@ import { FrameScanner } from '../log/recovery/frame-scanner.ts'
 import { type FileCopy, hasFrame, hasSameFrames } from '../log/recovery/same-frames.ts'
 import { tolerantRead } from '../tolerant-read.ts'
 import { Copier, type CopyProgress } from './copier.ts'
+import { backUpChunks, listDropped, pruneChunks } from './store-chunks.ts'
 import {
+  backupsOf,
+  bytesOfBackup,
   COPY,
   type CopiedFile,
   FILES_NAME,
@@ -36,7 +39,7 @@ import {
 } from './backup-manifest.ts'
 
 export interface CopyStoreOptions {
-  readonly host: Pick<Host, 'clock' | 'disk'>
+  readonly host: Pick<Host, 'clock' | 'disk' | 'random' | 'objectStores'>
   /** The directory of the store. */
   readonly from: string
   /** A new or empty directory, or one with backups of the same store. */
@@ -45,6 +48,10 @@ export interface CopyStoreOptions {
   readonly held: HeldFiles
   /** Path of the users file. Default: the one in `from`. A store without this file has no users. */
   readonly users?: string | undefined
+  /** How many backups the directory keeps, including this one. Default: 1. */
+  readonly keep?: number | undefined
+  /** Leaves out the archive's chunks. A restore then needs the archive. */
+  readonly withoutChunks?: boolean | undefined
   /** Abort if the hold on the files may have been lost. */
   readonly signal?: AbortSignal | undefined
   readonly onProgress?: ((progress: CopyProgress) => void) | undefined
@@ -55,13 +62,19 @@ export interface CopyStoreOptions {
 }
 
 export interface CopiedStore {
+  /** Counts the backups of the directory, from 1. */
+  readonly number: number
+  /** The backup has everything that was acknowledged before this time, in milliseconds since 1970. */
+  readonly atMs: number
   readonly files: number
+  /** Absent if the store has no archive, or with `withoutChunks`. */
+  readonly chunks?: number
   readonly bytes: number
   /** Bytes that this run copied. */
   readonly copiedBytes: number
   /** Path of the users file that the backup includes. Undefined if there is none. */
   readonly users: string | undefined
-  /** The URL of the archive, if the store has one. Its chunks are not copied. */
+  /** The URL of the archive, if the store has one. */
   readonly archive?: string
 }
 
@@ -92,11 +105,12 @@ interface Step {
 }
 
 /**
- * The directory keeps its last complete backup whatever happens. Rejects with:
+ * The directory keeps its complete backups whatever happens. Rejects with:
  * - the signal's reason;
  * - `DiskError`: `exists` if the directory has another purpose, `locked` if it is in use, `full` and others;
  * - `LogError`: `damaged` or `unknown-version` if the existing backup cannot be continued or would lose a container,
- *   `closed` if the store was closed meanwhile.
+ *   `damaged` also for a missing or corrupt chunk, `closed` if the store was closed meanwhile;
+ * - `ObjectStoreError` if chunks cannot be read or written.
  */
 export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore> {
   const { host, to, held } = options
@@ -109,7 +123,6 @@ export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore>
       await lock.release()
     }
   } finally {
-    // On the success path, `run` has already awaited this.
     await held.release().catch(() => undefined)
   }
 }
@@ -122,7 +135,11 @@ async function beginIn({ host: { disk }, to, held }: CopyStoreOptions): Promise<
     await disk.makeDirectory(to)
     const others = (await disk.list(to)).filter((name) => !LEFT_NAMES.includes(name))
     if (others.length > 0)
-      throw new DiskError('exists', to, `${to} is not empty and has no backup. Choose an empty directory`)
+      throw new DiskError(
+        'exists',
+        to,
+        `${to} is not empty and has no backup of a single server. Choose an empty directory`,
+      )
   } else if (last.storeId !== storeId)
     throw new DiskError('exists', to, `${to} has backups of another store. Choose another directory`)
   return last ?? { number: 0, atMs, storeId, files: [] }
@@ -142,7 +159,14 @@ class Backup {
   }
 
   async run(): Promise<CopiedStore> {
-    const { from, to, held, users: usersPath = `${from}/${USERS_NAME}` } = this.#options
+    const {
+      from,
+      to,
+      held,
+      keep = 1,
+      withoutChunks = false,
+      users: usersPath = `${from}/${USERS_NAME}`,
+    } = this.#options
     const { atMs, storeId, archive } = held
     const { number } = this.#last
     const users = (await readWholeFile(this.#disk, usersPath, Number.POSITIVE_INFINITY))?.toString()
@@ -150,34 +174,50 @@ class Backup {
     if (number === 0) await writeBackupManifest(this.#disk, to, this.#last)
     await this.#disk.makeDirectory(this.#directory)
     const steps = await this.#plan()
-    const copiedBytes = steps.reduce((total, { copy, end }) => total + end - copy.bytes, 0)
-    let files: readonly CopiedFile[]
-    let lost: readonly string[]
+    let copiedBytes = steps.reduce((total, { copy, end }) => total + end - copy.bytes, 0)
+    let manifest: BackupManifest
     try {
-      files = [...(await this.#copyAll(steps, copiedBytes)), ...(await this.#keepMissing())]
-      files = await this.#keepIndexes(files, steps)
-      lost = await this.#lostCheckpoints(files)
+      const copied = [...(await this.#copyAll(steps, copiedBytes)), ...(await this.#keepMissing())]
+      const files = await this.#keepIndexes(copied, steps)
+      const lost = await this.#lostCheckpoints(files)
       // Only a successful release proves that the files were held throughout.
-      await held.release()
+      await held.releaseLog()
+      const earlier = keep > 1 ? backupsOf(this.#last).slice(1 - keep) : undefined
+      manifest = {
+        number: number + 1,
+        atMs,
+        storeId,
+        files,
+        ...(lost.length > 0 ? { lost } : {}),
+        users,
+        archive,
+        earlier,
+      }
+      if (archive !== undefined) {
+        const added = withoutChunks ? undefined : await backUpChunks(this.#options, to, manifest)
+        copiedBytes += added?.copiedBytes ?? 0
+        manifest = {
+          ...manifest,
+          chunks: added && { count: added.chunks.length, bytes: added.bytes },
+          dropped: await listDropped(this.#options, to, this.#last, added?.chunks ?? []),
+        }
+      }
     } catch (error) {
-      // The store may be on the same volume and need the space.
-      await this.#removeOthers(this.#last.files)
+      // The store may be on the same volume and need the space. The chunks stay, so that the next attempt skips them.
+      await this.#removeOthers(this.#last)
       throw error
     }
-    await writeBackupManifest(this.#disk, to, {
-      number: number + 1,
-      atMs,
-      storeId,
-      files,
-      ...(lost.length > 0 ? { lost } : {}),
-      users,
-      archive,
-    })
-    await this.#removeOthers(files)
-    const bytes = files.reduce((total, file) => total + file.bytes, 0)
+    await writeBackupManifest(this.#disk, to, manifest)
+    // The backup is complete, even if the store has been closed or its disk is full.
+    await held.noteBackup().catch(() => undefined)
+    await this.#removeOthers(manifest)
+    await pruneChunks(this.#options, to, manifest)
     return {
-      files: files.length,
-      bytes,
+      number: manifest.number,
+      atMs,
+      files: manifest.files.length,
+      ...(manifest.chunks === undefined ? {} : { chunks: manifest.chunks.count }),
+      bytes: bytesOfBackup(manifest),
       copiedBytes,
       users: users === undefined ? undefined : usersPath,
       ...(archive === undefined ? {} : { archive }),
@@ -501,9 +541,9 @@ class Backup {
     }
   }
 
-  /** Removes copies that are not in `files`. Failures are left to the next backup. */
-  async #removeOthers(files: readonly CopiedFile[]): Promise<void> {
-    const needed = new Set(files.map(({ copy }) => copy))
+  /** Removes copies that no backup in the manifest needs. Failures are left to the next backup. */
+  async #removeOthers(manifest: BackupManifest): Promise<void> {
+    const needed = new Set(backupsOf(manifest).flatMap(({ files }) => files.map(({ copy }) => copy)))
     try {
       for (const name of await this.#disk.list(this.#directory))
         if (COPY.test(name) && !needed.has(name))

@@ -1,11 +1,9 @@
-/**
- * Restores the last backup in a directory into a new store. The store gets a new id, because the original may still be
- * running. Its identity file is written last, so a partial restore cannot be opened.
- */
+/** Restores a single server's backup into a new store. The store gets a new id, because the original may still be running. */
 import { crc32 } from 'node:zlib'
-import { type Disk, DiskError, type File, type Host, VOLUME_NAME } from '../../base/host.ts'
+import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
+import type { Objects } from '../archive/objects.ts'
 import {
-  BEGUN_NAME,
+  ARCHIVE_NAME,
   IDENTITY_NAME,
   markBegun,
   readIdentity,
@@ -18,10 +16,20 @@ import { LogError } from '../log/durable-log.ts'
 import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
 import { INDEX_SUFFIX } from '../log/format/names.ts'
 import { INDEX_BYTES_MAX } from '../log/format/block-index.ts'
-import { readWholeFile, removeIfThere, sizeOf, withFile } from '../log/files/files.ts'
+import { readWholeFile, sizeOf, withFile } from '../log/files/files.ts'
 import { tolerantRead } from '../tolerant-read.ts'
 import { Copier, type CopyProgress } from './copier.ts'
-import { type CopiedFile, FILES_NAME, type BackupManifest, readBackupManifest } from './backup-manifest.ts'
+import {
+  chooseBackup,
+  chunksUrlOf,
+  type CopiedFile,
+  FILES_NAME,
+  type BackupManifest,
+  readBackupManifest,
+} from './backup-manifest.ts'
+import { copyChunks, withObjects } from './chunks.ts'
+import { readNamedChunks } from './store-chunks.ts'
+import { requireEmpty, restoreInto } from './target.ts'
 
 export interface RestoreStoreOptions {
   readonly host: Host
@@ -29,58 +37,64 @@ export interface RestoreStoreOptions {
   readonly from: string
   /** A new or empty directory. */
   readonly to: string
+  /** Which of the kept backups. Default: the newest. */
+  readonly number?: number | undefined
+  /** The URL of an empty archive for the new store. Required if the backup has chunks. */
+  readonly archive?: string | undefined
+  /** Without `archive`: ignores the backup's chunks. The new store then reads the original's archive. */
+  readonly withoutChunks?: boolean | undefined
   readonly signal?: AbortSignal | undefined
   readonly onProgress?: ((progress: CopyProgress) => void) | undefined
-  /** Called for each corrupt file, which is then restored as it is. If unset, any corruption fails the restore. */
+  /** Called for each corrupt file or chunk, which is then restored as it is. If unset, any corruption fails the restore. */
   readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
 export interface RestoredStore {
+  readonly number: number
   /** Time of the backup, in milliseconds since 1970. The store has everything acknowledged before then. */
   readonly atMs: number
   readonly bytes: number
   /** Path of the restored users file. Undefined if the backup has none. */
   readonly users: string | undefined
-  /** The URL of the archive, if the store has one. The restored store only reads it, until it takes over. */
-  readonly archive?: string
+  /** The URL of the archive, if the store has one. */
+  readonly archive?: string | undefined
+  /** The archive is the original's. The restored store only reads it, until it takes over. */
+  readonly sharesArchive: boolean
 }
 
 const LOG_NAME = 'log'
 
 /**
- * A failed restore leaves only empty directories. Rejects with:
+ * A failed or killed restore can be repeated. Rejects with:
  * - the signal's reason;
- * - `DiskError`: `exists` if the target is not empty, `not-found` if there is no backup, `locked` if a backup is
- *   running, `full` and others;
+ * - `DiskError`: `exists` if a target is not empty, `not-found` if there is no such backup or it needs `archive`, `locked`
+ *   if a backup is running, `full` and others;
+ * - `ObjectStoreError` if chunks cannot be read or written;
  * - `LogError`: `damaged` if the backup is incomplete or corrupt, `unknown-version` if its format is too old or too new.
  */
 export async function restoreStore(options: RestoreStoreOptions): Promise<RestoredStore> {
-  const { host, from, to } = options
+  const { host, from, to, number } = options
   const { disk } = host
-  if (!(await isEmpty(disk, to)))
-    throw new DiskError(
-      'exists',
-      to,
-      `${to} is not empty, so nothing was restored. Choose an empty directory, or empty this one if it holds only an interrupted restore`,
-    )
-  await readComplete(disk, from)
+  await requireEmpty(disk, to)
+  await readComplete(disk, from, number)
   // A concurrent backup would remove files that the restore still needs.
   const lock = await disk.lock(from, 'a restore').catch((error: unknown) => {
     // The backup may be read-only for this user.
     if (!(error instanceof DiskError) || error.code === 'locked') throw error
   })
   try {
-    return await restore(options, await readComplete(disk, from))
+    return await restore(options, await readComplete(disk, from, number))
   } finally {
     await lock?.release()
   }
 }
 
 /** Checks that the backup is complete, before anything is written. */
-async function readComplete(disk: Disk, from: string): Promise<BackupManifest> {
-  const manifest = await readBackupManifest(disk, from)
-  if (manifest === undefined) throw new DiskError('not-found', from, `There is no backup in ${from}`)
-  if (manifest.number === 0) throw corrupt(from, 'it was interrupted')
+export async function readComplete(disk: Disk, from: string, number?: number): Promise<BackupManifest> {
+  const newest = await readBackupManifest(disk, from)
+  if (newest === undefined) throw new DiskError('not-found', from, `There is no backup in ${from}`)
+  if (newest.number === 0) throw corrupt(from, 'it was interrupted')
+  const manifest = chooseBackup(from, newest, number)
   for (const { copy, bytes } of manifest.files.filter((file) => !isIndex(file))) {
     const path = `${from}/${FILES_NAME}/${copy}`
     if (((await sizeOf(disk, path)) ?? -1) < bytes) throw corrupt(from, `${path} is missing or too short`)
@@ -100,10 +114,49 @@ function corrupt(from: string, reason: string, wayOut = 'repeat this one'): LogE
   return new LogError('damaged', message, { path: from })
 }
 
-async function restore(
+async function restore(options: RestoreStoreOptions, backup: BackupManifest): Promise<RestoredStore> {
+  const { from, archive, withoutChunks = false, signal, onProgress, onCorruption } = options
+  const { number, atMs } = backup
+  const hasChunks = backup.chunks !== undefined
+  const sharesArchive = archive === undefined && backup.archive !== undefined && (withoutChunks || !hasChunks)
+  if (archive === undefined && !sharesArchive && (backup.chunks?.count ?? 0) > 0)
+    throw new DiskError(
+      'not-found',
+      from,
+      `The backup in ${from} has chunks, so the new store needs an archive. Add --archive with an empty prefix or directory. To keep using ${backup.archive} instead, add --no-chunks`,
+    )
+  const named =
+    archive === undefined || backup.archive === undefined
+      ? undefined
+      : await readNamedChunks(options, from, backup)
+  const copyTo = (to: Objects): ReturnType<typeof copyChunks> | undefined =>
+    named &&
+    withObjects(options, hasChunks ? chunksUrlOf(from) : named.file.url, (source) =>
+      copyChunks({
+        from: source,
+        to,
+        store: named.file.store,
+        chunks: named.chunks,
+        signal,
+        onCorruption,
+        onProgress: (step, doneBytes, totalBytes = 0) => onProgress?.({ step, doneBytes, totalBytes }),
+        remedy: `${hasChunks ? 'The backup is incomplete' : "The backup was made with --no-chunks, so it needs the original's archive"}. Use another backup. As a last resort, restore what is intact with --damaged`,
+      }),
+    )
+  return restoreInto({ ...options, original: named?.file }, async (objects) => {
+    // The log comes first, because it is the smaller part, and its checksums vouch for the list of chunks.
+    const files = backup.files.filter(({ name }) => sharesArchive || name !== ARCHIVE_NAME)
+    const { bytes, users } = await restoreFiles(options, { ...backup, files })
+    const chunks = objects && (await copyTo(objects))
+    const url = sharesArchive ? backup.archive : objects?.store.url
+    return { number, atMs, bytes: bytes + (chunks?.bytes ?? 0), users, archive: url, sharesArchive }
+  })
+}
+
+async function restoreFiles(
   options: RestoreStoreOptions,
-  { storeId, atMs, files, users, archive }: BackupManifest,
-): Promise<RestoredStore> {
+  { storeId, files, users }: BackupManifest,
+): Promise<Pick<RestoredStore, 'bytes' | 'users'>> {
   const { host, from, to, signal, onProgress } = options
   const { disk, clock, random } = host
   const source = { disk, directory: `${from}/${FILES_NAME}` }
@@ -117,24 +170,13 @@ async function restore(
   const indexes = new Map(files.filter(isIndex).map((file) => [file.name, file]))
   const totalBytes = copied.reduce((total, { bytes }) => total + bytes, 0)
   const copier = new Copier({ clock, totalBytes, signal, onProgress, isUrgent: true })
-  await disk.makeDirectory(log.directory)
-  const made: string[] = []
-  try {
-    for (const file of copied) await copyFile({ ...options, disk, copier, owners, indexes, made }, file)
-    await disk.syncDirectory(log.directory)
-    // No power cut may leave the identity file without the file `archive`.
-    if (archive !== undefined) await disk.syncDirectory(to)
-    await adoptCheckpoints(log, owners)
-    made.push(...[USERS_NAME, BEGUN_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
-    const usersPath = users === undefined ? undefined : await restoreUsers(disk, to, users)
-    await markBegun({ disk, directory: to })
-    await writeIdentity({ disk, directory: to }, { storeId: owners.after, containers, version })
-    return { atMs, bytes: totalBytes, users: usersPath, ...(archive === undefined ? {} : { archive }) }
-  } catch (error) {
-    // Free the space, and leave the directory usable for a retry.
-    for (const path of made.toReversed()) await removeIfThere(disk, path).catch(() => undefined)
-    throw error
-  }
+  for (const file of copied) await copyFile({ ...options, disk, copier, owners, indexes }, file)
+  await disk.syncDirectory(log.directory)
+  await adoptCheckpoints(log, owners)
+  const usersPath = users === undefined ? undefined : await restoreUsers(disk, to, users)
+  await markBegun({ disk, directory: to })
+  await writeIdentity({ disk, directory: to }, { storeId: owners.after, containers, version })
+  return { bytes: totalBytes, users: usersPath }
 }
 
 /** Durable before the identity file is written, so that no power cut leaves a store without its users. */
@@ -153,18 +195,15 @@ interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onCorruption
   readonly copier: Copier
   readonly owners: Owners
   readonly indexes: ReadonlyMap<string, CopiedFile>
-  /** The files created so far. */
-  readonly made: string[]
 }
 
 async function copyFile(target: Target, file: CopiedFile): Promise<void> {
-  const { disk, copier, owners, from, to, made } = target
+  const { disk, copier, owners, from, to } = target
   const path = `${from}/${FILES_NAME}/${file.copy}`
   const name = file.name.slice(file.name.lastIndexOf('/') + 1)
   const change = adoptFrames(name, file.bytes, owners)
   const crc = await withFile(disk, path, 'read', (source) =>
     withFile(disk, `${to}/${file.name}`, 'create', (copy) => {
-      made.push(copy.path)
       const readable: Pick<File, 'read'> = {
         read: (piece, position) => tolerantRead(source, piece, position),
       }
@@ -180,14 +219,14 @@ async function copyFile(target: Target, file: CopiedFile): Promise<void> {
 }
 
 async function restoreIndex(target: Target, name: string): Promise<void> {
-  const { disk, owners, indexes, from, to, made } = target
+  const { disk, owners, indexes, from, to } = target
   const file = indexes.get(`${LOG_NAME}/${name}${INDEX_SUFFIX}`)
   const path = `${from}/${FILES_NAME}/${file?.copy}`
   const copied = file && (await readWholeFile(disk, path, INDEX_BYTES_MAX).catch(noBytesIfUnreadable))
   const index = await addIndex({ disk, directory: `${to}/${LOG_NAME}` }, { name, copied }, owners)
-  if (index !== undefined) made.push(`${to}/${LOG_NAME}/${index}`)
   // The index is corrupt, and could not be rebuilt from the frames.
-  else if (file !== undefined && crc32(copied ?? '') !== file.crc) reportCorruption(target, path)
+  if (index === undefined && file !== undefined && crc32(copied ?? '') !== file.crc)
+    reportCorruption(target, path)
 }
 
 function reportCorruption({ from, onCorruption }: Target, path: string): void {
@@ -196,20 +235,4 @@ function reportCorruption({ from, onCorruption }: Target, path: string): void {
   const corruption = corrupt(from, `${path} is corrupt`, wayOut)
   if (onCorruption === undefined) throw corruption
   onCorruption(corruption)
-}
-
-/** True also if the directory is missing, or has only the volume's own entry and the leftovers of a failed restore. */
-async function isEmpty(disk: Disk, directory: string): Promise<boolean> {
-  const names = (await namesIn(disk, directory)).filter((name) => name !== VOLUME_NAME)
-  if (names.length === 0) return true
-  return names.length === 1 && names[0] === LOG_NAME && isEmpty(disk, `${directory}/${LOG_NAME}`)
-}
-
-async function namesIn(disk: Disk, directory: string): Promise<readonly string[]> {
-  try {
-    return await disk.list(directory)
-  } catch (error) {
-    if (error instanceof DiskError && error.code === 'not-found') return []
-    throw error
-  }
 }

@@ -29,13 +29,22 @@ export interface ChunkProblem {
   readonly lost: readonly ByteRange[]
 }
 
+/** Where a snapshot's chunks are. */
+export interface ChunkSource extends Pick<ArchiveFile, 'url' | 'store'> {
+  /** The URL is that of a backup's own chunks. */
+  readonly isInBackup?: boolean
+}
+
 /** Undefined if the store has no archive. Rejects with `LogError` `damaged` if the store would refuse to open. */
 export async function archiveFileOf(
   snapshot: Snapshot,
   { segments }: Contents,
-): Promise<ArchiveFile | undefined> {
+): Promise<ChunkSource | undefined> {
   const path = `${snapshot.directory}/${ARCHIVE_NAME}`
-  if (snapshot.files.has(path)) return readArchiveFile(snapshot)
+  if (snapshot.files.has(path)) {
+    const file = await readArchiveFile(snapshot)
+    return snapshot.chunksUrl === undefined ? file : { ...file, url: snapshot.chunksUrl, isInBackup: true }
+  }
   if (segments.every(({ segment }) => segment.chunks === undefined)) return undefined
   throw new LogError('damaged', `${path} is missing, but this store has archived events`, { path })
 }
@@ -43,17 +52,17 @@ export async function archiveFileOf(
 /** Every method rejects with `ObjectStoreError` if the archive is unreachable, or is not this store's. */
 export class ChunkReader {
   readonly #objects: Objects
-  readonly #storeId: string
+  readonly #source: ChunkSource
 
-  private constructor(objects: Objects, storeId: string) {
+  private constructor(objects: Objects, source: ChunkSource) {
     this.#objects = objects
-    this.#storeId = storeId
+    this.#source = source
   }
 
-  static async open({ host, signal }: ArchiveAccess, file: ArchiveFile): Promise<ChunkReader> {
+  static async open({ host, signal }: ArchiveAccess, file: ChunkSource): Promise<ChunkReader> {
     const store = await host.objectStores.open(file.url)
     const closing = signal ?? new AbortController().signal
-    return new ChunkReader(new Objects({ host, store, closing, failsFast: true }), file.store)
+    return new ChunkReader(new Objects({ host, store, closing, failsFast: true }), file)
   }
 
   close(): void {
@@ -95,7 +104,7 @@ export class ChunkReader {
     named: NamedChunk,
   ): Promise<{ blocks: readonly (Buffer | undefined)[]; problem?: ChunkProblem }> {
     const { container, segment } = stored
-    const format = new ChunkFormat(this.#storeId, container, segment)
+    const format = new ChunkFormat(this.#source.store, container, segment)
     const { chunk, object } = await this.#download(format, named)
     const bytes = object ?? Buffer.alloc(0)
     const blocks = format.checkedBlocks(bytes.subarray(format.storedRange(chunk, chunk).from), chunk)
@@ -133,7 +142,8 @@ export class ChunkReader {
     return { chunk: named }
   }
 
-  #checkIdentity(): Promise<void> {
-    return checkIdentity(this.#objects, this.#storeId, (name) => this.#objects.read(name))
+  async #checkIdentity(): Promise<void> {
+    if (this.#source.isInBackup === true) return
+    await checkIdentity(this.#objects, this.#source.store, (name) => this.#objects.read(name))
   }
 }

@@ -3,7 +3,7 @@
  * own recovery can read them.
  */
 import { type Disk, DiskError, type File } from '../../base/host.ts'
-import { FILES_NAME, type BackupManifest, type CopiedFile } from '../backup/backup-manifest.ts'
+import { chunksUrlOf, FILES_NAME, type BackupManifest, type CopiedFile } from '../backup/backup-manifest.ts'
 import { ARCHIVE_NAME, IDENTITY_NAME, readIdentity } from '../identity.ts'
 import { finalMarker } from '../log/adoption.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
@@ -24,6 +24,8 @@ export interface Snapshot extends DiskDirectory {
   readonly storeId: Buffer
   /** By their paths in `disk`. */
   readonly files: ReadonlyMap<string, SnapshotFile>
+  /** For a backup that has its own chunks: the URL of their object store. */
+  readonly chunksUrl?: string | undefined
   /** Receives all corruption that is found while the snapshot is read. */
   readonly onCorruption: (error: LogError) => void
 }
@@ -66,7 +68,15 @@ export async function openSnapshot(options: SnapshotOptions): Promise<Snapshot> 
       [...files.keys()].filter((one) => one.startsWith(`${path}/`)).map((one) => one.slice(path.length + 1)),
   })
   const { storeId } = await readIdentity({ disk, directory }, IDENTITY_NAME, onCorruption)
-  return { disk, directory, storeId, files, onCorruption }
+  const hasChunks = listed !== undefined && 'chunks' in listed && listed.chunks !== undefined
+  return {
+    disk,
+    directory,
+    storeId,
+    files,
+    onCorruption,
+    chunksUrl: hasChunks ? chunksUrlOf(directory) : undefined,
+  }
 }
 
 /** The files that recovery reads, relative to the data directory. */

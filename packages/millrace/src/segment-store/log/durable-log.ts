@@ -149,6 +149,10 @@ export interface HeldFiles extends HeldLog {
   readonly storeId: string
   /** The URL of the archive that holds the rest of the store, if it has one. */
   readonly archive?: string | undefined
+  /** Like `release`, but the store still removes no chunks until that is called. */
+  releaseLog(): Promise<void>
+  /** Tells the store that a backup of these files is complete. Call it before `release`. */
+  noteBackup(): Promise<void>
 }
 
 export interface FileOfBlocks {

@@ -3,8 +3,8 @@
  * `backup.socket` is open.
  *
  * The owner sends the file list as one line of JSON. The backup sends a keep-alive byte periodically while it reads.
- * When done it sends a newline, and the owner replies with one if the files were held throughout. If the disk is full,
- * the owner drops a stalled backup, which would otherwise prevent it from freeing space.
+ * It calls each method of `HeldFiles` with one byte, and the owner replies with a newline if that succeeded. If the disk is
+ * full, the owner drops a stalled backup, which would otherwise prevent it from freeing space.
  */
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
@@ -14,6 +14,8 @@ import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { socketFiles } from './socket-files.ts'
 
 const LINE_END = Buffer.from('\n')
+const CALLS = { releaseLog: 'L', noteBackup: 'B', release: '\n' } as const
+type Call = keyof typeof CALLS
 
 /** `users` is the absolute path of the server's users file, if it may be outside the directory. */
 export async function shareFiles(
@@ -70,12 +72,17 @@ function hold(
     connection.write(Buffer.concat([Buffer.from(value === undefined ? '' : JSON.stringify(value)), LINE_END]))
   const fail = (error: unknown): void =>
     connection.destroy(error instanceof Error ? error : new Error(String(error)))
-  // `JSON.stringify` omits the `release` function.
+  // `JSON.stringify` omits the methods.
   holding.then((held) => send({ ...held, users }), fail)
   connection.start({
     data(chunk) {
       isMoving = true
-      if (chunk.includes(LINE_END)) holding.then(({ release }) => release()).then(() => send(undefined), fail)
+      for (const call of Object.keys(CALLS) as Call[]) {
+        if (!chunk.includes(CALLS[call])) continue
+        // Held chunks take no local space.
+        timer?.cancel()
+        holding.then((held) => held[call]()).then(() => send(undefined), fail)
+      }
     },
     // The backup exited or was dropped.
     closed() {
@@ -107,36 +114,40 @@ export async function requestHold(
   signal?.throwIfAborted()
   if (connection === undefined) return undefined
   const lost = new AbortController()
-  const list = deferred<string>()
-  const released = deferred<void>()
-  released.promise.catch(() => undefined)
+  /** The backup makes one call at a time. */
+  let reply = deferred<string>()
   const pieces: Buffer[] = []
   connection.start({
     data(chunk) {
       // The connection reuses the chunk's memory.
       pieces.push(Buffer.from(chunk))
       if (!chunk.includes(LINE_END)) return
-      list.resolve(Buffer.concat(pieces.splice(0)).toString())
-      if (isAsked) released.resolve()
+      reply.resolve(Buffer.concat(pieces.splice(0)).toString())
     },
     closed(cause) {
       const message = `The process that owned ${data} exited or closed it. Try again`
       const error = new LogError('closed', message, { cause })
-      list.reject(error)
-      released.reject(error)
+      reply.reject(error)
       lost.abort(error)
     },
   })
   let isAsked = false
   // The owner may be suspended and never respond.
-  const answer = orAborted(list.promise, signal)
+  const answer = orAborted(reply.promise, signal)
   answer.catch(() => connection.destroy())
-  const { users, ...held } = JSON.parse(await answer) as Omit<HeldFiles, 'release'> &
-    Pick<RemoteHold, 'users'>
-  const release = (): Promise<void> => {
-    if (!isAsked) connection.write(LINE_END)
+  const { users, ...held } = JSON.parse(await answer) as Omit<HeldFiles, Call> & Pick<RemoteHold, 'users'>
+  const call = async (name: Call): Promise<void> => {
+    lost.signal.throwIfAborted()
     isAsked = true
-    return released.promise.finally(() => connection.end())
+    reply = deferred()
+    connection.write(Buffer.from(CALLS[name]))
+    await reply.promise
+  }
+  let released: Promise<void> | undefined
+  const methods: Pick<HeldFiles, Call> = {
+    releaseLog: () => call('releaseLog'),
+    noteBackup: () => call('noteBackup'),
+    release: () => (released ??= call('release').finally(() => connection.end())),
   }
   let notedMs = clock.monotonicMs()
   const noteProgress = (): void => {
@@ -144,5 +155,5 @@ export async function requestHold(
     notedMs = clock.monotonicMs()
     connection.write(PROGRESS)
   }
-  return { held: { ...held, release }, users, lost: lost.signal, noteProgress }
+  return { held: { ...held, ...methods }, users, lost: lost.signal, noteProgress }
 }

@@ -5,6 +5,7 @@ import { deferred } from '../../base/concurrency/deferred.ts'
 import { anyOf, sleep } from '../../base/concurrency/waiting.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from '../../segment-store/backup/copy-store.ts'
+import { backupsOf, bytesOfBackup, readBackupManifest } from '../../segment-store/backup/backup-manifest.ts'
 import { requestHold } from '../directory/held-files.ts'
 import { type ServerOptions, startServer } from '../server.ts'
 import { JOIN_MS_MAX, RETRY_MS } from '../directory/socket-files.ts'
@@ -25,6 +26,12 @@ const LEAVE_MS = 1000
 /** Rejects like `copyStore`, or with `not-found` if there is no store. */
 export async function backUp(options: BackupOptions): Promise<CopiedStore> {
   const { host, from, to, signal } = options
+  if (/^[a-z][a-z\d+.-]+:\//i.test(to))
+    throw new DiskError(
+      'exists',
+      to,
+      "A single server's backup needs the path of a directory, not a URL. Back up to a directory, and then copy that to the bucket",
+    )
   if (`${resolve(to)}${sep}`.startsWith(`${resolve(from)}${sep}`))
     throw new DiskError(
       'exists',
@@ -64,6 +71,23 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
       await sleep(host.clock, isOver ? LEAVE_MS : RETRY_MS, signal)
     }
   }
+}
+
+/** The complete backups of a single server, oldest first. Undefined if the directory is not one of its backups. */
+export async function listStoreBackups(
+  { disk }: Pick<BackupOptions['host'], 'disk'>,
+  directory: string,
+): Promise<{ number: number; atMs: number; bytes: number; chunks: number | undefined }[] | undefined> {
+  const manifest = await readBackupManifest(disk, directory)
+  return (
+    manifest &&
+    backupsOf(manifest).map((backup) => ({
+      number: backup.number,
+      atMs: backup.atMs,
+      bytes: bytesOfBackup(backup),
+      chunks: backup.chunks?.count,
+    }))
+  )
 }
 
 /** Backs up a store that is not open. Other processes can join meanwhile, and a server can take over the directory. */

@@ -182,7 +182,7 @@ test('convert: the old directory, its copies and its backups are fenced, and nod
       await single.write(0, 10)
       await rejects(convert(world), { code: 'locked' })
       await single.close()
-      await backUp({ host, from: 'data', to: 'backup' })
+      await backUp({ host, from: 'data', to: 'backup', withoutChunks: true })
       await restoreStore({ host, from: 'backup', to: 'restored' })
       await copyDirectory({ disk, directory: 'data' }, { disk, directory: 'copy' })
       await rejects(convert(world, { directory: 'restored' }), /restored is a restored backup or an old copy/)

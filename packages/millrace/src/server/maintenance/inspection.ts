@@ -4,6 +4,7 @@ import { ObjectStoreError } from '../../base/object-store.ts'
 import { anyOf } from '../../base/concurrency/waiting.ts'
 import {
   BACKUP_MANIFEST_NAME,
+  chooseBackup,
   FILES_NAME,
   readBackupManifest,
 } from '../../segment-store/backup/backup-manifest.ts'
@@ -46,6 +47,8 @@ export interface InspectionOptions {
   readonly host: Pick<Host, 'disk' | 'network'> & ArchiveAccess['host']
   /** A data directory or a backup directory. */
   readonly directory: string
+  /** Which of a directory's backups. Default: the newest. */
+  readonly number?: number | undefined
   readonly signal?: AbortSignal | undefined
   /** Wraps the wait for the process that owns the store, which can be long. */
   readonly whileAsking?: <T>(answer: Promise<T>) => Promise<T>
@@ -107,7 +110,8 @@ export async function inspect<T>(
       throw new LogError('damaged', `The backup in ${directory} was interrupted. Repeat it`, {
         path: directory,
       })
-    snapshot = await openSnapshot({ disk, directory, listed: hold?.held ?? backup, onCorruption, onRead })
+    const listed = hold?.held ?? (backup && chooseBackup(directory, backup, options.number))
+    snapshot = await openSnapshot({ disk, directory, listed, onCorruption, onRead })
     value = await use(snapshot)
     if (hold !== undefined) {
       // The snapshot has these two from the owner's memory, but the next startup reads the files.

@@ -294,6 +294,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   Server: [
     gauge('build_info', BUILD, 'Always 1; the labels are the versions of Millrace and Node', () => 1),
     gauge('start_time_seconds', SERVER, 'When the server started, in Unix time', (s) => seconds(s.server.startedMs)),
+    gauge('backup_last_success_timestamp_seconds', SERVER, 'The moment that the last complete backup captured, in Unix time; 0 if there is none', ({ server }) => seconds((server.node?.roster ?? server.store).backedUpMs ?? 0)),
     gauge('certificate_expiry_time_seconds', SERVER, 'When the TLS certificate expires, in Unix time; absent without TLS', (s) => seconds(s.certificateExpiresMs)),
   ],
 }

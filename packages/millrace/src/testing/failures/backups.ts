@@ -167,7 +167,12 @@ class BackedUpStore {
       if (this.#node.host !== host || !this.#node.running) throw new LogError('closed', 'The store is gone')
       await held.release()
     }
-    return { ...(JSON.parse(JSON.stringify(held)) as HeldFiles), release }
+    return {
+      ...(JSON.parse(JSON.stringify(held)) as HeldFiles),
+      release,
+      releaseLog: release,
+      noteBackup: async () => undefined,
+    }
   }
 
   #crash(options: { power: boolean }): void {

@@ -141,7 +141,12 @@ export class SimSite {
     await this.store.close()
     this.kill()
     this.#data = `${from}-restored`
-    await restoreStore({ host: this.#world.node(this.name).restart(), from, to: this.#data })
+    await restoreStore({
+      host: this.#world.node(this.name).restart(),
+      from,
+      to: this.#data,
+      withoutChunks: true,
+    })
     this.#servers.set(this.name, await this.#serve({ archive: archive && { ...archive, takeOver: true } }))
     this.#connect()
   }

@@ -138,11 +138,20 @@ test('inspect: reads a segment from the archive, which verify checks and a backu
     const raw = (): ReturnType<typeof millrace> =>
       millrace(['inspect', 'segment', SEGMENT, '--raw', '--data', data])
     strictEqual((await raw()).stdout.replaceAll(/\0{7}./gs, ' '), ' "old" "new"')
-    match((await millrace(['backup', backup, '--data', data])).stdout, /The archive .* is not copied/)
+    match(
+      (await millrace(['backup', backup, '--data', data, '--no-chunks'])).stdout,
+      /The archive .* is not copied/,
+    )
     match((await millrace(['restore', backup, '--data', join(directory, 'restored')])).stdout, /--take-over/)
     match((await millrace(['verify', backup])).stdout, /^Verified the archive .* in 1 chunk, no corruption$/m)
 
+    match((await millrace(['backup', backup, '--data', data, '--keep', '2'])).stdout, /is included: 1 chunk/)
     await rename(archive, `${archive}.away`)
+    const restore = ['restore', backup, '--data', join(directory, 'own'), '--archive', `${archive}.own`]
+    match((await millrace([...restore, '--backup', '1'])).stderr, /made with --no-chunks/)
+    match((await millrace(restore)).stdout, /Its archive is .*archive\.own/)
+    for (const one of [backup, join(directory, 'own')])
+      strictEqual((await millrace(['verify', one])).status, 0)
     const [away, local] = [await millrace(['verify', data]), await millrace(['verify', data, '--local'])]
     deepStrictEqual([away.status, (await raw()).status, local.status], [3, 3, 0])
     for (const { stdout } of [away, local]) match(stdout, /no corruption\nDid not verify the archive/)

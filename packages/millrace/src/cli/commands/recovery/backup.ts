@@ -5,26 +5,29 @@ import { nodeHost } from '../../../base/node/host.ts'
 import { addDataOption, usersOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { checkStore, warnIfUnresponsive } from '../../session.ts'
-import { showBytes } from '../../show.ts'
+import { showBytes, showCount } from '../../show.ts'
 import { onSuspend } from '../../signals.ts'
 import type { Terminal } from '../../terminal.ts'
+import { parsePositiveInteger } from '../../units.ts'
 import { withProgress } from './progress.ts'
 
 interface Options {
   readonly data: string
+  readonly keep: number
+  readonly chunks: boolean
   readonly json?: boolean
 }
 
 const BACKUP_HELP = `
-Takes a consistent snapshot of the store, even while it is in use. A directory holds one backup. The next backup to it
-is incremental, and replaces the previous one when complete. Use separate directories to keep several backups.
+Takes a consistent snapshot of the store, even while it is in use. Later backups to the same directory copy only what
+is new. When one is complete, the oldest beyond --keep are removed.
 
 The backup includes the users file. If a stopped server keeps that file outside its data directory, pass --users.
-It does not include the archive, and needs that for the events that are no longer local.
+It also includes the chunks of the archive. With --no-chunks, a restore needs the archive for older events.
 
 Examples:
   millrace backup /mnt/backup/monday
-  millrace backup /mnt/backup/orders --data ./data`
+  millrace backup /mnt/backup/orders --data ./data --keep 7`
 
 export function backupCommand(terminal: Terminal): Command {
   return addDataOption(
@@ -32,6 +35,8 @@ export function backupCommand(terminal: Terminal): Command {
     'data directory',
   )
     .argument('<directory>', 'backup directory')
+    .option('--keep <count>', 'how many backups to keep', parsePositiveInteger, 1)
+    .option('--no-chunks', "leave out the chunks of a single server's archive")
     .addOption(usersOption())
     .option('--json', 'print JSON')
     .addHelpText('after', BACKUP_HELP)
@@ -51,15 +56,17 @@ export function backupCommand(terminal: Terminal): Command {
             from,
             to,
             users,
+            keep: options.keep,
+            withoutChunks: !options.chunks,
             onCorruption,
             whileAsking,
-            onProgress: ({ doneBytes, totalBytes }) => shown.onProgress('Copying', doneBytes, totalBytes),
+            onProgress: ({ step, doneBytes, totalBytes }) => shown.onProgress(step, doneBytes, totalBytes),
             signal,
           }),
         ),
       )
       const { bytes, copiedBytes } = copied
-      const text = `Backed up ${from} to ${to}: ${showBytes(bytes)}, ${showBytes(copiedBytes)} copied`
+      const text = `Backed up ${from} to ${to}: ${showBytes(bytes)}, ${showBytes(copiedBytes)} copied. This is backup ${copied.number}.`
       const access =
         copied.users === undefined
           ? 'No users are included, because the store has no users file. If its server uses one elsewhere, pass --users.'
@@ -67,7 +74,9 @@ export function backupCommand(terminal: Terminal): Command {
       const archive =
         copied.archive === undefined
           ? ''
-          : `\nThe archive ${copied.archive} is not copied. A restore needs it for the events that are no longer local. Retention, truncation and deletion remove them from it.`
+          : copied.chunks !== undefined
+            ? `\nThe archive ${copied.archive} is included: ${showCount(copied.chunks, 'chunk')}.`
+            : `\nThe archive ${copied.archive} is not copied. A restore needs it for the events that are no longer local. Retention, truncation and deletion remove them from it.`
       await terminal.result(
         options,
         { backup: to, ...copied, users: copied.users ?? null },
