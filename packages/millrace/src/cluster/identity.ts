@@ -6,10 +6,9 @@ import {
   CLUSTER_IDENTITY_NAME,
   markArchive,
   checkArchiveFormat,
-  PROBE_ROUNDS,
   STORE_NAME,
 } from '../segment-store/archive/ownership.ts'
-import { checkConditionalWrites } from '../segment-store/archive/probe.ts'
+import { checkStorage } from '../segment-store/archive/probe.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { ClusterError } from './options.ts'
@@ -64,7 +63,7 @@ export async function found(
       `${objects.store.url} is the archive of a single server. Run \`millrace cluster convert\` on that server's directory, or give the cluster its own prefix`,
     )
   }
-  await checkConditionalWrites(objects, random, PROBE_ROUNDS)
+  await checkStorage(objects, random)
   // Every container has a checkpoint from the start, so a missing one always means a loss.
   const checkpoints = new Checkpoints(objects, wanted.format)
   await inParallel([...Array(containers).keys()], SAVES_MAX, (container) =>

@@ -6,7 +6,13 @@ import type { ObjectStore } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { Archive } from '../segment-store/archive/archive.ts'
 import { Objects, type OperationCounts } from '../segment-store/archive/objects.ts'
-import { type Claim, markArchive, untilPresent } from '../segment-store/archive/ownership.ts'
+import {
+  type Claim,
+  markArchive,
+  CLUSTER_IDENTITY_NAME,
+  untilPresent,
+} from '../segment-store/archive/ownership.ts'
+import { recheckStorage } from '../segment-store/archive/probe.ts'
 import {
   IDENTITY_NAME,
   MOVED_NAME,
@@ -153,6 +159,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
         `The cluster at ${cluster.backend} has another archive than ${bucket.url}. Give all its nodes the same --archive. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
       )
     checkIdentity(identity, options, kind)
+    if (known !== undefined) await recheckStorage(host, bucket, CLUSTER_IDENTITY_NAME)
     runObject = new RunObject(host.random, first)
     await runObject.create()
     if (roster !== undefined)

@@ -87,7 +87,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
     const identity = await openIdentity(host, options)
     const { storeId, containers: count } = identity
     const tiering = hasFile || url !== undefined ? await import('./archive/archive.ts') : undefined
-    opened = await tiering?.openArchive(host, { directory, identity, hasFile, url, takeOver })
+    opened = await tiering?.openArchive(host, { ...options.archive, directory, identity, hasFile })
     const { newContainer, ...shared } = sharedByContainers(
       { ...options, host },
       {

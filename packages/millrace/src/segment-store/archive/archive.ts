@@ -16,8 +16,9 @@ import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile } from './archive
 import { Archiver } from './archiver.ts'
 import { ChunkFormat, prefixOfChunk, storedBytesOf } from './chunk-format.ts'
 import { Objects, type ObjectsEvent } from './objects.ts'
-import { attach, type Claim, Ownership, refuseCluster } from './ownership.ts'
+import { attach, type Claim, Ownership, refuseCluster, STORE_NAME } from './ownership.ts'
 import { Pieces } from './pieces.ts'
+import { recheckStorage } from './probe.ts'
 import { type Had, isNamed, type MissingChunk, Removal, type Survey, SWEEP_MS } from './removal.ts'
 import { fillChunk } from './upload.ts'
 
@@ -30,6 +31,8 @@ const REPAIR: Task = { name: 'archive', part: 'repair' }
 const LISTED_MAX = 100
 
 export interface ArchiveOptions {
+  /** Checks a known archive again at the start, for up to 3 s. For servers, which start rarely. */
+  readonly recheck?: boolean | undefined
   /** See `ObjectStores.open`. Default: the archive that the directory already has, if any. */
   readonly url?: string | undefined
   /** The most bytes that the local log should take. Default: half of the space that it has and could get. */
@@ -76,6 +79,7 @@ export async function openArchive(
     hasFile,
     url,
     takeOver = false,
+    recheck = false,
   }: { directory: string; identity: StoreIdentity; hasFile: boolean } & ArchiveOptions,
 ): Promise<OpenedArchive> {
   const known = hasFile ? await readOwnArchiveFile({ disk: host.disk, directory }) : undefined
@@ -84,6 +88,7 @@ export async function openArchive(
   try {
     if (known?.url === given) {
       if (known.isOldCopy === true || takeOver) await refuseCluster(host, store)
+      if (recheck && (known.isOldCopy !== true || takeOver)) await recheckStorage(host, store, STORE_NAME)
       return { store, file: known }
     }
     await refuseCluster(host, store)

@@ -95,6 +95,8 @@ export class Objects {
     let last = after
     return this.retry('list', async () => {
       for await (const object of this.store.list(prefix, { ...this.wait, after: last })) {
+        // SeaweedFS also lists the name `after` once versioning is turned on, which can happen after the check at startup.
+        if (object.name === last) continue
         last = object.name
         visit(object)
       }

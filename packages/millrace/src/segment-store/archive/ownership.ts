@@ -7,14 +7,13 @@ import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { type ArchiveFile, createArchiveFile, inodeOfArchiveFile, updateArchiveFile } from './archive-file.ts'
 import { historyOf, padded, TERMS_PER_HISTORY } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
-import { checkConditionalWrites } from './probe.ts'
+import { checkStorage } from './probe.ts'
 
 export const STORE_NAME = 'store'
 /** Present if the archive is a cluster's. */
 export const CLUSTER_IDENTITY_NAME = 'cluster/identity'
 const ROSTERS = 'rosters/'
 const FORMAT = 2
-export const PROBE_ROUNDS = 3
 /** How long one look at the rosters is trusted. */
 const CONFIRMED_MS = 10_000
 const LOOK_MS_MAX = 5000
@@ -51,7 +50,7 @@ export async function attach(
       'invalid',
       `${objects.store.url} is an outdated or incomplete copy of this store's archive, ${known.url}. Use that URL, or copy all its objects first`,
     )
-  await checkConditionalWrites(objects, host.random, PROBE_ROUNDS)
+  await checkStorage(objects, host.random)
   if (isEmpty) await markArchive(objects, file.store)
   await createArchiveFile({ disk: host.disk, directory }, file)
   return file

@@ -1,10 +1,41 @@
-/** Checks that an object store honors conditional writes. Some accept the condition and ignore it. */
-import type { Random } from '../../base/host.ts'
-import { ObjectStoreError } from '../../base/object-store.ts'
-import type { Objects } from './objects.ts'
+/** Checks that an object store has what the safety rules need. Some servers accept a condition or a parameter, and ignore it. */
+import type { Host, Random } from '../../base/host.ts'
+import { type ByteRange, type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
+import { within } from '../../base/concurrency/waiting.ts'
+import { Objects } from './objects.ts'
 
 export const PROBES_PREFIX = 'probes/'
 const COMPETITORS = 8
+const FIRST_ROUNDS = 3
+const RECHECK_MS_MAX = 3000
+
+/** The checks of `millrace archive test`, with fewer rounds. Rejects with `ObjectStoreError`: `invalid` if one fails. */
+export async function checkStorage(
+  objects: Objects,
+  random: Random,
+  rounds: number = FIRST_ROUNDS,
+): Promise<void> {
+  const checks = [checkConditionalWrites(objects, random, rounds), checkContents(objects, random)]
+  for (const one of await Promise.allSettled(checks)) if (one.status === 'rejected') throw one.reason
+}
+
+/**
+ * For later starts, because the server or the settings of a bucket can change. Rejects only with `ObjectStoreError`
+ * `invalid`: a store that is away, slow or full proves nothing. It writes nothing unless the object `known` exists.
+ */
+export async function recheckStorage(
+  host: Pick<Host, 'clock' | 'random'>,
+  store: ObjectStore,
+  known: string,
+): Promise<void> {
+  let failure: unknown
+  await within(host.clock, RECHECK_MS_MAX, async (signal) => {
+    if ((await store.read(known, undefined, { signal })) === undefined) return
+    const objects = new Objects({ host, store, closing: signal, failsFast: true })
+    failure = await checkStorage(objects, host.random, 1).catch((error: unknown) => error)
+  })
+  if (failure instanceof ObjectStoreError && failure.code === 'invalid') throw failure
+}
 
 /** Rejects with `ObjectStoreError` `invalid` if two creates of one name can both succeed. Leaves nothing behind. */
 export async function checkConditionalWrites(
@@ -31,4 +62,52 @@ export async function checkConditionalWrites(
         `${objects.store.url} ignores conditional writes (If-None-Match), so two servers could overwrite each other's data. Use storage that supports them, such as Amazon S3 or MinIO`,
       )
   }
+}
+
+/** Rejects with `ObjectStoreError` `invalid` unless reads, ranges, listings and removals are exact. Leaves nothing behind. */
+export async function checkContents(objects: Objects, random: Random): Promise<void> {
+  const prefix = `${PROBES_PREFIX}${random.bytes(8).toString('hex')}/`
+  // Names of streams can have a percent sign.
+  const [first, second] = [`${prefix}%2Ea`, `${prefix}b`]
+  const text = async (range?: ByteRange): Promise<string | undefined> =>
+    (await objects.read(first, range))?.toString()
+  const listed = (after?: string): Promise<string> =>
+    objects.retry('list', async () => {
+      const found: string[] = []
+      for await (const { name, bytes } of objects.store.list(prefix, { ...objects.wait, after }))
+        found.push(`${name.slice(prefix.length)}=${bytes}`)
+      return found.join()
+    })
+  const errorsBefore = objects.counts.get('create')!.errors
+  requireOfStorage(objects, (await text()) === undefined, 'returns an object that was never created')
+  for (const name of [second, first]) await objects.create(name, [Buffer.from('0123456789')])
+  try {
+    const [whole, middle, end, all, rest] = await Promise.all([
+      text(),
+      text({ from: 2, to: 5 }),
+      text({ from: 8, to: 20 }),
+      listed(),
+      listed(first),
+    ])
+    requireOfStorage(objects, whole === '0123456789', 'does not return an object that was just created')
+    requireOfStorage(objects, middle === '234' && end === '89', 'returns the wrong bytes for a range')
+    requireOfStorage(
+      objects,
+      all === '%2Ea=10,b=10' && rest === 'b=10',
+      'does not list new objects by name and in order',
+    )
+  } finally {
+    await Promise.all([objects.remove(first), objects.remove(second)])
+  }
+  const [left, content] = await Promise.all([listed(), text(), objects.remove(second)])
+  // An upload that has failed may arrive after the removal.
+  const mayReturn = objects.counts.get('create')!.errors > errorsBefore
+  requireOfStorage(objects, mayReturn || (left === '' && content === undefined), 'still has a removed object')
+}
+
+/** `fault` completes a sentence about the store. */
+export function requireOfStorage({ store }: Objects, holds: boolean, fault: string): void {
+  if (holds) return
+  const message = `${store.url} ${fault}. An archive needs strongly consistent storage, without a cache in front of it`
+  throw new ObjectStoreError('invalid', message)
 }

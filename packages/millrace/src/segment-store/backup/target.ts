@@ -7,8 +7,8 @@ import { type Disk, DiskError, HOLDER_NAME, type Host, LOCK_NAME, VOLUME_NAME } 
 import { type ArchiveFile, createArchiveFile } from '../archive/archive-file.ts'
 import { historyOf, TERMS_PER_HISTORY } from '../archive/chunk-format.ts'
 import type { Objects } from '../archive/objects.ts'
-import { createRoster, hasRoster, markArchive, PROBE_ROUNDS } from '../archive/ownership.ts'
-import { checkConditionalWrites } from '../archive/probe.ts'
+import { createRoster, hasRoster, markArchive } from '../archive/ownership.ts'
+import { checkStorage } from '../archive/probe.ts'
 import { ARCHIVE_NAME, BEGUN_NAME, IDENTITY_NAME, RESTORING_NAME, USERS_NAME } from '../identity.ts'
 import { readWholeFile, removeIfThere, replaceFile } from '../log/files/files.ts'
 import { unfinishedName } from '../log/format/names.ts'
@@ -112,7 +112,7 @@ async function claim(
   // The URL may be the original's, whose objects were lost. This roster fences the run that the backup was taken from.
   if (original !== undefined) await createRoster(objects, { ...file, term: original.term + 1 })
   await markArchive(objects, file.store)
-  await checkConditionalWrites(objects, host.random, PROBE_ROUNDS)
+  await checkStorage(objects, host.random)
   await createArchiveFile({ disk: host.disk, directory: to }, file)
 }
 

@@ -1,8 +1,8 @@
 /** Checks that an object store can be an archive, and measures its latencies. */
 import type { Host } from '../../base/host.ts'
-import { type ByteRange, type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
+import type { ObjectStore } from '../../base/object-store.ts'
 import { Objects } from '../../segment-store/archive/objects.ts'
-import { checkConditionalWrites } from '../../segment-store/archive/probe.ts'
+import { checkConditionalWrites, checkContents, requireOfStorage } from '../../segment-store/archive/probe.ts'
 
 /** A store that checks first and writes later fails only some races. */
 const ROUNDS = 20
@@ -54,45 +54,13 @@ export async function checkArchive(options: CheckOptions): Promise<{ url: string
   try {
     await checkConditionalWrites(objects, host.random, ROUNDS)
     await onPassed('conditional writes')
-    await checkContents(objects, prefix)
+    await checkContents(objects, host.random)
     await onPassed('ranges, listing and removal')
     return { url: store.url, latencies: await measure(objects, prefix, options) }
   } finally {
     await Promise.allSettled([...created].map((name) => store.remove(name)))
     store.close()
   }
-}
-
-async function checkContents(objects: Objects, prefix: string): Promise<void> {
-  const listed = async (after?: string): Promise<string> => {
-    const found: string[] = []
-    await objects.list(
-      prefix,
-      ({ name, bytes }) => found.push(`${name.slice(prefix.length)}=${bytes}`),
-      after,
-    )
-    return found.join()
-  }
-  // Names of streams can have a percent sign.
-  const [first, second] = [`${prefix}%2Ea`, `${prefix}b`]
-  expect(objects, (await objects.read(first)) === undefined, 'returns an object that was never created')
-  for (const name of [second, first]) await objects.create(name, [Buffer.from('0123456789')])
-  const text = async (range?: ByteRange): Promise<string> => String(await objects.read(first, range))
-  expect(objects, (await text()) === '0123456789', 'does not return an object that was just created')
-  const ranges = [await text({ from: 2, to: 5 }), await text({ from: 8, to: 20 })]
-  expect(objects, ranges.join() === '234,89', 'returns the wrong bytes for a range')
-  const listings = [await listed(), await listed(first)]
-  expect(
-    objects,
-    listings.join(' ') === '%2Ea=10,b=10 b=10',
-    'does not list new objects by name and in order',
-  )
-  for (const name of [first, second, first]) await objects.remove(name)
-  expect(
-    objects,
-    (await listed()) === '' && (await objects.read(first)) === undefined,
-    'still has a removed object',
-  )
 }
 
 async function measure(objects: Objects, prefix: string, options: CheckOptions): Promise<Latency[]> {
@@ -114,7 +82,7 @@ async function measure(objects: Objects, prefix: string, options: CheckOptions):
           : objects.read(`${prefix}source`, { from: OFFSET, to: OFFSET + bytes }))
         times.push(host.clock.monotonicMs() - startMs)
         if (typeof result === 'string') await objects.remove(name)
-        else expect(objects, result?.equals(part) === true, 'returns the wrong bytes for a range')
+        else requireOfStorage(objects, result?.equals(part) === true, 'returns the wrong bytes for a range')
       }
       times.sort((a, b) => a - b)
       const percentile = (share: number): number => Number(times[Math.ceil(share * samples) - 1]!.toFixed(2))
@@ -122,10 +90,4 @@ async function measure(objects: Objects, prefix: string, options: CheckOptions):
     }
   await objects.remove(`${prefix}source`)
   return latencies
-}
-
-function expect({ store }: Objects, holds: boolean, fault: string): void {
-  if (holds) return
-  const message = `${store.url} ${fault}. An archive needs strongly consistent storage, without a cache in front of it`
-  throw new ObjectStoreError('invalid', message)
 }

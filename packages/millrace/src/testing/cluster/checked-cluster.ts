@@ -174,9 +174,12 @@ export class CheckedCluster extends SimCluster {
       const obstacle = this.obstacles.get(node)?.(request, machine, signal)
       if (obstacle !== undefined) await orAborted(obstacle, signal)
     }
+    const ownProbes = new Set<string>()
     const obstructed = (store: ObjectStore): Partial<ObjectStore> => ({
       async create(name, pieces, wait) {
-        await pass({ kind: pieces.length === 0 ? 'end' : 'create', name }, wait?.signal)
+        if (name.startsWith('probes/')) ownProbes.add(name)
+        const isEnd = pieces.length === 0 && name.startsWith('cluster/journals/')
+        await pass({ kind: isEnd ? 'end' : 'create', name }, wait?.signal)
         return store.create(name, pieces, wait)
       },
       async read(name, range, wait) {
@@ -184,6 +187,8 @@ export class CheckedCluster extends SimCluster {
         return store.read(name, range, wait)
       },
       async remove(name, wait) {
+        // `hurried` takes away the hour of grace that protects the probes of a starting node from a sweep.
+        if (name.startsWith('probes/') && !ownProbes.has(name)) return
         await pass({ kind: 'remove', name }, wait?.signal)
         return store.remove(name, wait)
       },

@@ -166,7 +166,12 @@ async function start(
       segmentsMax: config.segmentsMax,
     },
     holder: 'millrace serve',
-    archive: { url: config.archive, localBytesMax: config.localSize, takeOver: config.takeOver },
+    archive: {
+      url: config.archive,
+      localBytesMax: config.localSize,
+      takeOver: config.takeOver,
+      recheck: true,
+    },
     cluster: clusterOptionsOf(config),
     report: config.report,
     reportIntervalMs: config.reportIntervalMs,
