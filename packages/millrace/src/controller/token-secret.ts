@@ -17,16 +17,19 @@ export interface TokenSecret {
   findOrCreate(): Promise<string>
 }
 
-/** `isShared`: another process may create the secret. */
+/**
+ * Each `instance` has its own secret, so a restored store and its original refuse each other's tokens. `isShared`: another
+ * process may create the secret.
+ */
 export function tokenSecret(
   stored: { segments: SegmentCalls; random: Random },
-  { isShared = false }: { isShared?: boolean } = {},
+  { instance, isShared }: { instance: string; isShared: boolean },
 ): TokenSecret {
   const codec = plainCodec<string>('token secret')
   const records = new Records(stored, { codec, cacheBytesMax: 4096, cachesAbsence: () => !isShared })
   const find = (create?: () => string): Promise<string | undefined> =>
     inHealthyTable(TABLES, async (table) => {
-      const key = { table, key: 'secret' }
+      const key = { table, key: instance }
       if (create !== undefined) await records.update(key, (known) => known ?? create())
       return (await records.get(key))?.record
     }).catch((error: unknown) => {

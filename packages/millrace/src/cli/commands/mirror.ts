@@ -67,6 +67,10 @@ export function siteCommand(terminal: Terminal): Command {
       await terminal.line(
         showTable([['SITE', 'ADDRESS', 'KIND'], ...sites.map((one) => [one.name, one.uri, one.kind])]),
       )
+    for (const { name } of sites.filter(({ isSuspended }) => isSuspended === true))
+      terminal.note(
+        `Site ${name} is suspended, because this store is a restored backup or a copy. To resume, add it again`,
+      )
   })
   addVerb(command, 'remove', ['<site>'], 'remove a site that no mirror uses').action(
     async (site: string, options: Options) => {

@@ -29,7 +29,10 @@ export interface SiteConnection {
   readonly context: StoreContext
 }
 
-type SiteRecord = SiteInfo & SiteSettings & Pick<SiteConnection, 'holder'>
+interface SiteRecord extends SiteInfo, SiteSettings, Pick<SiteConnection, 'holder'> {
+  /** The id of the store that added it. Any other is a copy, which must not fence the site or move the original's holds. */
+  readonly addedBy: string
+}
 
 const KEY = { table: SITES_TABLE, key: 'sites' }
 const ANSWER_MS_MAX = 10_000
@@ -49,7 +52,10 @@ export class Sites {
 
   /** Sorted by name. */
   async list(): Promise<SiteInfo[]> {
-    return (await this.#all()).map(infoOf)
+    return (await this.#all()).map((site) => ({
+      ...infoOf(site),
+      ...(site.addedBy !== this.#with.storeId && { isSuspended: true }),
+    }))
   }
 
   /** This store's name for another store. */
@@ -77,6 +83,7 @@ export class Sites {
     const site: SiteRecord = {
       ...settings,
       holder,
+      addedBy: this.#with.storeId,
       kind: storeId === undefined ? 'pravega' : 'millrace',
       storeId,
     }
@@ -106,13 +113,18 @@ export class Sites {
 
   /**
    * Does not wait for the site. Call it for each attempt: new credentials close the earlier client. Rejects with
-   * `not-found` for an unknown name.
+   * `not-found` for an unknown name, and with `unavailable` for a suspended site.
    */
   async connect(name: string): Promise<SiteConnection> {
     const site = (await this.#all()).find((one) => one.name === name)
     this.#with.closing.throwIfAborted()
     if (site === undefined)
       throw rejection('not-found', `There is no site ${name}. Add it with \`millrace site add\``)
+    if (site.addedBy !== this.#with.storeId)
+      throw rejection(
+        'unavailable',
+        `Site ${name} is suspended, because this store is a restored backup or a copy. If it replaces the original, run \`millrace site add ${name} ${site.uri}\` again`,
+      )
     let connection = this.#connections.get(name)
     if (connection === undefined) {
       connection = this.#dial(site).then((store) => ({

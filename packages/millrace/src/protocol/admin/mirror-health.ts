@@ -10,6 +10,8 @@ export interface SiteInfo {
   readonly kind: 'millrace' | 'pravega'
   /** The id of its store. Pravega has none. */
   readonly storeId?: string | undefined
+  /** This store is a restored backup or a copy, and does not contact the site until it is added again. */
+  readonly isSuspended?: boolean | undefined
 }
 
 /** The state of one mirrored stream. */

@@ -105,7 +105,12 @@ export async function serveStore(
   const locate = node?.routes.locate ?? STORE_ADDRESS
   const segments = createSegmentCalls({ host: insideHost, locate, keepAliveMs: options.keepAliveMs })
   shutdown.add('parts', () => segments.close())
-  secret.resolve(tokenSecret({ segments, random: host.random }, { isShared: node !== undefined }))
+  secret.resolve(
+    tokenSecret(
+      { segments, random: host.random },
+      { instance: store.publicId, isShared: node !== undefined },
+    ),
+  )
   return { ...opened, segmentServer, insideHost, segments, validator, groupReplicas, readers }
 }
 

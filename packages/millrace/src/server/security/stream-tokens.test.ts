@@ -10,6 +10,8 @@ import { type Credentials, withCredentials } from '../../client/wire/credentials
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { parseSessionToken } from '../../protocol/access/stream-token.ts'
 import { ControllerError, serviceOf } from '../../protocol/controller/service.ts'
+import { copyStore } from '../../segment-store/backup/copy-store.ts'
+import { restoreStore } from '../../segment-store/backup/restore-store.ts'
 import { CONTROLLER, SEGMENT_STORE } from '../../testing/harness/secured-server.ts'
 import { userLine } from '../../testing/harness/users.ts'
 import { readAll } from '../../testing/harness/values.ts'
@@ -36,7 +38,7 @@ interface Setup {
   readonly ordersWith: (token: string) => Stream<number>
   /** Replaces the users file, and waits until it is in effect. */
   readonly setUsers: (text: string) => Promise<void>
-  readonly restart: () => Promise<void>
+  readonly restart: (data?: string) => Promise<void>
 }
 
 /** Starts without authentication, unless there is an OIDC user. The stream has one event. */
@@ -49,10 +51,10 @@ function withSetup(
       const { host } = world.node('server')
       const provider = oidcUser && { find: async () => oidcUser(world), close: () => undefined }
       let logins: Awaited<ReturnType<typeof openLogins>>
-      const start = (): Promise<Server> =>
+      const start = (data = 'data'): Promise<Server> =>
         startServer({
           host,
-          data: 'data',
+          data,
           containers: 2,
           listen: {
             controller: CONTROLLER,
@@ -93,9 +95,9 @@ function withSetup(
           await host.disk.rename('data/users.next', 'data/users')
           await logins.refresh()
         },
-        async restart() {
+        async restart(data) {
           await stop()
-          server = await start()
+          server = await start(data)
         },
       })
       await stop()
@@ -153,6 +155,23 @@ test(
     await world.sleep(MINUTE)
     await rejects(ordersWith(tokens[0]).info(), ended)
     await following
+  }),
+)
+
+test(
+  "stream tokens: a restored store and its original refuse each other's",
+  withSetup(async ({ world, server, local, ordersWith, setUsers, restart }) => {
+    const { host } = world.node('server')
+    await setUsers(userLine('admin', 'admin', FULL))
+    const original = await local().token(READ)
+    await copyStore({ host, from: 'data', to: 'backup', held: await server().store.holdFiles() })
+    await restoreStore({ host, from: 'backup', to: 'restored' })
+    await restart('restored')
+    const restored = await local().token(READ)
+    deepStrictEqual(await readAll(ordersWith(restored)), [1])
+    await rejects(ordersWith(original).info(), refused)
+    await restart()
+    await rejects(ordersWith(restored).info(), refused)
   }),
 )
 

@@ -159,6 +159,21 @@ test('mirror: a restored backup continues its hold on retention, and leaves none
     strictEqual((await subscribersOf(eu)).length, 1)
   }))
 
+test('mirror: a restored backup neither copies from a site nor fences it, until the site is added again', () =>
+  withPair(1, async ({ sites, eu, us, source, create, caughtUp }) => {
+    await create()
+    await caughtUp()
+    await us.backUp('backup')
+    await us.restore('backup')
+    const status = async () => (await us.store.stream(source.name).info()).mirror!
+    await sites.until(async () => /Site eu is suspended.*site add eu/.test((await status()).reason ?? ''))
+    await us.store.mirror(source.name).promote({ force: true })
+    await sites.world.sleep(60_000)
+    strictEqual((await source.info()).mirror, undefined)
+    await us.store.site('eu').add({ uri: eu.uri })
+    await sites.until(async () => (await source.info()).mirror !== undefined)
+  }))
+
 test('mirror: begins where a forgotten history does, and stops if the source forgets its epoch', () =>
   withPair(
     1,

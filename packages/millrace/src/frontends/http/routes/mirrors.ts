@@ -10,8 +10,14 @@ import { COUNT, createdOrNot, ok, optional, type Params, routesOf } from './reso
 
 const MS = { type: 'number', minimum: 0 }
 const SITE = object(
-  { name: TEXT, uri: TEXT, kind: { ...TEXT, enum: ['millrace', 'pravega'] }, storeId: TEXT },
-  ['storeId'],
+  {
+    name: TEXT,
+    uri: TEXT,
+    kind: { ...TEXT, enum: ['millrace', 'pravega'] },
+    storeId: TEXT,
+    isSuspended: { type: 'boolean' },
+  },
+  ['storeId', 'isSuspended'],
 )
 export const MIRROR_STATUS: Schema = object(
   {
