@@ -1,0 +1,56 @@
+/** `millrace cluster take-over`. */
+import { Command } from 'commander'
+import { nodeHost } from '../../../base/node/host.ts'
+import { CommandError, Exit } from '../../exit.ts'
+import type { Terminal } from '../../terminal.ts'
+import { withProgress } from '../recovery/progress.ts'
+import { addStorageOptions, type StorageFlags, storageOf } from '../recovery/storage.ts'
+
+const HELP = `
+Stop the replication into the copy first. With --cluster archive, the copy becomes a separate cluster, and the original may
+keep running. On BookKeeper, the cluster moves to the copy, so stop all nodes before you copy.
+If the command is interrupted, run it again.
+
+Examples:
+  millrace cluster take-over --cluster archive --archive s3://replica/prefix --yes
+  millrace cluster take-over --cluster archive --archive /new/mount/archive --moved --yes`
+
+type Options = StorageFlags & { readonly moved?: true; readonly yes?: true; readonly json?: true }
+
+export function takeOverCommand(terminal: Terminal): Command {
+  return addStorageOptions(new Command('take-over').description("make a copy of a cluster's archive usable"))
+    .option('--moved', "the archive only has a new address: keep the cluster's id, tokens and sites")
+    .option('--yes', 'skip the confirmation prompt')
+    .option('--json', 'print JSON')
+    .addHelpText('after', HELP)
+    .action(async (options: Options) => {
+      const storage = storageOf(options)
+      if (storage === undefined)
+        throw new CommandError(
+          Exit.usage,
+          'Name the copy with --cluster and --archive. For a single server, use `millrace serve --take-over`',
+        )
+      const { backend } = storage.cluster
+      const isMoved = options.moved === true
+      await terminal.confirm(
+        isMoved || backend !== 'archive'
+          ? `Move the cluster to ${storage.archive}, and give up its old location?`
+          : `Make ${storage.archive} a separate cluster with a new id?`,
+        options.yes === true,
+      )
+      const { takeOverCluster } = await import('../../../server/maintenance/take-over.ts')
+      const result = await withProgress(terminal, (watched) =>
+        takeOverCluster({ ...storage, ...watched, host: nodeHost(), isMoved }),
+      )
+      const flags = `--cluster ${backend} --archive ${result.archive}`
+      const lines = [
+        isMoved
+          ? `The cluster has moved to ${result.archive}. Never start a node at the old location.`
+          : `${result.archive} is now the cluster ${result.instance}. It contacts no site until you repeat \`millrace site add\`.`,
+        'Check that nothing is missing, and start the nodes:',
+        `  millrace verify ${flags}`,
+        `  millrace serve ${flags} --data DIR`,
+      ]
+      await terminal.result(options, result, lines.join('\n'))
+    })
+}
