@@ -103,7 +103,15 @@ export class Broker {
   constructor(env: BrokerEnv) {
     const { host, store, tasks } = env
     this.env = env
-    this.partitions = new Partitions(env, tasks.signal, (opened) => void this.mirrors.endInherited(opened))
+    this.partitions = new Partitions(env, tasks.signal, (opened) => {
+      const { log } = opened
+      void this.mirrors.endInherited(opened)
+      // Their commits would succeed without the records in this partition.
+      if (log.hasAborted)
+        this.abortTransactionsIn(log.topic.scope, log.topic.name).catch((error: unknown) =>
+          log.report('aborting', error),
+        )
+    })
     this.topics = this.partitions.topics
     const parts = { host, time: store.time, topics: this.topics }
     this.groups = new Shards(env, 'groups', (shard) => new GroupCoordinator(shard, parts))

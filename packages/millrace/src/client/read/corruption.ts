@@ -1,13 +1,15 @@
 /**
  * Resynchronizes a reader after corruption. The first readable byte is usually inside an event, and segment data has no
  * sync markers. So an offset counts as an event boundary if a chain of valid headers starts there. A header starts with
- * four zero bytes, which text never contains, so the result is exact for JSON.
+ * four zero bytes, which text never contains, so the result is exact for JSON. Once a loss is accepted, the store says
+ * where it ends, and the result is exact for any events after a missing chunk.
  */
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { StoreConnection } from '../wire/store-connection.ts'
 import { isOfTopic } from './event-walker.ts'
+import type { LostRange } from '../../protocol/wire/coded-message.ts'
 
 /** Other clients can write larger events than this one does. A length above this limit counts as corruption. */
 const EVENT_BYTES_MAX = 64 * 1024 * 1024
@@ -51,6 +53,8 @@ class Search {
   readonly #wait: Wait
   /** In a topic, the first record of the last read. The store knows where records begin. */
   #record: number | undefined
+  /** Of the last read that has failed. */
+  #lost: LostRange | undefined
 
   constructor(connection: StoreConnection, options: { segment: string; end: number; wait: Wait }) {
     this.#connection = connection
@@ -67,7 +71,9 @@ class Search {
     for (let at = offset; at < this.#end; ) {
       const data = await this.#read(at, READ_BYTES)
       if (data === undefined) {
-        at = await this.#readableAfter(at)
+        const lost = this.#lost
+        at = lost !== undefined && lost.to > at ? lost.to : await this.#readableAfter(at)
+        if (at === lost?.next && !(await this.isCorrupt(at))) return at
         continue
       }
       if (this.#record !== undefined) return this.#record
@@ -132,6 +138,7 @@ class Search {
       this.#record = reply.data.length === 0 ? reply.next : offset + reply.data.readUInt32BE(0)
     if (reply.kind === 'segment-read' || reply.kind === 'records-read') return reply.data
     const failure = failureOf(reply, segment)
+    this.#lost = failure.lost
     if (failure.code === 'data-loss') return undefined
     throw failure
   }

@@ -6,7 +6,7 @@
  * `updateAttribute`, `updateTable` and `removeFromTable` are not idempotent: after a lost response they reject with
  * `unknown-outcome`.
  */
-import type { IntactPart } from '../../protocol/wire/coded-message.ts'
+import type { IntactPart, LostRange } from '../../protocol/wire/coded-message.ts'
 import type { Arrival, Copy } from '../../protocol/segment/segment-copy.ts'
 import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
 import type { Long, WireTiering } from '../../protocol/wire/commands.ts'
@@ -53,18 +53,26 @@ export class SegmentError extends Error {
   readonly startOffset: number | undefined
   /** With `data-loss`: the segment's readable range, if its container is quarantined. */
   readonly intact: IntactPart | undefined
+  /** With `data-loss`, if an operator has accepted the loss. */
+  readonly lost: LostRange | undefined
 
   constructor(
     code: SegmentErrorCode,
     segment: string,
     message: string,
-    options?: { startOffset?: number | undefined; intact?: IntactPart | undefined; cause?: unknown },
+    options?: {
+      startOffset?: number | undefined
+      intact?: IntactPart | undefined
+      lost?: LostRange
+      cause?: unknown
+    },
   ) {
     super(message, { cause: options?.cause })
     this.code = code
     this.segment = segment
     this.startOffset = options?.startOffset
     this.intact = options?.intact
+    this.lost = options?.lost
   }
 }
 

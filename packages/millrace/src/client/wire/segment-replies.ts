@@ -36,7 +36,6 @@ export function failureOf(reply: Reply, segment: string): SegmentError {
 
 function messageFailure(message: string, errorCode: number, segment: string): SegmentError {
   const coded = parseCodedMessage(message)
-  if (coded !== undefined)
-    return new SegmentError(coded.code, segment, `${segment}: ${coded.text}`, { intact: coded.intact })
+  if (coded !== undefined) return new SegmentError(coded.code, segment, `${segment}: ${coded.text}`, coded)
   return new SegmentError(errorCode === 0 ? 'invalid' : 'internal', segment, `${segment}: ${message}`)
 }

@@ -147,6 +147,9 @@ export class Call extends Rights {
     const rejected = parseRejection(error)
     if (rejected !== undefined && rejected.code !== 'not-found')
       return { errorCode: Code.POLICY_VIOLATION, errorMessage: rejected.text }
+    const isDamage = error instanceof LogError && error.code === 'damaged'
+    if (isDamage && retriable === Code.NOT_LEADER_OR_FOLLOWER)
+      return { errorCode: Code.KAFKA_STORAGE_ERROR, errorMessage }
     const isExpected =
       error instanceof TruncatedError ||
       this.session.signal.aborted ||

@@ -191,7 +191,13 @@ async function readInto(
     if (from >= until && follower.problem !== undefined) throw follower.problem
     if (bytesMax <= 0 && !limits.atLeastOne) return 0
     const { base, start } = log.state
-    const read = await readBatches(log, { from, until, bytesMax, atLeastOne: limits.atLeastOne })
+    const read = await readBatches(log, {
+      from,
+      until,
+      bytesMax,
+      atLeastOne: limits.atLeastOne,
+      isUncommitted: !limits.isCommitted,
+    })
     // The cleaner may have forgotten aborted transactions that these batches belong to.
     if (log.state.base !== base || log.state.start !== start) return await readInto(call, fetch, limits)
     // The markers for the batches that the response has may be gone. The error only ends the wait.

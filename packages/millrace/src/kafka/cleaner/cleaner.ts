@@ -9,6 +9,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import {
   batchBytesOf,
   type EntryLog,
+  firstEntry,
   hasPlace,
   type StoredEntry,
   TruncatedError,
@@ -303,16 +304,4 @@ export class Cleaner {
     }
     await this.trim()
   }
-}
-
-async function firstEntry(
-  entries: EntryLog,
-  position: number,
-  test: (entry: StoredEntry) => boolean,
-): Promise<StoredEntry | undefined> {
-  for await (const page of entries.pages(position)) {
-    const found = page.find(test)
-    if (found !== undefined) return found
-  }
-  return undefined
 }

@@ -179,6 +179,7 @@ export class Compactor {
         if (kind === Kind.copied && !held.has(at))
           held = new Map((await entries.read(at, HELD_READ_BYTES)).map((one) => [one.position, one]))
         const stored = kind === Kind.copied ? held.get(at)! : entry
+        if (stored.kind === Kind.lost) continue
         yield { entry, stored, records: placedRecords(entry, stored).filter((one) => one.from >= head) }
         if ((bytes += length) < TURN_BYTES) continue
         bytes = 0

@@ -4,6 +4,7 @@ import {
   batchPositionOf,
   endOffsetOf,
   type EntryLog,
+  firstEntry,
   hasPlace,
   Kind,
   type StoredEntry,
@@ -57,6 +58,15 @@ export class HeadCursor {
         const end = endOffsetOf(entry)
         // Events that never got offsets must not take retained records with them.
         if (kind === Kind.truncated && offset === state.start && end <= log.visible.stable) state.start = end
+        if (kind === Kind.lost && log.isTopic && entries === log.entries) {
+          const { tail } = state
+          const next = (await firstEntry(entries, entry.end, hasPlace)) ?? tail
+          if (next.from > 0 && (await headOf(next.segment)) < next.from) {
+            // Later entries may copy batches from anywhere before the hole.
+            this.#first = { segment: next.segment, from: next.from - 1, batchAt: start }
+            return true
+          }
+        }
         if (length > 0 && (base === undefined || end > base.to)) {
           const head = end > log.visible.stable ? 0 : await headOf(segment)
           if (head < from + length) return this.#stopAt(entry, head).then(() => true)

@@ -1,8 +1,11 @@
 /** Converts between the offsets of a partition and places in its stream. */
 import { eventBytesOf } from '../../protocol/kafka/batch-events.ts'
 import { decodeRecords, type KafkaRecord } from '../../protocol/kafka/batch.ts'
+import type { PartitionSegment } from '../../protocol/kafka/topics.ts'
+import { overlap } from '../../protocol/key-range.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
+import { acceptedLoss } from '../loss/holes.ts'
 import {
   batchIn,
   endOffsetOf,
@@ -21,6 +24,7 @@ export interface PlacedRecord extends Place {
 
 /** The records of a topic's entry with events. `stored` has their batch. */
 export function placedRecords(entry: Entry, stored: Entry): PlacedRecord[] {
+  if (stored.kind === Kind.lost) return []
   const gapBefore = gapsIn(stored)
   let end = entry.from
   return decodeRecords(batchIn(stored)).map((record, nth) => {
@@ -49,9 +53,9 @@ async function retainedSegments({
   env,
   topic: { scope, stream, id },
   index: partition,
-}: OrderLog): Promise<{ epoch: number; ids: bigint[] }> {
+}: OrderLog): Promise<{ epoch: number; ids: bigint[]; segments: readonly PartitionSegment[] }> {
   const { epoch, segments } = await env.topics('segments', { scope, stream, id, partition, afterEpoch: 0 })
-  return { epoch, ids: segments.map((one) => one.id) }
+  return { epoch, segments, ids: segments.map((one) => one.id) }
 }
 
 /** The truncation that removes the events of the records before an offset, and no others. See `TopicCalls.truncate`. */
@@ -76,7 +80,7 @@ async function placeOf(log: OrderLog, offset: number): Promise<Place | undefined
     for await (const page of stored.pages(stored.positionOf(first))) {
       const entry = page.find((one) => one.length > 0 && endOffsetOf(one) > first)
       if (entry !== undefined)
-        return (await readPlaced(log, entry)).find(({ record }) => record.offset >= first)
+        return (await readPlaced(log, entry)).find(({ record }) => record.offset >= first) ?? entry
     }
   }
   return tail.from > 0 ? tail : undefined
@@ -87,10 +91,15 @@ async function cutOfStream(log: OrderLog, offset: number): Promise<Map<bigint, n
   /** The segments with an event that stays. */
   const blocked = new Set<bigint>()
   let [heldTo, copiedTo] = [0, 0]
-  for await (const page of log.entries.pages(log.entries.segment.startOffset))
+  // Only the next entry with events tells where those of a hole have ended.
+  let hole: 'open' | 'passed' | undefined
+  scanning: for await (const page of log.entries.pages(log.entries.segment.startOffset))
     for (const entry of page) {
       const { kind, segment, from, length, isAhead } = entry
-      if (entry.offset > offset && copiedTo >= heldTo) return cut
+      if (entry.offset > offset && copiedTo >= heldTo && hole !== 'open') break scanning
+      if (kind === Kind.lost && endOffsetOf(entry) > offset) break scanning
+      if (kind === Kind.lost) hole = 'open'
+      else if (length > 0) hole &&= 'passed'
       if (kind === Kind.held && entry.offset < offset) heldTo = endOffsetOf(entry)
       if (kind === Kind.copied) copiedTo = entry.mark
       if (blocked.has(segment)) continue
@@ -100,6 +109,15 @@ async function cutOfStream(log: OrderLog, offset: number): Promise<Map<bigint, n
       if (!isAhead)
         cut.set(segment, blocked.has(segment) ? await firstKept(log, entry, offset) : from + length)
     }
+  if (hole === undefined) return cut
+  // The entry that finishes a segment may be lost. It came before all entries of its successors.
+  const { segments } = await retainedSegments(log)
+  for (const { id, ...keys } of segments)
+    if (
+      !blocked.has(id) &&
+      segments.some((later) => later.id > id && cut.has(later.id) && overlap(later, keys))
+    )
+      cut.set(id, -1)
   return cut
 }
 
@@ -111,8 +129,10 @@ async function firstKept(log: OrderLog, entry: Entry, offset: number): Promise<n
   const { batches, end } = await readBatches(log, { from: offset, until, bytesMax: 0, atLeastOne: true })
   const start = Math.max(from, await headIn(log, segment))
   const events =
-    end === until && start < from + length && (await log.source.read(segment, start, from + length))
-  if (!events) return from
+    end === until &&
+    start < from + length &&
+    (await log.source.read(segment, start, from + length).catch(acceptedLoss))
+  if (!Buffer.isBuffer(events)) return from
   // Only an envelope can hold a tombstone.
   const kept = decodeRecords(batches.at(-1)!).filter(
     (one) => one.offset >= offset && (one.value !== null || log.topic.kind !== undefined),

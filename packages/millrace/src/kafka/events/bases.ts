@@ -4,10 +4,17 @@ import { segmentIdOfName } from '../../protocol/names.ts'
 import type { ComputedRead } from '../../segment-store/container/computed.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import type { BrokerEnv } from '../env.ts'
-import { batchIn, gapsIn, readEntries, type StoredEntry, TruncatedError } from '../partition/entries.ts'
+import {
+  batchIn,
+  gapsIn,
+  type Hole,
+  readPage,
+  type StoredEntry,
+  TruncatedError,
+} from '../partition/entries.ts'
 import type { BatchMemory } from '../partition/memory.ts'
 import { type DecodedBatch, Piece } from './piece.ts'
-import { isAfter, openStoredLog, search, type StoredLog } from './stored-log.ts'
+import { isAfter, lostInHole, openStoredLog, search, type StoredLog } from './stored-log.ts'
 
 interface OpenBase extends StoredLog {
   readonly id: number
@@ -55,10 +62,18 @@ export class Bases {
     const last = this.#last.get(home)
     const isNear = last?.id === base.id && last.from <= offset && offset <= last.to
     let position = isNear ? Math.max(base.start, last.position) : await search(base, place)
+    let hole: Hole | undefined
     for (;;) {
       const reads = position < base.localFrom ? this.#memory.remoteReads : this.#memory.localReads
       const piece = await reads.run(async (reserve) => {
-        const page = await readEntries(base, position, bytes, reserve)
+        const page = await readPage(base, position, bytes, reserve)
+        if (!Array.isArray(page)) {
+          if (page.end >= base.end) throw lostInHole(read, page)
+          ;[hole, position] = [page, page.end]
+          return undefined
+        }
+        if (hole !== undefined && isAfter(page[0]!, place)) throw lostInHole(read, hole, page[0])
+        hole = undefined
         position = page.at(-1)!.end
         const entries = page.filter(({ segment, from, length }) =>
           isAfter({ segment, from: from + length }, place),

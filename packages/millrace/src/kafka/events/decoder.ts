@@ -16,16 +16,17 @@ import type { BrokerEnv } from '../env.ts'
 import {
   batchPositionOf,
   hasPlace,
+  type Hole,
   Kind,
   type Place,
-  readEntries,
+  readPage,
   type StoredEntry,
   TruncatedError,
 } from '../partition/entries.ts'
 import type { BatchMemory, Reads, Reserve } from '../partition/memory.ts'
 import { Bases, unlessTruncated } from './bases.ts'
 import { type DecodedBatch, Piece } from './piece.ts'
-import { beginsAfter, isAfter, openStoredLog, search, type StoredLog } from './stored-log.ts'
+import { beginsAfter, isAfter, lostInHole, openStoredLog, search, type StoredLog } from './stored-log.ts'
 
 const PIECE_BYTES = { min: 64 * 1024, max: 1024 * 1024 }
 /** The part of the store's cache that decoded batches may take. */
@@ -93,15 +94,30 @@ export class Decoder {
       if (home.deleted || offset < home.startOffset)
         throw new LogError('not-found', `${home.name} was truncated`)
       try {
-        const log = await openStoredLog(this.#env, nameBeside(home, 'log'))
+        // The log has the entries for all of these events, and maybe not for later ones.
+        const homeEnd = home.durableLength
+        const log = { ...(await openStoredLog(this.#env, nameBeside(home, 'log'))), homeEnd }
         if (formOf(home) !== Form.compacted || read.asRecords !== true) return await this.#fromLog(read, log)
         // If the start of the log is archived, looking at it would make every read depend on the archive.
         const isInBase =
           log.start >= log.localFrom &&
           (await beginsAfter(log, log.start, { segment: segmentIdOfName(home.name), from: offset }))
-        const piece = isInBase ? undefined : await this.#fromLog(read, log).catch(unlessTruncated)
+        // Damage at the start of the log hides whether the events are in a base.
+        let damage: LogError | undefined
+        const piece = isInBase
+          ? undefined
+          : await this.#fromLog(read, log).catch((error: unknown) => {
+              if (error instanceof LogError && error.code === 'damaged') damage = error
+              else unlessTruncated(error)
+            })
         const names = [nameBeside(home, 'base0'), nameBeside(home, 'base1')]
-        return piece ?? (await this.#bases.read(read, names, pieceBytesOf(read)))
+        return (
+          piece ??
+          (await this.#bases.read(read, names, pieceBytesOf(read)).catch((error: unknown) => {
+            // The first attempt may have met a compaction.
+            throw error instanceof TruncatedError && attempts > 1 ? (damage ?? error) : error
+          }))
+        )
       } catch (error) {
         if (error instanceof KafkaError) throw lost(read, error.message)
         if (!(error instanceof TruncatedError)) throw error
@@ -114,7 +130,7 @@ export class Decoder {
   }
 
   /** Throws `TruncatedError` if the order log does not have the event's batch. */
-  async #fromLog(read: ComputedRead, log: StoredLog): Promise<Piece> {
+  async #fromLog(read: ComputedRead, log: StoredLog & { homeEnd: number }): Promise<Piece> {
     const { segment: home, offset } = read
     const place: Place = { segment: segmentIdOfName(home.name), from: offset }
     const near = this.#cursors.peek(home)?.find(({ from, to }) => from <= offset && offset <= to)
@@ -124,16 +140,26 @@ export class Decoder {
         ? await search(log, place)
         : Math.max(log.start, offset === near.to ? near.end : near.position)
     let hasSearched = near === undefined
+    let hole: Hole | undefined
     const readIn = (reads: Reads, bytes: number): Promise<Piece | 'remote' | undefined> =>
       reads.run(async (reserve) => {
+        if (hole !== undefined && position >= log.end)
+          throw lostInHole(read, hole, { ...place, from: log.homeEnd })
         const page = await readPage(log, position, bytes, reserve)
+        if (!Array.isArray(page)) {
+          ;[hole, position] = [page, page.end]
+          return undefined
+        }
         const first = page.findIndex(
           (entry) =>
             hasPlace(entry) && isAfter({ segment: entry.segment, from: entry.from + entry.length }, place),
         )
         position = page[first]?.position ?? page.at(-1)!.end
         if (first < 0) return undefined
-        if (isAfter(page[first]!, place)) throw new TruncatedError(`${log.name} has no entry for them`)
+        if (isAfter(page[first]!, place))
+          throw hole
+            ? lostInHole(read, hole, page[first])
+            : new TruncatedError(`${log.name} has no entry for them`)
         const entries = page
           .slice(first)
           .filter(({ segment, length }) => segment === place.segment && length > 0)
@@ -173,6 +199,11 @@ export class Decoder {
       if (entry.kind === Kind.copied && !held.has(position)) {
         if (held.size > 0) break
         const page = await readPage(log, position, Math.min(pageBytes, entry.position - position), reserve)
+        if (!Array.isArray(page)) {
+          if (last !== undefined) break
+          const lastLost = entries.findLast((one) => batchPositionOf(one) < page.end)!
+          throw lostInHole(read, page, { segment: entry.segment, from: lastLost.from + lastLost.length })
+        }
         held = new Map(page.map((one) => [one.position, one]))
       }
       const stored = held.get(position) ?? entry
@@ -230,14 +261,6 @@ function nameBeside(
 
 function pieceBytesOf({ suggested = Infinity }: ComputedRead): number {
   return Math.min(Math.max(suggested, PIECE_BYTES.min), PIECE_BYTES.max)
-}
-
-/** Like `readEntries`, but the entries before a corrupt block stay readable. */
-function readPage(log: StoredLog, position: number, bytes: number, reserve: Reserve): Promise<StoredEntry[]> {
-  return readEntries(log, position, bytes, reserve).catch((error: unknown) => {
-    if (!(error instanceof LogError) || error.code !== 'damaged') throw error
-    return readEntries(log, position, 0, reserve)
-  })
 }
 
 function lost({ segment, offset }: ComputedRead, reason: string): LogError {

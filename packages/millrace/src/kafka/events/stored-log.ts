@@ -5,6 +5,8 @@
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { BASE_ID_ATTRIBUTE } from '../../protocol/kafka/mirrors.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
+import { segmentIdOfName } from '../../protocol/names.ts'
+import type { ComputedRead } from '../../segment-store/container/computed.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { BrokerEnv } from '../env.ts'
 import {
@@ -12,6 +14,7 @@ import {
   entryAt,
   type EntryBytes,
   hasPlace,
+  type Hole,
   type Place,
   readLocal,
   TruncatedError,
@@ -74,7 +77,18 @@ function asLocalError(cause: unknown): never {
   if (!(cause instanceof SegmentError)) throw cause
   const { code, message } = cause
   if (code === 'truncated' || code === 'no-such-segment') throw new TruncatedError(message)
-  throw new LogError(code === 'data-loss' ? 'damaged' : 'moved', message, { cause })
+  throw new LogError(code === 'data-loss' ? 'damaged' : 'moved', message, { cause, lost: cause.lost })
+}
+
+/** The error for a read of events that were in a hole. `next` is the place of the first entry after it, if that is known. */
+export function lostInHole({ segment: home, offset }: ComputedRead, { cause }: Hole, next?: Place): LogError {
+  const to =
+    next && Math.min(next.segment === segmentIdOfName(home.name) ? next.from : Infinity, home.durableLength)
+  const lost = to === undefined ? undefined : { from: offset, to, next: to }
+  return new LogError('damaged', `The events of ${home.name} at ${offset} are lost. ${cause.message}`, {
+    cause,
+    lost,
+  })
 }
 
 /** Whether one place in a partition's homes is after another. */
@@ -92,10 +106,15 @@ export async function search(log: StoredLog, place: Place, first: number = log.s
     const middle = low < local && local < high ? local : (low + high) >>> 1
     const isLate = await beginsAfter(log, positions[middle]!, place).catch((error: unknown) => {
       if (!(error instanceof LogError) || error.code !== 'damaged') throw error
+      return error.lost ?? { from: Infinity, to: 0 }
     })
     // A corrupt block must not hide the events that are far from it.
-    if (isLate === undefined) high -= positions.splice(middle, 1).length
-    else if (isLate) high = middle
+    if (typeof isLate === 'object') {
+      let [from, to] = [middle, middle + 1]
+      while (from > low && positions[from - 1]! >= isLate.from) from--
+      while (to < high && positions[to]! < isLate.to) to++
+      high -= positions.splice(from, to - from).length
+    } else if (isLate) high = middle
     else low = middle + 1
   }
   return positions[low - 1] ?? first

@@ -193,7 +193,11 @@ export class NativeWrites implements Leader {
     const offset = startOffset + events.length
     const isOpen = log.state.open.has(COMMITTER.producerId)
     const isLast = offset === source.length
-    assert(isOpen || startOffset === 0, "Only a commit truncates a transaction's segment")
+    // The first batches of the commit may be in a hole.
+    assert(
+      isOpen || startOffset === 0 || log.state.losses.length > 0,
+      "Only a commit truncates a transaction's segment",
+    )
     log.inOneFrame(() => {
       this.#store(events, isOpen || !isLast ? source.id : undefined)
       if (isOpen && isLast) this.#end({ commits: true })
@@ -245,7 +249,8 @@ export class NativeWrites implements Leader {
     const log = this.#log
     const body = encodeMarker({ ...COMMITTER, commits, timestamp: Math.floor(log.env.host.clock.now()) })
     setBaseOffset(body, log.state.end)
-    log.append({ kind: Kind.held, count: 1, bytes: body.length, body })
+    const mark = log.state.open.get(COMMITTER.producerId)!.number
+    log.append({ kind: Kind.held, count: 1, bytes: body.length, mark, body })
   }
 
   /** `events` are whole. With `transaction`, their batches are part of the transaction with that number. */

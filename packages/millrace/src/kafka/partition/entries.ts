@@ -5,8 +5,11 @@ import { countOfEntry, KINDS_WITHOUT_PLACE, offsetOfEntry } from '../../protocol
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import type { ReadRequest } from '../../segment-store/container/reader.ts'
+import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { AppendRequest } from '../../segment-store/state/requests.ts'
 import { attributeOf, type Segment } from '../../segment-store/state/segment.ts'
+import { eventsIn } from '../../segment-store/state/attributes.ts'
+import { acceptedLoss, nextIntactEntry } from '../loss/holes.ts'
 import type { BatchMemory, Reads, Reserve } from './memory.ts'
 
 export const Kind = {
@@ -36,6 +39,8 @@ export const Kind = {
   promoted: 12,
   /** Only in a base. The body is a batch, and then the gap in the home before each of its records. */
   compacted: 13,
+  /** Never stored. It stands for a hole, and ends at the right offset, but may begin before the first lost one. */
+  lost: 0,
 } as const
 
 export interface Entry {
@@ -97,7 +102,7 @@ export function batchBytesOf({ kind, body, length }: Entry): number {
  * kinds use the fields for another purpose.
  */
 export function hasPlace({ kind }: Pick<Entry, 'kind'>): boolean {
-  return !KINDS_WITHOUT_PLACE.includes(kind)
+  return kind !== Kind.lost && !KINDS_WITHOUT_PLACE.includes(kind)
 }
 
 /** The body of a topic's `copied` entry with events. */
@@ -177,6 +182,33 @@ export async function readEntries(
     else if (entry.count > 0) entries.at(-1)!.nextBatchBytes = entry.end - entry.position - ENTRY_HEADER_BYTES
   }
   return entries
+}
+
+/** Consecutive entries whose loss was accepted. */
+export interface Hole {
+  /** Where the next readable entry begins, or the log ends. */
+  readonly end: number
+  readonly cause: Error
+}
+
+/** Like `readEntries`, but stops before damaged entries. If the first one is in a hole, it returns that. */
+export async function readPage(
+  log: EntryBytes,
+  position: number,
+  bytes: number,
+  reserve: Reserve,
+): Promise<StoredEntry[] | Hole> {
+  try {
+    return await readEntries(log, position, bytes, reserve)
+  } catch (cause) {
+    if (!(cause instanceof LogError) || cause.code !== 'damaged') throw cause
+    const intact = (cause.lost?.from ?? Infinity) - position
+    if (bytes > 0 && intact > 0) return readPage(log, position, intact < bytes ? intact : 0, reserve)
+    acceptedLoss(cause)
+    const end = await nextIntactEntry((from, to) => log.read(from, to), position, log.end)
+    // The chunk may just have been put back.
+    return end > position ? { end, cause } : readEntries(log, position, 0, reserve)
+  }
 }
 
 /** Grows the home of a topic by the events of a batch. */
@@ -320,7 +352,8 @@ export class EntryLog {
       const first = firstIndexWhere(positions.length, (nth) => isLate.get(nth) ?? ((unread ??= nth), true))
       if (unread === undefined) return positions[first - 1] ?? startOffset
       const [entry] = await this.read(positions[unread]!, 0)
-      isLate.set(unread, test(entry!))
+      // A hole takes its numbers from the next entry. Without one, it is harmless to start too early.
+      isLate.set(unread, (entry!.kind === Kind.lost && entry!.end >= durableLength) || test(entry!))
     }
   }
 
@@ -328,13 +361,40 @@ export class EntryLog {
     return position < this.segment.localFrom ? this.#memory.remoteReads : local
   }
 
-  /** The entries that about `bytes` hold, and at least one. The position must be below the durable length. */
+  /** The entries that about `bytes` hold, and at least one. The position must be below the durable length. A hole is one entry of the kind `lost`. */
   async read(position: number, bytes: number, reserve?: Reserve): Promise<StoredEntry[]> {
     if (reserve === undefined) return this.readsAt(position).run((own) => this.read(position, bytes, own))
     const { name, durableLength: end } = this.segment
     const read = (from: number, to: number): Promise<Buffer> =>
       readLocal(this.#container, this.segment, from, to)
-    return readEntries({ name, end, read }, position, bytes, reserve)
+    const page = await readPage({ name, end, read }, position, bytes, reserve)
+    return Array.isArray(page) ? page : [await this.#entryOf(position, page, reserve)]
+  }
+
+  /** The next entry tells at which offset a hole ends. Without one, the segment's event count does. */
+  async #entryOf(position: number, { end }: Hole, reserve: Reserve): Promise<StoredEntry> {
+    const { length, durableLength, attributes, sparseIndex, deleted, name } = this.segment
+    if (deleted) throw new TruncatedError(`${name} was deleted`)
+    if (durableLength <= end && end < length)
+      await new Promise((settle) => this.#container.whenDurable({ settle }))
+    const [next] = end < length ? await this.read(end, 0, reserve) : []
+    const offset = sparseIndex.at(position)!.events
+    return {
+      kind: Kind.lost,
+      offset,
+      count: (next?.offset ?? eventsIn(attributes)) - offset,
+      size: next === undefined ? 0 : next.size - (next.count > 0 ? batchBytesOf(next) : 0),
+      timestampMax: next?.timestampMax ?? -1,
+      atMs: sparseIndex.at(end - 1)!.untilMs,
+      segment: 0n,
+      from: 0,
+      length: 0,
+      isAhead: false,
+      mark: 0,
+      body: NO_BYTES,
+      position,
+      end,
+    }
   }
 
   /** Yields the durable entries from a position on, in pages that grow. The first also has the bytes that the caller expects to need. */
@@ -346,4 +406,16 @@ export class EntryLog {
       yield entries
     }
   }
+}
+
+export async function firstEntry(
+  entries: EntryLog,
+  position: number,
+  test: (entry: StoredEntry) => boolean,
+): Promise<StoredEntry | undefined> {
+  for await (const page of entries.pages(position)) {
+    const found = page.find(test)
+    if (found !== undefined) return found
+  }
+  return undefined
 }

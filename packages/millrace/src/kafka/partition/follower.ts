@@ -12,6 +12,7 @@ import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { Changes, isGone, unknownTopic, isMoving } from '../env.ts'
+import { acceptedLoss, nextIntactEvent } from '../loss/holes.ts'
 import { Kind } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 
@@ -188,25 +189,41 @@ export class Follower {
     if (log.state.cursors.get(id)?.at !== from) return
     if (run === undefined && state.sealed) return this.#finish(id)
     if (run === undefined) return waits ? source.untilByteAt(id, () => Math.max(cursor.at, end)) : undefined
+    if (run.count === 0 && run.length > 0) {
+      log.append({ kind: Kind.truncated, segment: id, from: from + run.length })
+      this.#noteLoss()
+    }
     if (run.count > 0) log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length })
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.
     if (from + run.length < end) await nextLoopIteration(env.host.clock)
   }
 
-  /** Undefined if no event is complete. The count is 0 if the bytes were truncated meanwhile. */
+  /** Undefined if no event is complete. The count is 0 if the bytes were truncated meanwhile, or if `length` bytes are lost. */
   async #runAt(
     id: bigint,
     from: number,
     end: number,
+    bytesMax = RUN_BYTES_MAX,
   ): Promise<{ count: number; length: number; atMs: number; timestamp: number } | undefined> {
     const { source } = this.#log
     const atMs = Math.ceil((await source.ask(id, { about: 'arrived', value: from })) ?? 0)
     // A run has one time of arrival, so it ends where later events begin.
     const later = (await source.ask(id, { about: 'time', value: atMs + 1 })) ?? end
-    const bytes = await source.read(id, from, Math.min(later > from ? later : end, end, from + RUN_BYTES_MAX))
+    const bytes = await source
+      .read(id, from, Math.min(later > from ? later : end, end, from + bytesMax))
+      .catch(acceptedLoss)
     let [count, length] = [0, 0]
     if (bytes === undefined) return { count, length, atMs, timestamp: atMs }
+    if (!Buffer.isBuffer(bytes)) {
+      if (bytes.from - from >= EVENT_HEADER_BYTES) return this.#runAt(id, from, end, bytes.from - from)
+      return {
+        count,
+        length: (await nextIntactEvent(source.readerOf(id), from, end)) - from,
+        atMs,
+        timestamp: atMs,
+      }
+    }
     const envelopes = this.#log.hasEnvelopes ? new Events(bytes) : undefined
     let timestamp = -1
     while (length + EVENT_HEADER_BYTES <= bytes.length) {

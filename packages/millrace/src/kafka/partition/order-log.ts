@@ -14,6 +14,7 @@ import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import { Changes, type BrokerEnv, unknownTopic, isMoving, untilDurable } from '../env.ts'
+import { Recovery } from '../loss/recovery.ts'
 import { type Entry, EntryLog, hasPlace, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import type { BatchMemory } from './memory.ts'
@@ -64,6 +65,8 @@ export class OrderLog {
   position = 0
   /** The last cuts that mirrors have taken. A mirror that keeps up has the entries before the older one. */
   cuts: { readonly position: number; readonly atMs: number }[] = []
+  /** Whether loading it has ended a transaction whose marker may be lost. */
+  hasAborted = false
   readonly #closing = new AbortController()
   #snapshotDueAt = SNAPSHOT_EVERY_BYTES
   /** `atMs` is when it was written or loaded. */
@@ -88,8 +91,13 @@ export class OrderLog {
         state.end =
         state.copiedTo =
           answerOfIndex(entries.segment, { about: 'offset', value: startOffset }, log.container.time) ?? 0
-    for await (const page of entries.pages(from))
+    let recovery: Recovery | undefined
+    replaying: for await (const page of entries.pages(from))
       for (const entry of page) {
+        if (entry.kind === Kind.lost) {
+          recovery = new Recovery(log)
+          break replaying
+        }
         // A later snapshot was not complete when the log was last written.
         part = entry.kind === Kind.snapshot && entry.mark === part ? part + 1 : -1
         if (part > 0) state.restore(entry.body)
@@ -98,6 +106,7 @@ export class OrderLog {
         if (part > 0) log.#lastSnapshot.end = entry.end
       }
     log.#snapshotDueAt = from + SNAPSHOT_EVERY_BYTES
+    if (recovery !== undefined) await log.#recover(recovery)
     if (log.isCopy || topic.term !== undefined) await log.#fitToCopy()
     else log.base = state.base && log.openBase(state.base.slot)
     if (log.isCopy) void log.#followCopy()
@@ -174,10 +183,15 @@ export class OrderLog {
     return partitionSegmentName(this.topic, this.range.home, which)
   }
 
-  openBase(slot: 0 | 1): EntryLog {
+  findBase(slot: 0 | 1): EntryLog | undefined {
     const segment = this.container.find(this.nameOf(`base${slot}`))
-    if (segment === undefined) throw this.#failure()
-    return new EntryLog(this.container, segment, this.memory)
+    return segment && new EntryLog(this.container, segment, this.memory)
+  }
+
+  openBase(slot: 0 | 1): EntryLog {
+    const base = this.findBase(slot)
+    if (base === undefined) throw this.#failure()
+    return base
   }
 
   setTopic(topic: Topic): void {
@@ -290,6 +304,17 @@ export class OrderLog {
     this.changes.notify()
   }
 
+  /** The snapshot makes the result final before any client sees it. */
+  async #recover(recovery: Recovery): Promise<void> {
+    await recovery.run()
+    Object.assign(this.state, recovery.state)
+    this.position = recovery.position
+    if (this.isCopy) return
+    this.hasAborted = recovery.hasAborted
+    this.snapshot()
+    await this.durable()
+  }
+
   /** The source's snapshot knows neither this site's retention, nor whether its base has arrived. */
   async #fitToCopy(): Promise<void> {
     const { state, entries } = this
@@ -329,6 +354,7 @@ export class OrderLog {
     try {
       for await (const page of entries.pages(this.position)) {
         for (const entry of page) {
+          if (entry.kind === Kind.lost) throw new TruncatedError(`${this.name} must be loaded again`)
           state.apply(entry)
           if (entry.kind === Kind.snapshot && entry.mark === 0) this.#followCleaner(entry.body)
           this.position = entry.end
@@ -350,6 +376,11 @@ export class OrderLog {
     const source = new PartitionState()
     source.restore(part)
     state.start = Math.max(state.start, source.start)
+    // After a loss, the source writes no markers for the transactions that it has ended or has never seen.
+    const losses = source.losses.filter(({ to }) => state.losses.every((known) => known.to !== to))
+    const { open, copiedTo, heldTo } = source
+    if (losses.length > 0)
+      Object.assign(state, { open, copiedTo, heldTo, losses: [...state.losses, ...losses] })
     const base = source.base?.id !== state.base?.id && source.base && this.#copyOf(source.base)
     if (!base) return
     ;[state.base, this.base] = [source.base, base]

@@ -182,7 +182,7 @@ export class Partition {
     if (log.state.open.get(producerId)?.number === number) {
       const body = encodeMarker({ ...marker, timestamp: log.env.host.clock.now() })
       setBaseOffset(body, log.state.end)
-      log.append({ kind: Kind.held, count: 1, bytes: body.length, body })
+      log.append({ kind: Kind.held, count: 1, bytes: body.length, mark: number, body })
     } else await log.confirm()
     await this.copy()
   }

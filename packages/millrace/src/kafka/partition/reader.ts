@@ -10,12 +10,17 @@ import {
 import { batchOfEnvelopes } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import type { LostRange } from '../../protocol/wire/coded-message.ts'
+import { entriesOfGap } from '../loss/gaps.ts'
+import { acceptedLoss, nextIntactEvent, readIntact } from '../loss/holes.ts'
 import {
   batchBytesOf,
   batchIn,
+  endOffsetOf,
   type Entry,
   type EntryLog,
   Kind,
+  NO_BYTES,
   type StoredEntry,
   TruncatedError,
 } from './entries.ts'
@@ -28,9 +33,9 @@ const ATTEMPTS_MAX = 3
 const OMITTED = Buffer.from('millrace-omitted-bytes')
 
 export interface Read {
-  /** Consecutive. The first may begin before the offset that was asked for. */
+  /** Consecutive. The first may begin before the offset that was asked for, or after lost events. */
   readonly entries: readonly StoredEntry[]
-  /** One for each entry. Where events were truncated, the batch has fewer records than offsets. */
+  /** One for each entry. Where events were truncated or lost, the batch has fewer records than offsets. */
   readonly batches: readonly Buffer[]
   readonly isTruncated: boolean
   readonly bytes: number
@@ -40,11 +45,12 @@ export interface Read {
 
 /**
  * Reads whole batches from an offset up to `until`, which must be visible. With `atLeastOne`, the first batch may exceed
- * `bytesMax`. Throws OFFSET_OUT_OF_RANGE if the offset is before the log start.
+ * `bytesMax`. Throws OFFSET_OUT_OF_RANGE if the offset is before the log start. Only `isUncommitted` gets the records of a
+ * transaction whose outcome is lost.
  */
 export async function readBatches(
   log: OrderLog,
-  range: { from: number; until: number; bytesMax: number; atLeastOne: boolean },
+  range: { from: number; until: number; bytesMax: number; atLeastOne: boolean; isUncommitted?: boolean },
   local?: Reads,
 ): Promise<Read> {
   for (let attempts = 1; ; attempts++)
@@ -59,10 +65,12 @@ export async function readBatches(
             ? undefined
             : batchesOf(log, selected, reserve)
         })
-      const { entries, batches, isTruncated } =
+      const { entries, batches, isTruncated, isLost } =
         (await readIn(stored.readsAt(stored.positionOf(range.from), local))) ?? (await readIn(remoteReads))!
       const last = entries.at(-1)
       const end = last === undefined ? range.from : last.offset + last.count
+      // Some clients move on only when they get a record.
+      if (isLost && end < range.until) return readBatches(log, { ...range, from: end }, local)
       return {
         entries,
         batches,
@@ -109,7 +117,10 @@ async function select(
     Math.ceil(share * Math.max(0, bytesMax)),
     reserve,
   ))
-    for (const entry of page) {
+    for (const entry of withGaps(log, page, {
+      ...range,
+      from: selected.length > 0 ? endOffsetOf(selected.at(-1)!) : from,
+    })) {
       if (entry.count === 0 || entry.offset + entry.count <= from) continue
       bytes += batchBytesOf(entry)
       if (entry.offset >= until || (bytes > bytesMax && (selected.length > 0 || !atLeastOne))) break reading
@@ -123,12 +134,30 @@ async function select(
   if (end >= until || !(isEmpty(last!) || (entries === log.base && end === state.base!.to))) return selected
   // Some clients move on only when they get a record, so a read does not end in an empty batch.
   const filled = selected.findLastIndex((entry) => !isEmpty(entry)) + 1
-  const rest = { from: end, until, bytesMax: bytesMax - bytes, atLeastOne: atLeastOne && filled === 0 }
+  const rest = { ...range, from: end, bytesMax: bytesMax - bytes, atLeastOne: atLeastOne && filled === 0 }
   const later = await select(log, rest, reserve)
   return later.length > 0 ? [...selected, ...later] : selected.slice(0, filled)
 }
 
-function isEmpty({ kind, length }: Entry): boolean {
+function withGaps(
+  log: OrderLog,
+  page: StoredEntry[],
+  range: Parameters<typeof readBatches>[1],
+): Iterable<StoredEntry> {
+  const { state } = log
+  const first = page[0]!
+  if (first.kind === Kind.lost) {
+    // The state in memory still knows what a replay would miss.
+    const isReplayed = entriesAt(log, range.from) === log.entries && first.end > (log.snapshotAt ?? 0)
+    if (isReplayed && !log.isCopy && !log.env.store.isDiskFull) log.snapshot()
+    return entriesOfGap(state, first, range)
+  }
+  if (range.isUncommitted === true || state.losses.length === 0) return page
+  return page.map((entry) => (state.isInDoubt(entry) ? { ...entry, kind: Kind.lost, body: NO_BYTES } : entry))
+}
+
+function isEmpty({ kind, length, body }: Entry): boolean {
+  if (kind === Kind.lost) return body.length === 0
   return kind === Kind.promoted || (kind === Kind.compacted && length === 0)
 }
 
@@ -143,9 +172,10 @@ async function batchesOf(
   log: OrderLog,
   entries: readonly StoredEntry[],
   reserve: Reserve,
-): Promise<Pick<Read, 'entries' | 'batches' | 'isTruncated'>> {
+): Promise<Pick<Read, 'entries' | 'batches' | 'isTruncated'> & { isLost: boolean }> {
   // Neighbouring events are read at once.
-  const spans: { segment: bigint; from: number; to: number; bytes?: Buffer | undefined }[] = []
+  const spans: { segment: bigint; from: number; to: number; bytes?: Buffer | undefined; lost?: LostRange }[] =
+    []
   const lastSpans = new Map<bigint, (typeof spans)[number]>()
   const spanOf = entries.map(({ kind, segment, from, length }) => {
     if ((kind !== Kind.run && kind !== Kind.split) || length > EVENT_BYTES_MAX) return undefined
@@ -158,7 +188,11 @@ async function batchesOf(
   // The events, and the batches that are made of them.
   await reserve(2 * spans.reduce((sum, { from, to }) => sum + to - from, 0))
   await Promise.all(
-    spans.map(async (span) => (span.bytes = await log.source.read(span.segment, span.from, span.to))),
+    spans.map(async (span) => {
+      span.bytes = await log.source
+        .read(span.segment, span.from, span.to)
+        .catch((error: unknown) => void (span.lost = acceptedLoss(error)))
+    }),
   )
   // One allocation for each batch would cost more than joining it.
   let free = Buffer.allocUnsafe(
@@ -171,20 +205,58 @@ async function batchesOf(
     return batch
   }
   const batches: Buffer[] = []
+  let lostEntries = 0
   let isTruncated = entries.some(({ kind }) => kind === Kind.truncated)
   isTruncated ||= log.isTopic && entries.length > 0 && mayBeTruncated(log, entries[0]!)
   for (const [nth, entry] of entries.entries()) {
     const span = spanOf[nth]
     const at = entry.from - (span?.from ?? 0)
     if (span?.bytes !== undefined) batches.push(batchOf(entry, span.bytes.subarray(at, at + entry.length)))
-    else if (span !== undefined) {
+    else if (span?.lost !== undefined) {
+      const { segment, from, length, offset: baseOffset, count } = entry
+      const isInside = span.lost.from <= from && from + length <= span.lost.to
+      const { bytes, lost } = isInside
+        ? { bytes: NO_BYTES, lost: span.lost }
+        : await readIntact(log.source.readerOf(segment), from, from + length)
+      if (lost === undefined) {
+        batches.push(batchOf(entry, bytes))
+        continue
+      }
+      span.lost = lost
+      const records = isInside || entry.kind !== Kind.run ? [] : await intactRecords(log, entry)
+      if (records.length === 0) lostEntries++
+      batches.push(encodeBatch(records, { baseOffset, count }))
+    } else if (span !== undefined) {
       isTruncated = true
       batches.push(
         encodeBatch(await retainedRecords(log, entry), { baseOffset: entry.offset, count: entry.count }),
       )
     } else batches.push(entry.body.length > 0 ? batchIn(entry) : placeholderOf(entry))
   }
-  return { entries, batches, isTruncated }
+  const isLost = lostEntries > 0 && lostEntries + entries.filter(isEmpty).length === entries.length
+  return { entries, batches, isTruncated, isLost }
+}
+
+/** The records of a run before its first lost event and after its last one. The offsets of any between them are unknown. */
+async function intactRecords(log: OrderLog, entry: Entry): Promise<KafkaRecord[]> {
+  const [read, end] = [log.source.readerOf(entry.segment), entry.from + entry.length]
+  const records: KafkaRecord[][] = []
+  for (let from = entry.from; from < end; ) {
+    const { bytes } = await readIntact(read, from, end)
+    let [count, length] = [0, 0]
+    for (; length + EVENT_HEADER_BYTES <= bytes.length; count++) {
+      const next = length + EVENT_HEADER_BYTES + bytes.readUInt32BE(length + 4)
+      if (next > bytes.length) break
+      length = next
+    }
+    const offset = entry.offset + (from === entry.from ? 0 : entry.count - count)
+    if (count > 0 && (from === entry.from || from + length === end))
+      records.push(
+        decodeRecords(batchOfRun(log, bytes.subarray(0, length), { offset, count, atMs: entry.atMs })),
+      )
+    from = Math.max(from + 1, await nextIntactEvent(read, from + length, end))
+  }
+  return records.flat()
 }
 
 function batchOfRun(
@@ -209,8 +281,8 @@ export async function retainedRecords(log: OrderLog, entry: Entry): Promise<Kafk
   const events =
     start < from + length &&
     length <= EVENT_BYTES_MAX &&
-    (await log.source.read(segment, start, from + length))
-  if (!events) return []
+    (await log.source.read(segment, start, from + length).catch(acceptedLoss))
+  if (!Buffer.isBuffer(events)) return []
   if (entry.kind === Kind.split && !log.hasEnvelopes) {
     let missing = start - from
     const records = decodeRecords(joinBatch(entry.body, Buffer.concat([Buffer.alloc(missing), events])))

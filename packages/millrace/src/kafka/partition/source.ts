@@ -6,6 +6,7 @@ import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index
 import type { Container } from '../../segment-store/container/container.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import type { BrokerEnv } from '../env.ts'
+import type { ReadBytes } from '../loss/holes.ts'
 import { readLocal, TruncatedError, untilLocalByte } from './entries.ts'
 
 /** A node with too many waiting reads answers at once. */
@@ -89,6 +90,15 @@ export class Source {
       )
         return undefined
       throw error
+    }
+  }
+
+  /** Like `read`, but the result throws `TruncatedError`. */
+  readerOf(id: bigint): ReadBytes {
+    return async (from, to) => {
+      const bytes = await this.read(id, from, to)
+      if (bytes === undefined) throw new TruncatedError(`${this.nameOf(id)} has no bytes at ${from}`)
+      return bytes
     }
   }
 

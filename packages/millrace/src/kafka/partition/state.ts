@@ -23,6 +23,8 @@ export interface Producer {
   batches: StoredBatch[]
   /** The number of its last transaction that has committed here. */
   committed?: number
+  /** Its last batches may be in a hole, so the next one may have any sequence. */
+  mayHaveGap?: true
 }
 
 type StoredBatch = readonly [sequence: number, count: number, offset: number, timestamp: number]
@@ -35,6 +37,13 @@ export interface OpenTransaction {
 
 /** `stableAfter` is the last stable offset after its marker, which ends a search. */
 type Aborted = readonly [producerId: number, firstOffset: number, marker: number, stableAfter: number]
+
+/** Offsets whose entries the state has never seen, and the transactions that may have ended there. */
+interface Loss {
+  readonly from: number
+  readonly to: number
+  readonly transactions: readonly (readonly [producerId: number, firstOffset: number])[]
+}
 
 /** How far a segment's events have offsets. */
 export interface Cursor {
@@ -103,6 +112,7 @@ export class PartitionState {
   promoted: Readonly<Record<'term' | 'offset', number>> = { term: 0, offset: 0 }
   /** The offsets that forced promotions have skipped. */
   gaps: (readonly [from: number, to: number])[] = []
+  losses: Loss[] = []
 
   // The cleaner changes `start` and the following without an entry, and then writes a snapshot.
   base: Base | undefined
@@ -144,6 +154,28 @@ export class PartitionState {
     }
   }
 
+  /** Passes a hole, and ends the open transactions of these producers. */
+  skip({ offset, count, size, timestampMax }: Entry, producers: ReadonlySet<number>): void {
+    assert(offset + count >= this.end, 'A hole gives no offset back')
+    const transactions = Array.from(producers, (id) => [id, this.open.get(id)!.firstOffset] as const)
+    this.losses.push({ from: this.end, to: offset + count, transactions })
+    for (const id of producers) this.open.delete(id)
+    for (const producer of this.producers.values()) producer.mayHaveGap = true
+    this.end = offset + count
+    this.size = Math.max(this.size, size)
+    this.timestampMax = Math.max(this.timestampMax, timestampMax)
+    if (this.copiedTo >= this.heldTo) this.copiedTo = this.end
+  }
+
+  /** Whether the entry has records of a transaction whose outcome is lost. That stays so if the chunk is put back. */
+  isInDoubt({ kind, offset, body }: Entry): boolean {
+    if (kind !== Kind.held || this.losses.length === 0) return false
+    const { producerId, isTransactional, isControl } = headerOf(body)
+    const covers = ({ from, to, transactions }: Loss): boolean =>
+      offset < to && offset >= (transactions.find(([id]) => id === producerId)?.[1] ?? from)
+    return isTransactional && !isControl && this.losses.some(covers)
+  }
+
   /** The open transactions that began before the last promotion. No coordinator at this site knows them. */
   inherited(): [producerId: number, transaction: OpenTransaction][] {
     return [...this.open].filter(([, { firstOffset }]) => firstOffset < this.promoted.offset)
@@ -172,7 +204,7 @@ export class PartitionState {
     if (same !== undefined) return { offset: same[2], timestamp: same[3] }
     const [sequence = 0, records = 0] = batches.at(-1) ?? []
     const expected = (sequence + records) % SEQUENCES
-    if (baseSequence === expected) return undefined
+    if (baseSequence === expected || producer.mayHaveGap) return undefined
     throw new KafkaError(
       Code.OUT_OF_ORDER_SEQUENCE_NUMBER,
       `Expected sequence ${expected}, not ${baseSequence}`,
@@ -225,6 +257,7 @@ export class PartitionState {
     for (const [name, all] of Object.entries({ producers, aborted: this.aborted }))
       for (let at = 0; at < all.length; at += ITEMS_PER_PART)
         parts.push({ [name]: all.slice(at, at + ITEMS_PER_PART) })
+    Object.assign(parts[0]!, { parts: parts.length })
     return parts.map((part) => Buffer.from(textOfMessage(part)))
   }
 
@@ -232,10 +265,12 @@ export class PartitionState {
     const {
       producers = [],
       aborted = [],
+      parts: _,
       ...rest
     } = messageOfText(part.toString()) as {
       producers?: [number, Producer][]
       aborted?: Aborted[]
+      parts?: number
     }
     Object.assign(this, rest)
     for (const [id, producer] of producers) this.producers.set(id, producer)
@@ -258,7 +293,12 @@ export class PartitionState {
     assert(header.baseOffset === offset && header.count === count, 'A batch has the offsets of its entry')
     const { producerId, producerEpoch: epoch } = header
     if (producerId < 0) return
-    const producer = this.producers.get(producerId) ?? { epoch, atMs, batches: [] }
+    const producer: Producer = this.producers.get(producerId) ?? {
+      epoch,
+      atMs,
+      batches: [],
+      ...(header.isControl && this.losses.length > 0 && { mayHaveGap: true }),
+    }
     // The order needs to be right only within a minute, and most batches can skip this.
     if (atMs - producer.atMs > 60_000) {
       this.producers.delete(producerId)
@@ -275,6 +315,7 @@ export class PartitionState {
       else this.aborted.push([producerId, open.firstOffset, offset, this.stable])
       return
     }
+    if (producer.mayHaveGap) delete producer.mayHaveGap
     if (producer.batches.push([header.baseSequence, count, offset, header.maxTimestamp]) > BATCHES_KEPT)
       producer.batches.shift()
     if (header.isTransactional && open === undefined)
@@ -282,7 +323,12 @@ export class PartitionState {
   }
 }
 
-function advance(cursor: Cursor, to: number): void {
+/** The number of parts of the snapshot that begins with this one. */
+export function partsOfSnapshot(first: Buffer): number {
+  return (messageOfText(first.toString()) as { parts: number }).parts
+}
+
+export function advance(cursor: Cursor, to: number): void {
   cursor.at = Math.max(cursor.at, to)
   while (cursor.own.length > 0 && cursor.own[0]![0] <= cursor.at)
     cursor.at = Math.max(cursor.at, cursor.own.shift()![1])

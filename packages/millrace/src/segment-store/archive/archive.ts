@@ -15,6 +15,7 @@ import { Acls } from './acls.ts'
 import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile } from './archive-file.ts'
 import { Archiver } from './archiver.ts'
 import { ChunkFormat, prefixOfChunk, storedBytesOf } from './chunk-format.ts'
+import { listLosses, lostName, readLoss } from './losses.ts'
 import { Objects, type ObjectsEvent } from './objects.ts'
 import { attach, type Claim, Ownership, refuseCluster, STORE_NAME } from './ownership.ts'
 import { Pieces } from './pieces.ts'
@@ -28,6 +29,7 @@ const RETRY_MS = 60_000
 const RETRIES = { delayMsMin: RETRY_MS, delayMsMax: RETRY_MS, growth: 1 }
 const SWEEP: Task = { name: 'archive', part: 'sweep' }
 const REPAIR: Task = { name: 'archive', part: 'repair' }
+const LOST: Task = { name: 'archive', part: 'lost chunks' }
 const LISTED_MAX = 100
 
 export interface ArchiveOptions {
@@ -129,6 +131,8 @@ export class Archive implements ContainerArchive {
   readonly #archiver: Archiver
   readonly #removal: Removal
   #mayTakeOver: boolean
+  /** The chunks that the last survey has missed, until they are put back or their loss is accepted. */
+  #lost: MissingChunk[] = []
 
   constructor(parts: ArchiveParts) {
     const { host, directory, store, containers, onEvent } = parts
@@ -334,18 +338,32 @@ export class Archive implements ContainerArchive {
         Math.max(chunk.from, segment.startOffset) < segment.localFrom
       )
     })
-    const task: Task = { name: 'archive', part: 'lost chunks', isObsolete: () => !lost.some(isNeeded) }
-    if (lost.length === 0) this.#tasks.clear(task)
-    else {
-      const first = this.formatOf(lost[0]!.container, lost[0]!.segment).nameOf(lost[0]!.chunk)
-      const problem = `Chunks are missing from ${this.objects.store.url} or cut short: ${lost.length}, such as ${first}`
-      this.#tasks.fail(
-        task,
-        new LogError('damaged', `${problem}. Run \`millrace verify\`, and put them back`),
-      )
+    const isReporting = this.#lost.length > 0
+    this.#lost = lost
+    if (lost.length === 0) this.#tasks.clear(LOST)
+    else if (!isReporting) {
+      const isObsolete = (): boolean => (this.#lost = this.#lost.filter(isNeeded)).length === 0
+      void this.#tasks.retry({ ...LOST, isObsolete }, RETRIES, () => this.#requireRepaired())
     }
     this.#tasks.clear(REPAIR)
     for (const one of missing) if (await this.#ownership.confirm()) await this.#uploadAgain(one)
+  }
+
+  /** `millrace repair` tells no server what it has done, so this asks the archive. */
+  async #requireRepaired(): Promise<void> {
+    const { objects } = this
+    const nameOf = ({ container, segment, chunk }: MissingChunk): string =>
+      this.formatOf(container, segment).nameOf(chunk)
+    const accepted = await listLosses(objects)
+    this.#lost = this.#lost.filter((one) => !accepted.has(nameOf(one)))
+    for (let first; (first = this.#lost[0]) !== undefined; ) {
+      const to = storedBytesOf(first.chunk)
+      if ((await objects.read(nameOf(first), { from: to - 1, to }))?.length !== 1) {
+        const problem = `Chunks are missing from ${objects.store.url} or cut short: ${this.#lost.length}, such as ${nameOf(first)}`
+        throw new LogError('damaged', `${problem}. Run \`millrace repair\``)
+      }
+      if (this.#lost[0] === first) this.#lost.shift()
+    }
   }
 
   /**
@@ -365,6 +383,9 @@ export class Archive implements ContainerArchive {
       if (isSameName) await this.objects.remove(format.nameOf(chunk))
       await this.objects.create(format.nameOf(chunk), [object])
       if (isSameName) return
+      // The lost part keeps its place under a shorter name.
+      const loss = from > named.from && (await readLoss(this.objects, format.nameOf(named)))
+      if (loss) await this.objects.create(lostName(format.nameOf({ ...named, to: from })), [loss])
       if ('operation' in container.submit({ kind: 'archived', segment, chunk })) return
       this.#removal.schedule(format.nameOf(chunk))
     } catch (error) {

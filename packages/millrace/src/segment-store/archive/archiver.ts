@@ -214,7 +214,9 @@ export class Archiver {
     const chunk = refused ?? nextChunk(segment, { term: ownership.file.term, chunkBytes, mayRewrite })
     const isTruncated = (): boolean => segment.deleted || segment.startOffset > chunk.from
     const object = await fillChunk(container, segment, chunk, format).catch((error: unknown) => {
-      if (!(error instanceof LogError) || !isTruncated()) throw error
+      // The small chunk that it would replace is lost. The next attempt leaves that alone, and need not wait.
+      if (error instanceof LogError && error.lost !== undefined) this.#failedAtMs.set(segment, -Infinity)
+      else if (!(error instanceof LogError) || !isTruncated()) throw error
     })
     if (object === undefined || isTruncated() || waitingBytes(segment) === 0) return
     const name = format.nameOf(chunk)

@@ -1,4 +1,7 @@
 /** The losses that an operator has accepted. Each is an object `lost/NAME` in the archive. See docs/formats/chunks.md. */
+import type { ByteRange } from '../../base/object-store.ts'
+import type { LostRange } from '../../protocol/wire/coded-message.ts'
+import type { Segment } from '../state/segment.ts'
 import type { Objects } from './objects.ts'
 
 const LOST_PREFIX = 'lost/'
@@ -18,4 +21,14 @@ export async function listLosses(objects: Pick<Objects, 'list'>): Promise<Set<st
 /** The record of an accepted loss, or undefined. Only its existence matters, so it cannot be corrupt. */
 export function readLoss(objects: Pick<Objects, 'read'>, name: string): Promise<Buffer | undefined> {
   return objects.read(lostName(name))
+}
+
+/** What a segment loses with these bytes of a chunk. The log may still have the last of them. */
+export function lostRangeOf(segment: Segment, range: ByteRange): LostRange {
+  const { sparseIndex, chunks, localFrom, length } = segment
+  const to = Math.min(range.to, localFrom)
+  const chunk = chunks?.find(to - 1)
+  const known = chunk?.isCut === false ? chunk.to : length
+  const next = sparseIndex.between(to, known).find(({ offset }) => offset >= to)?.offset ?? known
+  return { from: range.from, to, next }
 }

@@ -5,6 +5,7 @@
 import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Clock } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
+import type { LostRange } from '../../protocol/wire/coded-message.ts'
 import type { ArchivedPiece } from '../container/reader.ts'
 import { LogError } from '../log/durable-log.ts'
 import type { Segment } from '../state/segment.ts'
@@ -16,6 +17,7 @@ import {
   padded,
   parseChunkName,
 } from './chunk-format.ts'
+import { lostRangeOf, readLoss } from './losses.ts'
 import type { Objects } from './objects.ts'
 
 const PIECE_BYTES_MAX = 4 * 1024 * 1024
@@ -108,7 +110,7 @@ export class Pieces {
       await this.#loading.acquire(charged, { signal: this.#options.closing })
       try {
         this.#shrink()
-        return this.#keep(entry, await this.#load(format, chunk, range))
+        return this.#keep(entry, await this.#load(segment, format, chunk, range))
       } finally {
         this.#loading.release(charged)
       }
@@ -119,8 +121,10 @@ export class Pieces {
     return entry
   }
 
-  async #load(format: ChunkFormat, named: NamedChunk, range: ByteRange): Promise<Loaded> {
+  async #load(segment: Segment, format: ChunkFormat, named: NamedChunk, range: ByteRange): Promise<Loaded> {
     const { objects, untilPresent } = this.#options
+    const path = format.nameOf(named)
+    const isAccepted = async (): Promise<boolean> => (await readLoss(objects, path)) !== undefined
     for (let chunk: NamedChunk | undefined = named; chunk !== undefined; ) {
       const name = format.nameOf(chunk)
       // The last block is longer in a chunk that has replaced the named one.
@@ -128,12 +132,15 @@ export class Pieces {
         range.to + ((CHUNK_BLOCK_BYTES - ((range.to - range.from) % CHUNK_BLOCK_BYTES)) % CHUNK_BLOCK_BYTES)
       const whole = { from: range.from, to: Math.min(end, chunk.to) }
       const stored = await objects.read(name, format.storedRange(chunk, whole))
-      if (stored !== undefined) return { name, blocks: format.checkedBlocks(stored, whole) }
+      if (stored !== undefined) {
+        const blocks = format.checkedBlocks(stored, whole)
+        return { name, blocks, isAccepted: blocks.includes(undefined) && (await isAccepted()) }
+      }
       await untilPresent()
       chunk = await findSubstitute(objects, format, named)
     }
-    const problem = `The chunk ${format.nameOf(named)} is missing from ${objects.store.url}`
-    throw new LogError('damaged', `${problem}. Put it back, for example from an older version of the object`)
+    const lost = (await isAccepted()) ? lostRangeOf(segment, named) : undefined
+    throw chunkError(path, `is missing from ${objects.store.url}`, lost)
   }
 
   #shrink(): void {
@@ -143,7 +150,7 @@ export class Pieces {
         else break
   }
 
-  #keep(entry: Entry, { name, blocks }: Loaded): ArchivedPiece {
+  #keep(entry: Entry, { name, blocks, isAccepted }: Loaded): ArchivedPiece {
     this.#unread.add(entry)
     this.#bytes += entry.to - entry.from
     const slices = (offset: number, bytesMax: number): Buffer[] => {
@@ -162,10 +169,12 @@ export class Pieces {
       // The next read downloads it again, in case the operator has repaired it.
       this.#drop(entry)
       const { url } = this.#options.objects.store
-      throw new LogError(
-        'damaged',
-        `The chunk ${name} in ${url} is corrupt at offset ${offset} of its segment. Replace it with an intact copy`,
-      )
+      const first = Math.floor((offset - entry.from) / CHUNK_BLOCK_BYTES)
+      const intact = blocks.findIndex((block, nth) => nth > first && block !== undefined)
+      const from = entry.from + first * CHUNK_BLOCK_BYTES
+      const to = intact < 0 ? entry.to : entry.from + intact * CHUNK_BLOCK_BYTES
+      const lost = isAccepted ? lostRangeOf(entry.segment, { from, to }) : undefined
+      throw chunkError(name, `in ${url} is corrupt at offset ${offset} of its segment`, lost)
     }
     return { slices }
   }
@@ -181,6 +190,16 @@ export class Pieces {
 interface Loaded {
   readonly name: string
   readonly blocks: readonly (Buffer | undefined)[]
+  /** Whether the loss of its corrupt blocks is accepted. */
+  readonly isAccepted: boolean
+}
+
+function chunkError(path: string, problem: string, lost: LostRange | undefined): LogError {
+  const remedy =
+    lost === undefined
+      ? 'Put it back, or run `millrace repair` to restore it from a backup or to accept the loss'
+      : 'Its loss was accepted. To read on, skip damage or start after it'
+  return new LogError('damaged', `The chunk ${path} ${problem}. ${remedy}`, { path, lost })
 }
 
 /** Whether `chunk` begins with the bytes of `named`, because it is that chunk or has replaced it. */

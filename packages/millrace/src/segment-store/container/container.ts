@@ -426,9 +426,9 @@ export class Container implements FrameSource {
     return this.#failure === undefined && this.#reader.isOnlyInLog(segment, offset)
   }
 
-  /** Excludes the container's own failure, which was reported when it was quarantined. */
+  /** Excludes the container's own failure, which was reported when it was quarantined, and accepted losses. */
   #isCorruptData(error: unknown): error is LogError {
-    return error instanceof LogError && error.code === 'damaged' && error !== this.#failure
+    return error instanceof LogError && error.code === 'damaged' && error !== this.#failure && !error.lost
   }
 
   /** The range of a segment that a quarantined container can still serve; empty for an unknown segment. */

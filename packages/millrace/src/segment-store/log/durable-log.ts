@@ -8,6 +8,7 @@
  * waits for a timer.
  */
 import type { Histogram } from '../../base/collections/histogram.ts'
+import type { LostRange } from '../../protocol/wire/coded-message.ts'
 
 /** The unit in which an extent's bytes are checksummed and read. */
 export interface Block {
@@ -289,15 +290,18 @@ export class LogError extends Error {
   readonly code: LogErrorCode
   readonly path: string | undefined
   readonly position: number | undefined
+  /** With `damaged`, if an operator has accepted the loss. */
+  readonly lost: LostRange | undefined
 
   constructor(
     code: LogErrorCode,
     message: string,
-    options?: { path?: string; position?: number; cause?: unknown },
+    options?: { path?: string; position?: number; lost?: LostRange | undefined; cause?: unknown },
   ) {
     super(message, { cause: options?.cause })
     this.code = code
     this.path = options?.path
     this.position = options?.position
+    this.lost = options?.lost
   }
 }

@@ -88,7 +88,12 @@ export function corruptionReply(
   segment: string,
   intact?: IntactPart,
 ): AnyMessage {
-  return errorMessage(requestId, segment, codedMessage('data-loss', failure.message, intact), UNSPECIFIED)
+  return errorMessage(
+    requestId,
+    segment,
+    codedMessage('data-loss', failure.message, intact, failure.lost),
+    UNSPECIFIED,
+  )
 }
 
 /**
