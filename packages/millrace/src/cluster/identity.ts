@@ -16,7 +16,7 @@ import { NOBODY, type Roster } from './roster.ts'
 
 export const IDENTITY_NAME: string = CLUSTER_IDENTITY_NAME
 /** An empty object: the cluster has had authentication. A node's own disk cannot be trusted to remember that. */
-const LOCKED_NAME = 'cluster/locked'
+export const LOCKED_NAME = 'cluster/locked'
 /** The name in the certificates of the peer port. */
 export const PEER_NAME = 'peer.millrace'
 const SAVES_MAX = 16

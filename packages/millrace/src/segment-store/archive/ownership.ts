@@ -123,9 +123,14 @@ export async function checkIdentity(
     )
 }
 
-/** Throws `ObjectStoreError` if the object `store` names another format. */
+/** Throws `ObjectStoreError` if the object `store` names another format, or marks a backup. */
 export function checkArchiveFormat(url: string, bytes: Buffer): void {
-  const { format } = parsed(bytes)
+  const { format, backupOf } = parsed(bytes)
+  if (backupOf !== undefined)
+    throw new ObjectStoreError(
+      'invalid',
+      `${url} holds the backups of a cluster, and is not an archive. Use \`millrace restore\` to restore one to another place`,
+    )
   if (typeof format !== 'number' || format === FORMAT) return
   throw new ObjectStoreError(
     'invalid',
@@ -272,7 +277,11 @@ function jsonOf(value: object): Buffer {
   return Buffer.from(`${JSON.stringify(value)}\n`)
 }
 
-function parsed(bytes: Buffer): { readonly format?: unknown; readonly store?: unknown } {
+function parsed(bytes: Buffer): {
+  readonly format?: unknown
+  readonly backupOf?: unknown
+  readonly store?: unknown
+} {
   try {
     return (JSON.parse(bytes.toString()) as object | null) ?? {}
   } catch {

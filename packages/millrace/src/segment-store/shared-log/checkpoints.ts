@@ -70,13 +70,13 @@ export class Checkpoints {
     return this.#parse(id, start.length >= endOfHeader(start) ? start : await this.#read(id))
   }
 
-  async load(id: CheckpointId): Promise<{ header: CheckpointHeader; state: Buffer }> {
+  async load(id: CheckpointId): Promise<{ header: CheckpointHeader; state: Buffer; bytes: Buffer }> {
     const bytes = await this.#read(id)
     const header = this.#parse(id, bytes)
     const state = bytes.subarray(endOfHeader(bytes), -4)
     if (bytes.length < endOfHeader(bytes) + 4 || crc32(state) !== bytes.readUInt32BE(bytes.length - 4))
       throw this.#corrupt(id)
-    return { header, state }
+    return { header, state, bytes }
   }
 
   remove(id: CheckpointId): Promise<void> {

@@ -1,0 +1,104 @@
+/** Reads the backups of a cluster. An outage or a refusal rejects with `ObjectStoreError`. */
+import type { Host } from '../../base/host.ts'
+import { Objects } from '../../segment-store/archive/objects.ts'
+import type { LogError } from '../../segment-store/log/durable-log.ts'
+import type { CutSource } from '../maintenance/contents.ts'
+import type { StorageOptions } from '../maintenance/storage.ts'
+import { ClusterError } from '../options.ts'
+import { readFile } from './journal-files.ts'
+import { bytesOf, listManifests, type Manifest, readManifests, readMarker } from './manifest.ts'
+
+type Options = Pick<StorageOptions, 'signal' | 'onRetry'>
+
+export interface OpenedBackup extends CutSource {
+  readonly manifest: Manifest
+  close(): void
+}
+
+/** `error` means that the manifest is corrupt. `bytes` includes the objects that other backups share. */
+export type ListedBackup =
+  | { readonly number: number; readonly atMs: number; readonly bytes: number; readonly chunks: number }
+  | { readonly number: number; readonly error: LogError }
+
+/** The caller closes its `store`. */
+export async function openDestination(
+  host: Host,
+  url: string,
+  { signal, onRetry }: Options,
+): Promise<Objects> {
+  return new Objects({
+    host,
+    store: await host.objectStores.open(url),
+    closing: signal ?? new AbortController().signal,
+    failsFast: true,
+    onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),
+  })
+}
+
+/** Whether a cluster was backed up to this URL, even if that did not finish. */
+export async function isClusterBackup(host: Host, url: string, options: Options = {}): Promise<boolean> {
+  const objects = await openDestination(host, url, options)
+  try {
+    return (await readMarker(objects)) !== undefined || (await listManifests(objects)).length > 0
+  } finally {
+    objects.store.close()
+  }
+}
+
+/** Oldest first. */
+export async function listBackups(host: Host, url: string, options: Options = {}): Promise<ListedBackup[]> {
+  const objects = await openDestination(host, url, options)
+  const backups: ListedBackup[] = []
+  try {
+    for await (const { number, manifest, error } of readManifests(objects))
+      backups.unshift(
+        manifest === undefined
+          ? { number, error }
+          : { number, atMs: manifest.cut.atMs, bytes: bytesOf(manifest), chunks: manifest.chunks.length },
+      )
+    return backups
+  } finally {
+    objects.store.close()
+  }
+}
+
+/**
+ * Opens the backup with this number, or the newest. Rejects with `ClusterError` if there is none, and with `LogError` if its
+ * manifest is corrupt.
+ */
+export async function openBackup(
+  host: Host,
+  url: string,
+  options: Options & { readonly number?: number | undefined } = {},
+): Promise<OpenedBackup> {
+  const objects = await openDestination(host, url, options)
+  const close = (): void => objects.store.close()
+  try {
+    const manifest = await findManifest(objects, options.number)
+    const journals: CutSource['journals'] = {
+      pace: manifest.pace,
+      read: (from, until) => readFile(objects, from, until),
+    }
+    return { manifest, cut: manifest.cut, objects, journals, signal: objects.wait.signal, close }
+  } catch (error) {
+    close()
+    throw error
+  }
+}
+
+async function findManifest(objects: Objects, wanted: number | undefined): Promise<Manifest> {
+  const { url } = objects.store
+  const others: number[] = []
+  for await (const { number, manifest, error } of readManifests(objects)) {
+    if (number !== (wanted ?? number)) others.unshift(number)
+    else if (manifest === undefined) throw error
+    else return manifest
+  }
+  if (others.length > 0)
+    throw new ClusterError(`${url} has no backup ${wanted}. Choose from: ${others.join(', ')}`)
+  throw new ClusterError(
+    (await readMarker(objects)) === undefined
+      ? `${url} has no backup of a cluster. Check the URL and any mount`
+      : `${url} has no complete backup: no manifest is in backups/. If a backup was interrupted, run \`millrace backup\` again`,
+  )
+}
