@@ -72,11 +72,6 @@ export class Containers {
     )
   }
 
-  /** The containers whose adoption has finished, also if it has quarantined them. */
-  get terms(): [container: number, term: number][] {
-    return Array.from(this.#loaded, ([id, { term }]) => [id, term])
-  }
-
   /** Call with each new roster, before anything else sees it: a chunk gets the roster's version as its term. */
   follow(self: MemberId | undefined): void {
     const { owners } = this.#parts.rosters.current

@@ -295,7 +295,6 @@ export class ClusterNode {
       clock: this.#host.clock,
       log,
       holdChunks: () => store.archive!.holdChunks(),
-      terms: () => containers.terms,
     })
     const controller = new ClusterController({
       ...services,

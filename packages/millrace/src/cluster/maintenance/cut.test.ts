@@ -53,6 +53,20 @@ test('cut: a quarantined container does not hide the others', () =>
     )
   }))
 
+test('cut: starts again if a container is adopted after its checkpoint was chosen', (t) =>
+  play(async (cluster, writes, storage) => {
+    const adoption = cluster.hold('a', ({ kind, name }) => kind === 'create' && name.includes('checkpoints/'))
+    cluster.kill('b')
+    await adoption.reached
+    const listed = await storage.checkpoints.list()
+    t.mock.method(storage.checkpoints, 'list').mock.mockImplementationOnce(async () => {
+      adoption.release()
+      await writes.write(8)
+      return listed
+    })
+    strictEqual(await writes.countIn(await takeCut(storage)), 16)
+  }))
+
 test('cut: running nodes that the tool cannot reach are named, and not fenced', () =>
   play(async ({ world, servers }, _, storage) => {
     for (const name of 'ab') world.network.block('tool', name)

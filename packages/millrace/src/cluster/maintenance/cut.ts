@@ -84,9 +84,9 @@ async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'ident
   let problem: string | undefined
   for (const owner of owners) {
     const reply = replies[before.members.indexOf(owner)]!
-    if (reply instanceof Error && isProofOfCopy(reply.cause, before))
-      throw copyOfRunningError(objects.store, owner)
-    problem ??= reply instanceof Error ? reply.message : unadopted(before, owner, new Map(reply.terms))
+    if (!(reply instanceof Error)) continue
+    if (isProofOfCopy(reply.cause, before)) throw copyOfRunningError(objects.store, owner)
+    problem ??= reply.message
   }
   // Running nodes evict the dead ones.
   if (problem !== undefined && (isRunning || (await isAnyAlive(storage, owners)))) return problem
@@ -98,22 +98,16 @@ async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'ident
   if (typeof ends === 'string') return ends
 
   const after = (await backend.membership.read())!
-  const moved = after.owners.findIndex(
-    ({ member, term }, id) => member !== before.owners[id]!.member || term !== before.owners[id]!.term,
-  )
+  const moved = before.owners.findIndex((_, id) => ownershipOf(before, id) !== ownershipOf(after, id))
   if (moved >= 0) return `container ${moved} has moved to another node`
   const checkpoints = before.owners.map((_, id) => listed.get(id)?.at(-1))
   return { roster: before, atMs, checkpoints, ended: [...before.ended, ...ends] }
 }
 
-/** Until a container is adopted, its newest checkpoint does not lead to its owner's journal. */
-function unadopted(
-  { owners }: Roster,
-  owner: Member,
-  terms: ReadonlyMap<number, number>,
-): string | undefined {
-  const container = owners.findIndex(({ member, term }, id) => member === owner.id && terms.get(id) !== term)
-  return container < 0 ? undefined : `the node ${owner.name} has not loaded container ${container}`
+/** An owner logs nothing until the roster has its first checkpoint (rule R1). Only that one leads to the owner's journal. */
+function ownershipOf({ owners, saved }: Roster, container: number): string {
+  const { member, term } = owners[container]!
+  return `${member} ${term} ${saved?.[container]?.term ?? 0}`
 }
 
 async function isAnyAlive({ host, backend }: Storage, members: readonly Member[]): Promise<boolean> {

@@ -12,8 +12,8 @@ export type Held = 'all' | 'chunks' | 'nothing'
 
 /** The tool chooses each `id` at random. */
 export interface CutCalls {
-  /** Replaces the hold with this id. The reply has the containers whose adoption has finished. */
-  hold(request: { id: string; held: Held }): Promise<{ terms: [container: number, term: number][] }>
+  /** Replaces the hold with this id. */
+  hold(request: { id: string; held: Held }): Promise<object>
   /** The node logs no operations until `resume`. */
   pause(request: { id: string }): Promise<object>
   /** `end` follows all that the node had logged at the pause. It is absent if the pause has expired or the journal has ended. */
@@ -25,8 +25,6 @@ export interface HoldsParts {
   readonly log: Pick<SharedLog, 'pause'>
   /** See `Archive.holdChunks`. */
   holdChunks(): () => void
-  /** See `Containers.terms`. */
-  terms(): [container: number, term: number][]
 }
 
 export class Holds {
@@ -45,7 +43,7 @@ export class Holds {
   readonly calls: CutCalls = {
     hold: async ({ id, held }) => {
       this.#hold(id, held)
-      return { terms: this.#parts.terms() }
+      return {}
     },
 
     pause: async ({ id }) => {

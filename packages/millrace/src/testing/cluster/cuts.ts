@@ -114,7 +114,7 @@ function distant(host: Host): Host {
   const { network, clock, random } = host
   const connect: typeof network.connect = async (...args) => {
     const connection = await network.connect(...args)
-    const [write, delayMs] = [connection.write.bind(connection), random.pick([1, 50, 200])]
+    const [write, delayMs] = [connection.write.bind(connection), [1, 50, 200][random.integer(3)]!]
     connection.write = (data) => (clock.setTimer(delayMs, () => write(data)), true)
     return connection
   }
