@@ -29,6 +29,9 @@ export interface ClusterBackupOptions extends StorageOptions {
 }
 
 export interface ClusterBackup {
+  /** The URLs of the source and the destination, without secrets. */
+  readonly archive: string
+  readonly backup: string
   readonly number: number
   /** The backup has all that was acknowledged before this time, by the clock of this process. */
   readonly atMs: number
@@ -90,7 +93,14 @@ async function backUp(
   )
   onProgress('Removing old backups', 0)
   await warnIfFails(destination.prune(), 'unused objects stay until the next one')
-  return { number, atMs: cut.atMs, bytes: bytesOf(manifest), copiedBytes: destination.copiedBytes }
+  return {
+    archive: from.url,
+    backup: to.url,
+    number,
+    atMs: cut.atMs,
+    bytes: bytesOf(manifest),
+    copiedBytes: destination.copiedBytes,
+  }
 }
 
 async function copy(storage: Storage, destination: Destination, onProgress: OnProgress): Promise<Manifest> {

@@ -10,8 +10,9 @@ import { onSuspend } from '../../signals.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 import { withProgress } from './progress.ts'
+import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } from './storage.ts'
 
-interface Options {
+interface Options extends StorageFlags {
   readonly data: string
   readonly keep: number
   readonly chunks: boolean
@@ -19,28 +20,48 @@ interface Options {
 }
 
 const BACKUP_HELP = `
-Takes a consistent snapshot of the store, even while it is in use. Later backups to the same directory copy only what
+Takes a consistent snapshot of the store, even while it is in use. Later backups to the same place copy only what
 is new. When one is complete, the oldest beyond --keep are removed.
 
-The backup includes the users file. If a stopped server keeps that file outside its data directory, pass --users.
+A single server's backup includes the users file. If a stopped server keeps that outside its directory, pass --users.
 It also includes the chunks of the archive. With --no-chunks, a restore needs the archive for older events.
+
+For a cluster, pass the --cluster and --archive of its nodes. The command needs the same access to the storage as a node,
+and must reach the peer ports of running nodes. The backup includes all chunks, but not the nodes' users file.
 
 Examples:
   millrace backup /mnt/backup/monday
-  millrace backup /mnt/backup/orders --data ./data --keep 7`
+  millrace backup /mnt/backup/orders --data ./data --keep 7
+  millrace backup s3://backups/orders --cluster archive --archive s3://my-bucket/millrace --keep 7`
 
 export function backupCommand(terminal: Terminal): Command {
   return addDataOption(
-    new Command('backup').description('back up a store, even while it is in use'),
+    addStorageOptions(
+      new Command('backup').description('back up a store or a cluster, even while it is in use'),
+    ),
     'data directory',
   )
-    .argument('<directory>', 'backup directory')
+    .argument('<destination>', 'a directory, or for a cluster also s3://BUCKET/PREFIX')
     .option('--keep <count>', 'how many backups to keep', parsePositiveInteger, 1)
     .option('--no-chunks', "leave out the chunks of a single server's archive")
     .addOption(usersOption())
     .option('--json', 'print JSON')
     .addHelpText('after', BACKUP_HELP)
-    .action(async (to: string, options: Options & { readonly users?: string }) => {
+    .action(async (to: string, options: Options & { readonly users?: string }, command: Command) => {
+      const storage = storageOf(options)
+      if (storage !== undefined) {
+        if (!options.chunks || command.getOptionValueSource('users') === 'cli')
+          throw new CommandError(
+            Exit.usage,
+            `${options.chunks ? '--users' : '--no-chunks'} applies only to a single server. Remove it`,
+          )
+        return backUpStorage(terminal, { ...storage, to }, options)
+      }
+      if (options.archive !== undefined)
+        throw new CommandError(
+          Exit.usage,
+          "A single server's data directory names its archive. Remove --archive",
+        )
       const { data: from, users } = options
       await checkStore(from)
       if (users !== undefined && !existsSync(users))
@@ -83,6 +104,24 @@ export function backupCommand(terminal: Terminal): Command {
         `${text}\n${access}${archive}`,
       )
     })
+}
+
+async function backUpStorage(
+  terminal: Terminal,
+  where: NamedStorage & { readonly to: string },
+  options: Options,
+): Promise<void> {
+  const { backUpCluster } = await import('../../../server/maintenance/cluster-backup.ts')
+  const onWarning = (message: string): void => terminal.note(`Warning: ${message}`)
+  const copied = await withProgress(terminal, (shown) =>
+    backUpCluster({ host: nodeHost(), ...where, keep: options.keep, onWarning, ...shown }),
+  )
+  const { archive, backup, number, atMs, bytes, copiedBytes } = copied
+  await terminal.result(
+    options,
+    { ...copied, users: null },
+    `Backed up ${archive} to ${backup}: ${showBytes(bytes)}, ${showBytes(copiedBytes)} copied. This is backup ${number}.\nIt has everything that was acknowledged before ${new Date(atMs).toISOString()}. The nodes' users file is not included.`,
+  )
 }
 
 /** On Ctrl-Z, releases the directory before suspending, so that other processes are not blocked. Restarts on resume. */
