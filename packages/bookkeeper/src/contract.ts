@@ -28,6 +28,8 @@ export interface JournalWriter {
 export interface Membership<Roster> {
   readonly read: () => Promise<Roster | undefined>
   readonly propose: (next: Roster) => Promise<boolean>
+  readonly lastIntact: () => Promise<{ roster: Roster | undefined; version: number }>
+  readonly replace: (next: Roster) => Promise<boolean>
   readonly isAlive: (member: number) => Promise<boolean>
 }
 

@@ -10,6 +10,7 @@ import {
 } from '../segment-store/archive/ownership.ts'
 import { checkStorage } from '../segment-store/archive/probe.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
+import { decodeChecked, encodeChecked } from '../segment-store/shared-log/checked-json.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { ClusterError } from './options.ts'
 import { NOBODY, type Roster } from './roster.ts'
@@ -36,13 +37,9 @@ export interface ClusterIdentity {
 /** Undefined unless the archive is a cluster's. */
 export async function readIdentity(objects: Objects): Promise<ClusterIdentity | undefined> {
   const bytes = await objects.read(IDENTITY_NAME)
-  try {
-    return bytes && (JSON.parse(bytes.toString()) as ClusterIdentity)
-  } catch (cause) {
-    throw new ClusterError(`${IDENTITY_NAME} in ${objects.store.url} is corrupt. Put back an intact copy`, {
-      cause,
-    })
-  }
+  const identity = decodeChecked<ClusterIdentity>(bytes)
+  if (bytes === undefined || identity !== undefined) return identity
+  throw new ClusterError(`${IDENTITY_NAME} in ${objects.store.url} is corrupt. Run \`millrace repair\``)
 }
 
 /** Founds a cluster in an empty archive. Of concurrent founders, one decides. */
@@ -91,7 +88,7 @@ export async function createIdentity(
     server: makeCertificate(authority, { ...validity, name: PEER_NAME, hosts: [PEER_NAME] }),
     client: makeCertificate(authority, { ...validity, name: PEER_NAME }),
   }
-  await objects.create(IDENTITY_NAME, [Buffer.from(`${JSON.stringify({ ...identity, peers })}\n`)])
+  await objects.create(IDENTITY_NAME, [encodeChecked({ ...identity, peers })])
   const created = (await readIdentity(objects))!
   await markArchive(objects, created.store)
   return created

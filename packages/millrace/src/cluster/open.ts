@@ -43,6 +43,7 @@ import {
   readIdentity,
   refuseIfLocked,
 } from './identity.ts'
+import { lostRoster } from './lost-roster.ts'
 import { ClusterError, type ClusterEvent, type ClusterOptions } from './options.ts'
 import type { Roster } from './roster.ts'
 import { Rosters } from './rosters.ts'
@@ -151,9 +152,14 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       roster = await backend.membership.read()
       if (isUsed && roster === undefined)
         throw new ClusterError(
-          `The cluster of ${bucket.url} has run before, but ${cluster.backend} does not have its roster. Check --cluster`,
+          `The cluster of ${bucket.url} has run before, but ${cluster.backend} does not have its roster. Check --cluster. If it is right, run \`millrace repair\``,
         )
     }
+    if (
+      identity === undefined &&
+      (kind === 'archive' || roster?.locations.some((one) => one.url === objects.store.url))
+    )
+      throw new ClusterError(`cluster/identity is missing from ${bucket.url}. Run \`millrace repair\``)
     if (identity === undefined || (roster !== undefined && roster.store !== identity.store))
       throw new ClusterError(
         `The cluster at ${cluster.backend} has another archive than ${bucket.url}. Give all its nodes the same --archive. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
@@ -164,6 +170,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     await runObject.create()
     if (roster !== undefined)
       await refuseCopy({ host, kind, objects: first, backend, identity, runObject }, roster)
+    const lost = roster && (await lostRoster({ objects, backend, checkpoints }, roster))
+    if (lost !== undefined) throw lost
     await (options.hasAuthentication() ? lockCluster(first) : refuseIfLocked(first))
     if (roster === undefined) await markArchive(first, identity.store)
     if (known === undefined) onEvent({ kind: 'founded', archive: bucket.url })

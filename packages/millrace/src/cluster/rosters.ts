@@ -68,7 +68,8 @@ export class Rosters {
         const next = nextRoster(this.#current, update)
         if (next === undefined) return
         if (await this.#membership.propose(next)) return this.learn(next)
-        await this.read()
+        // Nothing later is stored, so the current roster is lost. This node has it from a peer, and puts it back.
+        if ((await this.read()).version < next.version) await this.#membership.replace(this.#current)
       }
     })
   }

@@ -64,7 +64,14 @@ test('old formats: a node refuses a cluster, and changes no object', async () =>
     const { objects } = cluster.bucket
     for (const [name, content] of objects)
       if (/^cluster\/(identity|rosters)/.test(name))
-        objects.set(name, Buffer.from(String(content).replace(/"format":\d+/, `"format":${OLD}`)))
+        objects.set(
+          name,
+          Buffer.from(
+            String(content)
+              .replace(/"format":\d+/, `"format":${OLD}`)
+              .replace(/,"crc":\d+/, ''),
+          ),
+        )
     const before = new Map(objects)
     await rejects(cluster.start('b'), TOO_OLD)
     deepStrictEqual(objects, before)

@@ -124,6 +124,8 @@ function limited(
     membership: {
       read: () => limit(membership.read()),
       propose: (...args) => limit(membership.propose(...args)),
+      lastIntact: () => limit(membership.lastIntact()),
+      replace: (next) => limit(membership.replace(next)),
       isAlive: (...args) => limit(membership.isAlive(...args)),
     },
     journals: {

@@ -93,6 +93,10 @@ export interface Membership<Roster extends { readonly version: number }> {
    * mean that `next` was stored, its answer was lost, and it was replaced since.
    */
   propose(next: Roster): Promise<boolean>
+  /** For a repair: the newest roster that can be read, and the highest version that is known to have been stored. */
+  lastIntact(): Promise<{ roster: Roster | undefined; version: number }>
+  /** For a repair: stores `next` after a gap or a corrupt roster. False if its version is taken. */
+  replace(next: Roster): Promise<boolean>
   /** Whether the member's journal is open in a living process. It may take seconds. Safety never depends on it. */
   isAlive(member: MemberId, known?: Position): Promise<boolean>
 }

@@ -20,6 +20,7 @@ import {
   type Pace,
   type Position,
 } from './backend.ts'
+import { decodeChecked, encodeChecked } from './checked-json.ts'
 import {
   fileName,
   journalName,
@@ -37,6 +38,8 @@ const AHEAD = { records: 32, bytes: 32 * MIB }
 const REMOVALS_MAX = 16
 /** A fence gives up after losing so many races against the writer. */
 const RACES_MAX = 3
+/** A repair fills at most so many versions of lost rosters. */
+const GAP_MAX = 100
 /** An idle journal grows every 2 s. */
 const ALIVE = { looks: 5, pauseMs: 1000 }
 
@@ -88,8 +91,10 @@ class BucketJournals implements Journals {
   }
 
   async fence(member: MemberId, known?: Position): Promise<Position | 'alive'> {
+    // An earlier fence also shows which records there were.
+    known ??= (await this.#listFrom(member, undefined)).findLast(({ bytes }) => bytes === 0)
     const acknowledged = known?.record ? { file: known.file, record: known.record - 1 } : undefined
-    let at = await this.#durableThrough(member, acknowledged ?? known)
+    let at = await this.#durableThrough(member, acknowledged)
     let races = 0
     const endAt = async (position: Position): Promise<Found> => {
       let found = await this.#envelope(position)
@@ -305,45 +310,76 @@ function bucketMembership<Roster extends { readonly version: number }>(
   isAlive: Membership<Roster>['isAlive'],
 ): Membership<Roster> {
   let known: { readonly name: string; readonly roster: Roster } | undefined
-  const membership: Membership<Roster> = {
+
+  async function readNewest(): Promise<Roster | undefined> {
+    const before = known
+    let name: string | undefined
+    await objects.list(ROSTERS, (object) => (name = object.name), before?.name)
+    if (name === undefined) return before?.roster
+    const roster = decodeChecked<Roster>(await objects.read(name))
+    if (roster === undefined)
+      throw new LogError(
+        'damaged',
+        `The roster ${name} in ${objects.store.url} is corrupt. Run \`millrace repair\``,
+        { path: name },
+      )
+    known = { name, roster }
+    return roster
+  }
+
+  async function create(next: Roster): Promise<boolean> {
+    const [name, content] = [rosterName(next.version), encodeChecked(next)]
+    const isOwn =
+      (await objects.create(name, [content])) === 'created' ||
+      (await objects.read(name))?.equals(content) === true
+    if (isOwn && next.version > (known?.roster.version ?? 0)) known = { name, roster: next }
+    return isOwn
+  }
+
+  async function versions(): Promise<number[]> {
+    const listed: number[] = []
+    await objects.list(ROSTERS, ({ name }) => listed.push(Number(name.slice(ROSTERS.length))))
+    return listed
+  }
+
+  return {
     isAlive,
 
     async read() {
-      const before = known
+      const before = known?.roster
       // A read costs a tenth of a listing, and nearly always finds nothing new.
-      if (before !== undefined && (await objects.read(rosterName(before.roster.version + 1))) === undefined)
-        return before.roster
-      let name: string | undefined
-      await objects.list(ROSTERS, (object) => (name = object.name), before?.name)
-      if (name === undefined) return before?.roster
-      const roster = parseRoster<Roster>(await objects.read(name), name, objects.store.url)
-      known = { name, roster }
-      return roster
+      if (before !== undefined && (await objects.read(rosterName(before.version + 1))) === undefined)
+        return before
+      return readNewest()
     },
 
     async propose(next) {
       // A free name alone would also accept a version that leaves a gap.
-      const newest = known?.roster.version === next.version - 1 ? known.roster : await membership.read()
-      if (newest !== undefined && newest.version !== next.version - 1) return false
-      const [name, content] = [rosterName(next.version), Buffer.from(`${JSON.stringify(next)}\n`)]
-      const isOwn =
-        (await objects.create(name, [content])) === 'created' ||
-        (await objects.read(name))?.equals(content) === true
-      if (isOwn && next.version > (known?.roster.version ?? 0)) known = { name, roster: next }
-      return isOwn
+      const newest = known?.roster.version === next.version - 1 ? known.roster : await readNewest()
+      return (newest === undefined || newest.version === next.version - 1) && create(next)
     },
-  }
-  return membership
-}
 
-function parseRoster<Roster>(bytes: Buffer | undefined, path: string, url: string): Roster {
-  try {
-    return JSON.parse(String(bytes)) as Roster
-  } catch (cause) {
-    throw new LogError('damaged', `The roster ${path} in ${url} is corrupt. Run \`millrace repair\``, {
-      cause,
-      path,
-    })
+    async lastIntact() {
+      const listed = await versions()
+      const version = listed.at(-1) ?? 0
+      let roster: Roster | undefined
+      while (roster === undefined && listed.length > 0)
+        roster = decodeChecked<Roster>(await objects.read(rosterName(listed.pop()!)))
+      return { roster, version }
+    },
+
+    async replace(next) {
+      const newest = (await versions()).at(-1)
+      if ((newest ?? 0) >= next.version || !(await create(next))) return false
+      // A paused node looks only for the version after its own, and would continue in the gap.
+      for (
+        let version = next.version - 1;
+        version > Math.max(newest ?? Infinity, next.version - GAP_MAX);
+        version--
+      )
+        await create({ ...next, version })
+      return true
+    },
   }
 }
 
