@@ -28,6 +28,8 @@ async function play(scenario: (scene: Scene) => Promise<void>): Promise<void> {
     const cluster = new CheckedCluster(world, { containers: CONTAINERS, cluster: { lingerMs: 0 } })
     const { objects } = cluster.bucket
     cluster.excuses = ({ code }) => code === 'damaged'
+    // On one machine, `a` knows at once when `b` has died.
+    world.node('b', { on: world.node('a') })
     for (const name of 'ab') await cluster.start(name)
     const store = cluster.client('client')
     const streamIn = async (container: number): Promise<Stream<string>> => {

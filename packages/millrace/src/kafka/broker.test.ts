@@ -8,7 +8,7 @@ import { simulate } from '../testing/sim/simulate.ts'
 
 const PORT = 9092
 
-test('kafka broker: a node that has been replaced unnoticed gives no final answer from its old state', async () => {
+test('kafka broker: a node that has been replaced unnoticed gives no final answer from its old state', async (t) => {
   await simulate(1, async (world) => {
     const listen = { kafka: { address: { host: '0.0.0.0', port: PORT } } }
     const cluster = new CheckedCluster(world, { containers: 1, listen })
@@ -40,6 +40,7 @@ test('kafka broker: a node that has been replaced unnoticed gives no final answe
 
     // Node a hears from neither the bucket nor node b, and b takes it for dead.
     const held = cluster.hold('a', () => true)
+    t.mock.method(world.node('b').host.processes, 'stateOf', () => 'gone')
     world.network.conditions.refuseChance = 1
     world.network.breakConnections('a', 'b')
     while (cluster.servers.get('b')!.store.containers[0]!.failure !== undefined) await world.sleep(10)
