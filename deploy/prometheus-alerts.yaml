@@ -121,7 +121,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: The node {{ $labels.instance }} cannot reach a running node, so calls to the controller may stall. Check the network between their peer ports.
+          summary: The node {{ $labels.instance }} cannot reach a running node, so it is isolated, or calls may stall. Check the network between their peer ports.
       - alert: MillraceFrequentFailovers
         expr: sum by (job) (increase(millrace_cluster_failovers_total[30m])) > 2.5
         labels: { severity: warning }

@@ -71,6 +71,11 @@ export class AdmissionControl {
     return () => flow.close()
   }
 
+  /** Closes all connections from outside the process. */
+  disconnectClients(reason: Error): void {
+    for (const flow of this.#shared.pools.clients) flow.disconnect(reason)
+  }
+
   stats(): AdmissionStats {
     const { pools, evictions } = this.#shared
     const usage = noUsage()
@@ -259,8 +264,13 @@ class OpenFlow implements Flow, Holder, Task {
   evict(reason: string): void {
     if (this.#isClosed) return
     this.#shared.evictions++
+    this.disconnect(new Error(reason))
+  }
+
+  disconnect(reason: Error): void {
+    if (this.#isClosed) return
     this.close()
-    this.#handler.evict(new Error(reason))
+    this.#handler.evict(reason)
   }
 
   /** The scheduler has time for this flow. */

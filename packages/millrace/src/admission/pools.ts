@@ -34,6 +34,8 @@ export function noUsage(): Usage {
 export interface Holder {
   readonly bytes: Usage
   evict(reason: string): void
+  /** Like `evict`, but not for lack of resources. */
+  disconnect(reason: Error): void
 }
 
 export class Principal {
@@ -61,6 +63,11 @@ export class Pools {
 
   constructor(budget: Budget) {
     this.budget = budget
+  }
+
+  /** The flows from outside the process. */
+  get clients(): Holder[] {
+    return [this.anonymous, ...this.#authenticated.values()].flatMap(({ flows }) => [...flows])
   }
 
   get connections(): number {

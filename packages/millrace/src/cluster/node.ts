@@ -1,6 +1,7 @@
 /**
  * A node of a cluster. It joins as a member, serves the containers that the roster gives it, and leaves when it is drained.
  * If its journal is fenced or stays silent, it drops its containers and joins as a new member. Its ports stay open meanwhile.
+ * It does the same if a partition isolates it, but turns clients away until it has joined.
  */
 import {
   type Address,
@@ -27,10 +28,11 @@ import { ClusterController, type ControllerHost } from './controller.ts'
 import { Holds } from './maintenance/hold.ts'
 import { copyOfRunningError, isProofOfCopy, withLocation } from './copies/original.ts'
 import { runObjectCollector } from './copies/run-objects.ts'
+import { PARTITION_CHECK_MS, Partitions } from './liveness/partitions.ts'
 import { type Dependency, type NodeOptions, type OpenedNode, openNode } from './open.ts'
 import { ClusterError } from './options.ts'
 import type { NodeState, PeerCalls, ServerState } from './peer-calls.ts'
-import { type PeerConnection, PeerPort, type Purpose } from './peer-port.ts'
+import { isRefusal, type PeerConnection, PeerPort, type Purpose } from './peer-port.ts'
 import { type Peer, Peers } from './peers.ts'
 import {
   activated,
@@ -68,6 +70,8 @@ export interface NodeServices extends ControllerHost {
   serveActivity(part: 'vitals' | 'lists' | 'tasks'): Promise<object>
   /** Called after containers have left this node. */
   onUnloaded(): void
+  /** Closes the connections of all clients, on all ports. */
+  disconnectClients(reason: Error): void
   state(): ServerState
 }
 
@@ -97,6 +101,8 @@ export class ClusterNode {
   readonly counts = { rejoins: 0, adopted: 0, released: 0 }
   /** The nodes whose users have differed from this node's for a while. */
   differingUsers: readonly string[] = []
+  /** A partition keeps this node out of the cluster. Its ports must send clients elsewhere, instead of letting them wait. */
+  isIsolated = false
   readonly #options: NodeOptions
   readonly #opened: OpenedNode
   readonly #host: Host
@@ -164,7 +170,7 @@ export class ClusterNode {
       self: () => this.self,
       silentMs: () => log.progress?.silentMs ?? Infinity,
     })
-    this.routes = new Routes({ host, rosters, peers: this.peers, closing })
+    this.routes = new Routes({ host, rosters, peers: this.peers, closing, isIsolated: () => this.isIsolated })
     rosters.onChange((roster, before) => this.#onRoster(roster, before))
   }
 
@@ -200,6 +206,7 @@ export class ClusterNode {
   /** Why a load balancer should prefer other nodes. It names nothing, because a probe needs no login. */
   get unreadiness(): string | undefined {
     if (this.#draining !== undefined) return 'The node is draining'
+    if (this.isIsolated || this.self?.isIsolated === true) return 'The node is isolated from its cluster'
     if (this.self?.state !== 'active' || this.#tenure!.ended.signal.aborted)
       return 'The node is joining its cluster'
     if (this.store.isStalled) return 'The node cannot write its journal'
@@ -267,6 +274,7 @@ export class ClusterNode {
       roster: this.roster,
       members: this.members(),
       isMember: this.self !== undefined,
+      isIsolated: this.isIsolated,
       ...options,
       ask: (id, signal) => this.peers.call(id, 'health', {}, { signal }),
     })
@@ -346,6 +354,7 @@ export class ClusterNode {
     }
     this.peers.start()
     void this.#poll()
+    this.#watchPartitions()
     const first = await this.#admit(peer, clock.monotonicMs() + JOIN.firstMsMax)
     this.#serving = this.#serveAndRejoin(first, peer)
     const hasShare = (): boolean =>
@@ -381,28 +390,65 @@ export class ClusterNode {
   }
 
   async #drain(): Promise<void> {
-    const { rosters, backend, log } = this.#opened
+    const { rosters } = this.#opened
     const { clock } = this.#host
     const [self, ended] = [this.self, this.#tenure?.ended.signal]
     if (self === undefined || ended === undefined) return
-    await within(clock, DRAIN.msMax, async (over) => {
-      await orAborted(
-        rosters.change((next) => draining(next, self.id)),
-        ended,
-      )
-      this.peers.announce()
-      await rosters.until(({ owners }) => owners.every(({ member }) => member !== self.id), over, ended)
-    })
+    await this.#handOver(self.id, ended)
     await within(clock, this.#options.cluster.lingerMs ?? DRAIN.lingerMs, (over) =>
       rosters.until(() => !this.hasOthers, over, ended),
     )
-    const position = log.progress?.position
-    this.#stopServing(new Error('it was stopped'))
     await within(clock, DRAIN.leaveMsMax, async () => {
-      const end = await backend.journals.fence(self.id, position)
-      if (end !== 'alive') await rosters.change((next) => evicted(next, { member: self.id, end }))
+      await this.#leave(self.id, new Error('it was stopped'))
       await Promise.all(this.peers.all.map(({ heartbeats }) => heartbeats.run()))
     })
+  }
+
+  /** Gives up after a while. The next owners then replay the journal. */
+  #handOver(id: Member['id'], ended: AbortSignal): Promise<void> {
+    const { rosters } = this.#opened
+    return within(this.#host.clock, DRAIN.msMax, async (over) => {
+      await orAborted(
+        rosters.change((next) => draining(next, id)),
+        ended,
+      )
+      this.peers.announce()
+      await rosters.until(({ owners }) => owners.every(({ member }) => member !== id), over, ended)
+    })
+  }
+
+  async #leave(id: Member['id'], reason: Error): Promise<void> {
+    const { rosters, backend, log } = this.#opened
+    const position = log.progress?.position
+    this.#stopServing(reason)
+    const end = await backend.journals.fence(id, position)
+    if (end !== 'alive') await rosters.change((next) => evicted(next, { member: id, end }))
+  }
+
+  #watchPartitions(): void {
+    const partitions = new Partitions({
+      clock: this.#host.clock,
+      rosters: this.#opened.rosters,
+      peers: this.peers,
+      self: () => this.self,
+      members: () => this.members(),
+      onEvent: this.#options.onEvent,
+    })
+    this.#tasks.every({ name: 'cluster', part: 'partitions' }, PARTITION_CHECK_MS, () => partitions.check())
+  }
+
+  /** Rejects when the roster has isolated this member, and it has handed its containers over. */
+  async #untilIsolated(id: Member['id'], ended: AbortSignal): Promise<never> {
+    await this.#opened.rosters.until(() => this.self?.isIsolated === true, ended)
+    await this.#handOver(id, ended)
+    throw new Error('A partition separates it from other nodes')
+  }
+
+  #turnClientsAway(): void {
+    if (this.isIsolated) return
+    this.isIsolated = true
+    this.#options.onEvent({ kind: 'isolated' })
+    this.#started!.services.disconnectClients(new Error('The node is isolated from its cluster'))
   }
 
   async #serveAndRejoin(first: Tenure, peer: Address): Promise<void> {
@@ -411,9 +457,15 @@ export class ClusterNode {
       const reason = await this.#serve(tenure).catch((error: Error) => error)
       if (closing.signal.aborted || this.#draining !== undefined) return this.#stopServing(reason)
       this.#options.onEvent({ kind: 'rejoining', reason: reason.message })
+      const { self } = this
+      if (self?.isIsolated === true) {
+        this.#turnClientsAway()
+        await within(this.#host.clock, DRAIN.leaveMsMax, () => this.#leave(self.id, reason))
+      }
       this.#end(reason)
       try {
         tenure = await this.#admit(peer, Infinity)
+        this.isIsolated = false
       } catch {
         return
       }
@@ -434,7 +486,7 @@ export class ClusterNode {
       signal,
     )
     this.peers.announce()
-    return this.#started!.containers.run(id, signal)
+    return Promise.race([this.#started!.containers.run(id, signal), this.#untilIsolated(id, signal)])
   }
 
   /** Tries until the time by the monotonic clock. */
@@ -486,6 +538,7 @@ export class ClusterNode {
         const { message: reason } = error as Error
         if (reason !== told) onEvent({ kind: 'waiting', reason })
         told = reason
+        if (untilMs === Infinity && error instanceof UnreachableError) this.#turnClientsAway()
         await sleep(clock, JOIN.retryMs, closing.signal)
       }
     }
@@ -560,7 +613,7 @@ export class ClusterNode {
     const { rosters, log, closing } = this.#opened
     let isReading = false
     while (!closing.signal.aborted) {
-      if ((log.progress?.silentMs ?? 0) > SILENT_MS_MAX)
+      if (this.#mustGiveUpJournal)
         this.#stopServing(new Error(`Its journal has not been written for ${SILENT_MS_MAX / 1000} s`))
       this.#checkSelf()
       this.#compareUsers()
@@ -573,6 +626,18 @@ export class ClusterNode {
       }
       await pause(this.#host.clock, POLL_MS, closing.signal, { weak: true })
     }
+  }
+
+  /**
+   * A fence in a bucket lasts, so there a node can sit out an outage. But if it has lost a peer too, it may have been evicted
+   * without hearing of it, and its clients would wait in vain.
+   */
+  get #mustGiveUpJournal(): boolean {
+    if ((this.journalSilentMs ?? 0) <= SILENT_MS_MAX) return false
+    return (
+      this.#opened.identity.backend === 'bookkeeper' ||
+      this.peers.all.some(({ problem }) => problem !== undefined)
+    )
   }
 
   /** If all nodes fail the check, as in an outage of the bucket, each serves what it still can. */
@@ -637,7 +702,7 @@ export class ClusterNode {
       try {
         ;(await this.#port.connect(destination, { kind: 'calls' }, this.#opened.closing.signal)).destroy()
       } catch (error) {
-        return { problem: (error as Error).message }
+        return { problem: (error as Error).message, isRefused: isRefusal(error) }
       }
       return time.record === undefined ? {} : { time: { record: time.record.toString(), lastMs: time.now() } }
     },
@@ -652,6 +717,7 @@ export class ClusterNode {
       wallMs: this.#host.clock.now(),
       journal: this.#opened.log.progress,
       failure: this.#opened.selfCheck.failure,
+      memory: { bytes: this.store.stateMemory.bytes, bytesMax: this.#stateBytesMax },
     }
     return { ...this.#started?.services.state(), ...own, quarantined }
   }

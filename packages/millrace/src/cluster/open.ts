@@ -67,6 +67,8 @@ export interface Dependency extends OperationCounts {
   /** `bucket` for checkpoints and journals in the archive's object store, `bookies` or `zookeeper`. */
   readonly dependency: string
   readonly operation: string
+  /** See `Objects.hedgesOf`. */
+  readonly hedges?: number | undefined
 }
 
 export interface OpenedNode {
@@ -126,6 +128,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       store: bucket,
       closing: closing.signal,
       delayMsMax: RETRY_MS_MAX,
+      isHedged: true,
       onEvent: (event) => onEvent({ ...event, kind: 'dependency', dependency: 'bucket' }),
     })
     // The operator is waiting for the first requests.
@@ -233,6 +236,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     const dependencies = (): Dependency[] => [
       ...Array.from(objects.counts, ([operation, counts]) => ({
         ...counts,
+        hedges: objects.hedgesOf(operation),
         dependency: 'bucket',
         operation,
       })).filter(({ operation }) => operation !== 'acl'),

@@ -42,6 +42,12 @@ export type ClusterEvent =
   | { readonly kind: 'evicted'; readonly node: string; readonly reason: string }
   /** This node has lost its containers, and joins again. */
   | { readonly kind: 'rejoining'; readonly reason: string }
+  /** This node has not reached these running nodes for 10 s. Empty when it reaches all members again. */
+  | { readonly kind: 'partition'; readonly unreachable: readonly string[] }
+  /** This node has decided which node leaves to end a partition. */
+  | { readonly kind: 'isolating'; readonly node: string }
+  /** A partition keeps this node out of the cluster, so it turns clients away. */
+  | { readonly kind: 'isolated' }
   | { readonly kind: 'adopted' | 'released'; readonly containers: readonly number[]; readonly tookMs: number }
   /** An object of a journal is damaged, but the containers of this node have lost nothing by it. */
   | { readonly kind: 'skipped'; readonly object: string; readonly problem: 'missing' | 'corrupt' }

@@ -18,8 +18,13 @@ export interface PeerCalls extends CutCalls {
     version: number
     roster?: Roster | undefined
   }): Promise<NodeState & { roster?: Roster | undefined }>
-  /** A node that wants to join asks whether its peer port can be reached, and for the store time. */
-  dialBack(request: Destination): Promise<{ problem?: string; time?: { record: string; lastMs: number } }>
+  /**
+   * A node that wants to join asks whether its peer port can be reached, and for the store time. A member asks whether
+   * another one refuses the callee's connections too.
+   */
+  dialBack(
+    request: Destination,
+  ): Promise<{ problem?: string; isRefused?: boolean; time?: { record: string; lastMs: number } }>
   /** For `millrace cluster status`. */
   health(request: object): Promise<NodeHealth>
   /** The node's share of `GET /api/activity`. */
@@ -90,6 +95,8 @@ export interface NodeState extends ServerState {
   /** See `SelfCheck.failure`. */
   readonly failure: string | undefined
   readonly quarantined: readonly number[]
+  /** See `StateMemory`. `bytesMax` includes the reserve for a fail-over. */
+  readonly memory?: { readonly bytes: number; readonly bytesMax: number }
 }
 
 export interface Report {

@@ -91,6 +91,13 @@ export function outgoingPort(
   })
 }
 
+/** Unlike a refused connection, which a firewall can cause, this is the answer of a node. */
+export class OtherRunError extends NetworkError {}
+
+export function isRefusal(error: unknown): boolean {
+  return error instanceof NetworkError && error.code === 'refused'
+}
+
 export class PeerPort {
   readonly #parts: PeerPortParts
   readonly #listeners: Listener[] = []
@@ -111,7 +118,7 @@ export class PeerPort {
     return this.#listeners[0]!.address
   }
 
-  /** Rejects with `NetworkError`. The code `refused` means that the run is not at its address any more. */
+  /** Rejects with `NetworkError`. An `OtherRunError` means that the run is not at its address any more. */
   connect(to: Destination, purpose: Purpose, signal?: AbortSignal): Promise<PeerConnection> {
     const greeting = { run: to.run, purpose, runObject: this.#parts.runObject.name, isRepeat: false }
     return this.#connect(to, greeting, signal).catch((error: unknown) => {
@@ -145,7 +152,7 @@ export class PeerPort {
       )
         throw new OtherBucketError(peer, reply.instance)
       if (reply.isAccepted) return connection
-      throw new NetworkError('refused', `Another node answers at ${showAddress(peer)}`)
+      throw new OtherRunError('refused', `Another node answers at ${showAddress(peer)}`)
     } catch (error) {
       connection?.destroy()
       if (error instanceof NetworkError || signal?.aborted === true) throw error

@@ -17,7 +17,7 @@ import {
 import type { Ended } from '../segment-store/shared-log/replay.ts'
 import type { ClusterEvent } from './options.ts'
 import type { NodeState, PeerCalls } from './peer-calls.ts'
-import type { PeerConnection, PeerPort, Purpose } from './peer-port.ts'
+import { isRefusal, OtherRunError, type PeerConnection, type PeerPort, type Purpose } from './peer-port.ts'
 import { evicted, type Member, memberOf, type Roster } from './roster.ts'
 import type { Rosters } from './rosters.ts'
 
@@ -58,6 +58,8 @@ export class Peer {
   problem: Error | undefined
   /** The storage's last opinion, while the member is silent. */
   isAlive = false
+  /** The other members whose connections it has refused since its last heartbeat. */
+  readonly refused: Set<MemberId> = new Set()
   isBeating = false
   judging: Promise<void> | undefined
 
@@ -180,7 +182,7 @@ export class Peers {
   async #judge(peer: Peer): Promise<void> {
     const { host, backend, closing } = this.#parts
     const { member, heardMs } = peer
-    if (this.#hasExited(peer)) return this.#evict(peer, 'its process has ended')
+    if (this.#hasExited(peer)) return this.#evictExited(peer)
     if (this.#isCutOff(peer)) return this.#evict(peer, 'it cannot write its journal')
     // The member may exit while the storage is asked.
     const asking = backend.membership.isAlive(member.id, peer.state?.journal?.position)
@@ -192,17 +194,55 @@ export class Peers {
       peer.heardMs === heardMs &&
       (isAlive === undefined || (!isAlive && this.#silentMs(peer) < SILENT_MS.evict))
     )
-    if (this.#hasExited(peer)) return this.#evict(peer, 'its process has ended')
+    if (this.#hasExited(peer)) return this.#evictExited(peer)
     if (peer.heardMs !== heardMs) return
     peer.isAlive = isAlive!
     if (!peer.isAlive) await this.#evict(peer, 'it does not answer, and does not write its journal')
   }
 
-  /** A refusal by a node that has never answered may only mean a wrong address. */
-  #hasExited({ problem, state, member }: Peer): boolean {
+  /** Whether there is no need to ask the storage. */
+  #hasExited(peer: Peer): boolean {
+    return this.#isGone(peer) || this.#refusesMajority(peer)
+  }
+
+  /** Another run at the address of a member that has never answered may only mean a wrong address. */
+  #isGone({ problem, state, member }: Peer): boolean {
     if (problem === undefined) return false
-    const isRefused = problem instanceof NetworkError && problem.code === 'refused'
-    return (isRefused && state !== undefined) || this.#parts.host.processes.stateOf(member.run) === 'gone'
+    const isReplaced = problem instanceof OtherRunError && state !== undefined
+    return isReplaced || this.#parts.host.processes.stateOf(member.run) === 'gone'
+  }
+
+  /** A firewall refuses connections too. Only one side of a partition has a majority, so the sides cannot evict each other. */
+  #refusesMajority({ problem, refused }: Peer): boolean {
+    if (!isRefusal(problem)) return false
+    const { rosters, self } = this.#parts
+    const { members } = rosters.current
+    const own = self()?.id
+    return 2 * members.filter(({ id }) => id === own || refused.has(id)).length > members.length
+  }
+
+  /** Asks the members that answer whether the suspect refuses them too. */
+  #confirmRefusal(suspect: Peer): void {
+    const { member, heardMs, refused } = suspect
+    if (this.#parts.self() === undefined) return
+    for (const [id, { problem }] of this.#peers) {
+      if (problem !== undefined) continue
+      this.call(id, 'dialBack', { peer: member.peer, run: member.run }).then(
+        ({ isRefused = false }) => {
+          if (isRefused && suspect.heardMs === heardMs) refused.add(id)
+          else refused.delete(id)
+          this.#judgeIfSuspect(suspect)
+        },
+        () => refused.delete(id),
+      )
+    }
+  }
+
+  #evictExited(peer: Peer): Promise<void> {
+    return this.#evict(
+      peer,
+      this.#isGone(peer) ? 'its process has ended' : 'it refuses the connections of most nodes',
+    )
   }
 
   #isCutOff(peer: Peer): boolean {
@@ -212,9 +252,12 @@ export class Peers {
     )
   }
 
-  async #evict({ member, state }: Peer, reason: string): Promise<void> {
+  async #evict(peer: Peer, reason: string): Promise<void> {
+    const { member, state } = peer
     const { backend, rosters, onEvent } = this.#parts
     const end = await backend.journals.fence(member.id, state?.journal?.position)
+    // A busy writer can outrun every fence. It then leaves as in any other partition.
+    if (end === 'alive') peer.isAlive = true
     if (end === 'alive' || memberOf(rosters.current, member.id) === undefined) return
     onEvent({ kind: 'evicted', node: member.name, reason })
     let proposed: Roster | undefined
@@ -260,11 +303,13 @@ export class Peers {
         roster,
       })
       Object.assign(peer, { state, problem: undefined, isAlive: false, heardMs: host.clock.monotonicMs() })
+      peer.refused.clear()
       peer.aheadMs = state.wallMs - host.clock.now()
       rosters.learn(newer)
       return true
     } catch (error) {
       peer.problem = ((error as Error).cause ?? error) as Error
+      if (isRefusal(peer.problem)) this.#confirmRefusal(peer)
       this.#judgeIfSuspect(peer)
       return false
     } finally {

@@ -28,6 +28,10 @@ export interface Member {
   readonly store: Address
   /** Absent without a Kafka port. */
   readonly broker?: Broker
+  /** The living members that it cannot reach. Never empty. */
+  readonly unreachable?: readonly MemberId[]
+  /** It drains because of a partition, and its node joins again afterwards. */
+  readonly isIsolated?: true
 }
 
 /** A node as Kafka's clients know it. Its id is that of the member that it first was, so no two brokers share one. */

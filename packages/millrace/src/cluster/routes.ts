@@ -24,6 +24,8 @@ export interface RoutesParts {
   readonly rosters: Rosters
   readonly peers: Peers
   readonly closing: AbortSignal
+  /** See `ClusterNode.isIsolated`. */
+  isIsolated(): boolean
 }
 
 export class Routes {
@@ -111,6 +113,8 @@ export class Routes {
       return next === undefined ? memberOf(rosters.current, member) : undefined
     }
     while (host.clock.monotonicMs() < untilMs && !closing.aborted) {
+      if (untilMs < Infinity && this.#parts.isIsolated())
+        throw new ControllerError('unavailable', 'The node is isolated from its cluster. Use another node')
       const owner = settledOwner()
       if (owner !== undefined) {
         const isServing = isChecked

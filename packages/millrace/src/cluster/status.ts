@@ -12,6 +12,7 @@ import type {
 import { distinctTasks, failingTaskOf } from '../protocol/admin/failing-tasks.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
+import { fitsWithout, toIsolate } from './liveness/partitions.ts'
 import type { Dependency } from './open.ts'
 import type { ClusterEvent } from './options.ts'
 import type { NodeState } from './peer-calls.ts'
@@ -105,6 +106,8 @@ export interface StatusParts extends Pick<ClusterStatus, 'seenBy' | 'backend' | 
   readonly roster: Roster
   readonly members: readonly (Member & { readonly last: NodeState | undefined; readonly aheadMs: number })[]
   readonly isMember: boolean
+  /** See `ClusterNode.isIsolated`. */
+  readonly isIsolated?: boolean
   /** Whether failing tasks count as problems. False for a caller that lists them itself. */
   readonly withTasks?: boolean
   ask(member: MemberId, signal: AbortSignal): Promise<NodeHealth>
@@ -146,11 +149,23 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
     backedUpMs: roster.backedUpMs,
     nodes: nodes.toSorted((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
     problems: [
+      ...problemsOfPartition(parts),
       ...problemsOfCluster(parts, nodes),
       ...problemsOfBrokers(roster),
       ...nodes.flatMap((node, nth) => [...problemsOf(node, parts, members[nth]!.last)]),
     ],
   }
+}
+
+function* problemsOfPartition({ roster, members, seenBy, isIsolated }: StatusParts): Generator<string> {
+  const remedy = 'Repair the network between the peer ports'
+  if (isIsolated === true)
+    yield `${seenBy} is isolated, and refuses clients until it reaches all nodes. ${remedy}`
+  const chosen = toIsolate(roster)
+  const names = [...members.filter((one) => one.isIsolated), ...chosen].map(({ name }) => name).join(', ')
+  if (chosen.length > 0 && !fitsWithout(chosen, members))
+    yield `A partition lasts, because the other nodes lack the memory for the containers of ${names}. ${remedy}`
+  else if (names !== '') yield `A partition makes ${names} leave the cluster. ${remedy}`
 }
 
 function* problemsOfCluster(

@@ -24,6 +24,8 @@ export interface Backend {
   readonly controller: ControllerService
   readonly identify: Identify
   readonly requiresLogin: () => boolean
+  /** Whether a partition keeps this node out of its cluster. Clients must then use another node. */
+  readonly isIsolated: () => boolean
   /**
    * Issues a token that `identify` accepts on every node, with the current rights of this user or API token. It ends after
    * 12 hours, with the identity, or when its password is replaced. Call it right after `identify`.

@@ -1,5 +1,12 @@
 /** The Kafka port. */
-import { type Address, type Host, type ServerTls, showAddress } from '../base/host.ts'
+import {
+  type Address,
+  type Connection,
+  type Host,
+  type Listener,
+  type ServerTls,
+  showAddress,
+} from '../base/host.ts'
 import type { Backend } from '../frontends/backend.ts'
 import type { KafkaSettings } from './apis/call.ts'
 import type { Broker } from './broker.ts'
@@ -15,6 +22,8 @@ export interface KafkaOptions
 
 export interface KafkaListener {
   readonly address: Address
+  /** Closes the port, or opens it again. Open connections stay. Calls must not overlap each other or `close`. */
+  setListening(isWanted: boolean): Promise<void>
   close(): Promise<void>
 }
 
@@ -55,21 +64,26 @@ export async function listenForKafka(
   backend.watchUsers((names) => {
     for (const { login } of connections) login.onUsersChanged(names)
   })
-  const listener = await host.network.listen(
-    options.address,
-    (socket) => {
-      broker.traffic.connections++
-      connections.add(new KafkaConnection(socket, shared))
-    },
-    {
-      tls,
-      guard: backend.admission.guard,
-    },
-  )
+  const accept = (socket: Connection): void => {
+    if (backend.isIsolated()) return socket.destroy()
+    broker.traffic.connections++
+    connections.add(new KafkaConnection(socket, shared))
+  }
+  const listen = (at: Address): Promise<Listener> =>
+    host.network.listen(at, accept, { tls, guard: backend.admission.guard })
+  let listener: Listener | undefined = await listen(options.address)
+  const { address } = listener
   return {
-    address: listener.address,
+    address,
+    async setListening(isWanted) {
+      if (isWanted) listener ??= await listen({ ...options.address, port: address.port })
+      else {
+        await listener?.close()
+        listener = undefined
+      }
+    },
     async close() {
-      const closing = listener.close()
+      const closing = listener?.close()
       for (const connection of connections) connection.close()
       await closing
     },

@@ -47,6 +47,7 @@ export async function openBackend(parts: {
     controller,
     identify: access?.identify ?? (async () => undefined),
     requiresLogin,
+    isIsolated: () => node?.isIsolated ?? false,
     // Only `access` returns identities.
     openSession: (identity) => access!.openSession(identity),
     scramKeys: (mechanism, name) => access?.scramKeys(mechanism, name),

@@ -2,12 +2,14 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { openLogins } from '../../access/logins.ts'
 import { digestOfToken } from '../../access/tokens.ts'
+import { createStore } from '../../client/store.ts'
+import { withCredentials } from '../../client/wire/credentials.ts'
 import { AccessOperation } from '../../protocol/controller/messages.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { FAILOVERS, type ThreeNodes, withThreeNodes } from '../../testing/cluster/failovers.ts'
 import type { SimNodeSettings } from '../../testing/cluster/sim-cluster.ts'
 import { failsWith } from '../../testing/harness/client.ts'
-import { readAll } from '../../testing/harness/values.ts'
+import { range, readAll } from '../../testing/harness/values.ts'
 import { WireClient } from '../../testing/harness/wire-client.ts'
 import type { World } from '../../testing/sim/world.ts'
 
@@ -179,4 +181,28 @@ test('cluster: a set grants nothing, and a reader fails on a member that it may 
     await rejects(eu.streams(), failsWith('unauthorized'))
     await rejects(eu.update({ bytesMax: 1 }), failsWith('unauthorized'))
   }, files.settingsOf)
+})
+
+test('cluster: no token is refused while a partition isolates a node for longer than its keys last', async () => {
+  for (const name of 'ab')
+    await withThreeNodes(
+      async ({ world, cluster }) => {
+        const { host } = world.node('client')
+        const controller = withCredentials(cluster.controller(host, name), ALICE)
+        const orders = createStore({ host, controller, hasCredentials: true }).stream<number>(
+          'shop/orders',
+          WIDE,
+        )
+        await orders.writeAll(range(0, 20))
+        world.network.partition(
+          [name],
+          ['a', 'b', 'c'].filter((one) => one !== name),
+        )
+        // The client still has the addresses of the isolated node afterwards.
+        await world.sleep(35_000)
+        await orders.writeAll(range(20, 40))
+        strictEqual((await readAll(orders)).length, 40)
+      },
+      new UsersFiles([ALICE_LINES]).settingsOf,
+    )
 })

@@ -122,6 +122,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
   countRequests(app, options)
   addMemoryHooks(app, backend)
   addAccessHooks(app, options)
+  refuseWhileIsolated(app, options)
   addRightsHooks(app, backend)
   wrapHandlers(app, sessions)
   // Otherwise a client would keep its connection to a draining node, and lose a request when the port closes.
@@ -156,6 +157,16 @@ function countRequests(app: FastifyInstance, { monitoring }: HttpOptions): void 
       monitoring.requests.count(request.method, route, raw.headersSent ? raw.statusCode : 499, ms)
     })
     done()
+  })
+}
+
+/** Monitoring goes on, because it tells the operator what is wrong. */
+function refuseWhileIsolated(app: FastifyInstance, { backend }: HttpOptions): void {
+  app.addHook('onRequest', (request, _reply, done) => {
+    if (!backend.isIsolated()) return done()
+    const { config, schema } = request.routeOptions
+    if (config.isPublic === true || schema?.tags?.includes('monitoring') === true) return done()
+    done(new HttpError(503, 'The node is isolated from its cluster. Use another node', 'unavailable'))
   })
 }
 

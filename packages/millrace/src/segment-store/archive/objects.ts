@@ -7,7 +7,8 @@ import {
   type ObjectStore,
   ObjectStoreError,
 } from '../../base/object-store.ts'
-import { Backoff, pause } from '../../base/concurrency/waiting.ts'
+import { Hedging } from '../../base/concurrency/hedging.ts'
+import { anyOf, Backoff, pause } from '../../base/concurrency/waiting.ts'
 
 const OPERATIONS = ['create', 'read', 'list', 'remove', 'acl'] as const
 export type ObjectOperation = (typeof OPERATIONS)[number]
@@ -34,6 +35,8 @@ export interface ObjectsOptions {
   readonly failsFast?: boolean
   /** The longest pause between two attempts. Default: 5 s. */
   readonly delayMsMax?: number
+  /** Clients are waiting: a slow `create`, or a slow `read` of a range, is sent again on another connection. */
+  readonly isHedged?: boolean
   readonly onEvent?: (event: ObjectsEvent) => void
 }
 
@@ -58,11 +61,20 @@ export class Objects {
   )
   readonly #options: ObjectsOptions
   readonly #failures = new Map<ObjectOperation, ObjectStoreError>()
+  readonly #hedging = new Map<ObjectOperation, Hedging>()
 
   constructor(options: ObjectsOptions) {
     this.store = options.store
     this.#options = options
     this.wait = { signal: options.closing }
+    if (options.isHedged === true)
+      for (const operation of ['create', 'read'] as const)
+        this.#hedging.set(operation, new Hedging(options.host.clock))
+  }
+
+  /** See `Hedging.hedges`. Undefined if the operation is not hedged. */
+  hedgesOf(operation: ObjectOperation): number | undefined {
+    return this.#hedging.get(operation)?.hedges
   }
 
   /** Why requests are failing now, if they are. */
@@ -70,20 +82,43 @@ export class Objects {
     return [...this.#failures.values()][0]
   }
 
-  /** `exists` may be the effect of an earlier attempt whose answer was lost. `signal` prevents further attempts. */
+  /** `exists` may be the effect of another attempt of this call. An aborted call may still take effect. */
   async create(name: string, pieces: readonly Buffer[], signal?: AbortSignal): Promise<'created' | 'exists'> {
-    const outcome = await this.retry('create', async () => {
-      signal?.throwIfAborted()
-      return this.store.create(name, pieces, this.wait)
-    })
-    for (const { length } of pieces) this.counts.get('create')!.bytes! += length
+    const bytes = pieces.reduce((sum, { length }) => sum + length, 0)
+    const outcome = await this.#transfer(
+      'create',
+      bytes,
+      (wait) => this.store.create(name, pieces, wait),
+      signal,
+    )
+    this.counts.get('create')!.bytes! += bytes
     return outcome
   }
 
   async read(name: string, range?: ByteRange): Promise<Buffer | undefined> {
-    const bytes = await this.retry('read', () => this.store.read(name, range, this.wait))
+    const bytes = await this.#transfer('read', range && range.to - range.from, (wait) =>
+      this.store.read(name, range, wait),
+    )
     this.counts.get('read')!.bytes! += bytes?.length ?? 0
     return bytes
+  }
+
+  /** Each hedged attempt retries by itself, so a conflict with its twin (HTTP 409) decides nothing. */
+  #transfer<T>(
+    operation: ObjectOperation,
+    bytes: number | undefined,
+    request: (wait: Objects['wait']) => Promise<T>,
+    aborted?: AbortSignal,
+  ): Promise<T> {
+    const { closing } = this.#options
+    const hedging = this.#hedging.get(operation)
+    const attempt = (signal: AbortSignal): Promise<T> =>
+      this.retry(operation, async () => {
+        signal.throwIfAborted()
+        return request({ signal })
+      })
+    if (hedging === undefined || bytes === undefined) return attempt(anyOf(closing, aborted))
+    return hedging.run(bytes, attempt, closing, aborted)
   }
 
   remove(name: string): Promise<void> {

@@ -115,7 +115,9 @@ export async function serveCalls(
   if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
   listeners?.serve({
     controller: withNodeCalls(forNetwork, nodeCalls, access),
-    takeConnection: (connection) => (access ?? segmentServer).take(connection),
+    // An isolated node gets no keys, so it would refuse valid tokens, and clients would not retry.
+    takeConnection: (connection) =>
+      node?.isIsolated === true ? connection.destroy() : (access ?? segmentServer).take(connection),
   })
 }
 
@@ -219,6 +221,7 @@ function attachNode(
     takeInside: segmentServer.takeInside,
     takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
     onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
+    disconnectClients: (reason) => admission.disconnectClients(reason),
     serveBroker: async (request) => (await loadBroker()).serve(request),
     serveActivity: async (part) => (await loadActivity()).own[part](),
     state: () => ({

@@ -7,6 +7,8 @@ import type { Context } from './context.ts'
 import type { ControlPlane } from './control-plane.ts'
 import type { ServedStore } from './store.ts'
 
+const ISOLATION_CHECK_MS = 500
+
 /** Undefined if no front end has a port. */
 export async function backendOf(
   { host, admission, modules, onFailure }: Context,
@@ -44,6 +46,13 @@ export async function openKafka(
     onBroken,
   })
   shutdown.add('frontends', () => late.kafka?.close())
+  if (options.cluster === undefined) return
+  // KafkaJS leaves a bootstrap server only if it refuses connections, not if it closes them.
+  const tasks = context.tasks.child()
+  tasks.every({ name: 'cluster', part: 'kafka port' }, ISOLATION_CHECK_MS, () =>
+    late.kafka!.setListening(!backend.isIsolated()),
+  )
+  shutdown.add('frontends', () => tasks.close())
 }
 
 export async function openHttp(

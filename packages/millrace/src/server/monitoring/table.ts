@@ -217,9 +217,11 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('cluster_released_containers_total', NODE, 'Containers that this node has handed over', (n) => n.counts.released),
     gauge('cluster_journal_silence_seconds', NODE, 'Time since the last successful write to the journal began; an idle node writes every 2 s', (n) => seconds(n.journalSilentMs)),
     gauge('cluster_unreachable_peers', NODE, 'Other nodes that did not answer the last heartbeat of this node', (n) => n.peers.all.filter(({ problem }) => problem !== undefined).length),
+    gauge('cluster_isolated', NODE, '1 while a partition keeps this node out of the cluster', (n) => Number(n.isIsolated)),
     gauge('cluster_peers_with_other_users', NODE, 'Other nodes whose users have differed from those of this node for 10 s', (n) => n.differingUsers.length),
     histogram('dependency_request_duration_seconds', DEPENDENCY, 'Time for one attempt of a request for the journal, a checkpoint or the roster', (d) => d.durations),
     counter('dependency_request_errors_total', DEPENDENCY, 'Attempts that failed', (d) => d.errors),
+    counter('dependency_hedged_requests_total', DEPENDENCY, 'Attempts that were sent because an earlier one took unusually long', (d) => d.hedges),
     counter('dependency_transferred_bytes_total', DEPENDENCY, 'Bytes written and read', (d) => d.bytes),
   ],
   Mirrors: [

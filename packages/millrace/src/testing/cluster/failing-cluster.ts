@@ -22,8 +22,10 @@ export const FAULTS = [
   'pause',
   'evict',
   'partition',
+  'firewall',
   'cutOff',
   'stall',
+  'unanswered',
   'bucket',
   'drain',
   'fullStop',
@@ -93,12 +95,20 @@ export class FailingCluster implements Deployment {
       case 'evict':
         return this.#fence(name)
       case 'partition':
+      case 'firewall': {
+        const cut = fault === 'partition' ? 'block' : 'reject'
         for (const other of NAMES.filter((one) => one !== name && random.chance(0.7))) {
-          if (random.chance(0.8)) network.block(name, other)
-          if (random.chance(0.8)) network.block(other, name)
+          if (random.chance(0.8)) network[cut](name, other)
+          if (random.chance(0.8)) network[cut](other, name)
         }
-        await world.sleep(forMs)
+        // Many end just when a node is chosen to leave, or while it hands over.
+        await world.sleep(random.pick([forMs, random.between(13_000, 17_000)]))
         return network.heal()
+      }
+      case 'unanswered':
+        return this.#obstruct(name, forMs, async ({ kind }, { clock }, signal) =>
+          kind === 'create' && random.chance(0.2) ? sleep(clock, LATE_MS_MAX, signal) : undefined,
+        )
       case 'cutOff':
         return this.#obstruct(name, forMs, async (_, { clock }, signal) => {
           await sleep(clock, random.pick([1, 3000]), signal)

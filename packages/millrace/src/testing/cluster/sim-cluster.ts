@@ -90,10 +90,10 @@ export class SimCluster {
     return createStore({ host, controller: this.controller(host) })
   }
 
-  /** Calls any node that has ever been started. After a failure it uses the next. */
-  controller(host: Host): ControllerClient {
+  /** Calls `first`, or any node that has ever been started. After a failure it uses the next. */
+  controller(host: Host, first?: string): ControllerClient {
     const clients = new Map<string, ControllerClient>()
-    let nth = host.random.integer(1000)
+    let nth = first === undefined ? host.random.integer(1000) : [...this.#names].indexOf(first)
     const service = serviceOf(async (rpc, request, context) => {
       const [used, name] = [nth, [...this.#names][nth % this.#names.size]!]
       const client = clients.get(name) ?? connectLocalController(host, { host: name, port: PORTS.controller })

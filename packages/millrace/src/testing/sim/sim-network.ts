@@ -80,6 +80,7 @@ export class SimNetwork {
   readonly #links = new Set<Link>()
   readonly #powerless = new WeakSet<SimProcess>()
   readonly #blocked = new Set<string>()
+  readonly #rejected = new Set<string>()
   /** Deliveries that wait for `heal`. */
   #held: { from: SimProcess; to: SimProcess; callback: () => void }[] = []
   #portLast = 20_000
@@ -109,6 +110,13 @@ export class SimNetwork {
   block(from: string, to: string): void {
     this.#blocked.add(`${from}>${to}`)
     this.probe()
+  }
+
+  /** Resets the connections that one node has opened to the other, and refuses new ones until `heal`, as a firewall can. */
+  reject(from: string, to: string): void {
+    this.#rejected.add(`${from}>${to}`)
+    for (const link of this.#links)
+      if (link.ends[0].process.name === from && link.ends[1].process.name === to) this.#break(link)
   }
 
   /**
@@ -166,6 +174,7 @@ export class SimNetwork {
   /** Removes all blocks and delivers what was held back. */
   heal(): void {
     this.#blocked.clear()
+    this.#rejected.clear()
     const held = this.#held
     this.#held = []
     for (const { from, to, callback } of held) this.#carry(from, to, callback)
@@ -277,7 +286,8 @@ export class SimNetwork {
       this.#timeline.schedule('net-connect', process, this.#latency(process, target), () => {
         if (signal?.aborted === true) return
         const listener = this.#listeners.get(keyOf(target, address))
-        if (listener === undefined || this.#random.chance(this.conditions.refuseChance))
+        const isRejected = this.#rejected.has(`${process.name}>${target.name}`)
+        if (listener === undefined || isRejected || this.#random.chance(this.conditions.refuseChance))
           return reject(refused(address))
         const local = { host: process.name, port: ++this.#portLast }
         const link = this.#link({ near: process, far: listener.process, local, remote: address })

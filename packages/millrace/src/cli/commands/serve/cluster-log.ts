@@ -15,6 +15,26 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
       return log.write('warn', { node: event.node }, `evicting ${event.node}, because ${event.reason}`)
     case 'rejoining':
       return log.write('warn', {}, `this node has lost its containers, and joins again. ${event.reason}`)
+    case 'partition':
+      return event.unreachable.length === 0
+        ? log.write('info', {}, 'this node reaches all members of the cluster again')
+        : log.write(
+            'warn',
+            { nodes: event.unreachable },
+            `a partition separates this node from ${event.unreachable.join(', ')}. Check the network between their peer ports`,
+          )
+    case 'isolating':
+      return log.write(
+        'warn',
+        { node: event.node },
+        `${event.node} must leave the cluster until the partition ends`,
+      )
+    case 'isolated':
+      return log.write(
+        'error',
+        {},
+        'this node is isolated, and refuses clients until it reaches all other nodes',
+      )
     case 'adopted':
     case 'released': {
       const { kind, containers, tookMs } = event
