@@ -84,6 +84,14 @@ const PARTS: Readonly<Record<string, Part>> = {
       ['interop/cluster/run.ts', 'bookkeeper', '--long'],
     ],
   },
+  'cluster-pauses': {
+    about: 'how long clients wait when a node is isolated, or an upload gets no answer',
+    peers: ['pravega-server', 'minio', 'nftables'],
+    steps: [
+      ['interop/cluster/run-pauses.ts', 'minio'],
+      ['interop/cluster/run-pauses.ts', 'bookkeeper'],
+    ],
+  },
   python: {
     about: "Pravega's Python client",
     peers: ['pravega-java', 'pravega-python'],

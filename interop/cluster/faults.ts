@@ -4,9 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Network } from './network.ts'
 import type { Cluster, Node, Storage } from './nodes.ts'
 
-/** Longer than the silence after which a node is evicted. */
+/** Longer than the silence after which a dead node is evicted, but too short for a living one to be isolated. */
 const PARTITION_MS = 10_000
-/** Longer than the silence of its journal after which a node drops its containers. */
+/** Longer than the silence of its journal after which a node on BookKeeper drops its containers. */
 const OUTAGE_MS = 40_000
 
 export interface Scene {
@@ -58,6 +58,20 @@ export const FAULTS = {
   async 'cut-peers'({ network, victim }: Scene): Promise<void> {
     network.cut(victim.host, 'peers')
     await sleep(PARTITION_MS)
+    network.heal()
+  },
+
+  /** The node hands its containers over through the storage. */
+  async isolate({ network, victim, untilReplaced }: Scene): Promise<void> {
+    network.cut(victim.host, 'peers')
+    await untilReplaced()
+    network.heal()
+  },
+
+  /** To each side, the other looks as if its processes had ended. */
+  async 'reject-peers'({ network, victim, untilReplaced }: Scene): Promise<void> {
+    network.reject(victim.host)
+    await untilReplaced()
     network.heal()
   },
 

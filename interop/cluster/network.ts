@@ -66,6 +66,8 @@ export interface Network extends AsyncDisposable {
   readonly machines: readonly { readonly host: string; readonly launcher: readonly string[] }[]
   /** Silently drops the packets of these links of a machine, in both directions. */
   cut(host: string, ...links: Link[]): void
+  /** Answers the packets between a machine and its peers with TCP resets, as a firewall can. */
+  reject(host: string): void
   heal(): void
 }
 
@@ -104,6 +106,10 @@ export async function startNetwork(count: number): Promise<Network> {
         nft(`add rule ip faults ${from} ip saddr ${host} ip daddr ${other} drop`)
         nft(`add rule ip faults ${to} ip daddr ${host} ip saddr ${other} drop`)
       }
+    },
+    reject(host) {
+      for (const end of ['saddr', 'daddr'])
+        nft(`add rule ip faults forward ip ${end} ${host} ip protocol tcp reject with tcp reset`)
     },
     heal: () => nft('flush table ip faults'),
     [Symbol.asyncDispose]: async () => void (await Promise.all(holders.map((holder) => holder.kill()))),
