@@ -18,6 +18,8 @@ import { NOBODY, type Roster } from './roster.ts'
 export const IDENTITY_NAME: string = CLUSTER_IDENTITY_NAME
 /** An empty object: the cluster has had authentication. A node's own disk cannot be trusted to remember that. */
 export const LOCKED_NAME = 'cluster/locked'
+/** Present from the start of a restore until after it has written the identity. */
+export const RESTORING_NAME = 'cluster/restoring'
 /** The name in the certificates of the peer port. */
 export const PEER_NAME = 'peer.millrace'
 const SAVES_MAX = 16
@@ -34,12 +36,21 @@ export interface ClusterIdentity {
   readonly peers: { readonly ca: string; readonly server: Certificate; readonly client: Certificate }
 }
 
-/** Undefined unless the archive is a cluster's. */
+/** Undefined unless the archive is a cluster's. Rejects with `ClusterError` during a restore. */
 export async function readIdentity(objects: Objects): Promise<ClusterIdentity | undefined> {
   const bytes = await objects.read(IDENTITY_NAME)
+  if (bytes === undefined) await refuseUnfinishedRestore(objects)
   const identity = decodeChecked<ClusterIdentity>(bytes)
   if (bytes === undefined || identity !== undefined) return identity
   throw new ClusterError(`${IDENTITY_NAME} in ${objects.store.url} is corrupt. Run \`millrace repair\``)
+}
+
+/** Call if the identity is missing. */
+export async function refuseUnfinishedRestore(objects: Objects): Promise<void> {
+  if ((await objects.read(RESTORING_NAME)) !== undefined)
+    throw new ClusterError(
+      `${objects.store.url} holds an unfinished restore. If \`millrace restore\` is no longer running, run it again`,
+    )
 }
 
 /** Founds a cluster in an empty archive. Of concurrent founders, one decides. */

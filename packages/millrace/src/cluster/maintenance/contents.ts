@@ -62,21 +62,24 @@ export function replayCut(
   )
 }
 
-/** Yields the containers in no order. Those of one owner are replayed together, because they share a journal. */
+/** The containers to replay together. Those of one owner share a journal. */
+export function batchesOf({ roster }: Cut, ids: Iterable<number> = roster.owners.keys()): number[][] {
+  const batches: number[][] = []
+  for (const owned of Map.groupBy(ids, (id) => roster.owners[id]!.member).values())
+    while (owned.length > 0) batches.push(owned.splice(0, CONTAINERS_AT_ONCE))
+  return batches
+}
+
+/** Yields the containers in no order. Default: all. */
 export async function* readContainers(
   source: CutSource,
-  ids: readonly number[] = [...source.cut.roster.owners.keys()],
+  ids?: readonly number[],
 ): AsyncGenerator<ReadContainer> {
-  for (const owned of Map.groupBy(ids, (id) => source.cut.roster.owners[id]!.member).values())
-    while (owned.length > 0) {
-      const containers = new Map<number, CheckpointParts>()
-      for (const one of await replayCut(
-        source,
-        owned.splice(0, CONTAINERS_AT_ONCE),
-        recoverInto(containers),
-      )) {
-        const parts = containers.get(one.id)!
-        yield { ...one, parts, segments: segmentsOf(one.id, parts) }
-      }
+  for (const batch of batchesOf(source.cut, ids)) {
+    const containers = new Map<number, CheckpointParts>()
+    for (const one of await replayCut(source, batch, recoverInto(containers))) {
+      const parts = containers.get(one.id)!
+      yield { ...one, parts, segments: segmentsOf(one.id, parts) }
     }
+  }
 }

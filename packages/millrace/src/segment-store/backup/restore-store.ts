@@ -20,6 +20,7 @@ import { readWholeFile, sizeOf, withFile } from '../log/files/files.ts'
 import { tolerantRead } from '../tolerant-read.ts'
 import { Copier, type CopyProgress } from './copier.ts'
 import {
+  BACKUP_MANIFEST_NAME,
   chooseBackup,
   chunksUrlOf,
   type CopiedFile,
@@ -73,9 +74,20 @@ const LOG_NAME = 'log'
  * - `LogError`: `damaged` if the backup is incomplete or corrupt, `unknown-version` if its format is too old or too new.
  */
 export async function restoreStore(options: RestoreStoreOptions): Promise<RestoredStore> {
-  const { host, from, to, number } = options
-  const { disk } = host
-  await requireEmpty(disk, to)
+  await requireEmpty(options.host.disk, options.to)
+  return withCompleteBackup(options, (backup) => restore(options, backup))
+}
+
+/** Whether a directory or URL has the backups of a single server. */
+export async function isStoreBackup(disk: Disk, from: string): Promise<boolean> {
+  return !from.includes('://') && (await sizeOf(disk, `${from}/${BACKUP_MANIFEST_NAME}`)) !== undefined
+}
+
+/** Locks the backup directory for the duration of `use`. */
+export async function withCompleteBackup<T>(
+  { host: { disk }, from, number }: Pick<RestoreStoreOptions, 'host' | 'from' | 'number'>,
+  use: (backup: BackupManifest) => Promise<T>,
+): Promise<T> {
   await readComplete(disk, from, number)
   // A concurrent backup would remove files that the restore still needs.
   const lock = await disk.lock(from, 'a restore').catch((error: unknown) => {
@@ -83,14 +95,14 @@ export async function restoreStore(options: RestoreStoreOptions): Promise<Restor
     if (!(error instanceof DiskError) || error.code === 'locked') throw error
   })
   try {
-    return await restore(options, await readComplete(disk, from, number))
+    return await use(await readComplete(disk, from, number))
   } finally {
     await lock?.release()
   }
 }
 
 /** Checks that the backup is complete, before anything is written. */
-export async function readComplete(disk: Disk, from: string, number?: number): Promise<BackupManifest> {
+async function readComplete(disk: Disk, from: string, number?: number): Promise<BackupManifest> {
   const newest = await readBackupManifest(disk, from)
   if (newest === undefined) throw new DiskError('not-found', from, `There is no backup in ${from}`)
   if (newest.number === 0) throw corrupt(from, 'it was interrupted')
@@ -180,7 +192,7 @@ async function restoreFiles(
 }
 
 /** Durable before the identity file is written, so that no power cut leaves a store without its users. */
-async function restoreUsers(disk: Disk, directory: string, text: string): Promise<string> {
+export async function restoreUsers(disk: Disk, directory: string, text: string): Promise<string> {
   const path = `${directory}/${USERS_NAME}`
   await withFile(disk, path, 'create', async (file) => {
     await file.write([Buffer.from(text)], 0)

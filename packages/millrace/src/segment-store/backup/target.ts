@@ -85,20 +85,28 @@ export async function requireEmpty(disk: Disk, directory: string): Promise<void>
     )
 }
 
-/** Writes nothing. The terms begin a new history, so no new chunk gets the name of one of the original's. */
+/** The terms of a restored store begin a new history, so no new chunk gets the name of one of the original's. */
+export function firstTermAfter(term: number): number {
+  return (historyOf(term + 1) + 1) * TERMS_PER_HISTORY
+}
+
+export function isEmptyArchive(objects: Objects): Promise<boolean> {
+  return objects.retry('list', async () => {
+    for await (const _ of objects.store.list('', objects.wait)) return false
+    return true
+  })
+}
+
+/** Writes nothing. */
 async function fileFor(
   { host, original }: RestoreTarget,
   objects: Objects,
   run: string,
 ): Promise<ArchiveFile> {
-  const term = (historyOf((original?.term ?? 0) + 1) + 1) * TERMS_PER_HISTORY
+  const term = firstTermAfter(original?.term ?? 0)
   const store = original?.store ?? run.slice(0, 16)
   const file = { url: objects.store.url, store, term, run, since: term, sweptMs: host.clock.now() }
-  const isEmpty = await objects.retry('list', async () => {
-    for await (const _ of objects.store.list('', objects.wait)) return false
-    return true
-  })
-  if (!isEmpty && !(await hasRoster(objects, file))) throw notEmpty(file)
+  if (!(await isEmptyArchive(objects)) && !(await hasRoster(objects, file))) throw notEmpty(file)
   return file
 }
 

@@ -1,15 +1,17 @@
 /** The logs from which a store can be exported. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
-import type { StoreIdentity } from '../identity.ts'
+import { type StoreIdentity, VERSION } from '../identity.ts'
 import { withoutWrites } from '../inspection/snapshot.ts'
 import { BlockReader } from '../log/block-reader.ts'
 import { type Block, BLOCK_BYTES_MAX, type FileNumber, LogError } from '../log/durable-log.ts'
 import type { DiskDirectory } from '../log/files/files.ts'
 import { LogFile } from '../log/files/log-file.ts'
+import { blockCrc } from '../log/format/block-crc.ts'
 import { type BlockKey, MemoryIndex, StoredIndex } from '../log/format/block-index.ts'
 import { readLog } from '../log/recovery/start.ts'
 import type { Journals } from '../shared-log/backend.ts'
-import { decodeRecord, verifyBlocks } from '../shared-log/record.ts'
+import { fileName } from '../shared-log/names.ts'
+import { readRecords } from '../shared-log/record.ts'
 import type { ExportSource } from './export-store.ts'
 
 const ignore = (): void => undefined
@@ -58,10 +60,9 @@ async function loadFile(
   const records: { start: number; blocks: Buffer }[] = []
   const added = new MemoryIndex()
   let end = 0
-  for await (const bytes of journals.read({ file, record: 0 })) {
-    const where = { file, record: records.length }
-    const record = decodeRecord(bytes, Infinity, where)
-    verifyBlocks(record, where)
+  // Damage matters only if it has hit a block that is needed.
+  for await (const { record } of readRecords({ journals, formatMax: VERSION }, { file, record: 0 })) {
+    if (record === undefined) continue
     for (const { container, table, position } of record.frames) added.add(container, table, end + position)
     records.push({ start: end, blocks: record.blocks })
     end += record.blocks.length
@@ -70,14 +71,16 @@ async function loadFile(
   return (key) => {
     const { container, extent } = key
     const entry = index.find(key)
-    if (entry === undefined)
-      throw new LogError(
-        'damaged',
-        `Journal file ${file} lacks extent ${extent} of container ${container} at ${key.offset}`,
-      )
-    const { offset, position, length } = entry
+    if (entry === undefined) throw corrupt(fileName(file))
+    const { offset, position, length, crc } = entry
     const { start, blocks } =
       records[firstIndexWhere(records.length, (nth) => records[nth]!.start > position) - 1]!
-    return { extent, offset, bytes: blocks.subarray(position - start, position - start + length) }
+    const block = { extent, offset, bytes: blocks.subarray(position - start, position - start + length) }
+    if (blockCrc(container, block) !== crc) throw corrupt(fileName(file))
+    return block
   }
+}
+
+function corrupt(path: string): LogError {
+  return new LogError('damaged', `${path} is corrupt`, { path })
 }

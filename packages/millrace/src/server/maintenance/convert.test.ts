@@ -1,13 +1,13 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Store } from '../../client/store.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../../testing/cluster/sim-cluster.ts'
 import { loginsWith } from '../../testing/harness/users.ts'
 import { range } from '../../testing/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../testing/size.ts'
-import { chunksIn, copyDirectory, eventOf, HOUR, start } from '../../testing/stores/archived-store.ts'
+import { chunksIn, copyDirectory, HOUR, start } from '../../testing/stores/archived-store.ts'
+import { fill, numbersIn } from '../../testing/stores/filled-store.ts'
 import { backUp, restoreStore } from './backup.ts'
 import { type ConvertOptions, convertStore } from './convert.ts'
 import { verify } from './inspection.ts'
@@ -28,51 +28,6 @@ function convert(world: World, options: Partial<ConvertOptions> = {}): ReturnTyp
   })
 }
 
-async function numbersIn(store: Store, name: string): Promise<number[]> {
-  const numbers: number[] = []
-  for await (const { value } of store.stream<string>(name, { key: null }).read({ until: 'tail' }))
-    numbers.push(Number.parseInt(value, 10))
-  return numbers
-}
-
-/** Gives a store something of every kind. Resolves with a check of all that, for a client of the cluster. */
-async function fill(
-  running: Awaited<ReturnType<typeof start>>,
-  count: number,
-): Promise<(store: Store) => Promise<void>> {
-  const { store, orders } = running
-  await running.write(0, count)
-  const sessions = store.stream<string>('shop/sessions', { key: () => '' })
-  await sessions.writeAll(range(0, 10).map(eventOf))
-  if (running.server.store.archive !== undefined)
-    await sessions.update({ tiering: { archiveAfterMs: 'never' } })
-  await sessions.writeAll(range(10, 30).map(eventOf))
-  await store.stream<string>('shop/topic', { create: { partitions: 1 } }).writeAll(['0', '1'])
-  await store.table('shop/prices').put('tea', 3)
-  {
-    await using reader = orders.group('billing').reader()
-    for await (const event of reader) {
-      event.ack()
-      if (event.value === eventOf(4)) break
-    }
-  }
-  const { id } = await orders.transaction({ leaseMs: 600_000 }).then(async (transaction) => {
-    await transaction.write(eventOf(count))
-    await transaction.flush()
-    return transaction
-  })
-  return async (client) => {
-    const stream = client.stream<string>('shop/orders', { key: () => '' })
-    await (await stream.openTransaction(id)).commit()
-    deepStrictEqual(await numbersIn(client, 'shop/orders'), range(0, count + 1))
-    deepStrictEqual(await numbersIn(client, 'shop/sessions'), range(0, 30))
-    deepStrictEqual(await numbersIn(client, 'shop/topic'), [0, 1])
-    strictEqual((await client.table('shop/prices').get('tea'))?.value, 3)
-    await using reader = stream.group('billing').reader()
-    for await (const { value } of reader) return strictEqual(value, eventOf(5))
-  }
-}
-
 /** Closing the client would abort its transaction. */
 const stop = ({ server }: Awaited<ReturnType<typeof start>>, world: World): Promise<void> =>
   server.close().then(() => world.node('a').crash())
@@ -83,7 +38,8 @@ test('convert: streams, groups, tables and open transactions move to the cluster
     async (world) => {
       const cluster = new SimCluster(world)
       const single = await start(world, ARCHIVE)
-      const check = await fill(single, 200)
+      const check = await fill(single.store, 200, { keepsLocal: true })
+      await world.sleep(20_000)
       await stop(single, world)
       const before = chunksIn(cluster.bucket)
       ok(before.length > 5)
@@ -134,7 +90,7 @@ test('convert: it continues after a crash at any point, also if the server has r
       async (world) => {
         const cluster = new SimCluster(world)
         const single = await start(world, seed % 2 === 0 ? ARCHIVE : NO_ARCHIVE)
-        const check = await fill(single, 20)
+        const check = await fill(single.store, 20, { keepsLocal: seed % 2 === 0 })
         await single.store.stream('shop/notes', { key: null }).create()
         await stop(single, world)
         let notes = 0

@@ -1,40 +1,62 @@
 /** `millrace restore`. */
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { Command, Option } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
+import { textOfFile } from '../../../base/parsing/text.ts'
 import { archiveUrlOf } from '../../../server/archive-url.ts'
+import { SETTINGS } from '../../../server/config.ts'
+import type { Restored, RestoreOptions } from '../../../server/maintenance/restore.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showBytes } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 import { withProgress } from './progress.ts'
+import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } from './storage.ts'
 
-interface Options {
+interface Options extends StorageFlags {
   readonly data: string
-  readonly archive?: string
   readonly backup?: number
+  readonly users?: string
+  readonly insecure?: true
   readonly chunks: boolean
+  readonly damaged?: true
   readonly json?: boolean
 }
 
+interface Outcome extends Omit<Restored, 'hasAuthentication'> {
+  /** For `--json`. */
+  readonly fields: object
+  /** What the operator does next. */
+  readonly lines: readonly string[]
+}
+
 const RESTORE_HELP = `
-Creates a new store from the last complete backup in a directory. The restored store has a new identity, so clients
-treat it as a different store from the original. It has the users, tokens and permissions of that backup.
+Creates a single server's store (--data) or a cluster (--cluster) from a backup of either kind. The directory and the
+archive must be empty. If the command is interrupted, run it again. No server or node starts on an unfinished restore.
 
-The chunks go to a new, empty archive. With --no-chunks, or for a backup without chunks and no --archive, the store keeps
-the original's archive. It only reads that, until you start it with \`millrace serve --take-over\`.
+The restored store has a new identity, so clients treat it as a different store, and both can run at once. On the
+original's BookKeeper, give it its own name with ?cluster=NAME.
 
-Example:
-  millrace restore /mnt/backup/monday --data ./restored`
+A single server's backup has its users, and a cluster's has none. When the kind changes, --users names the cluster's users
+file: a restored server gets a copy of it, and a server's users are written to it if it does not exist.
+
+With --no-chunks, or for a backup without chunks and no --archive, a single server keeps the original's archive. It only
+reads that, until you start it with \`millrace serve --take-over\`.
+
+Examples:
+  millrace restore /mnt/backup --data ./restored --archive ./restored-archive
+  millrace restore s3://backups/shop --cluster archive --archive s3://bucket/restored
+  millrace restore s3://backups/shop --backup 6 --cluster 'zk://zk1:2181/ledgers?cluster=two' --archive s3://bucket/two`
 
 export function restoreCommand(terminal: Terminal): Command {
-  return addDataOption(
-    new Command('restore').description('create a store from a backup'),
-    'new or empty directory for the store',
-  )
-    .argument('<directory>', 'backup directory')
-    .option('--archive <url>', 'empty archive for the store: a directory or s3://BUCKET/PREFIX')
+  const command = new Command('restore').description('create a store or a cluster from a backup')
+  return addStorageOptions(addDataOption(command, 'new or empty directory for a single server'))
+    .argument('<backups>', 'where the backups are: a directory or s3://BUCKET/PREFIX')
     .option('--backup <number>', 'which backup to restore (default: the newest)', parsePositiveInteger)
+    .addOption(new Option('--users <file>', "the cluster's users file").env(SETTINGS.users.env))
+    .option('--insecure', 'restore a cluster with authentication to a server without users')
     .addOption(
       new Option('--no-chunks', "copy no chunks, and keep using the original server's archive").conflicts(
         'archive',
@@ -43,41 +65,135 @@ export function restoreCommand(terminal: Terminal): Command {
     .option('--damaged', 'restore the intact parts of a corrupt backup')
     .option('--json', 'print JSON')
     .addHelpText('after', RESTORE_HELP)
-    .action(async (from: string, options: Options & { readonly damaged?: true }) => {
-      const { data: to } = options
-      const { restoreStore } = await import('../../../server/maintenance/backup.ts')
-      const warn = (error: Error): void => terminal.note(`Warning: ${error.message}`)
-      const onCorruption = options.damaged === true ? warn : undefined
-      const { number, atMs, bytes, users, archive, sharesArchive } = await withProgress(terminal, (shown) =>
-        restoreStore({
-          host: nodeHost(),
+    .action(async (from: string, options: Options) => {
+      const storage = storageOf(options)
+      const host = nodeHost()
+      const { isClusterBackup } = await import('../../../server/maintenance/restore.ts')
+      let warnings = 0
+      const warn = (error: Error): void => {
+        warnings++
+        terminal.note(`Warning: ${error.message}`)
+      }
+      const { number, atMs, bytes, fields, lines } = await withProgress(terminal, async (watched) => {
+        const common = {
+          ...watched,
+          host,
           from,
-          to,
           number: options.backup,
-          archive: archiveOf(options),
-          withoutChunks: !options.chunks,
-          onCorruption,
-          signal: shown.signal,
-          onProgress: ({ step, doneBytes, totalBytes }) => shown.onProgress(step, doneBytes, totalBytes),
-        }),
-      )
+          onCorruption: options.damaged && warn,
+        }
+        if (storage === undefined && !(await isClusterBackup(host, from, watched)))
+          return serverToServer(common, options)
+        if (!options.chunks)
+          throw new CommandError(
+            Exit.usage,
+            "--no-chunks applies only when a single server's backup is restored with --data",
+          )
+        return storage === undefined ? clusterToServer(common, options) : toCluster(common, options, storage)
+      })
       const at = new Date(atMs).toISOString()
-      const access =
-        users === undefined
-          ? `The backup has no users, so a server on localhost requires no authentication. To change that: millrace user add NAME --data ${to}`
-          : `Authentication is on, with the users in ${users}. Any that were removed since the backup are back.`
-      const takeOver =
-        archive === undefined
-          ? ''
-          : !sharesArchive
-            ? `\nIts archive is ${archive}.`
-            : `\nThe store reads older events from ${archive}, but archives nothing yet. To replace the original, stop that and run: millrace serve --data ${to} --take-over\nThat deletes the events that were archived since the backup.`
-      await terminal.result(
-        options,
-        { data: to, number, at, bytes, users: users ?? null, archive },
-        `Restored ${to} as of ${at}: ${showBytes(bytes)}\n${access}${takeOver}`,
-      )
+      const text = [
+        `Restored ${storage?.archive ?? options.data} as of ${at}: ${showBytes(bytes)}`,
+        ...lines,
+        ...(warnings > 0
+          ? ['The backup was damaged. Run `millrace verify` on the new store to see what is lost.']
+          : []),
+      ]
+      await terminal.result(options, { ...fields, number, at, bytes }, text.join('\n'))
     })
+}
+
+async function toCluster(common: RestoreOptions, options: Options, storage: NamedStorage): Promise<Outcome> {
+  const { restoreToCluster } = await import('../../../server/maintenance/restore.ts')
+  const { archive } = storage
+  const { backend } = storage.cluster
+  let access =
+    "The cluster requires authentication, but the backup has no users. Give every node the original's users file or OIDC settings."
+  const onUsers = async (text: string): Promise<void> => void (access = await saveUsers(text, options))
+  const restored = await restoreToCluster({ ...common, ...storage, onUsers })
+  const { hasAuthentication } = restored
+  const users = hasAuthentication ? ` --users ${quoted(options.users ?? 'FILE')}` : ''
+  const lines = [
+    ...(hasAuthentication ? [access] : []),
+    'Start each node with an empty data directory:',
+    `  millrace serve --cluster ${quoted(backend)} --archive ${quoted(archive)} --data DIR${users}`,
+    'Then restart the clients, add any sites again, and back up to a new destination.',
+  ]
+  return { ...restored, fields: { cluster: backend, archive, hasAuthentication }, lines }
+}
+
+/** Resolves with what the operator must know about the file. */
+async function saveUsers(text: string, { data, users }: Options): Promise<string> {
+  if (users === undefined)
+    throw new CommandError(
+      Exit.usage,
+      'The backup has users, which a cluster keeps in a file. Add --users FILE to have them written there',
+    )
+  const { changeUsers } = await import('../access/users-file.ts')
+  if (!existsSync(users)) await changeUsers({ data, users }, () => text)
+  else if ((await readFile(users, 'utf8')) !== text)
+    return `The cluster requires authentication. ${users} already exists, so the backup's users were not written to it.`
+  return `The backup's users are in ${users}. Any that were removed since the backup are back. Copy the file to every node.`
+}
+
+async function clusterToServer(common: RestoreOptions, options: Options): Promise<Outcome> {
+  const { restoreToServer } = await import('../../../server/maintenance/restore.ts')
+  const { data, insecure: isInsecure } = options
+  const archive = archiveOf(options)
+  const text = options.users === undefined ? undefined : await readUsers(options.users)
+  const restored = await restoreToServer({ ...common, to: data, archive, users: text, isInsecure })
+  const users = restored.hasAuthentication ? `${data}/users` : null
+  const access = users === null ? noUsers(data) : `Authentication is on, with the users in ${users}.`
+  return { ...restored, fields: { data, users, archive }, lines: [access, ...howToStart(data, archive)] }
+}
+
+async function readUsers(path: string): Promise<string> {
+  if (!existsSync(path))
+    throw new CommandError(Exit.notFound, `Users file ${path} not found. Nothing was restored`)
+  const { parseUsers } = await import('../../../access/users.ts')
+  const text = textOfFile(await readFile(path))
+  parseUsers(text, path)
+  return text
+}
+
+async function serverToServer(common: RestoreOptions, options: Options): Promise<Outcome> {
+  const { restoreStore } = await import('../../../server/maintenance/restore.ts')
+  const { data } = options
+  const restored = await restoreStore({
+    ...common,
+    to: data,
+    archive: archiveOf(options),
+    withoutChunks: !options.chunks,
+    onProgress: ({ step, doneBytes, totalBytes }) => common.onProgress?.(step, doneBytes, totalBytes),
+  })
+  const { users = null, archive, sharesArchive } = restored
+  const access =
+    users === null
+      ? noUsers(data)
+      : `Authentication is on, with the users in ${users}. Any that were removed since the backup are back.`
+  const next = sharesArchive
+    ? [
+        `The store reads older events from ${archive}, but archives nothing yet. To replace the original, stop that and run: millrace serve --data ${data} --take-over`,
+        'That deletes the events that were archived since the backup.',
+      ]
+    : howToStart(data, archive)
+  return { ...restored, fields: { data, users, archive }, lines: [access, ...next] }
+}
+
+function noUsers(data: string): string {
+  return `The backup has no users, so a server on localhost requires no authentication. To change that: millrace user add NAME --data ${data}`
+}
+
+function howToStart(data: string, archive: string | undefined): string[] {
+  return [
+    ...(archive === undefined ? [] : [`Its archive is ${archive}.`]),
+    `Start the server: millrace serve --data ${quoted(data)}`,
+  ]
+}
+
+/** For a shell. */
+function quoted(text: string): string {
+  return /^[\w./:,@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }
 
 function archiveOf({ archive, data }: Options): string | undefined {

@@ -1,0 +1,44 @@
+import { match, strictEqual } from 'node:assert/strict'
+import { readFile, writeFile } from 'node:fs/promises'
+import { test } from 'node:test'
+import { open } from '../../../index.ts'
+import { millrace } from '../../../testing/harness/command-line.ts'
+import { inDirectory } from '../../../testing/harness/directories.ts'
+import { userLine } from '../../../testing/harness/users.ts'
+
+async function run(args: readonly string[], status: number, output: RegExp): Promise<void> {
+  const { stdout, stderr, ...outcome } = await millrace(args)
+  strictEqual(outcome.status, status, stderr)
+  match(status === 0 ? stdout : stderr, output)
+}
+
+test('restore: a server becomes a cluster and a server again, and keeps its users', () =>
+  inDirectory(async (root) => {
+    {
+      await using store = await open(`${root}/old`)
+      await store.stream('shop/orders', { key: null }).write('tea')
+    }
+    const text = userLine('ada', 'secret')
+    await writeFile(`${root}/old/users`, text)
+    await run(['backup', `${root}/one`, '--data', `${root}/old`], 0, /Backed up/)
+
+    const storage = ['--cluster', 'archive', '--archive', `${root}/archive`]
+    const users = ['--users', `${root}/users`]
+    const toCluster = ['restore', `${root}/one`, ...storage]
+    await run(toCluster, 2, /Add --users FILE/)
+    await run(
+      [...toCluster, ...users],
+      0,
+      /^ {2}millrace serve --cluster archive --archive \S+ --data DIR --users \S+users$/m,
+    )
+    await run([...toCluster, ...users], 1, /is not empty/)
+    await run(['backup', `${root}/two`, ...storage], 0, /two/)
+
+    const toServer = ['restore', `${root}/two`, '--data', `${root}/new`]
+    await run(toServer, 1, /requires authentication.*--users/)
+    await run([...toServer, '--no-chunks'], 2, /--no-chunks applies only/)
+    await run([...toServer, '--backup', '9'], 1, /has no backup 9/)
+    await run([...toServer, ...users, '--json'], 0, /"users":"\S+new\/users","number":1,/)
+    strictEqual(await readFile(`${root}/new/users`, 'utf8'), text)
+    await run(['read', 'shop/orders', '--data', `${root}/new`], 0, /tea/)
+  }))
