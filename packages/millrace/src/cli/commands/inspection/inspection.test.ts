@@ -36,7 +36,7 @@ test('verify: names the corrupt stream of a running store, a stopped store and a
     const healthy = await millrace(['verify', '--data', data], { watched: true })
     strictEqual(healthy.status, 0)
     match(healthy.stdout, /^Verified the running store in .* files, no corruption\n$/)
-    match(healthy.stderr, /of .* verified/)
+    match(healthy.stderr, /[\d.]+ KiB of [\d.]+ KiB/)
 
     const path = join(data, 'log/log-0000000001')
     const bytes = await readFile(path)
