@@ -116,11 +116,11 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
       load: async () => (await import('./commands/recovery/restore.ts')).restoreCommand,
     },
     verify: {
-      summary: 'check a store or a backup for corruption',
+      summary: 'check a store, a cluster or a backup for corruption',
       load: async () => (await import('./commands/inspection/verify.ts')).verifyCommand,
     },
     inspect: {
-      summary: 'print the log files, checkpoints, segments and tables of a store or a backup',
+      summary: 'print the log files, checkpoints, segments and tables of a store, a cluster or a backup',
       load: async () => (await import('./commands/inspection/inspect.ts')).inspectCommand,
     },
     upgrade: {

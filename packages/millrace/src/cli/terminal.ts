@@ -75,6 +75,7 @@ export class Terminal {
   }
 
   async #write(data: string | Uint8Array): Promise<void> {
+    if (this.#streams.stdout.isTTY === true) this.endProgress()
     const error = await new Promise<Error | undefined | null>((resolve) => {
       if (this.outputClosed.aborted) resolve(undefined)
       else this.#streams.stdout.write(data, resolve)

@@ -303,6 +303,7 @@ export class ClusterNode {
       clock: this.#host.clock,
       log,
       holdChunks: () => store.archive!.holdChunks(),
+      rosterVersion: () => this.roster.version,
     })
     const controller = new ClusterController({
       ...services,

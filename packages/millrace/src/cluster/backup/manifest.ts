@@ -111,7 +111,11 @@ function checksumOf(name: string, text: Buffer): string {
 
 /** Takes the name by which a server or a node would claim the destination as its archive. */
 export async function createMarker(objects: Objects, instance: string): Promise<void> {
-  await objects.create(STORE_NAME, [Buffer.from(`${JSON.stringify({ backupOf: instance })}\n`)])
+  await objects.create(STORE_NAME, [markerOf(instance)])
+}
+
+export function markerOf(instance: string): Buffer {
+  return Buffer.from(`${JSON.stringify({ backupOf: instance })}\n`)
 }
 
 /** The instance of the cluster that the destination belongs to. */

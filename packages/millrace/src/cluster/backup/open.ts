@@ -75,14 +75,19 @@ export async function openBackup(
   const close = (): void => objects.store.close()
   try {
     const manifest = await findManifest(objects, options.number)
-    const journals: CutSource['journals'] = {
-      pace: manifest.pace,
-      read: (from, until) => readFile(objects, from, until),
-    }
-    return { manifest, cut: manifest.cut, objects, journals, signal: objects.wait.signal, close }
+    return { ...sourceOf(objects, manifest), manifest, close }
   } catch (error) {
     close()
     throw error
+  }
+}
+
+export function sourceOf(objects: Objects, { cut, pace }: Manifest): CutSource {
+  return {
+    cut,
+    objects,
+    journals: { pace, read: (from, until) => readFile(objects, from, until) },
+    signal: objects.wait.signal,
   }
 }
 

@@ -6,6 +6,8 @@
 import { anyOf, pause, sleep, withDeadline } from '../../base/concurrency/waiting.ts'
 import { showAddress } from '../../base/host.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
+import { LogError } from '../../segment-store/log/durable-log.ts'
+import { rosterName } from '../../segment-store/shared-log/names.ts'
 import type { Ended } from '../../segment-store/shared-log/replay.ts'
 import { copyOfRunningError, isProofOfCopy } from '../copies/original.ts'
 import type { ClusterIdentity } from '../identity.ts'
@@ -35,7 +37,7 @@ export interface HeldCut extends CutSource {
  * Rejects with `ControllerError` `unavailable` if a minute of attempts fails, or as `readCluster` does.
  */
 export async function takeCut(storage: Storage): Promise<HeldCut> {
-  const { host, objects, backend, checkpoints, signal } = storage
+  const { host, objects, backend, signal } = storage
   const { identity } = await readCluster(storage)
   const { peers: _, ...withoutKeys } = identity
   const nodes = new Nodes(storage, identity)
@@ -57,14 +59,7 @@ export async function takeCut(storage: Storage): Promise<HeldCut> {
       objects,
       journals: backend.journals,
       signal,
-      // The collector removes a replaced checkpoint before the files that it needs.
-      async isOutdated() {
-        const listed = await checkpoints.list()
-        return cut.checkpoints.some((id) => {
-          const oldest = id && listed.get(id.container)?.[0]
-          return oldest !== undefined && (oldest.term - id!.term || oldest.number - id!.number) > 0
-        })
-      },
+      isOutdated: () => isOutdated(storage, cut),
       releaseJournals: () => nodes.holdOnly('chunks'),
       release: () => nodes.close(),
     }
@@ -74,12 +69,22 @@ export async function takeCut(storage: Storage): Promise<HeldCut> {
   }
 }
 
+/** The collector removes a replaced checkpoint before the files that it needs. */
+export async function isOutdated({ checkpoints }: Storage, cut: Cut): Promise<boolean> {
+  const listed = await checkpoints.list()
+  return cut.checkpoints.some((id) => {
+    const oldest = id && listed.get(id.container)?.[0]
+    return oldest !== undefined && (oldest.term - id!.term || oldest.number - id!.number) > 0
+  })
+}
+
 /** Here and below, a string is the reason why the attempt has failed. */
 async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'identity'> | string> {
   const { host, backend, objects } = storage
   const before = (await backend.membership.read())!
   const owners = before.members.filter(({ id }) => before.owners.some(({ member }) => member === id))
   const replies = await nodes.hold(before.members)
+  await requireNewest(storage, replies)
   const isRunning = replies.some((reply) => !(reply instanceof Error))
   let problem: string | undefined
   for (const owner of owners) {
@@ -110,6 +115,18 @@ async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'ident
 function ownershipOf({ owners, saved }: Roster, container: number): string {
   const { member, term } = owners[container]!
   return `${member} ${term} ${saved?.[container]?.term ?? 0}`
+}
+
+/** A roster that has changed no owner leaves no trace in other objects, so only the nodes can tell that it is lost. */
+async function requireNewest({ backend, objects }: Storage, replies: Replies<'hold'>): Promise<void> {
+  const known = Math.max(0, ...replies.map((reply) => (reply instanceof Error ? 0 : reply.version)))
+  if (known <= (await backend.membership.read())!.version) return
+  const path = rosterName(known)
+  throw new LogError(
+    'not-found',
+    `The roster ${path} of ${objects.store.url} is missing, but a node uses it. Run \`millrace repair\``,
+    { path },
+  )
 }
 
 async function isAnyAlive({ host, backend }: Storage, members: readonly Member[]): Promise<boolean> {

@@ -12,8 +12,8 @@ export type Held = 'all' | 'chunks' | 'nothing'
 
 /** The tool chooses each `id` at random. */
 export interface CutCalls {
-  /** Replaces the hold with this id. */
-  hold(request: { id: string; held: Held }): Promise<object>
+  /** Replaces the hold with this id. The reply has the version of the node's roster. */
+  hold(request: { id: string; held: Held }): Promise<{ version: number }>
   /** The node logs no operations until `resume`. */
   pause(request: { id: string }): Promise<object>
   /** `end` follows all that the node had logged at the pause. It is absent if the pause has expired or the journal has ended. */
@@ -25,6 +25,7 @@ export interface HoldsParts {
   readonly log: Pick<SharedLog, 'pause'>
   /** See `Archive.holdChunks`. */
   holdChunks(): () => void
+  rosterVersion(): number
 }
 
 export class Holds {
@@ -43,7 +44,7 @@ export class Holds {
   readonly calls: CutCalls = {
     hold: async ({ id, held }) => {
       this.#hold(id, held)
-      return {}
+      return { version: this.#parts.rosterVersion() }
     },
 
     pause: async ({ id }) => {

@@ -58,8 +58,13 @@ export async function attach(
 
 /** Marks an empty archive as this store's. Rejects with `ObjectStoreError` if another store was first. */
 export async function markArchive(objects: Objects, storeId: string): Promise<void> {
-  await objects.create(STORE_NAME, [jsonOf({ format: FORMAT, store: storeId })])
+  await objects.create(STORE_NAME, [markOf(storeId)])
   await checkIdentity(objects, storeId, () => objects.read(STORE_NAME))
+}
+
+/** The content of the object `store`. */
+export function markOf(storeId: string): Buffer {
+  return jsonOf({ format: FORMAT, store: storeId })
 }
 
 /**

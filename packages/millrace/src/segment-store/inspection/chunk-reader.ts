@@ -1,19 +1,16 @@
 /** Reads and checks the chunks that a snapshot names. It sends only reads and listings. */
 import type { Host } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
-import { inParallel } from '../../base/concurrency/queues.ts'
 import { type ArchiveFile, readArchiveFile } from '../archive/archive-file.ts'
-import { CHUNK_BLOCK_BYTES, ChunkFormat, type NamedChunk, storedBytesOf } from '../archive/chunk-format.ts'
+import { CHUNK_BLOCK_BYTES, ChunkFormat, type NamedChunk, parseChunkName } from '../archive/chunk-format.ts'
 import { Objects } from '../archive/objects.ts'
 import { checkIdentity } from '../archive/ownership.ts'
-import { findSubstitute } from '../archive/pieces.ts'
+import { chunksOf } from '../backup/chunks.ts'
 import { ARCHIVE_NAME } from '../identity.ts'
 import { LogError } from '../log/durable-log.ts'
+import { checkChunks, type CheckOptions, type ChunkFault, costOfFault, loadChunk } from './check-chunks.ts'
 import type { Contents, StoredSegment } from './contents.ts'
 import type { Snapshot } from './snapshot.ts'
-
-/** Each takes the memory of a whole chunk. */
-const CHUNKS_AT_ONCE = 4
 
 export interface ArchiveAccess {
   readonly host: Pick<Host, 'clock' | 'random' | 'objectStores'>
@@ -24,6 +21,7 @@ export interface ChunkProblem {
   readonly stored: StoredSegment
   readonly chunk: NamedChunk
   readonly path: string
+  readonly isAccepted: boolean
   readonly message: string
   /** The offsets that neither the chunk nor the log can serve. */
   readonly lost: readonly ByteRange[]
@@ -54,7 +52,7 @@ export class ChunkReader {
   readonly #objects: Objects
   readonly #source: ChunkSource
 
-  private constructor(objects: Objects, source: ChunkSource) {
+  constructor(objects: Objects, source: ChunkSource) {
     this.#objects = objects
     this.#source = source
   }
@@ -69,17 +67,21 @@ export class ChunkReader {
     this.#objects.store.close()
   }
 
-  /** Calls `onChecked` for each chunk, in no order. */
+  /** Calls `onProblem` in no order. */
   async checkAll(
     segments: readonly StoredSegment[],
-    onChecked: (chunk: NamedChunk, problem: ChunkProblem | undefined) => void,
+    options: CheckOptions,
+    onProblem: (problem: ChunkProblem) => void,
   ): Promise<void> {
     await this.#checkIdentity()
-    const all = segments.flatMap((stored) =>
-      [...(stored.segment.chunks ?? [])].map((chunk) => ({ stored, chunk })),
-    )
-    await inParallel(all, CHUNKS_AT_ONCE, async ({ stored, chunk }) =>
-      onChecked(chunk, (await this.#load(stored, chunk)).problem),
+    const byId = new Map(segments.map((stored) => [`${stored.container} ${stored.segment.id}`, stored]))
+    await checkChunks(
+      { ...options, objects: this.#objects, store: this.#source.store },
+      chunksOf(segments),
+      async (fault) => {
+        const { container, id } = parseChunkName(fault.name)!
+        onProblem(await this.#problemOf(byId.get(`${container} ${id}`)!, fault))
+      },
     )
   }
 
@@ -88,7 +90,13 @@ export class ChunkReader {
     const { startOffset, localFrom, chunks } = stored.segment
     for (let at = startOffset; at < localFrom; ) {
       const chunk = chunks!.find(at)!
-      const { blocks, problem } = await this.#load(stored, chunk)
+      const { store } = this.#source
+      const name = new ChunkFormat(store, stored.container, stored.segment).nameOf(chunk)
+      const loaded = await loadChunk({ objects: this.#objects, store }, name)
+      const [blocks, problem] = [
+        loaded.blocks(),
+        loaded.fault && (await this.#problemOf(stored, loaded.fault)),
+      ]
       for (const to = Math.min(chunk.to, localFrom); at < to; ) {
         const start = (at - chunk.from) % CHUNK_BLOCK_BYTES
         const bytes = blocks[(at - chunk.from - start) / CHUNK_BLOCK_BYTES]?.subarray(start, start + to - at)
@@ -99,47 +107,12 @@ export class ChunkReader {
     }
   }
 
-  async #load(
-    stored: StoredSegment,
-    named: NamedChunk,
-  ): Promise<{ blocks: readonly (Buffer | undefined)[]; problem?: ChunkProblem }> {
-    const { container, segment } = stored
-    const format = new ChunkFormat(this.#source.store, container, segment)
-    const { chunk, object } = await this.#download(format, named)
-    const bytes = object ?? Buffer.alloc(0)
-    const blocks = format.checkedBlocks(bytes.subarray(format.storedRange(chunk, chunk).from), chunk)
-    const corrupt = blocks.flatMap((block, nth) =>
-      block === undefined ? chunk.from + nth * CHUNK_BLOCK_BYTES : [],
-    )
-    let fault: string
-    if (object === undefined) fault = 'is missing'
-    else if (object.length !== storedBytesOf(chunk))
-      fault = `is corrupt: it has ${object.length} bytes instead of ${storedBytesOf(chunk)}`
-    else if (!format.hasHeader(object, chunk))
-      fault = 'is corrupt: its header is invalid, or that of another chunk'
-    else if (corrupt.length > 0) fault = `is corrupt: the block at offset ${corrupt[0]} fails its checksum`
-    else return { blocks }
-    const lost = corrupt
-      .map((from) => ({
-        from: Math.max(from, segment.startOffset),
-        to: Math.min(from + CHUNK_BLOCK_BYTES, named.to, segment.localFrom),
-      }))
-      .filter(({ from, to }) => from < to)
-    const path = `${this.#objects.store.url}/${format.nameOf(chunk)}`
-    const local = named.from >= segment.localFrom ? '. The log still has its events' : ''
-    return { blocks, problem: { stored, chunk: named, path, message: `${path} ${fault}${local}`, lost } }
-  }
-
-  /** Finds the object as a server would. */
-  async #download(format: ChunkFormat, named: NamedChunk): Promise<{ chunk: NamedChunk; object?: Buffer }> {
-    for (let chunk: NamedChunk | undefined = named; chunk !== undefined; ) {
-      const object = await this.#objects.read(format.nameOf(chunk))
-      if (object !== undefined) return { chunk, object }
-      chunk = await findSubstitute(this.#objects, format, named)
-    }
+  async #problemOf(stored: StoredSegment, fault: ChunkFault): Promise<ChunkProblem> {
+    const { name, object, problem, isAccepted } = fault
     // In a directory that is not mounted, every chunk seems to be missing.
-    await this.#checkIdentity()
-    return { chunk: named }
+    if (problem === 'missing') await this.#checkIdentity()
+    const path = `${this.#objects.store.url}/${object}`
+    return { stored, chunk: parseChunkName(name)!, path, isAccepted, ...costOfFault(fault, stored.segment) }
   }
 
   async #checkIdentity(): Promise<void> {

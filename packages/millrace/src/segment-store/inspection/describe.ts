@@ -27,6 +27,44 @@ import {
 import type { Snapshot } from './snapshot.ts'
 
 export type Row = Readonly<Record<string, unknown>>
+export type FrameRow = Row & { readonly operations: Row[] }
+
+/** A single server's store, a cluster, or a backup of either. */
+export interface StoreView {
+  readonly fileName: (file: number) => string
+  files(): Promise<Row[]>
+  /** Undefined if there is no such file. */
+  frames(file: string): Promise<Iterable<FrameRow> | AsyncIterable<FrameRow> | undefined>
+  checkpoints(): Promise<Row[]>
+  /** In no order. */
+  segments(): AsyncIterable<StoredSegment>
+  /** See `readSegment`. */
+  read(stored: StoredSegment): AsyncIterable<Buffer>
+}
+
+/** Reports quarantined containers to the snapshot, because their segments may be missing or out of date. */
+export function viewOf(snapshot: Snapshot, access: ArchiveAccess): StoreView {
+  let known: Contents | undefined
+  const contents = async (): Promise<Contents> => {
+    if (known !== undefined) return known
+    known = await readContents(snapshot)
+    for (const { corruption } of known.log.containers)
+      if (corruption !== undefined) snapshot.onCorruption(corruption)
+    return known
+  }
+  return {
+    fileName: logName,
+    files: () => describeFiles(snapshot),
+    frames: (file) => describeFrames(snapshot, Number(/(?:^|log-)(\d+)(?:\.\d+)?$/.exec(file)?.[1])),
+    checkpoints: async () => describeCheckpoints(await contents()),
+    async *segments() {
+      yield* (await contents()).segments
+    },
+    async *read(stored) {
+      yield* readSegment(snapshot, await contents(), stored, access)
+    },
+  }
+}
 
 /** Also works on a store that refuses to open. `liveBytes` is then absent. */
 export async function describeFiles(snapshot: Snapshot): Promise<Row[]> {
@@ -62,7 +100,7 @@ export async function describeFiles(snapshot: Snapshot): Promise<Row[]> {
 export async function describeFrames(
   snapshot: Snapshot,
   fileNumber: number,
-): Promise<Iterable<Row & { operations: Row[] }> | undefined> {
+): Promise<Iterable<FrameRow> | undefined> {
   const path = `${logOf(snapshot).directory}/${logName(fileNumber)}`
   if (!snapshot.files.has(path)) return undefined
   const file = await readAll(snapshot, path)
@@ -107,7 +145,7 @@ export function summarizeSegment({ container, segment }: StoredSegment): Row {
   return { segment: name, type, container, id, startOffset, length: table?.length ?? length, sealed }
 }
 
-export function describeSegment(stored: StoredSegment): Row {
+export function describeSegment(stored: StoredSegment, fileName: StoreView['fileName'] = logName): Row {
   const { attributes, writers, table, lastModifiedMs, localFrom, chunks } = stored.segment
   // Names do not depend on the store's id.
   const format = chunks && new ChunkFormat('', stored.container, stored.segment)
@@ -124,7 +162,7 @@ export function describeSegment(stored: StoredSegment): Row {
     ranges: [...locationsOf(stored)].map(({ from, to, file }) => ({
       from,
       to,
-      file: file === undefined ? undefined : logName(file),
+      file: file === undefined ? undefined : fileName(file),
     })),
     chunks: [...(chunks ?? [])].map((chunk) => ({
       from: chunk.from,

@@ -217,9 +217,7 @@ class Verifier {
   #lostOf(index: number, isQuarantined: boolean): LostRange[] {
     const { segment } = this.#contents.segments[index]!
     const lost = lostRangesOf(segment, this.#lost.get(index) ?? [])
-    return isQuarantined && !segment.sealed
-      ? [...lost, { ...namesOf(segment), from: segment.table?.length ?? segment.length }]
-      : lost
+    return isQuarantined ? [...lost, ...quarantinedRangeOf(segment)] : lost
   }
 
   #report(path: string, problem: string, position?: number): void {
@@ -245,6 +243,11 @@ export function lostRangesOf(segment: Segment, ranges: readonly { from: number; 
     to,
     events: Math.max(1, Math.round(eventsBefore(segment, to) - eventsBefore(segment, from))),
   }))
+}
+
+/** What a segment may have received after the last operation that its container could recover. */
+export function quarantinedRangeOf(segment: Segment): LostRange[] {
+  return segment.sealed ? [] : [{ ...namesOf(segment), from: segment.table?.length ?? segment.length }]
 }
 
 function namesOf({ name }: Segment): Pick<LostRange, 'stream' | 'segment'> {

@@ -65,7 +65,7 @@ interface Listed extends Position {
   readonly bytes: number
 }
 
-interface Envelope {
+export interface Envelope {
   readonly isLast: boolean
   /** All records before this position were acknowledged when this one was sent. */
   readonly durableThrough: Position
@@ -236,7 +236,7 @@ function raise(error: LogError): never {
 }
 
 /** Undefined if it is corrupt. */
-function decodeEnvelope(at: Position, bytes: Buffer): Envelope | undefined {
+export function decodeEnvelope(at: Position, bytes: Buffer): Envelope | undefined {
   if (bytes.length < ENVELOPE_BYTES || bytes.readUInt32BE(ENVELOPE_BYTES - 4) !== crcOf(at, bytes))
     return undefined
   const file = memberOfFile(at.file) * FILES_PER_MEMBER + bytes.readUInt32BE(1)

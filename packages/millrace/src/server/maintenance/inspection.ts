@@ -1,9 +1,11 @@
 /** Reads a stopped store, a running store or a backup. Takes no lock and writes nothing, so a read-only mount works. */
 import { DiskError, type Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
+import type { OnProgress } from '../../base/progress.ts'
 import { anyOf } from '../../base/concurrency/waiting.ts'
 import {
   BACKUP_MANIFEST_NAME,
+  backupsOf,
   chooseBackup,
   FILES_NAME,
   readBackupManifest,
@@ -28,6 +30,7 @@ import {
   withoutWrites,
 } from '../../segment-store/inspection/snapshot.ts'
 import {
+  type LostRange,
   lostRangesOf,
   type Verified,
   type VerifyProgress,
@@ -39,7 +42,7 @@ import { requestHold } from '../directory/held-files.ts'
 
 export { type Contents, readContents, type StoredSegment } from '../../segment-store/inspection/contents.ts'
 export * from '../../segment-store/inspection/describe.ts'
-export type { Snapshot }
+export type { LostRange, Snapshot }
 
 export type SourceKind = 'stopped' | 'running' | 'backup'
 
@@ -66,6 +69,8 @@ export interface Inspected<T> {
   readonly problems: readonly Problem[]
   /** Undefined if corruption, which is then the last problem, ended the reading. */
   readonly value: T | undefined
+  /** The numbers of the directory's backups that were not read, if there are any. */
+  readonly otherBackups?: readonly number[]
 }
 
 /**
@@ -104,6 +109,7 @@ export async function inspect<T>(
   let snapshot: Snapshot | undefined
   let value: T | undefined
   let failure: unknown
+  let otherBackups: number[] = []
   try {
     const backup = isBackup ? await readBackupManifest(disk, directory, onCorruption) : undefined
     if (backup?.number === 0)
@@ -111,6 +117,10 @@ export async function inspect<T>(
         path: directory,
       })
     const listed = hold?.held ?? (backup && chooseBackup(directory, backup, options.number))
+    if (backup !== undefined)
+      otherBackups = backupsOf(backup).flatMap(({ number }) =>
+        number === (options.number ?? backup.number) ? [] : number,
+      )
     snapshot = await openSnapshot({ disk, directory, listed, onCorruption, onRead })
     value = await use(snapshot)
     if (hold !== undefined) {
@@ -132,14 +142,27 @@ export async function inspect<T>(
     throw new LogError('closed', `Another process changed ${directory} while it was being read. Try again`)
   if (failure !== undefined) throw failure
   const kind = isBackup ? 'backup' : hold === undefined ? 'stopped' : 'running'
-  return { kind, problems: errors.map((error) => problemOf(error, snapshot)), value }
+  return {
+    kind,
+    problems: errors.map((error) => problemOf(error, snapshot)),
+    value,
+    ...(otherBackups.length > 0 && { otherBackups }),
+  }
 }
 
 export interface VerifyOptions extends InspectionOptions {
   /** Sends no request to the archive. */
   readonly isLocal?: boolean | undefined
   readonly onProgress?: VerifyProgress
-  readonly onArchiveProgress?: VerifyProgress
+  readonly onArchiveProgress?: OnProgress
+  /** Checks only the names and sizes of chunks. */
+  readonly isQuick?: boolean | undefined
+}
+
+export interface VerifiedStore extends Verified {
+  readonly archive?: VerifiedArchive
+  /** The damaged chunks whose loss an operator has accepted. They are not among the problems. */
+  readonly accepted?: readonly { path: string; message: string; lost: readonly LostRange[] }[]
 }
 
 export interface VerifiedArchive {
@@ -159,9 +182,7 @@ export interface VerifiedArchive {
  * Reads every local byte, and then every chunk. See `inspect`. The chunks can take days, so a running store gets its files
  * back before that.
  */
-export async function verify(
-  options: VerifyOptions,
-): Promise<Inspected<Verified & { readonly archive?: VerifiedArchive }>> {
+export async function verify(options: VerifyOptions): Promise<Inspected<VerifiedStore>> {
   const local = await inspect(options, async (snapshot) => {
     const contents = await readContents(snapshot)
     const file = await archiveFileOf(snapshot, contents)
@@ -183,13 +204,11 @@ export async function verify(
   let found: ChunkProblem[] = []
   let outcome: Pick<VerifiedArchive, 'checked' | 'error'> = { checked: true }
   try {
-    let doneBytes = 0
     const reader = await ChunkReader.open(options, file)
     await reader
-      .checkAll(segments, ({ from, to }, problem) => {
-        if (problem !== undefined) found.push(problem)
-        options.onArchiveProgress?.({ doneBytes: (doneBytes += to - from), totalBytes: archive.bytes })
-      })
+      .checkAll(segments, { isQuick: options.isQuick, onProgress: options.onArchiveProgress }, (problem) =>
+        found.push(problem),
+      )
       .finally(() => reader.close())
   } catch (error) {
     if (!(error instanceof ObjectStoreError)) throw error
@@ -197,6 +216,10 @@ export async function verify(
   }
   if (found.length > 0 && local.kind !== 'backup') found = await stillNamed(options, found)
   found.sort((a, b) => (a.path < b.path ? -1 : 1))
+  const accepted = found.flatMap(({ isAccepted, path, message, stored, lost }) =>
+    isAccepted ? { path, message, lost: lostRangesOf(stored.segment, lost) } : [],
+  )
+  found = found.filter(({ isAccepted }) => !isAccepted)
   const lost = [...Map.groupBy(found, ({ stored }) => stored.segment)].flatMap(([segment, problems]) =>
     lostRangesOf(
       segment,
@@ -211,6 +234,7 @@ export async function verify(
     ],
     value: {
       ...verified,
+      accepted,
       lost: [...lost, ...verified.lost],
       archive: { ...archive, ...outcome, corruptChunks: found.length },
     },

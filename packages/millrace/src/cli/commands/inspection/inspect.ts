@@ -1,22 +1,17 @@
 /** `millrace inspect`. */
 import { isUtf8 } from 'node:buffer'
 import { Command } from 'commander'
+import { showAddress } from '../../../base/host.ts'
 import { segmentNameOfId, tableStreamOf } from '../../../protocol/names.ts'
 import { showUuid } from '../../../protocol/uuid.ts'
 import {
-  type Contents,
-  describeCheckpoints,
-  describeFiles,
-  describeFrames,
   describeSegment,
   inspect,
-  type InspectionOptions,
-  readContents,
-  readSegment,
   type Row,
-  type Snapshot,
   type StoredSegment,
+  type StoreView,
   summarizeSegment,
+  viewOf,
 } from '../../../server/maintenance/inspection.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showTable } from '../../show.ts'
@@ -24,36 +19,40 @@ import type { Terminal } from '../../terminal.ts'
 import { addSourceOptions, reading, type SourceOptions } from './source.ts'
 
 const HELP = `
-Prints the internals of a store or a backup. It changes nothing, and works while the store is in use.
+Prints the internals of a store, a cluster or a backup. It works while the store is in use.
 
 Examples:
   millrace inspect files --data ./data
   millrace inspect frames log-0000000001 --data ./data
   millrace inspect segments shop/ --data /mnt/backup/monday
-  millrace inspect segment 'shop/orders/0.#epoch.0' --data ./data`
+  millrace inspect segment 'shop/orders/0.#epoch.0' --data ./data
+  millrace inspect roster --cluster archive --archive s3://bucket/prefix
+  millrace inspect backups --data s3://backups/orders`
 
 interface Call extends SourceOptions {
-  readonly source: InspectionOptions
-  readonly snapshot: Snapshot
+  readonly view: StoreView
   readonly argument: string
   readonly raw?: boolean
 }
 
 export function inspectCommand(terminal: Terminal): Command {
   const parent = new Command('inspect')
-    .description('print the log files, checkpoints, segments and tables of a store or a backup')
+    .description('print the log files, checkpoints, segments and tables of a store, a cluster or a backup')
     .addHelpText('after', HELP)
   const add = (usage: string, description: string, print: (call: Call) => Promise<void>): Command => {
     const command = addSourceOptions(parent.command(usage).description(description))
     return command.action(async () => {
       const options = command.opts<SourceOptions>()
-      const { problems } = await reading(terminal, options.data, (source) =>
-        inspect(source, (snapshot) =>
-          print({ ...options, source, snapshot, argument: command.args[0] ?? '' }),
-        ),
-      )
-      if (problems.length > 0)
-        throw new CommandError(Exit.failed, problems.map(({ message }) => message).join('\n'))
+      const use = (view: StoreView): Promise<void> =>
+        print({ ...options, view, argument: command.args[0] ?? '' })
+      const problems = await reading(terminal, options, {
+        single: async (source) =>
+          (await inspect(source, (snapshot) => use(viewOf(snapshot, source)))).problems.map(
+            ({ message }) => message,
+          ),
+        cluster: (source, { inspectCluster }) => inspectCluster(source, use),
+      })
+      if (problems.length > 0) throw new CommandError(Exit.failed, problems.join('\n'))
     })
   }
   const printRows = async ({ json }: SourceOptions, rows: readonly Row[]): Promise<void> => {
@@ -61,16 +60,48 @@ export function inspectCommand(terminal: Terminal): Command {
     else if (rows.length > 0) await terminal.line(tableOf(rows))
   }
 
-  add('files', 'list the log files', async (call) => printRows(call, await describeFiles(call.snapshot)))
+  const printFields = async ({ json }: SourceOptions, row: Row): Promise<void> => {
+    if (json === true) return terminal.line(toJson(row))
+    const fields = Object.entries(row).filter(([, value]) => !Array.isArray(value))
+    await terminal.line(showTable(fields.map(([name, value]) => [name, cellOf(value)])))
+    for (const rows of Object.values(row))
+      if (Array.isArray(rows) && rows.length > 0) await terminal.line(`\n${tableOf(rows as Row[])}`)
+  }
+
+  addSourceOptions(
+    parent.command('roster').description("print a cluster's members, and the owner of each container"),
+  ).action(async (options: SourceOptions) => printFields(options, await rosterOf(terminal, options)))
+
+  addSourceOptions(
+    parent.command('backups').description('list the backups in a directory or at a URL'),
+  ).action(async (options: SourceOptions) => {
+    const backups = await backupsOf(terminal, options)
+    await printRows(
+      options,
+      backups.flatMap((one) =>
+        'error' in one
+          ? []
+          : {
+              number: one.number,
+              at: new Date(one.atMs).toISOString(),
+              bytes: one.bytes,
+              chunks: one.chunks,
+            },
+      ),
+    )
+    const problems = backups.flatMap((one) => ('error' in one ? one.error.message : []))
+    if (problems.length > 0) throw new CommandError(Exit.failed, problems.join('\n'))
+  })
+
+  add('files', 'list the log files, or the journal files of a cluster', async (call) =>
+    printRows(call, await call.view.files()),
+  )
 
   add('frames <file>', 'list the frames of a log file, with their operations', async (call) => {
-    const frames = await describeFrames(
-      call.snapshot,
-      Number(/(?:^|log-)(\d+)(?:\.\d+)?$/.exec(call.argument)?.[1]),
-    )
+    const frames = await call.view.frames(call.argument)
     if (frames === undefined) throw notFound(`log file ${call.argument}`, 'files')
     let corrupt = 0
-    for (const frame of frames) {
+    for await (const frame of frames) {
       const { operations, ...header } = frame
       if (frame['intact'] === false) corrupt++
       await terminal.line(
@@ -81,14 +112,17 @@ export function inspectCommand(terminal: Terminal): Command {
   })
 
   add('checkpoints', "list each container's checkpoint and replay point", async (call) =>
-    printRows(call, describeCheckpoints(await contentsOf(call))),
+    printRows(call, await call.view.checkpoints()),
   )
 
   add('segments [prefix]', 'list the segments and tables, including internal ones', async (call) => {
-    const { segments } = await contentsOf(call)
+    const rows = new Map<string, Row>()
+    for await (const stored of call.view.segments())
+      if (stored.segment.name.startsWith(call.argument))
+        rows.set(stored.segment.name, summarizeSegment(stored))
     await printRows(
       call,
-      segments.filter(({ segment }) => segment.name.startsWith(call.argument)).map(summarizeSegment),
+      [...rows.keys()].toSorted().map((name) => rows.get(name)!),
     )
   })
 
@@ -96,8 +130,7 @@ export function inspectCommand(terminal: Terminal): Command {
     'segment <name>',
     "print a segment's state, and the log files and chunks that hold its bytes",
     async (call) => {
-      const contents = await contentsOf(call)
-      const stored = find(contents, call.argument)
+      const stored = await find(call)
       if (call.raw === true) {
         const { computedFrom } = describeSegment(stored)
         if (typeof computedFrom === 'string')
@@ -105,18 +138,13 @@ export function inspectCommand(terminal: Terminal): Command {
             Exit.failed,
             `${call.argument} belongs to a topic, and stores no bytes. Its batches are in ${computedFrom}. \`millrace read\` prints the events`,
           )
-        for await (const bytes of readSegment(call.snapshot, contents, stored, call.source)) {
+        for await (const bytes of call.view.read(stored)) {
           if (terminal.outputClosed.aborted) break
           await terminal.write(bytes)
         }
         return
       }
-      const described = describeSegment(stored)
-      if (call.json === true) return terminal.line(toJson(described))
-      const fields = Object.entries(described).filter(([, value]) => !Array.isArray(value))
-      await terminal.line(showTable(fields.map(([name, value]) => [name, cellOf(value)])))
-      for (const rows of Object.values(described))
-        if (Array.isArray(rows) && rows.length > 0) await terminal.line(`\n${tableOf(rows as Row[])}`)
+      await printFields(call, describeSegment(stored, call.view.fileName))
     },
   ).option('--raw', "print the segment's bytes instead")
 
@@ -124,13 +152,13 @@ export function inspectCommand(terminal: Terminal): Command {
     'table <name>',
     'print the entries of a table, such as shop/stock, or of a table segment',
     async (call) => {
-      const contents = await contentsOf(call)
       const [scope = '', name = ''] = call.argument.includes('/')
         ? call.argument.split('/')
         : ['default', call.argument]
-      const isSegment = contents.segments.some(({ segment }) => segment.name === call.argument)
-      const segment = isSegment ? call.argument : segmentNameOfId(scope, tableStreamOf(name), 0n)
-      const { table } = find(contents, segment).segment
+      const isShort = call.argument.split('/').length <= 2
+      const { table } = (
+        await find(call, isShort ? segmentNameOfId(scope, tableStreamOf(name), 0n) : undefined)
+      ).segment
       if (table === undefined)
         throw new CommandError(
           Exit.usage,
@@ -145,18 +173,64 @@ export function inspectCommand(terminal: Terminal): Command {
   return parent
 }
 
-/** Reports quarantined containers, whose segments may be missing or out of date. */
-async function contentsOf({ snapshot }: Call): Promise<Contents> {
-  const contents = await readContents(snapshot)
-  for (const { corruption } of contents.log.containers)
-    if (corruption !== undefined) snapshot.onCorruption(corruption)
-  return contents
+async function rosterOf(terminal: Terminal, options: SourceOptions): Promise<Row> {
+  const roster = await reading(terminal, options, {
+    single: () =>
+      Promise.reject(
+        new CommandError(
+          Exit.usage,
+          'Only a cluster and its backups have a roster. Pass --cluster and --archive',
+        ),
+      ),
+    cluster: (source, { readRoster }) => readRoster(source),
+  })
+  if (options.json === true) return { ...roster }
+  const { members, owners, ended, saved, ...rest } = roster
+  return {
+    ...Object.fromEntries(Object.entries(rest).map(([name, value]) => [name, cellOf(value)])),
+    members: members.map(({ id, name, state, release, peer }) => ({
+      member: id,
+      name,
+      state,
+      release,
+      peer: showAddress(peer),
+    })),
+    owners: owners.map(({ member, term, next }, container) => ({
+      container,
+      member: member || undefined,
+      term,
+      next,
+      savedTerm: saved?.[container]?.term,
+    })),
+    ended: ended.map(({ member, end }) => ({
+      fencedMember: member,
+      endFile: end.file,
+      endRecord: end.record,
+    })),
+  }
 }
 
-function find({ segments }: Contents, name: string): StoredSegment {
-  const found = segments.find(({ segment }) => segment.name === name)
-  if (found === undefined) throw notFound(`segment ${name}`, 'segments')
-  return found
+type Backup = { error: Error } | { number: number; atMs: number; bytes: number; chunks: number | undefined }
+
+async function backupsOf(terminal: Terminal, options: SourceOptions): Promise<Backup[]> {
+  const backups = await reading<Backup[] | undefined>(terminal, options, {
+    single: async ({ host, directory }) =>
+      (await import('../../../server/maintenance/backup.ts')).listStoreBackups(host, directory),
+    async cluster(source, { listBackups }) {
+      if ('url' in source) return listBackups(source.host, source.url, source)
+      throw new CommandError(Exit.usage, 'Pass the directory or URL of the backups as --data')
+    },
+  })
+  if (!backups?.length)
+    throw new CommandError(Exit.notFound, `There is no complete backup in ${options.data}`)
+  return backups
+}
+
+/** The segment that the argument names, or the one with the name `other`. */
+async function find({ view, argument }: Call, other = argument): Promise<StoredSegment> {
+  for await (const stored of view.segments())
+    if ([argument, other].includes(stored.segment.name)) return stored
+  throw notFound(`segment ${other}`, 'segments')
 }
 
 function notFound(what: string, list: string): CommandError {

@@ -1,45 +1,81 @@
-/** What `verify` and `inspect` share: finding the store or backup, and Ctrl-C. */
+/** What `verify` and `inspect` share: finding the store, cluster or backup, progress, and Ctrl-C. */
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { DiskError } from '../../../base/host.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { ObjectStoreError } from '../../../base/object-store.ts'
+import type * as ClusterTools from '../../../server/maintenance/cluster-inspection.ts'
 import type { InspectionOptions } from '../../../server/maintenance/inspection.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { warnIfUnresponsive } from '../../session.ts'
 import type { Terminal } from '../../terminal.ts'
+import { parsePositiveInteger } from '../../units.ts'
+import { type Watched, withProgress } from '../recovery/progress.ts'
+import { addStorageOptions, type StorageFlags, storageOf } from '../recovery/storage.ts'
 
-export interface SourceOptions {
+export interface SourceOptions extends StorageFlags {
   readonly data: string
+  readonly backup?: number
   readonly json?: boolean
 }
 
-export function addSourceOptions(command: Command): Command {
-  return addDataOption(command, 'data directory or backup directory').option('--json', 'print JSON')
+/** Each is for a store of its kind, and for its backups. */
+export interface Readers<T> {
+  single(source: InspectionOptions & Watched): Promise<T>
+  cluster(source: ClusterTools.ClusterSource, tools: typeof ClusterTools): Promise<T>
 }
 
-export async function reading<T>(
-  terminal: Terminal,
-  directory: string,
-  read: (options: InspectionOptions) => Promise<T>,
-): Promise<T> {
-  const signal = terminal.stopSignal()
-  const whileAsking = <A>(answer: Promise<A>): Promise<A> =>
-    warnIfUnresponsive(directory, answer, (text) => terminal.note(text))
-  try {
-    return await read({ host: nodeHost(), directory, signal, whileAsking })
-  } catch (cause) {
-    if (signal.aborted) throw new CommandError(Exit.failed, 'Interrupted.', { cause })
-    if (cause instanceof DiskError && cause.code === 'not-found' && cause.path === directory)
-      throw new CommandError(Exit.notFound, `There is no store or backup in ${directory}`, { cause })
-    if (cause instanceof ObjectStoreError)
+export function addSourceOptions(command: Command): Command {
+  return addStorageOptions(addDataOption(command, 'data directory, or the directory or URL of backups'))
+    .option('--backup <number>', 'which of the kept backups to read', parsePositiveInteger)
+    .option('--json', 'print JSON')
+}
+
+export function reading<T>(terminal: Terminal, options: SourceOptions, readers: Readers<T>): Promise<T> {
+  const { data, backup: number } = options
+  const storage = storageOf(options)
+  if (storage === undefined && options.archive !== undefined)
+    throw new CommandError(
+      Exit.usage,
+      'A store or a backup names its own archive. Pass --archive only with --cluster',
+    )
+  const isStore = existsSync(join(data, 'log'))
+  if (number !== undefined && (storage !== undefined || isStore))
+    throw new CommandError(Exit.usage, '--backup applies only to a directory or URL with backups')
+  const read = async (watched: Watched): Promise<T> => {
+    const common = { ...watched, host: nodeHost(), number }
+    const isUrl = data.includes('://')
+    const hasCluster = !isStore && existsSync(join(data, 'cluster'))
+    if (
+      storage !== undefined ||
+      isUrl ||
+      (!isStore && ['store', 'cluster'].some((name) => existsSync(join(data, name))))
+    ) {
+      const tools = await import('../../../server/maintenance/cluster-inspection.ts')
+      if (storage !== undefined) return readers.cluster({ ...common, ...storage }, tools)
+      const url = isUrl ? data.replace(/\/$/, '') : resolve(data)
+      if (await tools.isClusterBackup(common.host, url, watched))
+        return readers.cluster({ ...common, url }, tools)
+      if (isUrl || hasCluster)
+        throw new CommandError(
+          Exit.notFound,
+          `There is no backup in ${data}. If it is the archive of a cluster, pass it as --archive, with --cluster`,
+        )
+    }
+    const whileAsking = <A>(answer: Promise<A>): Promise<A> =>
+      warnIfUnresponsive(data, answer, (text) => terminal.note(text))
+    return readers.single({ ...common, directory: data, whileAsking }).catch((cause: unknown) => {
+      if (cause instanceof DiskError && cause.code === 'not-found' && cause.path === data)
+        throw new CommandError(Exit.notFound, `There is no store or backup in ${data}`, { cause })
+      if (!(cause instanceof ObjectStoreError)) throw cause
       throw new CommandError(
         Exit.unreachable,
         `Cannot read the bytes that are only in the archive: ${cause.message}`,
         { cause },
       )
-    throw cause
-  } finally {
-    terminal.endProgress()
+    })
   }
+  return withProgress(terminal, read, 'Interrupted.')
 }

@@ -42,10 +42,7 @@ export function addStorageOptions(command: Command): Command {
 export function storageOf(flags: StorageFlags): NamedStorage | undefined {
   if (flags.hasDataFlag === true) {
     if (flags.cluster === undefined) return undefined
-    throw new CommandError(
-      Exit.usage,
-      '--data names a single server, and --cluster a cluster. Pass only one of them',
-    )
+    throw new CommandError(Exit.usage, '--cluster cannot be combined with --data. Pass only one of them')
   }
   const given = Object.fromEntries(KEYS.map((key) => [key, flags[key]]))
   const config = readConfig({ flags: given, env: process.env, file: flags.config })
