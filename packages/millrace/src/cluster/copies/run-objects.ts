@@ -24,7 +24,7 @@ export class RunObject {
   }
 
   /** Sends a request only the first time, or with `again`. */
-  async create({ again = false } = {}): Promise<void> {
+  async create({ again = false }: { again?: boolean } = {}): Promise<void> {
     if (again || !this.#isCreated) await this.#objects.create(this.name, [])
     this.#isCreated = true
   }

@@ -5,5 +5,9 @@ import { type TakenOver, takeOver, type TakeOverOptions } from '../../cluster/ma
 /** See `takeOver`. */
 export async function takeOverCluster(options: StorageOptions & TakeOverOptions): Promise<TakenOver> {
   const storage = await openStorage(options)
-  return takeOver(storage, options).finally(() => storage.close())
+  try {
+    return await takeOver(storage, options)
+  } finally {
+    await storage.close()
+  }
 }
