@@ -45,6 +45,7 @@ test('cluster status: it shows the load, and names a silent node, a wrong clock 
     strictEqual(await problems(), '')
 
     await cluster.start('c', { scopeSizes: new Map([['shop', 2 ** 30]]) })
+    await world.sleep(1000)
     match(await problems(), /^The nodes differ in --scope-size: a, b against c\.|: b, a against c\./)
   })
 })
