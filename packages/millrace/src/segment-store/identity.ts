@@ -163,7 +163,7 @@ export async function refuseClusterDirectory(target: DiskDirectory, names: reado
     throw new DiskError(
       'exists',
       directory,
-      `${directory} is the scratch space of a node in a cluster, and holds no store. Reach the cluster with --server or connect(), and start the node with --cluster. Backup, verify, inspect and upgrade are unsupported in a cluster`,
+      `${directory} is the scratch space of a node in a cluster, and holds no store. Reach the cluster with --server or connect(), and start the node with --cluster. --data is unsupported in a cluster: backup, verify and inspect take --cluster and --archive`,
     )
 }
 

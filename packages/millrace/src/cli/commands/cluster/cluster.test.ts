@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { mkdir, rename, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 import { open } from '../../../index.ts'
 import type { ClusterStatus } from '../../../protocol/admin/cluster-status.ts'
 import { millrace, serveProcess, withServer } from '../../../testing/harness/command-line.ts'
@@ -69,6 +70,13 @@ test('cluster: a converted store with users is served by a node, which shows its
     await fails(['cluster', 'status', '--nodes', '2', ...as('ada')], 1, /has 1 problem/)
     await fails(['cluster', 'status', ...as('ben')], 1, /Permission denied/)
     await fails(['cluster', 'status', '--server', ready.controller], 1, /Authentication required/)
+
+    const backup = ['backup', `${root}/backups`, ...flags]
+    await fails([...backup, '--no-chunks'], 2, /--no-chunks applies only to a single server/)
+    await fails(['backup', data, ...flags], 1, /is not empty/)
+    const { atMs } = JSON.parse((await millrace([...backup, '--json'])).stdout) as { atMs: number }
+    const shown = `Last backup: ${new Date(atMs).toISOString()}`
+    while (!(await millrace(['cluster', 'status', ...as('ada')])).stdout.includes(shown)) await setTimeout(200)
 
     const get = (user: string): Promise<Response> =>
       fetch(`${(ready as typeof ready & { http: string }).http}/api/cluster`, {
