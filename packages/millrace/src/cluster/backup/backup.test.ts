@@ -260,6 +260,16 @@ test('cluster backup: damage in the cluster is named, and does not replace the l
     deepStrictEqual(await scene.check(), { counts: [10], unused: [] })
   }))
 
+test('cluster backup: a cluster that has lost its newest rosters is refused', () =>
+  play(async (scene) => {
+    const { objects } = scene.cluster.bucket
+    for (const name of 'ab') await scene.cluster.stop(name)
+    const rosters = [...objects.keys()].filter((name) => name.startsWith('cluster/rosters/'))
+    for (const name of rosters.slice(3)) objects.delete(name)
+    await rejects(scene.backUp(), { path: /^cluster\/rosters/ })
+    strictEqual(scene.stored.size, 0)
+  }))
+
 test('cluster backup: a lost heartbeat does not stop it', () =>
   play(async (scene) => {
     const { objects } = scene.cluster.bucket

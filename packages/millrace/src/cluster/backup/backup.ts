@@ -5,6 +5,7 @@ import type { OnProgress } from '../../base/progress.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
 import { copyChunks } from '../../segment-store/backup/chunks.ts'
 import { isDamage } from '../../segment-store/shared-log/record.ts'
+import { lostRoster } from '../lost-roster.ts'
 import { takeCut } from '../maintenance/cut.ts'
 import { requireOriginal } from '../maintenance/peers.ts'
 import { openStorage, readCluster, type Storage, type StorageOptions } from '../maintenance/storage.ts'
@@ -71,6 +72,8 @@ async function backUp(
   const { roster } = await readCluster(storage)
   // A copy has the original's instance, so its backup would replace newer ones.
   await requireOriginal(storage, roster)
+  const lost = await lostRoster(storage, roster)
+  if (lost !== undefined) throw lost
   const rosters = new Rosters(storage.backend.membership, roster)
   onProgress('Reading the earlier backups', 0)
   const destination = await Destination.open(objects, {

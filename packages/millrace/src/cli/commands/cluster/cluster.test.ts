@@ -76,7 +76,8 @@ test('cluster: a converted store with users is served by a node, which shows its
     await fails(['backup', data, ...flags], 1, /is not empty/)
     const { atMs } = JSON.parse((await millrace([...backup, '--json'])).stdout) as { atMs: number }
     const shown = `Last backup: ${new Date(atMs).toISOString()}`
-    while (!(await millrace(['cluster', 'status', ...as('ada')])).stdout.includes(shown)) await setTimeout(200)
+    while (!(await millrace(['cluster', 'status', ...as('ada')])).stdout.includes(shown))
+      await setTimeout(200)
 
     const get = (user: string): Promise<Response> =>
       fetch(`${(ready as typeof ready & { http: string }).http}/api/cluster`, {
