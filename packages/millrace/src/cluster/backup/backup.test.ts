@@ -10,13 +10,14 @@ import { CausalWrites, storageOn } from '../../testing/cluster/cuts.ts'
 import { CLUSTER_ARCHIVE } from '../../testing/cluster/sim-cluster.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized } from '../../testing/size.ts'
+import { slowTest } from '../../testing/size.ts'
 import { backUpCluster, type ClusterBackupOptions } from './backup.ts'
 import { manifestName, objectsOf } from './manifest.ts'
 import { listBackups, openBackup } from './open.ts'
 
 const TO = 's3://backups'
-const EVENT_BYTES = 8192
+/** With small records, compaction would move events at random times, and so change the size of a backup. */
+const EVENT_BYTES = 60 * 1024
 
 class Scene {
   readonly world: World
@@ -112,7 +113,7 @@ test('cluster backup: keeps the newest ones, removes all else, and tells the nod
     ok(![...scene.stored.values()].some((content) => content.includes('PRIVATE KEY')))
   }))
 
-test('cluster backup: copies archived events once, and after 1% more events at most 5%', () =>
+slowTest('cluster backup: copies archived events once, and after 1% more events at most 5%', () =>
   play(async (scene) => {
     await scene.writes.write(394)
     await scene.world.sleep(5000)
@@ -123,7 +124,8 @@ test('cluster backup: copies archived events once, and after 1% more events at m
     const { copiedBytes } = await scene.backUp()
     ok(copiedBytes <= 0.05 * first.bytes, `${copiedBytes} of ${first.bytes} bytes`)
     deepStrictEqual(await scene.check(), { counts: [404], unused: [] })
-  }))
+  }),
+)
 
 test('cluster backup: the chunks of a stream that is deleted meanwhile stay until they are copied', () =>
   play(async (scene) => {
@@ -139,7 +141,7 @@ test('cluster backup: the chunks of a stream that is deleted meanwhile stay unti
     ok(![...scene.stored.keys()].some((name) => name.startsWith('streams/')))
   }))
 
-test('cluster backup: takes a new cut if it has lost its hold', () =>
+slowTest('cluster backup: takes a new cut if it has lost its hold', () =>
   play(async (scene) => {
     const finish = await scene.backUpUntil('create', 'cluster/')
     scene.world.network.block('slow', 'c')
@@ -150,28 +152,32 @@ test('cluster backup: takes a new cut if it has lost its hold', () =>
     scene.world.network.heal()
     await finish()
     deepStrictEqual((await scene.check()).counts, [66])
-  }))
+  }),
+)
 
-test('cluster backup: a killed run leaves the earlier backups complete, and the next one finishes', async () => {
-  for (let seed = 0; seed < sized(1, 20); seed++)
-    await play(async (scene) => {
-      const { world, writes } = scene
-      await scene.backUp()
-      for (let round = 0; round < 8; round++) {
-        await writes.write(9)
-        const killed = deferred<void>()
-        let changes = world.random.integer(16)
-        world.bucket(TO).onChange = () => void (changes-- === 0 && killed.resolve())
-        await Promise.race([scene.backUp(), killed.promise])
-        world.node('tool').crash()
-        await world.sleep(200)
-        strictEqual((await scene.check()).counts.length, 1)
-        world.node('tool').restart()
-      }
-      await scene.backUp()
-      deepStrictEqual(await scene.check(), { counts: [writes.acknowledged], unused: [] })
-    }, seed)
-})
+slowTest(
+  'cluster backup: a killed run leaves the earlier backups complete, and the next one finishes',
+  async () => {
+    for (let seed = 0; seed < 20; seed++)
+      await play(async (scene) => {
+        const { world, writes } = scene
+        await scene.backUp()
+        for (let round = 0; round < 8; round++) {
+          await writes.write(9)
+          const killed = deferred<void>()
+          let changes = world.random.integer(16)
+          world.bucket(TO).onChange = () => void (changes-- === 0 && killed.resolve())
+          await Promise.race([scene.backUp(), killed.promise])
+          world.node('tool').crash()
+          await world.sleep(200)
+          strictEqual((await scene.check()).counts.length, 1)
+          world.node('tool').restart()
+        }
+        await scene.backUp()
+        deepStrictEqual(await scene.check(), { counts: [writes.acknowledged], unused: [] })
+      }, seed)
+  },
+)
 
 test('cluster backup: an interrupted first run cannot be restored, and its copies are reused', () =>
   play(async (scene) => {
@@ -183,7 +189,7 @@ test('cluster backup: an interrupted first run cannot be restored, and its copie
     deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
   }))
 
-test('cluster backup: a run that is overtaken fails, even if its number is free again', () =>
+slowTest('cluster backup: a run that is overtaken fails, even if its number is free again', () =>
   play(async (scene) => {
     for (const others of [1, 2]) {
       const finish = await scene.backUpUntil('create', 'backups/')
@@ -192,9 +198,10 @@ test('cluster backup: a run that is overtaken fails, even if its number is free 
       await rejects(finish(), /Another backup to s3:\/\/backups has finished/)
       deepStrictEqual((await scene.check()).counts, [scene.writes.acknowledged])
     }
-  }))
+  }),
+)
 
-test('cluster backup: slow pruning spares later backups', () =>
+slowTest('cluster backup: slow pruning spares later backups', () =>
   play(async (scene) => {
     await scene.backUp()
     await scene.writes.write(40)
@@ -203,7 +210,8 @@ test('cluster backup: slow pruning spares later backups', () =>
     await scene.backUp({ keep: 3 })
     await finish()
     deepStrictEqual(await scene.check(), { counts: [46, 51], unused: [] })
-  }))
+  }),
+)
 
 test('cluster backup: a wrong source or destination is refused untouched', () =>
   play(async (scene) => {
@@ -279,28 +287,31 @@ test('cluster backup: a lost heartbeat does not stop it', () =>
     deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
   }))
 
-test('cluster backup: damage in the destination is named, and the next run replaces what is missing or short', () =>
-  play(async (scene) => {
-    const { stored } = scene
-    await scene.backUp()
-    const { manifest, journals } = await scene.open()
-    const { file } = manifest.files[0]!
-    flipLastBit(stored, fileName(file))
-    await rejects(toArray(journals.read({ file, record: 0 })), { code: 'damaged', path: fileName(file) })
-    for (const { name } of objectsOf(manifest)) stored.set(name, stored.get(name)!.subarray(1))
-    stored.delete(manifest.chunks[0]!.name)
-    stored.delete('store')
-    await scene.backUp()
-    deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
+slowTest(
+  'cluster backup: damage in the destination is named, and the next run replaces what is missing or short',
+  () =>
+    play(async (scene) => {
+      const { stored } = scene
+      await scene.backUp()
+      const { manifest, journals } = await scene.open()
+      const { file } = manifest.files[0]!
+      flipLastBit(stored, fileName(file))
+      await rejects(toArray(journals.read({ file, record: 0 })), { code: 'damaged', path: fileName(file) })
+      for (const { name } of objectsOf(manifest)) stored.set(name, stored.get(name)!.subarray(1))
+      stored.delete(manifest.chunks[0]!.name)
+      stored.delete('store')
+      await scene.backUp()
+      deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
 
-    const putBack = flipLastBit(stored, manifestName(2))
-    await rejects(scene.open(), { code: 'damaged', path: manifestName(2) })
-    await scene.writes.write(40)
-    await scene.backUp({ keep: 2 })
-    match(scene.warnings.join(), /backup 2 cannot be restored/)
-    putBack()
-    deepStrictEqual(await scene.check(), { counts: [6, 46], unused: [] })
-  }))
+      const putBack = flipLastBit(stored, manifestName(2))
+      await rejects(scene.open(), { code: 'damaged', path: manifestName(2) })
+      await scene.writes.write(40)
+      await scene.backUp({ keep: 2 })
+      match(scene.warnings.join(), /backup 2 cannot be restored/)
+      putBack()
+      deepStrictEqual(await scene.check(), { counts: [6, 46], unused: [] })
+    }),
+)
 
 test('cluster backup: is complete even if its time cannot be recorded', () =>
   play(async (scene) => {

@@ -5,7 +5,7 @@ import { RecordWriter } from '../../segment-store/shared-log/record-writer.ts'
 import { CausalWrites, playCuts, storageOn } from '../../testing/cluster/cuts.ts'
 import { CheckedCluster } from '../../testing/cluster/checked-cluster.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
+import { sized, slowTest } from '../../testing/size.ts'
 import { readContainers } from './contents.ts'
 import { takeCut } from './cut.ts'
 import { HOLD_MS } from './hold.ts'
@@ -67,14 +67,15 @@ test('cut: starts again if a container is adopted after its checkpoint was chose
     strictEqual(await writes.countIn(await takeCut(storage)), 16)
   }))
 
-test('cut: running nodes that the tool cannot reach are named, and not fenced', () =>
+slowTest('cut: running nodes that the tool cannot reach are named, and not fenced', () =>
   play(async ({ world, servers }, _, storage) => {
     for (const name of 'ab') world.network.block('tool', name)
     await rejects(takeCut(storage), { code: 'unavailable', message: /the node a does not answer at a:9091/ })
     for (const { node } of servers.values()) strictEqual(node!.counts.rejoins, 0)
-  }))
+  }),
+)
 
-test('cut: its objects stay while the tool renews the hold, and go when the hold expires', () =>
+slowTest('cut: its objects stay while the tool renews the hold, and go when the hold expires', () =>
   play(async (cluster, writes, storage) => {
     const { world } = cluster
     const cut = await takeCut(storage)
@@ -86,7 +87,8 @@ test('cut: its objects stay while the tool renews the hold, and go when the hold
     world.network.block('tool', 'b')
     await world.sleep(HOLD_MS + 10_000)
     ok(await cut.isOutdated())
-  }))
+  }),
+)
 
 test('cut: a tool that dies during the pause delays a write by less than a second', (t) =>
   play(async ({ world }, writes, storage) => {
@@ -104,7 +106,7 @@ test('cut: under faults, it has every acknowledged write, and no write without i
   for (let seed = 0; seed < sized(1, 40); seed++) await simulate(seed, playCuts)
 })
 
-test('cut: without the pause, the simulation finds a write without its cause', async (t) => {
+slowTest('cut: without the pause, the simulation finds a write without its cause', async (t) => {
   const { pause } = Object.getOwnPropertyDescriptors(RecordWriter.prototype)
   t.mock.method(RecordWriter.prototype, 'pause', function (this: RecordWriter) {
     const paused = pause.value!.call(this)
