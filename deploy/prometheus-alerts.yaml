@@ -227,6 +227,20 @@ groups:
 
   - name: millrace-operation
     rules:
+      # Keep both times above the interval of your backups plus their duration.
+      - alert: MillraceBackupTooOld
+        expr: time() - (millrace_backup_last_success_timestamp_seconds > 0) > 26 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: The last complete backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old. Read the output of the backup job, and run it again.
+      # If a store's backups are scheduled, give its targets the label "backup" with its name. The Helm chart does that.
+      # The range and the aggregation keep the alert pending while servers restart.
+      - alert: MillraceBackupMissing
+        expr: max by (job, namespace, backup) (max_over_time(millrace_backup_last_success_timestamp_seconds{backup!=""}[1h])) == 0
+        for: 26h
+        labels: { severity: warning }
+        annotations:
+          summary: Backups of {{ $labels.backup }} are scheduled, but none has ever succeeded. Read the output of the backup job, and run it again.
       - alert: MillraceCertificateExpiring
         expr: millrace_certificate_expiry_time_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -78,6 +78,23 @@ memory: 256MiB
 resources:
   requests: { cpu: 1 }
 
+backup:
+  # A cron schedule, such as "0 3 * * *". It turns backups on.
+  schedule: ""
+  # How many backups to keep.
+  keep: 7
+  # The destination: a volume claim, or for a cluster a bucket, such as s3://my-backups/millrace.
+  existingClaim: ""
+  bucket: ""
+  # A Secret like s3.secret, or an existing account, with access to both buckets. By default those of the servers.
+  secret: ""
+  serviceAccount: ""
+  # A backup holds the store's metadata and tables in memory, and about 400 MiB besides.
+  resources:
+    requests: { cpu: 100m, memory: 512Mi }
+    limits: { memory: 1Gi }
+  podAnnotations: {}
+
 # Scraping by the Prometheus Operator.
 podMonitor:
   enabled: false

@@ -17,6 +17,7 @@ const POD: Readonly<Record<string, string>> = {
   'status.podIP': '127.0.0.1',
 }
 const BUCKET = 'bucket=s3://events'
+const DAILY = 'backup.schedule=0 3 * * *'
 const run = promisify(execFile)
 
 /** The fields that the cases read. */
@@ -27,6 +28,11 @@ interface Manifest {
   readonly spec: {
     readonly [field: string]: unknown
     readonly template: { readonly spec: Pod }
+    readonly jobTemplate: {
+      readonly spec: {
+        readonly template: { readonly metadata: { readonly labels: object }; readonly spec: Pod }
+      }
+    }
   }
 }
 
@@ -108,10 +114,15 @@ async function render(...values: string[]): Promise<Release> {
   return { objects, pod, env, config }
 }
 
-/** Starts the pod's command with its Secrets in a directory and with free ports, and logs in with the chart's tokens. */
+/** Starts the pod's command with its Secrets in a directory and with free ports, logs in with the chart's tokens, and runs a backup. */
 function startPod(...values: string[]): Promise<void> {
   return withDirectory(async (root) => {
-    const { objects, pod, env, config } = await render('tls.secret=certificate', ...values)
+    const { objects, pod, env, config } = await render(
+      'tls.secret=certificate',
+      DAILY,
+      'backup.existingClaim=backups',
+      ...values,
+    )
     const { args, volumeMounts } = pod.containers[0]!
     const secret = objects['Secret/millrace-users']!.stringData
     const millrace = async (words: string[], token = ''): Promise<string> => {
@@ -134,13 +145,13 @@ function startPod(...values: string[]): Promise<void> {
       ...['controller', 'segment-store', 'http', 'kafka'].map((port) => `--${port}-port=0`),
       ...(isNode ? ['--peer-port=0', `--archive=${join(root, 'bucket')}`] : []),
     ]
+    const inRoot = (text: string): string => text.replace(/(?<=^|=)\//, `${root}/`)
+    const ownEnv = Object.fromEntries(Object.entries(env).map(([name, value]) => [name, inRoot(value)]))
     await using server = new Child({
       name: 'the pod',
       command: process.execPath,
       args: [MILLRACE, ...args, ...flags, '--json'],
-      env: Object.fromEntries(
-        Object.entries(env).map(([name, value]) => [name, value.startsWith('/') ? join(root, value) : value]),
-      ),
+      env: ownEnv,
     })
     const { controller } = await server.event('ready', 60_000)
     const to = ['--server', String(controller), '--tls-ca', ca]
@@ -153,6 +164,12 @@ function startPod(...values: string[]): Promise<void> {
         match(status, isNode ? /^millrace-1 +active/m : /single server/),
       ),
     ])
+    const job = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template.spec.containers[0]!
+    deepStrictEqual(job.env, pod.containers[0]!.env)
+    await run(process.execPath, [MILLRACE, ...job.args.map(inRoot)], {
+      env: { ...process.env, ...ownEnv, ...(isNode && { MILLRACE_ARCHIVE: join(root, 'bucket') }) },
+    })
+    await millrace(['verify', inRoot(job.volumeMounts.find(({ name }) => name === 'backup')!.mountPath)])
   })
 }
 
@@ -169,6 +186,13 @@ const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
   ['auth.enabled=false,auth.secret=users', /auth.secret has no effect/],
   ['tls.mutual=true', /tls.mutual needs a certificate/],
   ['service.type=NodePort,advertise=store.example.org', /cannot send clients to a NodePort/],
+  [DAILY, /needs exactly one destination/],
+  [`${BUCKET},${DAILY},backup.bucket=s3://b,backup.existingClaim=b`, /needs exactly one destination/],
+  ['backup.existingClaim=b', /would never run/],
+  [`${DAILY},backup.bucket=s3://b`, /single server cannot be backed up to a bucket/],
+  [`${BUCKET},${DAILY},backup.bucket=s3://events/backups`, /inside the cluster's own prefix/],
+  [`${DAILY},backup.existingClaim=b,persistence.enabled=false`, /reads the server's volume/],
+  ['backup.keep=0', /keep.*minimum/],
   ['memory=1MiB', /at least 16MiB/],
   ['bucket=events', /bucket.*does not match pattern/],
   ['replicas=0', /replicas.*minimum/],
@@ -234,6 +258,48 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
     deepStrictEqual(pod.containers[0]!.resources, { requests: { cpu: 1, memory }, limits: { memory } })
     deepStrictEqual(pod.volumes?.[0], { name: 'data', persistentVolumeClaim: { claimName: 'restored' } })
     ok(!('volumeClaimTemplates' in objects['StatefulSet/millrace']!.spec))
+  },
+  "chart: a cluster's backup finds its storage, has its own credentials, and gets no clients": async () => {
+    const { objects } = await render(
+      `${BUCKET},${DAILY},backup.bucket=s3://events-backups,s3.secret=keys,backup.secret=own,podMonitor.enabled=true`,
+      'extraArgs={--retention,7d,--cluster,zk://zk/ledgers,--cluster-format=7,--bookkeeper-tls-ca=/ca}',
+    )
+    const { schedule, concurrencyPolicy, jobTemplate } = objects['CronJob/millrace-backup']!.spec
+    deepStrictEqual([schedule, concurrencyPolicy], ['0 3 * * *', 'Forbid'])
+    const { metadata, spec } = jobTemplate.spec.template
+    const { args, envFrom } = spec.containers[0]!
+    strictEqual(
+      args.join(' '),
+      'backup s3://events-backups --keep=7 --cluster zk://zk/ledgers --bookkeeper-tls-ca=/ca',
+    )
+    deepStrictEqual([envFrom, spec.volumes], [[{ secretRef: { name: 'own' } }], null])
+    deepStrictEqual(metadata.labels, {
+      'app.kubernetes.io/name': 'millrace-backup',
+      'app.kubernetes.io/instance': 'millrace',
+    })
+    const [endpoint] = objects['PodMonitor/millrace']!.spec['podMetricsEndpoints'] as [
+      { relabelings: unknown },
+    ]
+    deepStrictEqual(endpoint.relabelings, [
+      { action: 'replace', targetLabel: 'backup', replacement: 'millrace' },
+    ])
+  },
+  "chart: a single server's backup runs on its machine, with its volume and its users": async () => {
+    const { objects, pod } = await render(`${DAILY},backup.existingClaim=backups`)
+    const { spec } = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template
+    deepStrictEqual(spec.volumes, [
+      { name: 'data', persistentVolumeClaim: { claimName: 'data-millrace-0' } },
+      ...pod.volumes!,
+      { name: 'backup', persistentVolumeClaim: { claimName: 'backups' } },
+    ])
+    deepStrictEqual(spec.containers[0]!.volumeMounts.slice(0, -1), pod.containers[0]!.volumeMounts)
+    const term = {
+      topologyKey: 'kubernetes.io/hostname',
+      labelSelector: objects['StatefulSet/millrace']!.spec['selector'],
+    }
+    deepStrictEqual(spec['affinity'], {
+      podAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [term] },
+    })
   },
   'chart: without a volume and without authentication, for tests': async () => {
     const { pod, config } = await render('auth.enabled=false,persistence.enabled=false')

@@ -37,6 +37,16 @@ const NODE: Series = {
   millrace_cluster_peers_with_other_users: '0x58 1 1',
 }
 
+const BACKUP = 'millrace_backup_last_success_timestamp_seconds'
+/** The alerts about backups are evaluated after 27 hours. */
+const NEXT_DAY = 27 * 60
+const BACKED_UP: Series = {
+  millrace_start_time_seconds: `1x${NEXT_DAY}`,
+  [`${BACKUP}{instance="unscheduled"}`]: `0x${NEXT_DAY}`,
+  [`${BACKUP}{backup="daily"}`]: '0x120 7200x1500',
+  [`${BACKUP}{backup="new"}`]: '_x120 0x1500',
+}
+
 const HEALTHY: Series = {
   'up{job="millrace"}': '1x60',
   millrace_start_time_seconds: '1x40 2x20',
@@ -114,6 +124,12 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceBackpressure: { millrace_in_flight_bytes: '74x60' },
   MillraceConnectionsEvicted: { millrace_evicted_connections_total: '3x58 4 4' },
   MillraceEventLoopSlow: latency('millrace_event_loop_delay_seconds', 'slow'),
+  MillraceBackupTooOld: { [`${BACKUP}{backup="daily"}`]: `60x${NEXT_DAY}` },
+  // The pod is replaced meanwhile.
+  MillraceBackupMissing: {
+    [`${BACKUP}{backup="failing",instance="a"}`]: '0x800 stale',
+    [`${BACKUP}{backup="failing",instance="b"}`]: '_x820 0x800',
+  },
   MillraceCertificateExpiring: { millrace_certificate_expiry_time_seconds: `${13 * 86_400}x60` },
   MillraceFailedLogins: { millrace_failed_logins_total: '0+5x60' },
   MillraceReporterFailing: { millrace_lost_exports_total: '0+6x60' },
@@ -122,20 +138,24 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
 export async function checkAlerts(promtool: string, directory: string): Promise<void> {
   const alerts = readFileSync(RULES, 'utf8').match(/(?<=- alert: )\w+/g)
   deepStrictEqual(alerts, Object.keys(PROBLEMS), 'Every alert needs a problem that makes it fire')
-  const testOf = (firing: readonly string[], series: Series): object => ({
+  const testOf = (firing: readonly string[], series: Series, minutes = 60): object => ({
     interval: '1m',
     input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
     promql_expr_test: [
       {
         expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
-        eval_time: '60m',
+        eval_time: `${minutes}m`,
         exp_samples: firing.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
       },
     ],
   })
-  const problems = Object.entries(PROBLEMS).map(([name, series]) => testOf([name], { ...HEALTHY, ...series }))
+  const problems = Object.entries(PROBLEMS).map(([name, series]) =>
+    name.startsWith('MillraceBackup')
+      ? testOf([name], { ...BACKED_UP, ...series }, NEXT_DAY)
+      : testOf([name], { ...HEALTHY, ...series }),
+  )
   const file = join(directory, 'alerts.test.json')
-  const healthy = [testOf([], HEALTHY), testOf([], { ...HEALTHY, ...NODE })]
+  const healthy = [testOf([], HEALTHY), testOf([], { ...HEALTHY, ...NODE }), testOf([], BACKED_UP, NEXT_DAY)]
   writeFileSync(file, JSON.stringify({ rule_files: [RULES], tests: [...healthy, ...problems] }))
   for (const args of [
     ['check', 'rules', RULES],

@@ -30,6 +30,21 @@
 {{- if lt (include "millrace.memoryMiB" $ | int) 16 }}
 {{- fail "memory must be at least 16MiB" }}
 {{- end }}
+{{- if and (not .backup.schedule) (or .backup.bucket .backup.existingClaim) }}
+{{- fail "backup has a destination, but would never run. Set backup.schedule, such as \"0 3 * * *\"" }}
+{{- end }}
+{{- if and .backup.schedule (eq (empty .backup.bucket) (empty .backup.existingClaim)) }}
+{{- fail "backup.schedule needs exactly one destination. Set backup.existingClaim, or for a cluster backup.bucket" }}
+{{- end }}
+{{- if and .backup.bucket (not .bucket) }}
+{{- fail "A single server cannot be backed up to a bucket. Set backup.existingClaim instead of backup.bucket" }}
+{{- end }}
+{{- if and .backup.bucket (hasPrefix (print (trimSuffix "/" .bucket) "/") (print .backup.bucket "/")) }}
+{{- fail "backup.bucket is inside the cluster's own prefix. Choose another bucket" }}
+{{- end }}
+{{- if and .backup.schedule (not .bucket) (not .persistence.enabled) }}
+{{- fail "A backup reads the server's volume, but there is none. Set persistence.enabled=true" }}
+{{- end }}
 {{- if and .tls.mutual (not .tls.secret) }}
 {{- fail "tls.mutual needs a certificate. Set tls.secret" }}
 {{- end }}

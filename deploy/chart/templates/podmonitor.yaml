@@ -12,6 +12,11 @@ spec:
       {{- include "millrace.selector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: http
+      {{- if .Values.backup.schedule }}
+      # The alert MillraceBackupMissing watches only the targets with this label.
+      relabelings:
+        - { action: replace, targetLabel: backup, replacement: {{ include "millrace.name" . | quote }} }
+      {{- end }}
       {{- if .Values.auth.enabled }}
       authorization:
         credentials: { name: {{ include "millrace.usersSecret" . | quote }}, key: metrics-token }

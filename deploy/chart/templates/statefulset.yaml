@@ -54,47 +54,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: {{ prepend .Values.extraArgs "serve" | toJson }}
           env:
-            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
-            - { name: MILLRACE_DATA, value: /data }
-            - { name: MILLRACE_HOST, value: 0.0.0.0 }
-            - { name: MILLRACE_HTTP_PORT, value: "{{ $ports.http }},{{ $ports.console }}" }
-            - { name: MILLRACE_KAFKA_PORT, value: "{{ $ports.kafka }}" }
-            - { name: MILLRACE_MEMORY, value: {{ .Values.memory }} }
-            - { name: MILLRACE_CONTAINERS, value: "{{ .Values.containers }}" }
-            {{- if .Values.bucket }}
-            - { name: MILLRACE_ADVERTISE, value: {{ .Values.advertise | default (print "$(POD_NAME)." (include "millrace.podDomain" .)) | quote }} }
-            - { name: MILLRACE_CLUSTER, value: archive }
-            - { name: MILLRACE_ARCHIVE, value: {{ quote .Values.bucket }} }
-            - { name: MILLRACE_NODE_NAME, value: $(POD_NAME) }
-            # Nodes reach each other without DNS. The brackets allow an IPv6 address.
-            - { name: MILLRACE_PEER_HOST, value: "[$(POD_IP)]" }
-            - { name: MILLRACE_DRAIN_TIME, value: {{ .Values.drainSeconds }}s }
-            {{- else }}
-            - { name: MILLRACE_ADVERTISE, value: {{ .Values.advertise | default (include "millrace.host" .) | quote }} }
-            {{- end }}
-            {{- with .Values.s3.region }}
-            - { name: AWS_REGION, value: {{ quote . }} }
-            {{- end }}
-            {{- with .Values.s3.endpoint }}
-            - { name: AWS_ENDPOINT_URL, value: {{ quote . }} }
-            {{- end }}
-            {{- if .Values.auth.enabled }}
-            - { name: MILLRACE_USERS, value: /etc/millrace/auth/users }
-            {{- else }}
-            - { name: MILLRACE_INSECURE, value: "true" }
-            - { name: MILLRACE_HTTP_HOST, value: {{ include "millrace.httpHosts" . | quote }} }
-            {{- end }}
-            {{- if .Values.tls.secret }}
-            - { name: MILLRACE_TLS_CERT, value: /etc/millrace/tls/tls.crt }
-            - { name: MILLRACE_TLS_KEY, value: /etc/millrace/tls/tls.key }
-            {{- end }}
-            {{- if .Values.tls.mutual }}
-            - { name: MILLRACE_TLS_CLIENT_CA, value: /etc/millrace/tls/ca.crt }
-            {{- end }}
-            {{- range .Values.extraEnv }}
-            - {{ toJson . }}
-            {{- end }}
+            {{- include "millrace.env" . | nindent 12 }}
           {{- with .Values.s3.secret }}
           envFrom:
             - secretRef: { name: {{ quote . }} }

@@ -1,0 +1,101 @@
+{{- if .Values.backup.schedule }}
+{{- $name := include "millrace.name" . }}
+{{- $backup := .Values.backup }}
+{{- $hasUsers := and (not .Values.bucket) .Values.auth.enabled }}
+{{- $args := list "backup" ($backup.bucket | default "/backup") (print "--keep=" $backup.keep) }}
+{{- if .Values.bucket }}
+{{- /* The command must find the storage as the nodes do, but takes none of their other flags. */}}
+{{- $isOfStorage := false }}
+{{- range .Values.extraArgs }}
+{{- if hasPrefix "-" . }}{{ $isOfStorage = regexMatch "^--(cluster|archive|config|bookkeeper-(quorum|tls-[a-z]+))(=|$)" . }}{{ end }}
+{{- if $isOfStorage }}{{ $args = append $args . }}{{ end }}
+{{- end }}
+{{- else }}
+{{- $args = append $args "--data=/data" }}
+{{- end }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  {{- /* A CronJob's name has at most 52 characters. */}}
+  {{- $metadata := include "millrace.metadata" (list . "") | fromYaml }}
+  {{- set $metadata "name" (print (trunc 45 $name | trimSuffix "-") "-backup") | toYaml | nindent 2 }}
+spec:
+  schedule: {{ quote $backup.schedule }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      # Each attempt skips the chunks that the previous one has copied.
+      backoffLimit: 3
+      template:
+        metadata:
+          # With the servers' name, the Services would send clients to this pod.
+          labels:
+            {{- merge (dict "app.kubernetes.io/name" (print .Chart.Name "-backup")) (include "millrace.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 12 }}
+          {{- with $backup.podAnnotations }}
+          annotations: {{ toJson . }}
+          {{- end }}
+        spec:
+          restartPolicy: Never
+          serviceAccountName: {{ coalesce $backup.serviceAccount .Values.serviceAccount.name $name }}
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext: {{ toJson .Values.podSecurityContext }}
+          {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" }}
+          {{- with $value }}
+          {{ $key }}: {{ toJson . }}
+          {{- end }}
+          {{- end }}
+          {{- if not .Values.bucket }}
+          # The volume, and the server's socket in it, are usable only on the server's machine.
+          affinity:
+            podAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                - topologyKey: kubernetes.io/hostname
+                  labelSelector:
+                    matchLabels: {{ include "millrace.selector" . | fromYaml | toJson }}
+          {{- else if (.Values.affinity).nodeAffinity }}
+          affinity: {{ pick .Values.affinity "nodeAffinity" | toJson }}
+          {{- end }}
+          containers:
+            - name: backup
+              image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
+              imagePullPolicy: {{ .Values.image.pullPolicy }}
+              args: {{ toJson $args }}
+              env:
+                {{- include "millrace.env" . | nindent 16 }}
+              {{- with $backup.secret | default (empty $backup.serviceAccount | ternary .Values.s3.secret "") }}
+              envFrom:
+                - secretRef: { name: {{ quote . }} }
+              {{- end }}
+              securityContext: {{ toJson .Values.securityContext }}
+              resources: {{ toJson $backup.resources }}
+              volumeMounts:
+                {{- if not .Values.bucket }}
+                - { name: data, mountPath: /data }
+                {{- end }}
+                {{- if $hasUsers }}
+                - { name: auth, mountPath: /etc/millrace/auth, readOnly: true }
+                {{- end }}
+                {{- if $backup.existingClaim }}
+                - { name: backup, mountPath: /backup }
+                {{- end }}
+                {{- range .Values.extraVolumeMounts }}
+                - {{ toJson . }}
+                {{- end }}
+          volumes:
+            {{- if not .Values.bucket }}
+            - { name: data, persistentVolumeClaim: { claimName: {{ .Values.persistence.existingClaim | default (print "data-" $name "-0") | quote }} } }
+            {{- end }}
+            {{- if $hasUsers }}
+            - name: auth
+              secret:
+                secretName: {{ include "millrace.usersSecret" . | quote }}
+                items: [{ key: users, path: users }]
+            {{- end }}
+            {{- with $backup.existingClaim }}
+            - { name: backup, persistentVolumeClaim: { claimName: {{ quote . }} } }
+            {{- end }}
+            {{- range .Values.extraVolumes }}
+            - {{ toJson . }}
+            {{- end }}
+{{- end }}
