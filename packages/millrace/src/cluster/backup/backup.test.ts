@@ -1,5 +1,6 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { Metrics } from '../../server/monitoring/metrics.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { fileName } from '../../segment-store/shared-log/names.ts'
@@ -105,6 +106,11 @@ test('cluster backup: keeps the newest ones, removes all else, and tells the nod
     const { atMs } = await scene.backUp({ keep: 2 })
     await scene.world.sleep(3000)
     strictEqual((await scene.cluster.servers.get('b')!.node!.status()).backedUpMs, atMs)
+    const families = await new Metrics(scene.cluster.servers.get('b')!).collect()
+    const [gauge] = families.find(({ name }) =>
+      name.endsWith('backup_last_success_timestamp_seconds'),
+    )!.samples
+    strictEqual(gauge!.value, atMs / 1000)
     await scene.writes.write(3)
     for (const name of 'ab') await scene.cluster.stop(name)
     await scene.backUp({ keep: 2 })
