@@ -65,7 +65,8 @@ export function chunksUrlOf(directory: string): string {
 }
 
 /** The complete backups, oldest first. */
-export function backupsOf({ earlier = [], dropped: _, ...newest }: BackupManifest): BackupManifest[] {
+export function backupsOf(manifest: BackupManifest): BackupManifest[] {
+  const { earlier = [], dropped: _, ...newest } = manifest
   return newest.number === 0 ? [] : [...earlier, newest]
 }
 

@@ -32,7 +32,9 @@ async function setUp(world: World): Promise<{ original: Running; host: Host }> {
 
 async function eventsIn(world: World, data = 'restored'): Promise<number[]> {
   const restored = await start(world, { url: undefined }, { data })
-  return restored.read().finally(() => restored.close())
+  const events = await restored.read()
+  await restored.close()
+  return events
 }
 
 test("backup: restores to a server that owns a new archive, and sends no request to the original's", () =>
