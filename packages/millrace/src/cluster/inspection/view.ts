@@ -66,8 +66,8 @@ export async function inspectCluster(
   }
 }
 
-class CutView implements StoreView {
-  readonly fileName = fileName
+export class CutView implements StoreView {
+  readonly fileName: StoreView['fileName'] = fileName
   readonly #source: CutSource
   readonly #onProgress: OnProgress
   /** The files of a backup, which has archived bytes only in its chunks. */

@@ -10,6 +10,7 @@ import {
   positionOfBlock,
 } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
+import { acceptLosses, withDirectory } from '../../server/maintenance/chunk-losses.ts'
 import { isServerFault } from '../../testing/harness/events.ts'
 import { range } from '../../testing/harness/values.ts'
 import { batchOf, type NewRecord } from '../../testing/kafka/batches.ts'
@@ -30,6 +31,7 @@ const padded = (value: string): string => value.padEnd(20_000)
 
 class Scene extends SimBroker {
   readonly #sequences = new Map<number, number>()
+  #tools = 0
 
   get objects() {
     return this.world.bucket(URL).objects
@@ -86,8 +88,11 @@ class Scene extends SimBroker {
     this.objects.get(name)![positionOfBlock(chunk, chunk.from + block * CHUNK_BLOCK_BYTES)]! ^= 1
   }
 
+  /** Resolves with the offsets that `repair` names. */
   async accept(...names: string[]) {
-    for (const name of names) this.objects.set(lostName(name), Buffer.from('{}'))
+    const { host } = this.world.node(`tool-${++this.#tools}`, { on: this.machine })
+    const costs = await withDirectory({ host, directory: 'data' }, (owner) => acceptLosses(owner, names))
+    return costs.flatMap(({ kafka }) => kafka?.offsets ?? [])
   }
 
   async lose(...names: string[]) {
@@ -134,9 +139,11 @@ async function threeChunks(own: Scene, segment = LOG): Promise<string[]> {
 test(
   'lost chunks: nothing is skipped until the loss is accepted, and then the partition opens',
   scene(TOPIC, async (own) => {
-    const [, lost] = await threeChunks(own)
+    const [intact, lost] = await threeChunks(own)
     own.objects.delete(lost!)
     await own.restart()
+    for (const other of [intact!, 'store', `${lost}-c`])
+      await rejects(own.accept(lost!, other), { code: 'invalid-argument' })
     const message = new RegExp(`${lost}.*millrace repair`)
     const refused = await own.client.produce('t', ['x'])
     strictEqual(refused.errorCode, Code.KAFKA_STORAGE_ERROR)
@@ -144,7 +151,7 @@ test(
     strictEqual((await own.client.fetch('t', 2)).errorCode, Code.KAFKA_STORAGE_ERROR)
     await rejects(own.values('throw'), { code: 'data-loss', message })
     await rejects(own.stream.write('x'), { code: 'data-loss', message })
-    await own.accept(lost!)
+    deepStrictEqual(await own.accept(lost!), [{ from: 2, to: 4 }])
     strictEqual(await own.produce('g'), 6)
     await own.stream.write('h')
     for (const maxBytes of [1, 1 << 20])
@@ -178,7 +185,7 @@ test(
     const chunk = await own.archived()
     own.corrupt(chunk, 1)
     await own.restart()
-    await own.accept(chunk)
+    deepStrictEqual(await own.accept(chunk), [{ from: 3, to: 7 }])
     strictEqual(await own.records(), '0:a 1:b 2:c 7:h 8:i 9:j')
     strictEqual(await own.values(), 'a b c h i j')
   }),
@@ -324,7 +331,7 @@ test(
 )
 
 test('lost chunks: after any loss, both kinds of reader get no wrong record, and all that are far from it', async () => {
-  for (const seed of range(1, sized(4, 100)))
+  for (const seed of range(1, sized(3, 100)))
     await scene(
       seed % 3 === 0 ? {} : TOPIC,
       async (own) => {
@@ -366,11 +373,16 @@ test('lost chunks: after any loss, both kinds of reader get no wrong record, and
           return { from: at, to: Math.min(at + CHUNK_BLOCK_BYTES, chunk.to) }
         })
         await own.restart()
-        await own.accept(...damaged)
+        const named = await own.accept(...damaged)
         const isIntact = (record: string): boolean => {
           const entry = stored.find(({ offset, count }) => offset + count > parseInt(record))!
           return holes.every((hole) => hole.to <= entry.position || hole.from >= entry.end)
         }
+        for (const offset of range(start, state.end))
+          strictEqual(
+            named.every((one) => offset < one.from || offset >= one.to),
+            isIntact(String(offset)),
+          )
         const after = await read()
         deepStrictEqual(after[0], before[0]!.filter(isIntact))
         for (const nth of [1, 2])
@@ -417,7 +429,7 @@ test(
   scene({}, async (own) => {
     await own.produce('a')
     await own.stream.scale(2)
-    await own.produce('b')
+    succeeded(await own.client.produce('t', [{ key: padded('b'), value: 'b' }]))
     const lost = await own.archived()
     await own.produce('c d')
     ;(await own.partition()).log.snapshot()

@@ -41,6 +41,7 @@ export class Recovery {
   readonly #log: DamagedLog
   /** The state knows all that has happened before this offset. */
   #knownTo = Infinity
+  /** The records whose events the lost entries may have named. That includes those that were held. */
   #lostOffsets = 0
   /** When the last lost entry was written, at the latest. */
   #lostMs = 0
@@ -109,8 +110,8 @@ export class Recovery {
     })
     this.hasAborted ||= unseen.size > 0
     this.#knownTo = Math.min(this.#knownTo, state.end)
+    this.#lostOffsets += count + state.end - state.copiedTo
     state.skip(hole, inDoubt)
-    this.#lostOffsets += count
     this.#lostMs = hole.atMs
     this.#maybeCopiedTo = state.stable
     this.#placed.clear()

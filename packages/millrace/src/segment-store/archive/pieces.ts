@@ -40,6 +40,8 @@ export interface PiecesOptions {
   readonly bytesMax: number
   /** See `Ownership`. */
   readonly untilPresent: () => Promise<void>
+  /** Reports all damage as accepted, for a tool that tells what that would cost. */
+  readonly acceptsAll?: boolean
 }
 
 export class Pieces {
@@ -122,9 +124,10 @@ export class Pieces {
   }
 
   async #load(segment: Segment, format: ChunkFormat, named: NamedChunk, range: ByteRange): Promise<Loaded> {
-    const { objects, untilPresent } = this.#options
+    const { objects, untilPresent, acceptsAll = false } = this.#options
     const path = format.nameOf(named)
-    const isAccepted = async (): Promise<boolean> => (await readLoss(objects, path)) !== undefined
+    const isAccepted = async (): Promise<boolean> =>
+      acceptsAll || (await readLoss(objects, path)) !== undefined
     for (let chunk: NamedChunk | undefined = named; chunk !== undefined; ) {
       const name = format.nameOf(chunk)
       // The last block is longer in a chunk that has replaced the named one.
