@@ -8,6 +8,7 @@ import { absence } from '../packages/millrace/src/testing/streams/absence.ts'
 import { LIMIT_MS } from '../packages/millrace/src/testing/archive/archive-checks.ts'
 import { bursts } from '../packages/millrace/src/testing/volumes/bursts.ts'
 import { playClustered } from '../packages/millrace/src/testing/cluster/clustered.ts'
+import { playLoss } from '../packages/millrace/src/testing/cluster/losses.ts'
 import { playCuts } from '../packages/millrace/src/testing/cluster/cuts.ts'
 import { COMBINED, playCombined } from '../packages/millrace/src/testing/combined/scenario.ts'
 import { containers } from '../packages/millrace/src/testing/product/containers.ts'
@@ -44,6 +45,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   combined: async (world) => (await playCombined(world)).records,
   containers,
   cuts: playCuts,
+  losses: playLoss,
   copies,
   crashes,
   corruption: async (world) => (await corruption(world)).events,

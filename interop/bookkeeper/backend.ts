@@ -230,6 +230,39 @@ test('bookkeeper: a corrupt entry is damage only if no bookie has a good copy', 
   })
 })
 
+test('bookkeeper: a journal whose open ledger is lost can be fenced, and is read once the ledger is back', () => {
+  const clusterId = newId()
+  return runner({ clusterId })(async ({ join }) => {
+    const { journals } = await join()
+    await journals.open(1).append(Buffer.from('a'), MORE)
+    const { path } = await ledgerOf(clusterId, FIRST_FILE)
+    const { data } = (await zooKeeper.get(path))!
+    await zooKeeper.write({ remove: path })
+    const end = (await journals.fence(1)) as Position
+    const read = (): Promise<string[]> =>
+      Array.fromAsync(journals.read({ file: FIRST_FILE, record: 0 }, end.record), (record) => String(record))
+    await rejects(read(), { code: 'not-found', path: 'cluster/journals/0000000001/0000000000' })
+    await zooKeeper.write({ create: path, data })
+    deepStrictEqual(await read(), ['a'])
+  })
+})
+
+test('bookkeeper: a repair replaces a lost roster, but not an intact one of the same version', () => {
+  const clusterId = newId()
+  return runner({ clusterId })(async ({ join }) => {
+    const { membership } = await join()
+    const roster = { version: 7, by: 'repair' }
+    await zooKeeper.write({
+      create: new Znodes(context, zooKeeper, '/ledgers', clusterId).roster,
+      data: Buffer.from('{'),
+    })
+    await rejects(membership.read(), { code: 'damaged', path: 'cluster/rosters' })
+    deepStrictEqual(await membership.lastIntact(), { roster: undefined, version: 0 })
+    deepStrictEqual([await membership.replace(roster), await membership.replace(roster)], [true, false])
+    deepStrictEqual(await membership.read(), roster)
+  })
+})
+
 test('bookkeeper: a removal deletes a ledger at once, but a fenced one only after a day', () => {
   let aheadMs = 0
   const clusterId = newId()

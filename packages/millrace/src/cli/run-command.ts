@@ -119,6 +119,10 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
       summary: 'check a store, a cluster or a backup for corruption',
       load: async () => (await import('./commands/inspection/verify.ts')).verifyCommand,
     },
+    repair: {
+      summary: 'list damaged objects, and repair them',
+      load: async () => (await import('./commands/recovery/repair.ts')).repairCommand,
+    },
     inspect: {
       summary: 'print the log files, checkpoints, segments and tables of a store, a cluster or a backup',
       load: async () => (await import('./commands/inspection/inspect.ts')).inspectCommand,

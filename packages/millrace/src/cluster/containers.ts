@@ -3,7 +3,8 @@ import type { Clock, Timer } from '../base/host.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import { userStreamOf } from '../protocol/names.ts'
 import type { Container } from '../segment-store/container/container.ts'
-import { LogError } from '../segment-store/log/durable-log.ts'
+import { MOVE_BYTES_TARGET } from '../segment-store/limits.ts'
+import { type FileNumber, LogError } from '../segment-store/log/durable-log.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { Adoption } from '../segment-store/shared-log/replay.ts'
@@ -89,6 +90,26 @@ export class Containers {
         this.#hold(id)
       }
     }
+  }
+
+  /**
+   * Makes a damaged object needless: logs the container's bytes in `file` again, from the local copy, and begins a checkpoint.
+   * Resolves with false if this node does not have the state or the bytes.
+   */
+  async rewrite(id: number, file: FileNumber | undefined): Promise<boolean> {
+    const container = this.#loaded.get(id)?.container
+    if (container === undefined || container.failure !== undefined) return false
+    const durable = (): Promise<unknown> => new Promise((settle) => container.whenDurable({ settle }))
+    try {
+      if (file !== undefined)
+        for await (const _ of container.evacuate(file, () => MOVE_BYTES_TARGET)) await durable()
+    } catch (error) {
+      if (error instanceof LogError) return false
+      throw error
+    }
+    await durable()
+    container.checkpointDue()
+    return container.failure === undefined
   }
 
   /** Runs until the signal aborts. After any other rejection the node must fence its journal. */

@@ -174,7 +174,15 @@ export class ClusterController {
 
   readonly calls: Omit<
     PeerCalls,
-    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker' | 'activity' | keyof CutCalls
+    | 'heartbeat'
+    | 'dialBack'
+    | 'health'
+    | 'rewrite'
+    | 'chunks'
+    | 'arrivals'
+    | 'broker'
+    | 'activity'
+    | keyof CutCalls
   > = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)

@@ -673,11 +673,15 @@ export class ClusterNode {
 
   readonly #ownCalls: Pick<
     PeerCalls,
-    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker' | 'activity'
+    'heartbeat' | 'dialBack' | 'health' | 'rewrite' | 'chunks' | 'arrivals' | 'broker' | 'activity'
   > = {
     activity: async ({ part }) => ({ share: await this.#started!.services.serveActivity(part) }),
 
     broker: async ({ request }) => ({ response: await this.#started!.services.serveBroker(request) }),
+
+    rewrite: async ({ container, file }) => ({
+      isBegun: await this.#started!.containers.rewrite(container, file),
+    }),
 
     health: async () =>
       this.#vitals.health(this.store, this.peers.all, this.dependencies(), this.#options.tasks.failing()),

@@ -25,6 +25,8 @@ export interface PeerCalls extends CutCalls {
   dialBack(
     request: Destination,
   ): Promise<{ problem?: string; isRefused?: boolean; time?: { record: string; lastMs: number } }>
+  /** For `millrace repair`. See `Containers.rewrite`. */
+  rewrite(request: { container: number; file: number | undefined }): Promise<{ isBegun: boolean }>
   /** For `millrace cluster status`. */
   health(request: object): Promise<NodeHealth>
   /** The node's share of `GET /api/activity`. */

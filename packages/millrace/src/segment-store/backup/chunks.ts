@@ -175,3 +175,33 @@ async function readSubstitute(from: Objects, store: string, name: string): Promi
 function bytesOf(chunks: readonly NamedChunk[]): number {
   return chunks.reduce((sum, { bytes }) => sum + bytes, 0)
 }
+
+/**
+ * Replaces damaged chunks by the intact copies that a backup has, and withdraws the acceptance of their loss. Servers may run
+ * meanwhile. Resolves with the names that it has put back.
+ */
+export async function putBackChunks(
+  { from, to, store, onProgress }: Pick<CopyChunksOptions, 'from' | 'to' | 'store' | 'onProgress'>,
+  names: readonly string[],
+): Promise<string[]> {
+  const done: string[] = []
+  const memory = new ByteBudget({ bytesMax: IN_FLIGHT_BYTES_MAX })
+  const chunks = names.map((name) => ({ name, bytes: storedBytesOf(parseChunkName(name)!) }))
+  const totalBytes = bytesOf(chunks)
+  let doneBytes = 0
+  await inParallel(chunks, IN_FLIGHT_MAX, async ({ name, bytes }) => {
+    await memory.acquire(bytes)
+    try {
+      const object = await from.read(name)
+      onProgress?.('Putting back chunks', (doneBytes += bytes), totalBytes)
+      if (faultOfChunk(store, name, object) !== undefined) return
+      await to.remove(name)
+      await to.create(name, [object!])
+      await to.remove(lostName(name))
+      done.push(name)
+    } finally {
+      memory.release(bytes)
+    }
+  })
+  return done.toSorted()
+}

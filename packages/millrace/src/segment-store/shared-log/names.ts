@@ -25,6 +25,11 @@ export function positionOf(name: string): Position | undefined {
   return record === undefined ? undefined : { file: member! * FILES_PER_MEMBER + file!, record }
 }
 
+/** The file that a record's or a file's name refers to. */
+export function fileOf(name: string): number | undefined {
+  return (positionOf(name) ?? positionOf(`${name}/0`))?.file
+}
+
 export function rosterName(version: number): string {
   return `${ROSTERS}${padded(version, 10)}`
 }

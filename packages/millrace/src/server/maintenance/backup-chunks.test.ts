@@ -17,6 +17,7 @@ import { Metrics } from '../monitoring/metrics.ts'
 import type { Server } from '../server.ts'
 import { backUp, listStoreBackups, restoreStore } from './backup.ts'
 import { verify } from './inspection.ts'
+import { repairStore } from './repair.ts'
 
 const BACKUP = { from: 'data', to: 'backup' }
 const RESTORE = { from: 'backup', to: 'restored', archive: 's3://restored' }
@@ -36,6 +37,32 @@ async function eventsIn(world: World, data = 'restored'): Promise<number[]> {
   await restored.close()
   return events
 }
+
+test('repair: puts back the chunks of a running server, but never a corrupt copy', () =>
+  play(async (world, bucket) => {
+    const { original, host } = await setUp(world)
+    await backUp({ host, ...BACKUP })
+    const [missing, corrupt] = chunksIn(bucket) as [string, string]
+    bucket.objects.delete(missing)
+    bucket.objects.set(corrupt, Buffer.from('junk'))
+    const { damage } = await repairStore({ host, directory: 'data' })
+    deepStrictEqual(
+      damage.map(({ object, problem, lost }) => [object, problem, lost?.length]),
+      [
+        [missing, 'missing', 1],
+        [corrupt, 'corrupt', 1],
+      ],
+    )
+    await rejects(repairStore({ host, directory: 'data', from: 'data' }), /no backup/)
+    deepStrictEqual((await repairStore({ host, directory: 'data', from: 'backup' })).damage, [])
+    deepStrictEqual(await original.read(), range(0, EVENTS))
+
+    const copies = await host.objectStores.open('backup/chunks')
+    await copies.remove(missing)
+    await copies.create(missing, [Buffer.from('junk')])
+    bucket.objects.delete(missing)
+    deepStrictEqual((await repairStore({ host, directory: 'data', from: 'backup' })).repaired, [])
+  }))
 
 test("backup: restores to a server that owns a new archive, and sends no request to the original's", () =>
   play(async (world, bucket) => {

@@ -62,6 +62,8 @@ export interface Problem {
   readonly path: string | undefined
   readonly position: number | undefined
   readonly message: string
+  /** Only for a chunk. */
+  readonly lost?: readonly LostRange[]
 }
 
 export interface Inspected<T> {
@@ -230,7 +232,12 @@ export async function verify(options: VerifyOptions): Promise<Inspected<Verified
     ...local,
     problems: [
       ...local.problems,
-      ...found.map(({ path, message }) => ({ path, position: undefined, message })),
+      ...found.map(({ path, message, ...one }) => ({
+        path,
+        position: undefined,
+        message,
+        lost: lostRangesOf(one.stored.segment, one.lost),
+      })),
     ],
     value: {
       ...verified,
