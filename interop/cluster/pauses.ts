@@ -25,12 +25,13 @@ export interface Isolation {
 
 /**
  * Starts three nodes, and separates one from the others. `recoveryMs` lasts until a client of each node has created, written and
- * read a stream, and Kafka's client has created and written a topic. `returnMs` lasts from the repair until three nodes serve.
+ * read a stream, and Kafka's client has created and written a topic. `healthyMs` is what those calls take without a fault.
+ * `returnMs` lasts from the repair until three nodes serve.
  */
 export async function measureIsolation(
   directory: string,
   { network, storage, how, hitsController }: Isolation,
-): Promise<{ recoveryMs: number; longestWriteMs: number; returnMs: number }> {
+): Promise<{ recoveryMs: number; healthyMs: number; longestWriteMs: number; returnMs: number }> {
   const { args, env } = storage.settingsFor(directory)
   const log: string[] = []
   await using cluster = await Cluster.start({
@@ -44,21 +45,30 @@ export async function measureIsolation(
   const controller = await cluster.untilServedBy()
   const victim = cluster.nodes.find((node) => (node === controller) === hitsController)!
   const others = cluster.nodes.filter((node) => node !== victim)
-  const statusOf = async (path: string): Promise<number> =>
-    (await fetch(`http://${victim.host}:${HTTP_PORT}${path}`)).status
+  const statusOf = async (path: string): Promise<number> => {
+    const response = await fetch(`http://${victim.host}:${HTTP_PORT}${path}`)
+    await response.text()
+    return response.status
+  }
   await using clients = new AsyncDisposableStack()
   const stores: Store[] = []
   for (const { host, ports } of cluster.nodes)
     stores.push(clients.use(await connect(`pravega://${host}:${ports.controller}`)))
   const finish = await keepWriting(stores[cluster.nodes.indexOf(victim)]!)
+  const callAll = (name: string): Promise<number> =>
+    timed(
+      'all calls work',
+      Promise.all([
+        ...stores.map((store, nth) => useStream(store, `${name}-${nth}`)),
+        useTopic([victim, ...others], name),
+      ]),
+    )
+  const healthyMs = await callAll('before')
 
   clients.defer(() => network.heal())
   if (how === 'drops') network.cut(victim.host, 'peers')
   else network.reject(victim.host)
-  const recoveryMs = await timed(
-    'all calls work',
-    Promise.all([...stores.map(useStream), useTopic([victim, ...others])]),
-  )
+  const recoveryMs = await callAll('during')
   await cluster.untilServedBy(others)
   const untilIsolated = async (): Promise<void> => {
     while (nodesThatLog(log, 'this node is isolated').length === 0) await sleep(100)
@@ -74,7 +84,7 @@ export async function measureIsolation(
   assert.equal(await statusOf('/api/streams/pauses/numbers'), 200)
   const longestWriteMs = await finish()
   assert.deepEqual(nodesThatLog(log, 'has lost its containers'), [victim.name])
-  return { recoveryMs, longestWriteMs, returnMs }
+  return { recoveryMs, healthyMs, longestWriteMs, returnMs }
 }
 
 /** Starts three nodes on MinIO, behind a proxy that swallows one upload of a journal record, or its answer. */
@@ -139,13 +149,13 @@ async function keepWriting(store: Store): Promise<() => Promise<number>> {
   }
 }
 
-async function useStream(store: Store, nth: number): Promise<void> {
-  const stream = store.stream<number>(`pauses/new-${nth}`, WIDE)
+async function useStream(store: Store, name: string): Promise<void> {
+  const stream = store.stream<number>(`pauses/${name}`, WIDE)
   await stream.writeAll(BATCH)
   assert.equal((await Array.fromAsync(stream.read({ until: 'tail' }))).length, BATCH.length)
 }
 
-async function useTopic(nodes: readonly Node[]): Promise<void> {
+async function useTopic(nodes: readonly Node[], topic: string): Promise<void> {
   const retry = { retries: 200, maxRetryTime: 500 }
   const brokers = nodes.map(({ host, ports }) => `${host}:${ports.kafka}`)
   const producer = new kafkajs.Kafka({ brokers, retry, logLevel: kafkajs.logLevel.NOTHING }).producer({
@@ -153,7 +163,7 @@ async function useTopic(nodes: readonly Node[]): Promise<void> {
   })
   await producer.connect()
   await using _ = { [Symbol.asyncDispose]: () => producer.disconnect() }
-  await producer.send({ topic: 'pauses', messages: [{ value: 'one' }] })
+  await producer.send({ topic, messages: [{ value: 'one' }] })
 }
 
 async function timed(what: string, work: Promise<unknown>): Promise<number> {
