@@ -369,6 +369,9 @@ export class ClusterController {
   async #ready(signal: AbortSignal | undefined): Promise<Active | undefined> {
     const active = this.#active
     if (active !== undefined) await orAborted(active.ready, signal)
+    // A majority that is refused evicts a living node at once. Learning that stops this controller.
+    if (active !== undefined && this.#parts.peers.maySuspectSelf)
+      await orAborted(this.#parts.rosters.read(), signal)
     return active === this.#active && !this.#parts.store.isStalled ? active : undefined
   }
 

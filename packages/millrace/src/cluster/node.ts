@@ -666,7 +666,8 @@ export class ClusterNode {
 
   #take(connection: PeerConnection, purpose: Purpose): void {
     const { services, controller } = this.#started!
-    if (purpose.kind === 'calls') serveLocalCalls({ service: this.#calls }, connection)
+    if (purpose.kind === 'calls')
+      serveLocalCalls({ service: this.#calls }, connection, () => this.peers.onCallerLost())
     else if (purpose.kind === 'inside') controller.take(connection, purpose.term)
     else services.takeFrontend(connection)
   }

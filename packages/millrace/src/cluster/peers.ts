@@ -84,6 +84,7 @@ export class Peers {
   readonly #parts: PeersParts
   readonly #peers = new Map<MemberId, Peer>()
   #workingSinceMs = Infinity
+  #callerLostMs = -Infinity
   #timer: Timer | undefined
 
   constructor(parts: PeersParts) {
@@ -92,6 +93,17 @@ export class Peers {
 
   get all(): readonly Peer[] {
     return [...this.#peers.values()]
+  }
+
+  /** Whether the others may take this node for dead, and replace it before its journal shows that. */
+  get maySuspectSelf(): boolean {
+    const sinceMs = this.#parts.host.clock.monotonicMs() - this.#callerLostMs
+    return sinceMs < SILENT_MS.ask || this.all.some(({ problem }) => problem !== undefined)
+  }
+
+  /** Call when a connection on which another node has made calls closes. */
+  onCallerLost(): void {
+    this.#callerLostMs = this.#parts.host.clock.monotonicMs()
   }
 
   start(): void {

@@ -210,3 +210,18 @@ test('refusals: one of two nodes is evicted at once if it ran on the same machin
       )
     })
 })
+
+test('refusals: a living controller that was evicted does not answer from its caches', () =>
+  withCluster('abc', async (cluster) => {
+    const { world, servers } = cluster
+    const name = { scope: 'shop', stream: 'numbers' }
+    await new Numbers(cluster).write()
+    const held = cluster.hold('a', () => true)
+    cut(cluster, 'resets', 'a-b a-c')
+    await world.sleep(500)
+    await servers.get('b')!.controller.sealStream(name)
+    await servers.get('b')!.controller.deleteStream(name)
+    ok(!servers.get('a')!.store.isStalled)
+    void world.sleep(100).then(() => held.release())
+    await rejects(servers.get('a')!.controller.getCurrentSegments(name), { code: 'unavailable' })
+  }))
