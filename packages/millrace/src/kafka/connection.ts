@@ -23,6 +23,7 @@ import { ProtocolError } from '../protocol/protocol-error.ts'
 import { apiVersions, HANDLERS } from './apis/all.ts'
 import { Call, type Handler, Pipelined, type Reply, type Session } from './apis/call.ts'
 import { Charges } from './apis/charges.ts'
+import { FailedBatches } from './apis/failed-batches.ts'
 import { Login } from './login.ts'
 
 /** Before login, the longest request is one with an OIDC token. */
@@ -92,7 +93,7 @@ export class KafkaConnection {
         peer: socket.peer,
         remoteAddress: socket.remote,
       },
-      failedBatches: new Map(),
+      failedBatches: new FailedBatches(),
     }
     this.login = new Login(this.session, (reason) => this.close(reason))
     socket.start({

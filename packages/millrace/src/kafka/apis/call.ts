@@ -18,6 +18,7 @@ import type { View } from '../partition/view.ts'
 import type { BrokerAddress } from '../env.ts'
 import { Rights } from '../rights.ts'
 import type { Charges } from './charges.ts'
+import type { FailedBatches } from './failed-batches.ts'
 
 /** The id of a server that is not a node of a cluster. */
 const SINGLE_BROKER_ID = 1
@@ -53,8 +54,7 @@ export interface Session {
   mute(ms: number): void
   scope: string
   caller: Caller
-  /** By `topic/partition`: a batch that has failed here and will be sent again. See produce.ts. */
-  readonly failedBatches: Map<string, { producerId: number; producerEpoch: number; baseSequence: number }>
+  readonly failedBatches: FailedBatches
 }
 
 /** A response that the next request of the connection does not wait for. Undefined sends none. */

@@ -1,6 +1,6 @@
 /** Produce. A request's batches get their offsets before the next request begins, but it does not wait for their fsync. */
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../protocol/kafka/batch.ts'
+import type { BatchHeader } from '../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, InvalidRecordsError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { topicNameProblem } from '../../protocol/kafka/topics.ts'
@@ -12,7 +12,6 @@ import { type Call, type Handlers, Pipelined, type Reply } from './call.ts'
 const WAIT_MS = { min: 1000, max: 30_000 }
 /** The first version that adds its partitions to the transaction itself (KIP-890). */
 const JOINS_FROM = 12
-const FAILED_BATCHES_MAX = 1000
 /** After these, a producer sends the same batch again. */
 const RETRIED: ReadonlySet<Code> = new Set([
   Code.CORRUPT_MESSAGE,
@@ -87,7 +86,8 @@ async function append(
       const { log } = view.partition
       call.requireOnStream(topic, log.topic.stream)
       partition = view.partition
-      if (session.failedBatches.size > 0) requireNoGap(call, partition, `${topic}/${index}`, batch)
+      if (session.failedBatches.size > 0)
+        session.failedBatches.requireNoGap(`${topic}/${index}`, batch, log.state)
       const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {
         const producer = { scope, id: transactionalId!, account: call.account, producerId, producerEpoch }
         const participants = [{ topic: log.topic.name, partition: index }]
@@ -115,34 +115,9 @@ function noteFailure(
   { topic, index, batch }: Pick<Outcome, 'topic' | 'index' | 'batch'>,
   error: unknown,
 ): void {
-  const { failedBatches } = call.session
-  const key = `${topic}/${index}`
   const isRetried = !(error instanceof KafkaError) || RETRIED.has(codeOf(call, error.code))
-  if (
-    isRetried &&
-    topicNameProblem(topic) === undefined &&
-    batch.length >= BATCH_HEADER_BYTES &&
-    !failedBatches.has(key) &&
-    failedBatches.size < FAILED_BATCHES_MAX
-  )
-    failedBatches.set(key, headerOf(batch))
-}
-
-/**
- * A partition accepts any sequence from a producer that it does not know. So if the producer's first batch has failed, the ones
- * in flight behind it must fail too, or they would overtake it (KAFKA-14359).
- */
-function requireNoGap({ session }: Call, { log }: Partition, key: string, batch: Buffer): void {
-  const failed = session.failedBatches.get(key)
-  if (failed === undefined || batch.length < BATCH_HEADER_BYTES) return
-  const { producerId, producerEpoch, baseSequence } = headerOf(batch)
-  const isBehind =
-    producerId === failed.producerId &&
-    producerEpoch === failed.producerEpoch &&
-    baseSequence > failed.baseSequence
-  if (isBehind && !log.state.producers.has(producerId))
-    throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'An earlier batch has failed')
-  session.failedBatches.delete(key)
+  if (isRetried && topicNameProblem(topic) === undefined)
+    call.session.failedBatches.add(`${topic}/${index}`, batch)
 }
 
 async function replyOf(call: Call, outcome: Outcome): Promise<PartitionReply> {
@@ -162,7 +137,7 @@ async function replyOf(call: Call, outcome: Outcome): Promise<PartitionReply> {
       logStartOffset: view.logStart,
     }
   } catch (error) {
-    if ('appended' in outcome) noteFailure(call, outcome, error)
+    if ('appended' in outcome || error !== outcome.error) noteFailure(call, outcome, error)
     const { errorCode, errorMessage } = call.failure(error, Code.NOT_LEADER_OR_FOLLOWER)
     const recordErrors = error instanceof InvalidRecordsError ? error.recordErrors : []
     return { index, baseOffset: -1, errorCode: codeOf(call, errorCode), errorMessage, recordErrors }

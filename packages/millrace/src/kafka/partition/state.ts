@@ -11,7 +11,7 @@ import { type Entry, hasPlace, Kind, type Place } from './entries.ts'
 
 /** A producer has at most this many requests in flight. */
 const BATCHES_KEPT = 5
-const SEQUENCES = 2 ** 31
+export const SEQUENCES: number = 2 ** 31
 /** Kafka's `producer.id.expiration.ms`. */
 const PRODUCER_MS = 24 * 3_600_000
 const ITEMS_PER_PART = 5000
@@ -192,6 +192,13 @@ export class PartitionState {
     return cursor
   }
 
+  /** The sequence that follows the producer's last batch. Each epoch begins at 0. */
+  nextSequence({ producerId, producerEpoch }: BatchHeader): number {
+    const producer = this.producers.get(producerId)
+    const last = producer?.epoch === producerEpoch ? producer.batches.at(-1) : undefined
+    return last === undefined ? 0 : (last[0] + last[1]) % SEQUENCES
+  }
+
   /** Returns where a duplicate was stored. Throws if the batch is out of sequence (KIP-98, KIP-360). */
   checkSequence(header: BatchHeader): { offset: number; timestamp: number } | undefined {
     const { producerId, producerEpoch, baseSequence, count } = header
@@ -202,8 +209,7 @@ export class PartitionState {
     const batches = producerEpoch === producer.epoch ? producer.batches : []
     const same = batches.find((batch) => batch[0] === baseSequence && batch[1] === count)
     if (same !== undefined) return { offset: same[2], timestamp: same[3] }
-    const [sequence = 0, records = 0] = batches.at(-1) ?? []
-    const expected = (sequence + records) % SEQUENCES
+    const expected = this.nextSequence(header)
     if (baseSequence === expected || producer.mayHaveGap) return undefined
     throw new KafkaError(
       Code.OUT_OF_ORDER_SEQUENCE_NUMBER,
