@@ -208,7 +208,11 @@ const PARTS: Readonly<Record<string, Part>> = {
   bookkeeper: {
     about: 'the acceptance suites, error messages and failures against ZooKeeper and real bookies',
     peers: ['pravega-server'],
-    steps: [['interop/bookkeeper/backend.ts'], ['interop/bookkeeper/convert.ts']],
+    steps: [
+      ['interop/bookkeeper/backend.ts'],
+      ['interop/bookkeeper/convert.ts'],
+      ['interop/bookkeeper/verify.ts'],
+    ],
   },
   openapi: {
     about: 'schemathesis against the OpenAPI document, and HTTP clients across a kill -9',

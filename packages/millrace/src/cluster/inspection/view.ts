@@ -32,7 +32,11 @@ export async function readRoster(options: ClusterSource): Promise<Roster> {
     return backup.cut.roster
   }
   const storage = await openStorage(options)
-  return (await readCluster(storage).finally(() => storage.close())).roster
+  try {
+    return (await readCluster(storage)).roster
+  } finally {
+    await storage.close()
+  }
 }
 
 /** Resolves with the messages about the damage that `use` came across. Rejects as `takeCut` or `openBackup` does. */
