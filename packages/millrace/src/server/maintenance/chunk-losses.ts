@@ -169,10 +169,10 @@ export async function acceptLosses(owner: ChunkOwner, names: readonly string[]):
   const costs = Array.from(new Set(names), (name) => {
     const cost = found.get(name)
     const refusal = (problem: string): Error =>
-      new ControllerError('invalid-argument', `${name} ${problem}. Nothing was changed`)
+      new ControllerError('invalid-argument', `${name} ${problem}. No loss was accepted`)
     if (parseChunkName(name) === undefined)
       throw refusal(
-        'is not the name of a chunk, which begins with streams/. For any other object, put it back or restore a backup',
+        'is not the name of a chunk, which begins with streams/. For any other object, use --rebuild, put it back, or restore a backup',
       )
     if (cost === undefined)
       throw refusal('is not a chunk that this store needs. `millrace repair` lists the damaged ones')

@@ -1,6 +1,7 @@
 import { match, strictEqual } from 'node:assert/strict'
 import { rm } from 'node:fs/promises'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../index.ts'
 import { millrace } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
@@ -17,4 +18,21 @@ test('repair: lists the cost of a lost object, and a next command that works', (
     const repaired = await millrace(/: millrace (.*)/.exec(listed.stdout)![1]!.split(' '))
     strictEqual(repaired.stdout, 'Rebuilt cluster/identity\nNo damage is left\n', repaired.stderr)
     strictEqual(repaired.status, 0)
+  }))
+
+test('repair: names the offsets of a lost chunk, and accepts its loss while the store runs', () =>
+  inDirectory(async (root) => {
+    await using store = await open(`${root}/data`, { archive: `${root}/archive` })
+    const tiering = { archiveAfterMs: 0, keepLocalMs: 0 }
+    const stream = store.stream<number>('shop/orders', { key: null, create: { partitions: 1, tiering } })
+    await stream.writeAll([0, 1, 2])
+    while ((await stream.info()).tiers?.local !== 0) await sleep(50)
+    await rm(`${root}/archive/streams`, { recursive: true })
+    const repair = ['repair', '--data', `${root}/data`]
+    const listed = await millrace(repair)
+    match(listed.stdout, /Partition 0 of shop\/orders loses the Kafka offsets 0 to 2 /, listed.stderr)
+    const accept = /give up its events: millrace (.*)/.exec(listed.stdout)![1]!.split(' ')
+    strictEqual((await millrace([...accept, 'store'])).status, 2)
+    match((await millrace(accept)).stdout, /^Accepted the loss of streams/)
+    strictEqual((await millrace(repair)).status, 0)
   }))

@@ -1,11 +1,20 @@
 /** `millrace repair`. */
 import { Command } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
+import {
+  acceptLosses,
+  type ChunkCost,
+  type ChunkOwner,
+  costsOf,
+  withCluster,
+  withDirectory,
+} from '../../../server/maintenance/chunk-losses.ts'
 import { repairCluster, type Repaired, repairStore } from '../../../server/maintenance/repair.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showCount } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
+import { showCost } from './chunk-cost.ts'
 import { withProgress } from './progress.ts'
 import { addStorageOptions, type StorageFlags, storageOf } from './storage.ts'
 
@@ -14,6 +23,9 @@ Lists each damaged object, what its loss costs, and the command to run next. It 
 
 --rebuild restores what other objects or running nodes still have. --from does that too, and also puts back the chunks,
 checkpoints and journal records that a backup has. Neither loses anything. An interrupted repair can be run again.
+
+--accept-loss gives up what the named chunks have lost, so that partitions open again and Kafka's consumers get a gap.
+It checks only those chunks, and exits with 2 if one is intact. With --from, it first puts back what the backup has.
 
 Nodes and servers can keep running, except while a cluster's identity or roster is rebuilt.
 
@@ -27,12 +39,19 @@ Examples:
 interface Options extends StorageFlags {
   readonly data: string
   readonly from?: string
+  readonly acceptLoss?: readonly string[]
   readonly rebuild?: true
   readonly quick?: true
   readonly json?: true
 }
 
 type Damage = Repaired['damage'][number]
+
+interface Outcome extends Repaired {
+  readonly accepted: readonly ChunkCost[]
+  /** Of the chunks in `damage`. */
+  readonly costs: Awaited<ReturnType<typeof costsOf>> | undefined
+}
 
 /** One of the remedies for an object, which are listed best first. */
 interface Remedy {
@@ -45,12 +64,13 @@ export function repairCommand(terminal: Terminal): Command {
   return addStorageOptions(addDataOption(command, 'data directory of a single server'))
     .option('--rebuild', 'rebuild the objects that need no backup')
     .option('--from <dest>', 'put back the objects that the backups in this directory or s3:// URL have')
+    .option('--accept-loss <object...>', 'give up the events of these missing or corrupt chunks')
     .option('--quick', 'check only the names and sizes of chunks')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
     .action(async (options: Options) => {
       const storage = storageOf(options)
-      const outcome = await withProgress(terminal, (watched) => {
+      const outcome = await withProgress(terminal, async (watched): Promise<Outcome> => {
         const how = {
           ...watched,
           host: nodeHost(),
@@ -58,21 +78,51 @@ export function repairCommand(terminal: Terminal): Command {
           rebuilds: options.rebuild,
           isQuick: options.quick,
         }
-        return storage
-          ? repairCluster({ ...how, ...storage })
-          : repairStore({ ...how, directory: options.data })
+        const [cluster, server] = [storage && { ...how, ...storage }, { ...how, directory: options.data }]
+        const withOwner = <T>(use: (owner: ChunkOwner) => Promise<T>): Promise<T> =>
+          cluster ? withCluster(cluster, use) : withDirectory(server, use)
+        const found: Repaired = checksAll(options)
+          ? await (cluster ? repairCluster(cluster) : repairStore(server))
+          : { repaired: [], damage: [], unchecked: [] }
+        const names = new Set(options.acceptLoss)
+        for (const { object } of found.repaired) names.delete(object)
+        const accepted = names.size === 0 ? [] : await withOwner((owner) => acceptLosses(owner, [...names]))
+        const damage = found.damage.filter(({ object }) => !names.has(object))
+        const chunks = damage.flatMap(({ kind, object }) => (kind === 'chunk' ? object : []))
+        const costs =
+          chunks.length === 0
+            ? undefined
+            : await withOwner((owner) => costsOf(owner, chunks)).catch((error: Error) => {
+                watched.signal.throwIfAborted()
+                // Other damage may be the reason, and must still be listed.
+                terminal.note(`Cannot tell which Kafka offsets are lost: ${error.message}`)
+                return undefined
+              })
+        return { ...found, damage, accepted, costs }
       })
       await report(terminal, options, outcome)
     })
 }
 
+/** Reading every chunk can take days, and a partition may be waiting for `--accept-loss`. */
+function checksAll({ acceptLoss, from, rebuild }: Options): boolean {
+  return acceptLoss === undefined || from !== undefined || rebuild !== undefined
+}
+
 async function report(
   terminal: Terminal,
   options: Options,
-  { repaired, unchecked, ...outcome }: Repaired,
+  { repaired, unchecked, costs, ...outcome }: Outcome,
 ): Promise<void> {
-  const damage = outcome.damage.map((one) => ({ ...one, cost: costOf(one), next: remediesOf(one, options) }))
+  const damage = outcome.damage.map((one) => {
+    const chunk = costs?.get(one.object)
+    const cost =
+      typeof chunk === 'object' ? { cost: showCost(chunk), kafka: chunk.kafka } : { cost: costOf(one) }
+    return { ...one, ...cost, next: remediesOf(one, options) }
+  })
+  const accepted = outcome.accepted.map((one) => ({ ...one, cost: showCost(one) }))
   const lines = repaired.map(({ object, how }) => `${how === 'rebuilt' ? 'Rebuilt' : 'Put back'} ${object}`)
+  for (const { object, cost } of accepted) lines.push(`Accepted the loss of ${object}`, `  Cost: ${cost}`)
   for (const { object, problem, cost, next } of damage)
     lines.push(
       `${object} is ${problem}`,
@@ -83,8 +133,9 @@ async function report(
     )
   lines.push(...unchecked)
   const ok = damage.length + unchecked.length === 0
-  if (ok) lines.push(repaired.length > 0 ? 'No damage is left' : 'Found nothing to repair')
-  await terminal.result(options, { ok, repaired, damage, unchecked }, lines.join('\n'))
+  if (ok && checksAll(options))
+    lines.push(repaired.length + accepted.length > 0 ? 'No damage is left' : 'Found nothing to repair')
+  await terminal.result(options, { ok, repaired, accepted, damage, unchecked }, lines.join('\n'))
   if (!ok) throw new CommandError(Exit.failed, `Found ${showCount(damage.length, 'damaged object')}`)
 }
 
