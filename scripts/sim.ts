@@ -56,6 +56,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   kafka: async (world) => (await playKafka(world, 'server')).records,
   'kafka-cluster': async (world) => (await playKafka(world, 'cluster')).records,
   'kafka-cluster-switch': async (world) => (await playKafka(world, 'cluster', { switches: true })).switches,
+  'kafka-cluster-restore': async (world) => (await playKafka(world, 'cluster', { restores: true })).restores!,
   'kafka-switch': async (world) => (await playKafka(world, 'server', { switches: true })).switches,
   ...Object.fromEntries(
     KINDS.flatMap((kind): [string, (typeof SCENARIOS)[string]][] => [

@@ -211,6 +211,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     steps: [
       ['interop/bookkeeper/backend.ts'],
       ['interop/bookkeeper/convert.ts'],
+      ['interop/bookkeeper/restore.ts'],
       ['interop/bookkeeper/verify.ts'],
     ],
   },

@@ -34,6 +34,7 @@ const EFFECTS = [
   'a mirror stops',
   'a mirror keeps more than its source',
   'a rejoin saves records',
+  'a destroyed cluster is restored',
   'crash during an action',
 ]
 

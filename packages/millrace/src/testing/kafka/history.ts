@@ -141,6 +141,40 @@ export class KafkaHistory {
     }
   }
 
+  /**
+   * Call before a backup begins. The result makes a history for its restore, in which later commits and offsets are open
+   * again. Those of `compacted` keep their offsets, which decide what survives.
+   */
+  beforeBackup(compacted: string): () => KafkaHistory {
+    const committed = new Set(
+      this.sent.map(({ outcome }) => outcome).filter(({ status }) => status === 'committed'),
+    )
+    const placed = new Set(this.#places.keys())
+    return () => {
+      const restored = new KafkaHistory()
+      const outcomes = new Map<Outcome, Outcome>()
+      for (const { outcome } of this.sent) {
+        const isLater = outcome.status === 'committed' && !committed.has(outcome)
+        outcomes.set(outcome, { status: isLater ? 'unknown' : outcome.status })
+      }
+      for (const sent of this.sent) restored.add({ ...sent, outcome: outcomes.get(sent.outcome)! })
+      for (const [id, { partition, offset }] of this.#places) {
+        const { topic } = this.sent[id]!
+        if (placed.has(id) || topic === compacted) restored.place(id, { topic, partition }, offset)
+      }
+      return restored
+    }
+  }
+
+  /** The copier's position must follow exactly the records that it has copied. */
+  checkPosition(input: View, copies: View, position: number): void {
+    const { length } = input.filter((id) => this.#places.get(id)!.offset < position)
+    ok(
+      length === copies.length,
+      `copies: the copier has passed ${length} records, but copied ${copies.length}`,
+    )
+  }
+
   /** The committed copies must be the first records of the input, each once. */
   checkCopies(input: View, copies: View): void {
     const copied = copies.flatMap((id) => this.sent[id]!.copyOf ?? [])

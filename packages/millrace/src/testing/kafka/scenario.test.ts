@@ -46,6 +46,18 @@ for (const [on, scenario] of [
   })
 }
 
+slowTest(
+  'simulation: a backup of a failing cluster restores all earlier commits, whole transactions and matching positions',
+  async () => {
+    const play = (world: World): Promise<Seen> => playKafka(world, 'cluster', { restores: true })
+    let restores = 0
+    for (let seed = 0; seed < 15; seed++)
+      restores += (await simulate(seed, play, { command: 'npm run sim -- kafka-cluster-restore' })).value
+        .restores!
+    ok(restores >= 15, `${restores} restores`)
+  },
+)
+
 for (const [name, { symptom, replace }] of Object.entries(KAFKA_BUGS))
   slowTest(`simulation: detects the planted bug '${name}'`, async () => {
     const remove = replace()

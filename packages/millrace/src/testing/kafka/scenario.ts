@@ -3,19 +3,23 @@
  * `orders` scales, gets more partitions and loses old records, `states` is compacted, and a transactional copier fills `copies`.
  * `orders` is a plain stream, a stream with metadata, or a topic.
  * With `switches`, `orders` is an alias that is switched to new streams instead of growing and losing records.
+ * With `restores`, the cluster is backed up meanwhile and loses no records. At the end it is destroyed, and each backup restored.
  * `KafkaHistory` has the rules. Once the faults stop, every client must finish and every transaction must end.
  */
 import { ok } from 'node:assert/strict'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
+import { ObjectStoreError } from '../../base/object-store.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import type { StreamPolicy } from '../../client/metadata/policy.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { withWeakTimers } from '../archive/archive-checks.ts'
+import { backUpTo, restoreAs, startRestored, TARGETS } from '../cluster/backups.ts'
 import { CheckedCluster } from '../cluster/checked-cluster.ts'
 import { FailingCluster, FAULTS } from '../cluster/failing-cluster.ts'
+import { CLUSTER_ARCHIVE } from '../cluster/sim-cluster.ts'
 import { range } from '../harness/values.ts'
 import { isServerFault } from '../harness/events.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
@@ -32,6 +36,7 @@ export const KINDS = ['topic', 'metadata', 'plain'] as const
 type Kind = (typeof KINDS)[number]
 
 const TOPICS = ['orders', 'states', 'copies'] as const
+const COPIER = 'copier'
 const COPIED = { topic: 'orders', partition: 0 }
 const [LATEST, EARLIEST] = [-1, -2]
 const CLIENT_MACHINES = ['client-0', 'client-1', 'client-2']
@@ -54,7 +59,7 @@ export type Seen = Record<
   | 'switches'
   | 'faults',
   number
->
+> & { restores?: number }
 
 /** The server learns of free space only when it measures its volume again. */
 const SPACE_NOTICED_MS = 2000
@@ -79,11 +84,12 @@ export function playKafka(
   on: 'server' | 'cluster',
   {
     switches = false,
+    restores = false,
     kind = world.random.pick(KINDS),
-  }: { readonly switches?: boolean; readonly kind?: Kind } = {},
+  }: { readonly switches?: boolean; readonly restores?: boolean; readonly kind?: Kind } = {},
 ): Promise<Seen> {
   const deployment = on === 'server' ? oneServer(world) : cluster(world)
-  return deployment.checking(new Scenario(world, deployment, kind, switches).play())
+  return deployment.checking(new Scenario(world, deployment, { kind, switches, restores }).play())
 }
 
 function oneServer(world: World): Deployment {
@@ -155,7 +161,9 @@ function withEagerCleaner(host: Host): Host {
 class Scenario {
   readonly #world: World
   readonly #deployment: Deployment
-  readonly #history = new KafkaHistory()
+  /** Each restore replaces these two. */
+  #history = new KafkaHistory()
+  #brokers: readonly string[]
   readonly #seen = {
     commits: 0,
     aborts: 0,
@@ -173,12 +181,20 @@ class Scenario {
   readonly #partitions = { orders: 1, states: 2, copies: 1 }
   readonly #kind: Kind
   readonly #isAlias: boolean
+  readonly #restores: boolean
+  readonly #backups: { number: number; history: () => KafkaHistory }[] = []
   #untilMs = Infinity
   /** When the last switch has ended. Infinity during one. */
   #switchedMs = -1
 
-  constructor(world: World, deployment: Deployment, kind: Kind, isAlias: boolean) {
-    this.#isAlias = isAlias
+  constructor(
+    world: World,
+    deployment: Deployment,
+    { kind, switches, restores }: { kind: Kind; switches: boolean; restores: boolean },
+  ) {
+    this.#isAlias = switches
+    this.#restores = restores
+    this.#brokers = deployment.brokers
     this.#world = world
     this.#deployment = deployment
     this.#kind = kind
@@ -214,6 +230,7 @@ class Scenario {
       ),
       ...TOPICS.flatMap((topic) => [true, false].map((isCommitted) => this.#consume(topic, isCommitted))),
       this.#follow(orders),
+      this.#restores && this.#every(2000, () => this.#backUp()),
       this.#every(this.#kind === 'topic' ? Infinity : random.pick([700, 3000]), () =>
         this.#scale(this.#ordersIn(store)),
       ),
@@ -223,20 +240,58 @@ class Scenario {
     ])
     await this.#within(Promise.all([calm, clients]), runMs)
 
-    const final = await this.#within(Promise.all(TOPICS.map((topic) => this.#readAll(store, topic))))
     const history = this.#history
-    for (const [nth, topic] of TOPICS.entries())
-      history.check(topic, final[nth]!, { hasGrown: this.#partitions.orders > partitionsBefore })
-    history.checkCopies(final[0]!.committed[0]!, final[2]!.committed[0]!)
+    const final = await this.#check(store, partitionsBefore)
     await store.close()
     await this.#deployment.stopAndCheckLeaks()
+    if (this.#restores) await this.#restoreAll(partitionsBefore)
     return {
       ...this.#seen,
+      ...(this.#restores && { restores: this.#backups.length }),
       records: history.sent.length,
       copies: final[2]!.committed[0]!.length,
       compacted:
         history.sent.filter(({ topic, outcome }) => topic === 'states' && outcome.status === 'committed')
           .length - final[1]!.committed.flat().length,
+    }
+  }
+
+  async #check(store: Store, partitionsBefore: number): Promise<FinalViews[]> {
+    const history = this.#history
+    const final = await this.#within(Promise.all(TOPICS.map((topic) => this.#readAll(store, topic))))
+    for (const [nth, topic] of TOPICS.entries())
+      history.check(topic, final[nth]!, { hasGrown: this.#partitions.orders > partitionsBefore })
+    const [input, copies] = [final[0]!.committed[0]!, final[2]!.committed[0]!]
+    history.checkCopies(input, copies)
+    if (this.#restores)
+      history.checkPosition(input, copies, await this.#within(this.#using(COPIER, positionOfCopier)))
+    return final
+  }
+
+  /** A fault may keep a backup from finishing. */
+  async #backUp(): Promise<void> {
+    const history = this.#history.beforeBackup('states')
+    try {
+      this.#backups.push({ number: await backUpTo(this.#world.node('operator').host), history })
+    } catch (error) {
+      if (!(error instanceof ObjectStoreError)) throw error
+    }
+  }
+
+  async #restoreAll(partitionsBefore: number): Promise<void> {
+    const world = this.#world
+    world.bucket(CLUSTER_ARCHIVE).objects.clear()
+    for (const { number, history } of this.#backups) {
+      const [target, name] = [world.random.pick(TARGETS), `restored-${number}`]
+      await restoreAs(world, target, name, { number })
+      const restored = await startRestored(world, target, name)
+      this.#history = history()
+      this.#brokers = restored.brokers
+      // The commits and scales that were in flight finish first.
+      await world.sleep(30_000)
+      this.#partitions.orders = await this.#using('admin', (router) => router.partitionsOf('orders'))
+      await this.#check(restored.store, partitionsBefore)
+      await restored.kill()
     }
   }
 
@@ -355,15 +410,7 @@ class Scenario {
 
   /** Consumes, transforms and produces. It takes its position from the group for each transaction. */
   async #copy(producer: Producer, part: Part, router: Router): Promise<boolean> {
-    const groupId = 'copier'
-    const topics = [{ name: COPIED.topic, partitionIndexes: [COPIED.partition] }]
-    const position = await router.call({ key: groupId, keyType: 0 }, async (client) => {
-      const response = await client.request('OffsetFetch', 7, { groupId, topics, requireStable: true })
-      return response.errorCode === Code.NONE
-        ? response.topics[0]!.partitions[0]!
-        : { ...response, committedOffset: -1 }
-    })
-    const from = Math.max(succeeded(position).committedOffset, 0)
+    const from = await positionOfCopier(router)
     const options = { isCommitted: true, maxBytes: 16 * KIB }
     const { records, next } = succeeded(
       await router.call(COPIED, (client) => client.fetch(COPIED, from, options)),
@@ -374,7 +421,7 @@ class Scenario {
       this.#newValue({ ...where, ...part, key: 'copy', copyOf: (JSON.parse(value!) as Value).id }),
     )
     if (copies.length > 0) await producer.send(where, [copies])
-    await producer.sendOffset(groupId, COPIED, next)
+    await producer.sendOffset(COPIER, COPIED, next)
     return true
   }
 
@@ -446,7 +493,7 @@ class Scenario {
           for (const record of succeeded(fetched).records) consumer.add(record)
           next = fetched.next
           const mayDelete = topic === 'orders' && where.partition !== COPIED.partition && !isCommitted
-          if (mayDelete && !this.#isAlias && random.chance(0.1))
+          if (mayDelete && !this.#isAlias && !this.#restores && random.chance(0.1))
             await this.#deleteRecords(router, where, next - random.integer(10))
         }
       }
@@ -616,7 +663,7 @@ class Scenario {
   }
 
   async #using<T>(name: string, use: (router: Router) => Promise<T>): Promise<T> {
-    const router = new Router(this.#anyHost(), this.#deployment.brokers)
+    const router = new Router(this.#anyHost(), this.#brokers)
     this.#routers.set(router, name)
     try {
       return await use(router)
@@ -653,6 +700,18 @@ type Topic = (typeof TOPICS)[number]
 type Part = Pick<Sent, 'sequence' | 'outcome'>
 /** Adds records to a transaction. Resolves with false if it has added nothing. */
 type Fill = (producer: Producer, part: Part, router: Router) => Promise<boolean>
+
+async function positionOfCopier(router: Router): Promise<number> {
+  const groupId = COPIER
+  const topics = [{ name: COPIED.topic, partitionIndexes: [COPIED.partition] }]
+  const position = await router.call({ key: groupId, keyType: 0 }, async (client) => {
+    const response = await client.request('OffsetFetch', 7, { groupId, topics, requireStable: true })
+    return response.errorCode === Code.NONE
+      ? response.topics[0]!.partitions[0]!
+      : { ...response, committedOffset: -1 }
+  })
+  return Math.max(succeeded(position).committedOffset, 0)
+}
 
 function streamOf(store: Store, topic: string): Stream<Value> {
   return store.stream<Value>(`default/${topic}`, { key: ({ key }) => key, create: false })

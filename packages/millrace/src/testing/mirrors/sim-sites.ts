@@ -1,12 +1,15 @@
 /** Several sites in one simulated world. Their links can be cut, and their servers killed. */
 import { fail } from 'node:assert/strict'
+import type { Host } from '../../base/host.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
+import { restoreToCluster } from '../../cluster/backup/restore.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
 import { copyStore } from '../../segment-store/backup/copy-store.ts'
 import { restoreStore } from '../../segment-store/backup/restore-store.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
-import { SimCluster } from '../cluster/sim-cluster.ts'
+import { backUpTo } from '../cluster/backups.ts'
+import { CLUSTER_ARCHIVE, SimCluster } from '../cluster/sim-cluster.ts'
 import type { World } from '../sim/world.ts'
 
 const PORTS = { controller: 9090, store: 12_345 }
@@ -129,16 +132,18 @@ export class SimSite {
     return this.#restarted
   }
 
-  /** Backs a single server up into a directory of its machine. */
+  /** Backs a single server up into a directory of its machine, or a cluster into a bucket. */
   async backUp(to: string): Promise<void> {
+    if (this.#cluster !== undefined) return void (await backUpTo(this.#operator, `s3://${to}`, this.#archive))
     const { host } = this.#world.node(this.name)
     await copyStore({ host, from: this.#data, to, held: await this.server.store.holdFiles() })
   }
 
-  /** Replaces the server by one on the restored backup, which takes the archive over. */
+  /** Replaces the server by one on the restored backup, which takes the archive over. A cluster loses its archive first. */
   async restore(from: string): Promise<void> {
     const { archive } = this.#settings
     await this.store.close()
+    if (this.#cluster !== undefined) return this.#restoreCluster(this.#cluster, from)
     this.kill()
     this.#data = `${from}-restored`
     await restoreStore({
@@ -156,6 +161,30 @@ export class SimSite {
     await this.store.close()
     for (const server of this.#servers.values()) await server.close()
     this.#servers.clear()
+  }
+
+  async #restoreCluster(cluster: SimCluster, from: string): Promise<void> {
+    const archive = this.#archive
+    for (const machine of this.machines) cluster.kill(machine)
+    // Their last requests are still in flight.
+    await this.#world.sleep(1000)
+    this.#world.bucket(archive).objects.clear()
+    await restoreToCluster({
+      host: this.#operator,
+      from: `s3://${from}`,
+      archive,
+      cluster: { backend: 'archive' },
+    })
+    await this.start()
+    this.#connect()
+  }
+
+  get #archive(): string {
+    return this.#settings.archive?.url ?? CLUSTER_ARCHIVE
+  }
+
+  get #operator(): Host {
+    return this.#world.node(`${this.name}-operator`).host
   }
 
   get #controllerMachine(): string {

@@ -52,9 +52,9 @@ export const FAILURES: Actions = {
   'back up': {
     needs: ['restores'],
     weight: 5,
-    when: (run, feed) => !canRestore(run) && run.sitesOf(feed).some(({ isCluster }) => !isCluster),
+    when: (run) => !canRestore(run),
     async play(run, any, random) {
-      const site = random.pick(run.sitesOf(any).filter(({ isCluster }) => !isCluster))
+      const site = random.pick(run.sitesOf(any))
       const directory = `backup-${run.nextId()}`
       run.note(`  ${site.name}`)
       await site.backUp(directory)
@@ -74,6 +74,7 @@ export const FAILURES: Actions = {
       run.note(`  ${site.name}`)
       run.backup = undefined
       await site.restore(directory)
+      if (site.isCluster) run.count('a destroyed cluster is restored')
       for (const group of run.groups)
         if ((group.home ?? run.primary) === site)
           group.progress = groups.get(group) ?? { delivered: new Set(), optional: new Set() }
@@ -102,7 +103,8 @@ export const FAILURES: Actions = {
   },
 }
 
-/** An archive keeps deleted events for only an hour. */
+/** A single server is restored onto its archive, which keeps deleted events for only an hour. */
 function canRestore(run: Run): boolean {
-  return run.backup !== undefined && (!run.has('archive') || run.world.nowMs - run.backup.atMs < HOUR_MS)
+  if (run.backup === undefined) return false
+  return run.backup.site.isCluster || !run.has('archive') || run.world.nowMs - run.backup.atMs < HOUR_MS
 }
