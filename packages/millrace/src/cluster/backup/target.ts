@@ -75,7 +75,7 @@ async function mark(target: Target, wanted: Marker): Promise<Marker> {
   if ((['store', 'number', 'atMs', 'cluster'] as const).every((key) => found[key] === wanted[key]))
     return found
   throw new ClusterError(
-    `${objects.store.url} holds an unfinished restore of backup ${found.number}, taken at ${new Date(found.atMs).toISOString()}. Finish it with --backup ${found.number} --cluster ${found.cluster}, or choose an empty prefix`,
+    `${objects.store.url} holds an unfinished restore of backup ${found.number}. Finish it from the same source with --backup ${found.number} --cluster ${found.cluster}, or choose an empty prefix`,
   )
 }
 

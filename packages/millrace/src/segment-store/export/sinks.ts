@@ -90,7 +90,7 @@ export function fileLogSink(host: Host, directory: string, storeId: Buffer): Ope
       failure ??= error
       for (const { container } of added.values()) container.fail(error)
     }
-    let opened: DurableLog | undefined
+    const opened: { log?: DurableLog } = {}
     const log = await openFileLog({
       host,
       directory: `${directory}/log`,
@@ -101,7 +101,7 @@ export function fileLogSink(host: Host, directory: string, storeId: Buffer): Ope
       onFailure: fail,
       // The log would wait for space for ever.
       onDiskSpace() {
-        if (opened?.isDiskFull === true)
+        if (opened.log?.isDiskFull === true)
           fail(
             new LogError(
               'full',
@@ -110,7 +110,7 @@ export function fileLogSink(host: Host, directory: string, storeId: Buffer): Ope
           )
       },
     })
-    opened = log
+    opened.log = log
     // The log keeps its sources, so they must not keep the containers of earlier batches in memory.
     const open = (id: number, stateBytes: number): ContainerLog =>
       log.openContainer(id, {

@@ -12,7 +12,7 @@ import { clusterOptionsOf } from '../serve/serve-cluster.ts'
 
 const HELP = `
 Stop the server first. Events that are already archived are not copied. If the command is interrupted, run it again.
-Afterwards no single server can use the directory, its copies or its backups.
+Afterwards no single server can use the directory, its copies or its archive.
 
 Examples:
   millrace cluster convert --data /var/lib/millrace --cluster archive
