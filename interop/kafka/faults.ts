@@ -29,7 +29,21 @@ export const faultCases: readonly KafkaCase[] = [JAVA, CONFLUENT, FRANZ_GO].flat
     needsCluster: true,
     run: () => onServer(TOPICS, (scene) => underLoad(client, scene, failNodes), ['--drain-time', '2s']),
   },
+  {
+    name: `pause: ${client.name} continues after the controller's node hangs`,
+    needsCluster: true,
+    run: () => onServer(TOPICS, (scene) => underLoad(client, scene, pauseController)),
+  },
 ])
+
+const pauseController: Fault = async ({ server }, untilProgress) => {
+  const cluster = server.cluster!
+  const paused = await cluster.untilServedBy()
+  paused.server.child.signal('SIGSTOP')
+  await cluster.untilServedBy(cluster.nodes.filter((other) => other !== paused))
+  paused.server.child.signal('SIGCONT')
+  await untilProgress()
+}
 
 const killServer: Fault = async ({ server }, untilProgress) => {
   for (let kills = 0; kills < 2; kills++) {

@@ -130,6 +130,12 @@ export class ClusterController {
     return this.#active !== undefined
   }
 
+  /** Whether the controller's node has stopped answering heartbeats. False during a planned hand-over. */
+  get isFailing(): boolean {
+    const { peers, rosters } = this.#parts
+    return peers.isSuspect(rosters.current.owners[CONTROLLER_CONTAINER]!.member)
+  }
+
   stats(): ControllerStats {
     return this.#active?.controller.stats() ?? IDLE
   }

@@ -182,6 +182,12 @@ export class Peers {
     return this.#peers.get(id)?.problem !== undefined
   }
 
+  /** Like `isFailing`, and also true while a heartbeat is overdue. */
+  isSuspect(id: MemberId): boolean {
+    const peer = this.#peers.get(id)
+    return peer !== undefined && (peer.problem !== undefined || this.#silentMs(peer) > SILENT_MS.ask)
+  }
+
   /** Evicts a member that has not answered, unless the storage says that it lives. Never rejects. */
   judge(peer: Peer): Promise<void> {
     const isObsolete = (): boolean => peer.left.signal.aborted || peer.problem === undefined

@@ -22,7 +22,7 @@ import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
 import { Shards } from './shards.ts'
 import { isServed, type BrokerEnv, type Changes, unlessMoving, withTimeout } from './env.ts'
-import type { Topics } from './topics.ts'
+import { REFRESH_MS, type Topics } from './topics.ts'
 import { PortTraffic } from './traffic.ts'
 import {
   type Participant,
@@ -135,6 +135,8 @@ export class Broker {
     // An embedded store has no sessions to expire, and should rarely wake its process.
     const tickMs = env.hasPort || store.isNode ? TICK_MS : CLEAN_MS
     tasks.every({ name: 'kafka-coordinator', part: 'tick' }, tickMs, () => this.#tick())
+    if (env.cluster !== undefined)
+      tasks.every({ name: 'kafka-coordinator', part: 'topics' }, REFRESH_MS, () => this.topics.refresh())
     tasks.every({ name: 'kafka-cleaner' }, CLEAN_MS, () => this.partitions.clean())
     tasks.every({ name: 'kafka-coordinator', part: 'offsets' }, CLEAN_GROUPS_MS, async () => {
       const errors = new FirstError()
@@ -328,7 +330,10 @@ export class Broker {
     signal?: AbortSignal,
   ): Promise<Awaited<ReturnType<BrokerCalls[N]>> | undefined> {
     const { scope, partition } = request
-    const topic = await this.topics.find(scope, request.topic, partition)
+    let topic = await this.topics.find(scope, request.topic, partition)
+    // Only the controller can say that a topic is gone.
+    if (topic !== undefined && (request.left?.id ?? topic.id) !== topic.id)
+      topic = await this.topics.current(scope, request.topic)
     if (topic?.partitions[partition] === undefined || (request.left?.id ?? topic.id) !== topic.id)
       return undefined
     return this.call(this.partitions.containerOf(topic, partition).id, name, request, signal)

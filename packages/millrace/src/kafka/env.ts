@@ -42,6 +42,8 @@ export interface Cluster {
   brokers(): BrokerAddress[]
   /** Undefined while the container has no owner with a Kafka port. */
   ownerOf(container: number): BrokerAddress | undefined
+  /** See `ClusterController.isFailing`. */
+  isControllerFailing(): boolean
   /** Calls `Broker.serve` on the container's owner. Rejects with `ControllerError` `unavailable` if the outcome is unknown. */
   forward(container: number, request: object, signal: AbortSignal | undefined): Promise<object>
 }

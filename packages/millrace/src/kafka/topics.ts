@@ -1,12 +1,32 @@
-/** A broker's view of topics. The controller has their records, and this keeps them briefly. */
+/**
+ * A broker's view of topics. The controller has their records, and this caches them.
+ *
+ * While a cluster's controller does not answer, the cache stands in for it. That is safe because containers enforce ownership,
+ * seals and deletion, and because a committed offset carries its topic's id. The cache never says that a topic is missing.
+ * Code that deletes data or opens a partition must use `describe` or `current`.
+ */
 import { HeapCache } from '../base/collections/lru.ts'
+import { within } from '../base/concurrency/waiting.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
-import { isGone, type BrokerEnv } from './env.ts'
+import { isGone, isMoving, type BrokerEnv } from './env.ts'
 
 /** A change that was made through another node or protocol takes effect within this time. */
 export const FRESH_MS = 1000
 const CACHE_BYTES = 32 * 1024 * 1024
+/** Bounds how old the cache is when the controller fails. */
+export const REFRESH_MS = 5000
+/** Twice the clients' `metadata.max.age.ms`. */
+const UNUSED_MS = 10 * 60_000
+/** How long a request waits for the controller, and for how long later requests then do not. */
+const CONTROLLER_MS = { wait: 500, skip: 1000 }
+
+interface Cached {
+  readonly topic: Topic
+  readonly atMs: number
+  usedMs: number
+}
 
 interface Creator {
   readonly backend: Pick<Backend, 'controller'>
@@ -16,11 +36,12 @@ interface Creator {
 export class Topics {
   readonly #env: BrokerEnv
   readonly #onLearned: (topic: Topic) => void
-  readonly #byName = new HeapCache<{ readonly topic: Topic; readonly atMs: number }>(CACHE_BYTES)
+  readonly #byName = new HeapCache<Cached>(CACHE_BYTES)
   /** By scope: the call to the controller that is about to begin. */
   readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
   /** The calls of `current` that have not ended, with their scopes. */
   readonly #lookups = new Map<Promise<unknown>, string>()
+  #skipsUntilMs = -Infinity
 
   constructor(env: BrokerEnv, onLearned: (topic: Topic) => void) {
     this.#env = env
@@ -35,15 +56,80 @@ export class Topics {
       scope,
       streams: streams && [...new Set(streams)],
     })
+    this.#skipsUntilMs = -Infinity
     for (const name of names ?? []) this.forget(scope, name)
     return new Map(topics.map((topic) => [topic.name, this.learn(topic)]))
   }
 
-  /** May be up to `FRESH_MS` old, unless there is no such topic or it has no such partition. */
+  /** Up to `FRESH_MS` old while the controller answers. It waits for the controller unless `cached` has the partition. */
   async find(scope: string, name: string, partition = 0): Promise<Topic | undefined> {
-    const { topic, atMs = -Infinity } = this.#byName.get(`${scope}/${name}`) ?? {}
-    const isFresh = this.#env.host.clock.monotonicMs() - atMs < FRESH_MS
-    return isFresh && partition < topic!.partitions.length ? topic : this.current(scope, name)
+    const entry = this.#use(scope, name)
+    const ask = (): Promise<Topic | undefined> => this.current(scope, name)
+    if (entry === undefined || partition >= entry.topic.partitions.length) return ask()
+    if (entry.usedMs - entry.atMs < FRESH_MS) return entry.topic
+    return entry.topic.alias === undefined ? this.promptly(ask, entry.topic) : ask()
+  }
+
+  /** Like `find`, but rejects with `unavailable` instead of waiting for a failing controller. */
+  findPromptly(scope: string, name: string, partition = 0): Promise<Topic | undefined> {
+    const find = (): Promise<Topic | undefined> => this.find(scope, name, partition)
+    return partition < (this.cached(scope, name)?.partitions.length ?? 0) ? find() : this.promptly(find)
+  }
+
+  /** What may stand in for the controller's answer. An alias may not: `point` seals nothing, so its old stream still accepts writes. */
+  cached(scope: string, name: string): Topic | undefined {
+    const topic = this.#use(scope, name)?.topic
+    return topic?.alias === undefined ? topic : undefined
+  }
+
+  /**
+   * Runs `ask`, which needs the controller. Resolves with `fallback` if the controller is slow or failing. Without a fallback, it
+   * waits for a slow controller, and rejects with `unavailable` for a failing one. A single server always waits.
+   */
+  async promptly<T>(ask: () => Promise<T>, fallback?: T): Promise<T> {
+    const { cluster, host } = this.#env
+    if (cluster === undefined) return ask()
+    const { clock } = host
+    let asking: Promise<T> | undefined
+    let isSettled = false
+    while (!cluster.isControllerFailing()) {
+      if (fallback !== undefined && clock.monotonicMs() < this.#skipsUntilMs) break
+      const answer = (asking ??= ask().finally(() => (isSettled = true)))
+      await within(clock, CONTROLLER_MS.wait, () => answer)
+      if (isSettled)
+        return answer.catch((error: unknown) => {
+          if (fallback === undefined || !isMoving(error)) throw error
+          return fallback
+        })
+      if (fallback !== undefined) this.#skipsUntilMs = clock.monotonicMs() + CONTROLLER_MS.skip
+    }
+    if (fallback !== undefined) return fallback
+    throw noController()
+  }
+
+  /** In a cluster, call every `REFRESH_MS`. An old entry could show clients fewer partitions than they already use. Never rejects. */
+  async refresh(): Promise<void> {
+    const nowMs = this.#env.host.clock.monotonicMs()
+    const due = []
+    for (const entry of this.#byName.values()) {
+      const { topic, atMs, usedMs } = entry
+      if (topic.alias !== undefined) continue
+      if (nowMs - usedMs > UNUSED_MS) this.forget(topic.scope, topic.name)
+      else if (nowMs - atMs >= FRESH_MS) due.push(entry)
+    }
+    for (const [scope, entries] of Map.groupBy(due, ({ topic }) => topic.scope)) {
+      const names = entries.map(({ topic }) => topic.name)
+      try {
+        await this.describe(scope, names)
+        // A refresh does not count as a use.
+        for (const { topic, usedMs } of entries) {
+          const entry = this.#byName.peek(`${scope}/${topic.name}`)
+          if (entry !== undefined) entry.usedMs = usedMs
+        }
+      } catch (error) {
+        if (!isMoving(error)) for (const name of names) this.forget(scope, name)
+      }
+    }
   }
 
   /** Asks the controller. One request may open thousands of partitions, and they share one call. */
@@ -102,7 +188,7 @@ export class Topics {
   /** Call with what the controller has returned for a change. */
   learn(topic: Topic): Topic {
     const atMs = this.#env.host.clock.monotonicMs()
-    this.#byName.set(`${topic.scope}/${topic.name}`, { topic, atMs })
+    this.#byName.set(`${topic.scope}/${topic.name}`, { topic, atMs, usedMs: atMs })
     this.#onLearned(topic)
     return topic
   }
@@ -110,4 +196,14 @@ export class Topics {
   forget(scope: string, name: string): void {
     this.#byName.delete(`${scope}/${name}`)
   }
+
+  #use(scope: string, name: string): Cached | undefined {
+    const entry = this.#byName.get(`${scope}/${name}`)
+    if (entry !== undefined) entry.usedMs = this.#env.host.clock.monotonicMs()
+    return entry
+  }
+}
+
+export function noController(): ControllerError {
+  return new ControllerError('unavailable', "The cluster's controller does not answer. Retry")
 }

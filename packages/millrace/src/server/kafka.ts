@@ -26,6 +26,7 @@ function clusterOf(node: ClusterNode): Cluster {
       const { members, owners } = node.roster
       return members.find(({ id }) => id === owners[container]!.member)?.broker
     },
+    isControllerFailing: () => node.controller.isFailing,
     forward: async (container, request, signal) =>
       (
         await node.routes.forward(

@@ -75,7 +75,12 @@ export const GROUP_APIS: Handlers = {
       // Each heartbeat looks again, so the group follows changes of topics and of rights.
       const topics = isLeaving
         ? []
-        : await call.broker.subscriptions.resolve(call.scope, subscription, (name) => call.may('topic', name))
+        : await call.broker.subscriptions.resolve(
+            call.scope,
+            subscription,
+            (name) => call.may('topic', name),
+            known,
+          )
       return coordinator.consumerHeartbeat(groupId, {
         ...clientOf(call),
         ...subscription,

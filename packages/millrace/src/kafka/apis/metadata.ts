@@ -3,7 +3,8 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { NO_UUID } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
-import { unknownTopic } from '../env.ts'
+import { isMoving, unknownTopic } from '../env.ts'
+import { noController } from '../topics.ts'
 import { clusterOperations, topicOperations } from './admin/acls.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
@@ -21,8 +22,9 @@ export const METADATA_APIS: Handlers = {
     const isAll = asked === null || (asked.length === 0 && call.version === 0)
     const names =
       isAll || asked.some(({ name }) => name === null) ? undefined : asked.map(({ name }) => name!)
-    // A listing cannot report a failure, so that closes the connection.
-    const found = await broker.topics.describe(scope, names)
+    const { found, isFresh } = await lookUp(call, names)
+    // This closes the connection. A listing cannot report a failure, and a stalled node may not know the leaders.
+    if (!isFresh && (isAll || broker.env.store.isStalled)) throw noController()
     const visible = [...found.values()].filter(({ name }) => call.may('topic', name))
     const mayCreate = allowAutoTopicCreation && session.settings.createsTopics
     let creations = 0
@@ -30,6 +32,7 @@ export const METADATA_APIS: Handlers = {
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
       const topic = found.get(name)
+      if (topic === undefined && !isFresh) throw noController()
       call.requireOnStream(name, topic?.stream)
       if (topic !== undefined) return topic
       const stored = found.get(streamOfTopic(name))
@@ -52,7 +55,7 @@ export const METADATA_APIS: Handlers = {
       try {
         const byId = topicId === NO_UUID ? undefined : visible.find(({ id }) => id === topicId)
         if (name === null && byId === undefined)
-          throw new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id')
+          throw isFresh ? new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id') : noController()
         const topic = byId ?? (await describe(name!))
         if (!answered.has(topic.id)) topics.push(reply(topic))
         answered.add(topic.id)
@@ -79,6 +82,27 @@ export const METADATA_APIS: Handlers = {
     }
     return call.version < 4 ? find(key) : { coordinators: coordinatorKeys.map(find) }
   },
+}
+
+/** Without `names`, it finds all topics. Unless the result is fresh, a topic that it lacks may still exist. */
+async function lookUp(
+  call: Call,
+  names: readonly string[] | undefined,
+): Promise<{ found: ReadonlyMap<string, Topic>; isFresh: boolean }> {
+  const { topics } = call.broker
+  const cached = { found: new Map<string, Topic>(), isFresh: false }
+  for (const name of names ?? []) {
+    const topic = topics.cached(call.scope, name)
+    // A refusal only for cached topics would reveal which ones exist.
+    if (topic !== undefined && call.may('topic', name)) cached.found.set(name, topic)
+  }
+  const ask = async () => ({ found: await topics.describe(call.scope, names), isFresh: true })
+  try {
+    return await topics.promptly(ask, names?.every((name) => cached.found.has(name)) ? cached : undefined)
+  } catch (error) {
+    if (!isMoving(error)) throw error
+    return cached
+  }
 }
 
 /** See `Topics.create`. The caller has checked the name and the configs. */

@@ -4,6 +4,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Claim } from '../groups/membership.ts'
 import type { Commit } from '../groups/offsets.ts'
 import { unknownTopic, withTimeout } from '../env.ts'
+import { noController } from '../topics.ts'
 import { type Call, type Handlers, Pipelined } from './call.ts'
 import { codeOf, coordinatorOf, orFailure, requireOnGroup } from './groups.ts'
 import { add } from './transactions.ts'
@@ -141,9 +142,10 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
     const found = refusal
       ? { errorCode: refusal }
       : await orFailure(call, {}, async () => {
-          await call.requireOnTopic(name)
           const last = partitions.reduce((max, one) => Math.max(max, one.partitionIndex), 0)
-          return (await call.broker.topics.find(call.scope, name, last)) ?? Promise.reject(unknownTopic(name))
+          const topic = await call.broker.topics.findPromptly(call.scope, name, last)
+          await call.requireOnTopic(name)
+          return topic ?? Promise.reject(unknownTopic(name))
         })
     const check = (asked: P): Code => {
       if ('errorCode' in found) return found.errorCode
@@ -187,6 +189,8 @@ async function fetchOffsets(
   for (const [name, some] of Map.groupBy(asked, (one) => one.name)) {
     const partitionIndexes = some.flatMap((one) => one.partitionIndexes)
     const refusal = await codeOf(call, () => call.requireOnTopic(name))
+    // Clients retry this code only if the whole group has it.
+    if (refusal === Code.COORDINATOR_NOT_AVAILABLE) throw noController()
     const partitions = partitionIndexes.map((partitionIndex) => {
       const found = byPartition.get(`${name}/${partitionIndex}`) ?? []
       const isUnstable = requireStable && found.some(({ transaction }) => transaction !== undefined)

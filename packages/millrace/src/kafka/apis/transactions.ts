@@ -44,11 +44,11 @@ export const TRANSACTION_APIS: Handlers = {
     for (const participant of participants)
       try {
         const { topic, partition } = participant
+        let found = await call.broker.topics.findPromptly(call.scope, topic, partition)
         await call.requireOnTopic(topic)
-        let found = await call.broker.topics.find(call.scope, topic, partition)
         // The markers must go to the stream that gets the records.
         if ((found?.alias ?? found?.mirrorOf) !== undefined)
-          found = await call.broker.topics.current(call.scope, topic)
+          found = await call.broker.topics.promptly(() => call.broker.topics.current(call.scope, topic))
         if (found?.partitions[partition] === undefined) throw unknownTopic(topic)
         call.requireOnStream(topic, found.stream)
         if (found.mirrorOf !== undefined)

@@ -109,7 +109,7 @@ export class ConsumerGroup implements Membership {
     for (const one of members) this.#add(one)
   }
 
-  subscriptionOf(memberId: string): Subscription | undefined {
+  subscriptionOf(memberId: string): ConsumerMember | undefined {
     return this.#members.get(memberId)?.record
   }
 

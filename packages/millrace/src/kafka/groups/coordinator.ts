@@ -21,10 +21,10 @@ import {
 import {
   type Beat,
   ConsumerGroup,
+  type ConsumerMember,
   type ConsumerRecord,
   EPOCH,
   type Heartbeat,
-  type Subscription,
 } from './consumer.ts'
 import {
   type Claim,
@@ -64,7 +64,7 @@ export interface GroupSummary extends MembershipSummary {
 export interface GroupParts {
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
-  readonly topics: Pick<Topics, 'describe'>
+  readonly topics: Pick<Topics, 'describe' | 'cached' | 'promptly'>
 }
 
 /** `atMs` is the store time of the last change. For an empty group, that is when its last member left. */
@@ -155,7 +155,7 @@ export class GroupCoordinator {
   }
 
   /** What a member of KIP-848 has last subscribed to. */
-  subscriptionOf(id: string, memberId: string): Subscription | undefined {
+  subscriptionOf(id: string, memberId: string): ConsumerMember | undefined {
     const membership = this.#groups.get(id)?.membership
     return membership instanceof ConsumerGroup ? membership.subscriptionOf(memberId) : undefined
   }
@@ -256,7 +256,13 @@ export class GroupCoordinator {
 
   /** Includes the offsets of open transactions. Empty for an unknown group. A member of KIP-848 passes its claim. */
   async offsets(id: string, claim?: Claim): Promise<OffsetRecord[]> {
-    await this.#forgetDeletedTopics(this.#groups.has(id) ? [this.#existing(id)] : [])
+    const { topics } = this.#parts
+    const groups = this.#groups.has(id) ? [this.#existing(id)] : []
+    // The cache can confirm that offsets are valid, but only the controller's answer removes any.
+    const areValid = groups
+      .flatMap(({ offsets }) => offsets.all())
+      .every(({ topic, topicId }) => topics.cached(this.scope, topic)?.id === topicId)
+    await topics.promptly<unknown>(() => this.#forgetDeletedTopics(groups), areValid ? true : undefined)
     this.#shard.confirm()
     return this.#durably(() => {
       const { membership, offsets } = this.#groups.get(id) ?? {}

@@ -4,7 +4,7 @@ import { HeapCache, RecentCalls } from '../../base/collections/lru.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Topic } from '../../protocol/kafka/topics.ts'
 import { FRESH_MS, type Topics } from '../topics.ts'
-import type { SubscribedTopic, Subscription } from './consumer.ts'
+import type { ConsumerMember, SubscribedTopic, Subscription } from './consumer.ts'
 
 const REGEX_LENGTH_MAX = 10_000
 const NAMES_MAX = 10_000
@@ -35,14 +35,27 @@ export class Subscriptions {
     this.#clock = clock
   }
 
-  /** The result is ordered by name, and up to `FRESH_MS` old. Rejects with INVALID_REGULAR_EXPRESSION. */
+  /**
+   * The result is ordered by name, and up to `FRESH_MS` old. While the controller does not answer, a member with an unchanged
+   * subscription keeps its topics. Rejects with INVALID_REGULAR_EXPRESSION, or like `Topics.promptly`.
+   */
   async resolve(
     scope: string,
-    { names, regex }: Subscription,
+    subscription: Subscription,
     mayRead: (name: string) => boolean,
+    member?: ConsumerMember,
   ): Promise<SubscribedTopic[]> {
+    const { names, regex } = subscription
     if (names.length > NAMES_MAX)
       throw new KafkaError(Code.INVALID_REQUEST, `A member subscribes to at most ${NAMES_MAX} topics`)
+    const find = (): Promise<readonly SubscribedTopic[]> => this.#find(scope, subscription)
+    const isSame = member?.regex === regex && member.names.join() === names.join()
+    const isCached = regex === '' && names.every((name) => this.#topics.cached(scope, name) !== undefined)
+    const topics = await (isCached ? find() : this.#topics.promptly(find, isSame ? member.topics : undefined))
+    return topics.filter(({ name }) => mayRead(name))
+  }
+
+  async #find(scope: string, { names, regex }: Subscription): Promise<SubscribedTopic[]> {
     const found = new Map<string, SubscribedTopic | undefined>()
     if (regex !== '') {
       const { topics, version } = await this.#list(scope)
@@ -55,10 +68,7 @@ export class Subscriptions {
       const topic = await this.#topics.find(scope, name)
       found.set(name, topic && subscribed(topic))
     }
-    return [...found.keys()].toSorted().flatMap((name) => {
-      const topic = found.get(name)
-      return topic !== undefined && mayRead(name) ? [topic] : []
-    })
+    return [...found.keys()].toSorted().flatMap((name) => found.get(name) ?? [])
   }
 
   #list(scope: string): Promise<Listing> {
