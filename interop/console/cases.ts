@@ -197,6 +197,12 @@ export const LONG: Cases = {
     equal((await stream.info()).events, 0)
 
     await tab.go(`streams/${name}`)
+    await tab.click('Protect')
+    await tab.submit('Protect')
+    await tab.see(/^Protected$/)
+    await rejects(stream.delete(), { code: 'conflict' })
+    await tab.click('Unprotect')
+    await tab.submit('Unprotect')
     await tab.click('Seal')
     await tab.fill({ 'to confirm': name })
     await tab.submit('Seal')

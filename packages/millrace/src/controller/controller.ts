@@ -131,6 +131,8 @@ export interface ControllerOptions extends Endpoints {
     readonly settings?: Partial<AutoScaleSettings> | undefined
     readonly onEvent?: (event: AutoScaleEvent) => void
   }
+  /** Retention and auto-scaling change nothing. They still record what a later controller needs. */
+  readonly isRescue?: boolean | undefined
   /** If absent, retention policies are stored but not enforced. */
   readonly retention?: {
     readonly growth: GrowthSource
@@ -309,7 +311,7 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   async function start(): Promise<void> {
-    autoScaler?.start()
+    if (!options.isRescue) autoScaler?.start()
     await resume('metadata', prepare)
     retainer?.start()
     void resume('sets', () => tolerateCorruption(sets.resume()))
@@ -509,6 +511,7 @@ function assemble(
     mayHaveCorruption: options.mayHaveCorruption,
     memory,
     isNameTaken: async (open, name) => (await names.find(open, name)) !== undefined,
+    isOpen: async ({ scope, table }): Promise<boolean> => (await scopes.open(scope))?.table === table,
     namedRoles: async (...call): Promise<NamedRoles> => ({
       ...(await aliases.rolesOf(...call)),
       ...(await sets.rolesOf(...call)),
@@ -671,7 +674,7 @@ function wallTime(clock: Clock): StoreTime {
 }
 
 function retainerOf(
-  { host, segments, containers, tasks, retention, time }: ControllerOptions & { time: StoreTime },
+  { host, segments, containers, tasks, retention, time, isRescue }: ControllerOptions & { time: StoreTime },
   controlled: Parameters<typeof retainableStreams>[0],
   sets: Sets,
 ): Retainer | undefined {
@@ -681,6 +684,7 @@ function retainerOf(
   const retained = retainedStreams({ segments, random, containers })
   const streams = retainableStreams(controlled, (inMs) => time.soonest(inMs))
   return new Retainer({
+    isSuspended: isRescue,
     clock,
     growth,
     tasks: tasks.child(),

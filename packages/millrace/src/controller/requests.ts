@@ -54,6 +54,10 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     kind === undefined || !(isInternalName(config.streamInfo.stream) || tags.includes(STATE_TAG)),
     'An internal stream or a shared state cannot have metadata or partitions',
   )
+  check(
+    !config.isProtected || !isInternalName(config.streamInfo.stream),
+    'An internal stream cannot be protected',
+  )
   check(kind === 'topic' || compact !== true, 'Only a topic can be compacted')
   check(kind !== 'topic' || scaleType === ScaleType.FIXED_NUM_SEGMENTS, 'A topic does not scale by its rate')
   check(tags.length <= TAGS_MAX, `A stream has at most ${TAGS_MAX} tags, not ${tags.length}`)
@@ -72,6 +76,7 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     ...(guarantee > 0n && { guaranteedBytesPerSecond: guarantee }),
     ...((validate === 'id' || validate === 'full') && { validate }),
     ...((kind === 'metadata' || kind === 'topic') && { kind }),
+    ...(config.isProtected === true && { isProtected: true }),
     ...(compact === true && { wasCompacted: true }),
   }
 }

@@ -2,6 +2,7 @@
 import { unreachable } from '../base/assert.ts'
 import type { Random } from '../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
+import { rejection } from '../protocol/controller/rejection.ts'
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
 import { Directory, scanOf } from './records/directory.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
@@ -10,7 +11,7 @@ import { FirstError } from '../base/concurrency/tasks.ts'
 import { LISTING_CACHE_BYTES } from './limits.ts'
 import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
-import { pagesOf, type RecordKey, type Records } from './records/records.ts'
+import { NoTableError, pagesOf, type RecordKey, type Records } from './records/records.ts'
 import type { LazyRegistry } from './registry/lazy.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
@@ -24,7 +25,7 @@ import { unlessCorrupt } from './records/fallback-tables.ts'
 export type ScopeState =
   | { readonly kind: 'creating' }
   | { readonly kind: 'active' }
-  /** With `withAll` the deletion is recursive. Otherwise a non-empty scope returns to `active`. */
+  /** With `withAll` the deletion is recursive. A scope that turns out not to allow it returns to `active`. */
   | { readonly kind: 'deleting'; readonly withAll: boolean }
   /** Only the quota is left. Otherwise a tenant could shed it by deleting its scope and creating it again. */
   | { readonly kind: 'deleted' }
@@ -205,6 +206,10 @@ export class Scopes {
     })
   }
 
+  /**
+   * Rejects with `conflict` if `withAll` would delete a protected stream. It looks for one again after it has closed the scope,
+   * and a call that protects a stream checks the scope after its write. So the two calls never both succeed.
+   */
   delete(scope: string, options: { withAll: boolean }): Promise<'deleted' | 'missing' | 'not-empty'> {
     const { withAll } = options
     return this.#workflow.change<'deleted' | 'missing' | 'not-empty'>(
@@ -214,6 +219,12 @@ export class Scopes {
         const open = { scope, table: tableOf(scope, record.id) }
         // Check before changing the state, so that a scope in use never appears deleted.
         if (!withAll && !(await this.#isEmpty(open))) return { answer: 'not-empty' }
+        const kept = withAll ? await this.#findProtected(open) : undefined
+        if (kept !== undefined)
+          throw rejection(
+            'conflict',
+            `Cannot delete scope ${scope}: its stream ${kept} is protected. To lift that, run \`millrace stream update ${scope}/${kept} --no-protect\``,
+          )
         return {
           next: { ...record, state: { kind: 'deleting', withAll } },
           answerFor: (after) => (exists(after) ? 'not-empty' : 'deleted'),
@@ -257,6 +268,8 @@ export class Scopes {
         // A client has created a table since the check. `creating` restores the scope's own table if that is gone.
         if (!state.withAll && (await this.clientTablesIn(scope)).length > 0)
           return { ...record, state: { kind: 'creating' } }
+        if (state.withAll && (await this.#findProtected(open)) !== undefined)
+          return { ...record, state: { kind: 'active' } }
         // Clients can create streams until the table is deleted, so deletion repeats until the table is empty.
         while (!(await this.#deleteTable(open))) {
           if (!state.withAll) return { ...record, state: { kind: 'active' } }
@@ -269,6 +282,17 @@ export class Scopes {
       default:
         return unreachable(state)
     }
+  }
+
+  async #findProtected(open: ScopeTable): Promise<string | undefined> {
+    try {
+      for await (const page of this.#streams.everyRecord(open))
+        for (const { stream, record } of page) if (record.settings.isProtected) return stream
+    } catch (error) {
+      // An interrupted deletion may have removed the table.
+      if (!(error instanceof NoTableError)) throw error
+    }
+    return undefined
   }
 
   /** False if the table is not empty. */

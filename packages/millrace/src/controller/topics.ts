@@ -10,6 +10,7 @@ import {
   type PartitionRange,
   isCompacted,
   partitionSegmentName,
+  PROTECTION_CONFIG,
   streamOfTopic,
   type Topic,
   type TopicCalls,
@@ -135,7 +136,8 @@ export function topicCalls(parts: TopicParts): TopicCalls {
   return {
     describe,
 
-    async create({ scope, name, partitions: minNumSegments, configs }) {
+    async create({ scope, name, partitions: minNumSegments, configs: given }) {
+      const { [PROTECTION_CONFIG]: protection, ...configs } = given
       const stream = streamOfTopic(name)
       const settings = settingsOf({
         streamInfo: { scope, stream },
@@ -150,6 +152,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         kind: 'topic',
         compact: isCompacted(configs),
         validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
+        isProtected: protection === 'true',
       })
       const outcome = await streams.create(
         await scopeOf(scope),

@@ -138,6 +138,7 @@ export class Broker {
     if (env.cluster !== undefined)
       tasks.every({ name: 'kafka-coordinator', part: 'topics' }, REFRESH_MS, () => this.topics.refresh())
     tasks.every({ name: 'kafka-cleaner' }, CLEAN_MS, () => this.partitions.clean())
+    if (env.isRescue) return
     tasks.every({ name: 'kafka-coordinator', part: 'offsets' }, CLEAN_GROUPS_MS, async () => {
       const errors = new FirstError()
       for (const coordinator of this.groups.all())

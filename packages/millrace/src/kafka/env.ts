@@ -27,6 +27,8 @@ export interface BrokerEnv {
   readonly transactionMsMax: number
   /** Whether Kafka's clients can reach this server. */
   readonly hasPort: boolean
+  /** Nothing expires or is compacted. */
+  readonly isRescue?: boolean | undefined
   /** The broker closes it. */
   readonly tasks: Tasks
   /** Reports work that failed through no fault of a client. */

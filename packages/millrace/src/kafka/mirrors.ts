@@ -7,7 +7,7 @@ import type { Topic } from '../protocol/kafka/topics.ts'
 import { planRescue } from './events/rescue.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
 import { groupResource } from './groups/names.ts'
-import type { SourceCommit } from './groups/offsets.ts'
+import type { Commit, SourceCommit } from './groups/offsets.ts'
 import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
 import type { ViewName } from './partition/view.ts'
@@ -39,6 +39,7 @@ export interface MirrorCalls {
     commits: SourceCommit[]
     sinceMs: number
   }): Promise<object>
+  replaceOffsets(request: { scope: string; id: string; topicId: string; commits: Commit[] }): Promise<object>
 }
 
 interface Broker {
@@ -88,7 +89,11 @@ export class Mirrors implements MirroredTopics {
       .map((one) => ({ ...one, resource: groupResource(scope, one.group)! }))
   }
 
-  async copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number): Promise<void> {
+  async copyOffsets(
+    topic: Topic,
+    groups: readonly GroupOffsets[],
+    sinceMs: number | 'replace',
+  ): Promise<void> {
     const broker = this.#broker
     const { scope, name, id: topicId, alias } = topic
     // An alias is asked for by its stream, because a leader may not know of a recent switch yet.
@@ -108,7 +113,10 @@ export class Mirrors implements MirroredTopics {
           topicId,
           leaderEpoch: -1,
         }))
-      return broker.call(broker.groups.containerOf(scope, id), 'copyOffsets', { scope, id, commits, sinceMs })
+      const container = broker.groups.containerOf(scope, id)
+      return sinceMs === 'replace'
+        ? broker.call(container, 'replaceOffsets', { scope, id, topicId, commits })
+        : broker.call(container, 'copyOffsets', { scope, id, commits, sinceMs })
     })
   }
 
@@ -179,6 +187,11 @@ export class Mirrors implements MirroredTopics {
     committedOffsets: async ({ scope, container, topicId }) => {
       const coordinators = this.#broker.groups.within(scope, container)
       return { groups: (await Promise.all(coordinators.map((own) => own.committedIn(topicId)))).flat() }
+    },
+
+    replaceOffsets: async ({ scope, id, topicId, commits }) => {
+      await this.#broker.groups.of(scope, id).replace(id, topicId, commits)
+      return {}
     },
 
     copyOffsets: async ({ scope, id, commits, sinceMs }) => {

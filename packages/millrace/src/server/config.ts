@@ -42,6 +42,7 @@ export interface ServerConfig extends ClusterConfig {
   readonly localSize: number | undefined
   /** Makes a restored backup the owner of its archive. */
   readonly takeOver: boolean
+  readonly rescue: boolean
   readonly memoryBytes: number
   /** Undefined: derived from `memoryBytes` and the descriptor limit. */
   readonly maxConnections: number | undefined
@@ -444,6 +445,15 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: 1000,
     parse: (text) => parseInteger(text, 1, 10_000),
   },
+  rescue: {
+    flag: '--rescue',
+    env: 'MILLRACE_RESCUE',
+    key: 'rescue',
+    argument: '',
+    help: 'serve a restored backup without retention, compaction and auto-scaling, for `stream restore`',
+    fallback: false,
+    parse: parseBoolean,
+  },
   retention: {
     flag: '--retention',
     env: 'MILLRACE_RETENTION',
@@ -694,6 +704,7 @@ export function readConfig(sources: {
     mergeHoldOffMs: value('mergeHoldOffMs'),
     mergeColdMs: value('mergeColdMs'),
     segmentsMax: value('segmentsMax'),
+    rescue: value('rescue'),
     retention: value('retention'),
     scopeSizes: value('scopeSizes'),
     capacity: value('capacity'),

@@ -21,6 +21,8 @@ import { CONTROLLER_ADDRESS, locator, STORE_ADDRESS } from './locate.ts'
 export interface ControllerSettings {
   /** The retention policy of new streams that have none of their own. Default: keep everything. */
   readonly retention?: Retention | undefined
+  /** Suspends retention, compaction, auto-scaling and the expiry of Kafka's offsets, so that an old backup stays whole. */
+  readonly rescue?: boolean | undefined
   /** Size limits in bytes, by scope. The oldest events of a scope over its limit are deleted. */
   readonly scopeSizes?: ReadonlyMap<string, number> | undefined
   /** Overrides the default settings of auto-scaling. */
@@ -95,6 +97,7 @@ export function startController(parts: {
     sites: { storeId: store.publicId, transport: settings.listen?.transport ?? 'grpc', topics: parts.topics },
     leaders: parts.leaders,
     history: settings.history,
+    isRescue: settings.rescue,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},
     tenants: {

@@ -35,8 +35,9 @@ export function StreamActions({ stream, onOpen }: { stream: StreamInfo; onOpen()
     Edit,
     ...(isWritable && !isTopic(policy) && { Scale }),
     ...((!policy.compact || policy.retention) && { Truncate }),
-    ...(isWritable && { Seal }),
-    Delete,
+    ...(policy.protected
+      ? { Unprotect: Protection }
+      : { Protect: Protection, ...(isWritable && { Seal }), Delete }),
   }
   return Object.entries(dialogs).map(([label, Content]) => (
     <Opener key={label} label={label} onOpen={onOpen}>
@@ -50,6 +51,23 @@ const change = (verb: string, method: string, name: string, action = '', json?: 
   call(method, `streams/${name}${action}`, { json }).then(() => `${verb} ${name}`)
 
 const PromoteStream = ({ stream, onClose }: Props) => <Promote mirror={stream.mirror!} onClose={onClose} />
+
+function Protection({ stream: { name, policy }, onClose }: Props) {
+  const action = policy.protected ? 'Unprotect' : 'Protect'
+  return (
+    <ActionDialog
+      title={`${action} ${name}`}
+      action={action}
+      run={() => change(`${action}ed`, 'PATCH', name, '', { protected: !policy.protected })}
+      onClose={onClose}
+      preview={
+        policy.protected
+          ? 'The stream can be sealed and deleted again.'
+          : 'No client can seal or delete the stream, or delete its scope. Retention and truncation still apply.'
+      }
+    />
+  )
+}
 
 function Edit({ stream, onClose }: Props) {
   const { fields, changed, changes } = usePolicyForm(

@@ -41,6 +41,7 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
         <>
           {info.data && <Badge>{describeKind(info.data.policy)}</Badge>}
           {info.data?.sealed && <Badge>Sealed</Badge>}
+          {info.data?.policy.protected && <Badge>Protected</Badge>}
           {mirror && <Badge>Mirror of {mirror.site}</Badge>}
           {mirror && <MirrorState mirror={mirror} />}
         </>

@@ -17,6 +17,7 @@ export interface PolicyOptions {
   readonly metadata?: boolean
   readonly partitions?: number
   readonly compact?: boolean
+  readonly protect?: boolean
   readonly segments?: number
   readonly eventsPerSecond?: number
   readonly bytesPerSecond?: number
@@ -107,6 +108,8 @@ export function addKindOptions(command: Command): Command {
     )
     .option('--compact', 'keep only the latest event of each key of a topic')
     .option('--no-compact', 'stop compacting a topic')
+    .option('--protect', 'refuse to delete or seal the stream, or to delete its scope')
+    .option('--no-protect', 'lift the protection')
 }
 
 export function removeTagOption(): Option {
@@ -178,11 +181,12 @@ function tieringOf({ archiveAfter, keepLocal }: PolicyOptions): Tiering {
 export function policyOf(options: PolicyOptions): StreamPolicy {
   const scaling = scalingOf(options)
   const retention = retentionOf(options)
-  const { guarantee, validate, metadata, partitions, compact } = options
+  const { guarantee, validate, metadata, partitions, compact, protect } = options
   return {
     ...(metadata !== undefined && { metadata }),
     ...(partitions !== undefined && { partitions }),
     ...(compact !== undefined && { compact }),
+    ...(protect !== undefined && { protected: protect }),
     ...(scaling === undefined ? {} : { scaling }),
     ...(retention === undefined ? {} : { retention }),
     ...(options.tag === undefined ? {} : { tags: tagsFrom(options.tag) }),

@@ -27,6 +27,7 @@ import {
   showTiering,
 } from './policy-options.ts'
 import { handle } from './raw-events.ts'
+import { addRestoreVerbs } from './recovery/restore-stream.ts'
 import { withController, withStore } from '../session.ts'
 import { showAbout, showAgo, showBytes, showCount, showNumber, showRate, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
@@ -103,7 +104,7 @@ interface TruncateOptions extends VerbOptions {
 
 export function streamCommand(terminal: Terminal): Command {
   const command = new Command('stream').description(
-    'create, list, describe, update, scale, watch, truncate, seal and delete streams',
+    'create, list, describe, update, scale, watch, truncate, seal, delete and restore streams',
   )
   addPolicyOptions(addKindOptions(addVerb(command, 'create', [STREAM], 'create a stream')))
     .option('--if-not-exists', 'succeed if the stream already exists, and leave it unchanged')
@@ -152,6 +153,7 @@ export function streamCommand(terminal: Terminal): Command {
   addVerb(command, 'delete', [STREAM], 'delete a stream with all its events')
     .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: Options) => remove(terminal, name, options))
+  addRestoreVerbs(command, terminal)
   return command
 }
 
@@ -278,6 +280,7 @@ function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): strin
   const facts = [
     ['kind', showKind(policy)],
     ['state', sealed ? 'sealed' : `open, epoch ${topology.epoch}`],
+    ...(policy.protected === true ? [['protected', 'against sealing and deletion']] : []),
     ...(mirror === undefined ? [] : [['mirror', `from ${mirror.site}, ${mirror.state}`]]),
     ['size', bytes < 1024 ? showBytes(bytes) : `${showBytes(bytes)} (${showCount(bytes, 'byte')})`],
     ...(tiers === undefined ? [] : [['tiers', showTiers(tiers)]]),

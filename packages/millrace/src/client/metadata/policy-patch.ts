@@ -25,7 +25,7 @@ import {
  * is, and `null` removes it.
  */
 export interface PolicyPatch
-  extends Pick<StreamPolicy, 'guarantee' | 'validate' | 'metadata' | 'partitions' | 'compact'> {
+  extends Pick<StreamPolicy, 'guarantee' | 'validate' | 'metadata' | 'partitions' | 'compact' | 'protected'> {
   /** A new target rate keeps `segmentsMin`, and `segmentsMin` alone keeps the rate. */
   readonly scaling?: Scaling | { readonly segmentsMin: number } | undefined
   /** Removing a limit also removes its maximum. */

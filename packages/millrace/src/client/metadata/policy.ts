@@ -38,8 +38,9 @@ export function checkPolicy(
     metadata: true,
     partitions: true,
     compact: true,
+    protected: true,
   })
-  for (const name of ['metadata', 'compact'] as const)
+  for (const name of ['metadata', 'compact', 'protected'] as const)
     if (policy[name] !== undefined && typeof policy[name] !== 'boolean')
       throw invalidArgument(`\`${name}\` must be true or false, not ${shown(policy[name])}`)
   if (policy.validate !== undefined && !VALIDATIONS.includes(policy.validate))
@@ -59,7 +60,7 @@ const BYTES_PER_SECOND = 32 * 1024 * KILOBYTE
 
 const DEFAULT_SCALING: Scaling = { bytesPerSecond: BYTES_PER_SECOND }
 
-/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`, `guarantee` and `validate`. */
+/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`, `guarantee`, `validate` and `protected`. */
 export function configOf(
   policy: StreamPolicy,
   streamInfo: StreamConfig['streamInfo'],
@@ -86,6 +87,7 @@ export function configOf(
     ...(policy.tiering !== undefined && { tiering: tieringPolicyOf(policy.tiering) }),
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond: guaranteedRateOf(policy.guarantee) }),
     ...(policy.validate !== undefined && { validate: policy.validate }),
+    ...(policy.protected !== undefined && { isProtected: policy.protected }),
   }
 }
 
@@ -144,6 +146,7 @@ export function policyOf(config: StreamConfig): StreamPolicy {
     ...(hasTiering({ tiering }) && { tiering: tieringOf(tiering) }),
     ...(guaranteedBytesPerSecond > 0n && { guarantee: { bytesPerSecond: Number(guaranteedBytesPerSecond) } }),
     ...((validate === 'id' || validate === 'full') && { validate }),
+    ...(config.isProtected === true && { protected: true }),
     ...(config.kind !== undefined && { metadata: true }),
     ...(config.kind === 'topic' && {
       partitions: scalingPolicy.minNumSegments,

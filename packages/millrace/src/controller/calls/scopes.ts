@@ -6,6 +6,7 @@ import {
   ListInScopeStatus,
   type StreamsInScopeResponse,
 } from '../../protocol/controller/messages.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { anyNameProblem, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
@@ -58,6 +59,11 @@ export function scopeCalls(scopes: Scopes, streams: Streams): ScopeCalls {
           `The scope '${scope}' holds the metadata of all other scopes and cannot be deleted`,
         )
       const outcome = await scopes.delete(scope, { withAll: true })
+      if (outcome === 'not-empty')
+        throw rejection(
+          'conflict',
+          `Cannot delete scope ${scope}: one of its streams has just been protected`,
+        )
       // As in Pravega, deleting a scope that does not exist succeeds here, but not in `deleteScope`.
       return { status: outcome === 'missing' ? DeleteScopeStatus.SUCCESS : DELETED[outcome] }
     },

@@ -44,6 +44,7 @@ export function patchedSettings({ policy, merge }: PolicyUpdate, settings: Strea
     ...(policy.tiering !== undefined && { tiering }),
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond }),
     ...(policy.validate !== undefined && { validate }),
+    ...(policy.protected !== undefined && { isProtected: settings.isProtected }),
   }
 }
 
@@ -100,6 +101,7 @@ export function replacedSettings(config: StreamConfig, settings: StreamSettings)
     tiering,
     guaranteedBytesPerSecond,
     validate,
+    isProtected,
     ...known
   } = settings
   return {
@@ -107,6 +109,7 @@ export function replacedSettings(config: StreamConfig, settings: StreamSettings)
     ...(config.tiering !== undefined && { tiering }),
     ...(config.guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
     ...(config.validate !== undefined && { validate }),
+    ...(config.isProtected !== undefined && { isProtected }),
   }
 }
 

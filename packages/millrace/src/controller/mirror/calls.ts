@@ -9,6 +9,7 @@ import { GroupCopies } from './groups/group-copies.ts'
 import { millraceSource } from './sources/millrace-source.ts'
 import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
+import { restoreStream } from './restore/restore.ts'
 import { Rounds } from './sources/rounds.ts'
 import { type Rule, Rules } from './rules.ts'
 import { schemaHooks } from './schemas.ts'
@@ -60,6 +61,7 @@ export class Mirroring {
     this.calls = {
       ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
       stepDown: (request, call) => failover.stepDown(request, call),
+      restoreStream: (request) => restoreStream({ ...parts, sites, copiers, failover, groupCopies }, request),
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),
       listSites: async () => ({ sites: await sites.list() }),

@@ -122,7 +122,7 @@ export class Failover implements CopierHooks {
     const { streams } = this.#with
     // The source may have been switched a moment ago.
     if (!force && (await streams.peek(open, stream))?.continuedIn === undefined)
-      await this.#with.copiers().paused(open, stream, async (copier) => copier && this.#catchUp(copier))
+      await this.#with.copiers().paused(open, stream, async (copier) => copier && this.catchUp(copier))
     const before = (await streams.peek(open, stream))?.continues?.stream
     if (before !== undefined) await finishSwitch(this.#with, open, before)
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
@@ -185,6 +185,11 @@ export class Failover implements CopierHooks {
         return { name, term, fencing: fencing && this.#outcomeOf(this.#tryFence(open, stream)) }
       }
       await this.#with.streams.requireAllowed(open, stream, 'promote')
+      if ((await copier.replica.record()).mirror.isRestore)
+        throw rejection(
+          'conflict',
+          `${name} is being restored. To finish, run \`millrace stream restore ${name} --from ${copier.site}\``,
+        )
       await finishSwitch(this.#with, open, stream)
       return { name, ...(await (force ? this.#force(copier) : this.#handOver(copier))) }
     })
@@ -447,7 +452,7 @@ export class Failover implements CopierHooks {
     const { storeId, closing } = this.#with
     const { replica, site } = copier
     // Catching up first keeps the time without a writable site short.
-    const round = await this.#catchUp(copier)
+    const round = await this.catchUp(copier)
     if (round.successor !== storeId) await requireSameAliases(this.#with, replica, round)
     // If this failed only after the source has stepped down, no site would be writable.
     await this.#with.copyGroups(copier, { isFinal: false }).catch((error: unknown) => {
@@ -479,14 +484,14 @@ export class Failover implements CopierHooks {
         throw rejection('conflict', `The stream at site ${site} cannot step down: ${refusal}`)
       source = isReversed ? 'mirror' : 'read-only'
     }
-    round = await this.#catchUp(copier)
+    round = await this.catchUp(copier)
     if (!this.#isHandedOver(await replica.record(), round))
       throw rejection('conflict', `The stream at site ${site} has been promoted again meanwhile`)
     return { term: await this.#takeOver(copier, round), source }
   }
 
   /** Copies all that the source has, and waits for the other stream of a switch. */
-  async #catchUp(copier: Copier): Promise<Round> {
+  async catchUp(copier: Copier): Promise<Round> {
     const { host, closing } = this.#with
     const { replica, site } = copier
     await this.#with.streams.requireAllowed(replica.open, replica.name.stream, 'promote')
@@ -531,12 +536,33 @@ export class Failover implements CopierHooks {
     return term
   }
 
-  /** The segments are sealed in one write and become writable in another, so that none grows beyond the fork. */
   async #force(copier: Copier): Promise<Omit<Promoted, 'name'>> {
-    const { host, segments, streams } = this.#with
     const { replica } = copier
     const { lagBytes: missingBytes, lagMs, lastContactAgoMs } = copier.status()
+    const { site, groups, caughtUpAtMs } = (await replica.record()).mirror
     const reason = 'The promotion is unfinished. Run `millrace mirror promote --force` again'
+    const term = await this.fork(copier, reason, (record) => ({
+      ...record,
+      fencing: { site, term: record.term!, groups },
+    }))
+    const fenced = this.fence(replica.open, replica.name.stream)
+    // The promotion is decided, and a partition that fails to open here opens with its first request.
+    await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
+    // A mirror that has never caught up may lack events of any age.
+    const missingMs = caughtUpAtMs === undefined ? undefined : Math.max(lagMs ?? 0, lastContactAgoMs ?? 0)
+    return { term, source: 'unchanged', missingBytes, missingMs, fencing: fenced }
+  }
+
+  /**
+   * Makes a paused mirror writable without its source, and resolves with the new term. The segments are sealed in one write,
+   * so that none grows beyond the fork. The status shows `reason` until a second write, which `finish` can add to.
+   */
+  async fork(
+    { replica }: Copier,
+    reason: string,
+    finish: (record: StreamRecord) => StreamRecord,
+  ): Promise<number> {
+    const { host, segments, streams } = this.#with
     await replica.change((now) => {
       const { mirror, ...record } = withoutLaterPartitions(now)
       if (mirror.stop?.code === 'promoting' || record.state.kind === 'sealed') return now
@@ -582,15 +608,8 @@ export class Failover implements CopierHooks {
       ...(record.forks ?? []),
       { id: host.random.bytes(8).toString('hex'), epoch, lengths, ...(logs.length > 0 && { logs }) },
     ]
-    const fencing = { site: record.mirror.site, term, groups: record.mirror.groups }
-    await replica.change((now) => asSource({ ...now, term, forks, fencing }, { force: true }), 'promote')
-    const fenced = this.fence(replica.open, stream)
-    // The promotion is decided, and a partition that fails to open here opens with its first request.
-    await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
-    // A mirror that has never caught up may lack events of any age.
-    const isKnown = record.mirror.caughtUpAtMs !== undefined
-    const missingMs = isKnown ? Math.max(lagMs ?? 0, lastContactAgoMs ?? 0) : undefined
-    return { term, source: 'unchanged', missingBytes, missingMs, fencing: fenced }
+    await replica.change((now) => finish(asSource({ ...now, term, forks }, { force: true })), 'promote')
+    return term
   }
 
   async #demote(

@@ -215,6 +215,11 @@ export function selectionCalls(parts: Parts): Calls {
 
     async deleteMirror(name) {
       const copying = rules.streamsOfAlias(checked(name))
+      // A protected copy must refuse before any rule or other copy is deleted.
+      const named = await resolve(name)
+      for (const stream of await mirrorsAmong(named.open, [...named.all, ...copying]))
+        if ((await streams.peek(named.open, stream))?.settings.isProtected)
+          await streams.requireAllowed(named.open, stream, 'deleteMirror')
       let hadRule = await rules.remove(name)
       // A member of a set that waits for its source has a rule of its own.
       for (const { name: member, state } of (await calls.listMirrors(name)).mirrors)
@@ -257,7 +262,7 @@ async function forEach<T>(
 }
 
 /** The requests are untyped JSON. */
-function checked(name: MirrorName): MirrorName {
+export function checked(name: MirrorName): MirrorName {
   const { scope, stream = 'any' } = name
   const problem =
     typeof stream === 'string'

@@ -279,7 +279,7 @@ export function withHomesInPlace(record: StreamRecord, nowMs: number): StreamRec
 }
 
 /** The topic under each of its names. */
-async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promise<Topic[]> {
+export async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promise<Topic[]> {
   const open = await scopes.open(topic.scope)
   const aliases = open === undefined ? [] : await names.aliasesOf(open, topic.stream)
   return [
@@ -288,11 +288,11 @@ async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promis
   ]
 }
 
-async function withTopic(
+export async function withTopic(
   parts: MirrorParts,
   name: StreamName,
   work: (broker: MirroredTopics, topic: Topic, record: StreamRecord) => Promise<void>,
-  { evenIfUnused = false } = {},
+  { evenIfUnused }: { readonly evenIfUnused?: boolean } = {},
 ): Promise<void> {
   const open = await parts.scopes.open(name.scope)
   const record = open && (await parts.streams.read(open, name.stream))

@@ -58,6 +58,8 @@ export interface RetainerParts {
   readonly retained: RetainedStreams
   /** Size limit in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
+  /** New policies are indexed, but none is enforced. */
+  readonly isSuspended?: boolean | undefined
   /** Undefined if the set has no size limit, or is gone. */
   readonly sizeOfSet?: (name: SetName) => Promise<SetSize | undefined>
   readonly onEvent?: ((event: RetentionEvent) => void) | undefined
@@ -133,7 +135,7 @@ export class Retainer {
   }
 
   start(): void {
-    if (!this.#parts.tasks.signal.aborted) void this.#load()
+    if (!this.#parts.tasks.signal.aborted && !this.#parts.isSuspended) void this.#load()
   }
 
   /** Waits for work in flight. To end it early, close the segment calls first. */
@@ -268,6 +270,7 @@ export class Retainer {
   // Checks.
 
   #checkSoon(watched: Watched): void {
+    if (this.#parts.isSuspended) return
     if (watched.isBusy) watched.isOutdated = true
     else this.#checkIn(watched, SOON_MS)
   }

@@ -91,6 +91,8 @@ export interface StreamSettings {
   readonly kind?: StreamKind
   /** Set once a topic has `compact`, and never removed, because its homes may have gaps from then on. */
   readonly wasCompacted?: true
+  /** See the role `protected` in rules.ts. A new mirror takes it from its source, and then each site sets its own. */
+  readonly isProtected?: true
 }
 
 export type StreamState =
@@ -154,6 +156,8 @@ export interface StreamRecord extends History {
   readonly forks?: readonly Fork[] | undefined
   /** The old source of a forced promotion, until it has been told to step down. */
   readonly fencing?: (Pick<MirrorRecord, 'site' | 'groups'> & { readonly term: number }) | undefined
+  /** The id of the store from which `restoreStream` has brought the stream back. */
+  readonly restoredFrom?: string | undefined
   /** Set by a promotion, until the stream that continues this one is promoted too. */
   readonly promotesNext?: { readonly force: boolean } | undefined
 }
@@ -179,7 +183,7 @@ export type ChangeKind =
 /** Events that end a stream which may still have transactions. */
 export type StreamEnd = (
   | { readonly kind: 'seal'; readonly continuedIn?: Continuation }
-  /** Without `as`, it is part of deleting a scope, a group or another stream, and is never refused. */
+  /** Without `as`, it is part of deleting a scope, a group or another stream, and no rule refuses it. */
   | { readonly kind: 'delete'; readonly force: true; readonly as?: 'deleteMirror' | 'sealAndDelete' }
   | Extract<StreamUpdate, { kind: 'change' }>
 ) &
@@ -572,6 +576,7 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     validate,
     kind: _,
     wasCompacted,
+    isProtected,
     ...required
   } = { ...before, ...patch }
   const settings = {
@@ -584,6 +589,7 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     ...(validate && { validate }),
     ...(before.kind && { kind: before.kind }),
     ...(wasCompacted && { wasCompacted }),
+    ...(isProtected && { isProtected }),
   }
   const changesSegments =
     'tiering' in patch || validate !== before.validate || wasCompacted !== before.wasCompacted

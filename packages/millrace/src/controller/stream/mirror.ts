@@ -24,6 +24,8 @@ export interface MirrorRecord {
   readonly stop?: MirrorStop | undefined
   /** The id of the store that this stream has stepped down for, until that has taken over. */
   readonly successor?: string | undefined
+  /** `restoreStream` has created the mirror, and only that call promotes it. */
+  readonly isRestore?: true | undefined
   /** The source is sealed for a promotion, so the mirror stays open. */
   readonly isMigrating?: boolean | undefined
   /** The source was switched, and all its events have arrived. The mirror is sealed once the next stream has this epoch. */

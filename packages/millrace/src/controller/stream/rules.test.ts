@@ -19,6 +19,7 @@ const GUIDE = readFileSync(new URL('../../../../../docs/guide/combinations.md', 
 const ROW_IN_GUIDE: Record<Role, string> = {
   open: 'open',
   sealed: 'sealed',
+  protected: 'protected',
   topic: 'a topic',
   notTopic: 'not a topic',
   pendingCut: 'waiting to delete records',
@@ -55,6 +56,7 @@ const TRAITS: readonly (readonly (readonly Role[])[])[] = [
     ['successor', 'continued', 'sealed'],
   ],
   [['setMember']],
+  [['protected']],
   [['mirrorSource'], ['mirror'], ['mirror', 'incompleteMirror']],
 ]
 
@@ -126,6 +128,7 @@ class Scene {
       await (name === chain[0] ? alias.point(name) : alias.switch(name))
     }
     if (has('sealed')) await this.stream(NAME, origin).seal()
+    if (has('protected')) await this.stream(NAME, origin).update({ protected: true })
     if (has('mirror')) await this.mirror('source', 'here', { waits: !has('incompleteMirror') })
     if (has('mirrorSource')) await this.mirror('here', 'copy')
     if (has('setMember'))
@@ -228,7 +231,7 @@ async function attempt(
     for (const change of refused)
       match(
         `${change}: ${await errorOf(change)}`,
-        /: .*(sealed|compacted|alias|the set|mirror|not complete|a topic)/,
+        /: .*(sealed|protected|compacted|alias|the set|mirror|not complete|a topic)/,
       )
     deepStrictEqual(await scene.snapshot(), before)
     for (const change of allowed) deepStrictEqual([change, await errorOf(change)], [change, 'allowed'])

@@ -29,6 +29,8 @@ export interface NamedRoles {
 interface Roles extends NamedRoles {
   readonly open: boolean
   readonly sealed: boolean
+  /** It also keeps its scope from being deleted. See `Scopes.delete`. */
+  readonly protected: boolean
   readonly topic: boolean
   readonly notTopic: boolean
   /** Its head is behind Kafka's log start, because a truncation waits. */
@@ -56,6 +58,7 @@ function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
     ...named,
     open: !isSealed(record),
     sealed: isSealed(record),
+    protected: settings.isProtected === true,
     topic: settings.kind === 'topic',
     notTopic: settings.kind !== 'topic',
     pendingCut: record.pendingCut !== undefined,
@@ -78,6 +81,12 @@ const MIRROR: Refusal = [
   'is-mirror',
   (site) =>
     `it is a mirror of site ${site}. Use the stream there, or \`millrace mirror promote\` or \`millrace mirror delete\``,
+]
+/** Clients seal a stream before they delete it, and a seal is permanent. So sealing is refused too. */
+const PROTECTED: Refusal = [
+  'conflict',
+  () =>
+    'it is protected against sealing and deletion. To lift that, run `millrace stream update --no-protect`',
 ]
 const INCOMPLETE: Refusal = ['conflict', () => 'its first copy is not complete. Promote it once it is']
 const TARGET: Refusal = [
@@ -130,6 +139,11 @@ export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSo
     configure: OK, setRetention: OK, configureTopic: MIRROR, compact: MIRROR,
     scale: MIRROR, addPartitions: MIRROR, truncate: OK, seal: MIRROR, delete: MIRROR,
     point: MIRROR, switchFrom: MIRROR, switchTo: MIRROR, promote: OK, stepDown: MIRROR, deleteMirror: OK,
+  },
+  protected: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: PROTECTED, delete: PROTECTED,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: PROTECTED,
   },
   incompleteMirror: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
@@ -261,7 +275,7 @@ export async function refusalOf(
   return undefined
 }
 
-/** The change that an event states. It is none for bookkeeping, and for what is never refused, such as deleting a scope. */
+/** The change that an event states. It is none for bookkeeping, and for the steps of deleting a scope. */
 export function changesOf(event: StreamEvent): readonly ChangeKind[] {
   switch (event.kind) {
     case 'change':

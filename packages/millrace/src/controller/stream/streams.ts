@@ -139,6 +139,7 @@ export class Streams {
   readonly #mayHaveCorruption: () => boolean
   readonly #isNameTaken: ((scope: ScopeTable, name: string) => Promise<boolean>) | undefined
   readonly #namedRoles: NamedRolesOf
+  readonly #isOpen: (scope: ScopeTable) => Promise<boolean>
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionHooks | undefined
@@ -167,6 +168,8 @@ export class Streams {
     /** Whether an alias or a set has the name. */
     isNameTaken?: (scope: ScopeTable, name: string) => Promise<boolean>
     namedRoles: NamedRolesOf
+    /** False once a recursive deletion of the scope has begun. */
+    isOpen: (scope: ScopeTable) => Promise<boolean>
     sets?: SetHooks
     topics: DrainHooks
     /** Undefined if retention policies are not enforced. */
@@ -189,6 +192,7 @@ export class Streams {
     )
     this.#isNameTaken = dependencies.isNameTaken
     this.#namedRoles = dependencies.namedRoles
+    this.#isOpen = dependencies.isOpen
     this.#queue = queue
     this.#tenants = dependencies.tenants
     this.#topics = dependencies.topics
@@ -488,19 +492,26 @@ export class Streams {
   }
 
   /** Like `#decide`, for a change that may create segments and must reserve capacity for them. */
-  #grow<R>(
+  async #grow<R>(
     scope: ScopeTable,
     stream: string,
     decide: (reserve: Reserve, record?: StreamRecord, interrupted?: StreamRecord) => StreamDecision<R>,
   ): Promise<R> {
     const key = keyOf(scope, stream)
-    return this.#budget.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
+    let protects = false
+    const answer = await this.#budget.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
       this.#decide<R>(key, async (record, interrupted) => {
         const change = await decide(reserve, record, interrupted)
         if ('next' in change) await this.#tenants().admit(key, record, change.next)
+        protects =
+          'next' in change && change.next.settings.isProtected === true && !record?.settings.isProtected
         return change
       }),
     )
+    // See `Scopes.delete`.
+    if (protects && !(await this.#isOpen(scope)))
+      throw new ControllerError('not-found', `The scope ${scope.scope} is being deleted`)
+    return answer
   }
 
   async readByAll(

@@ -1,6 +1,7 @@
 /**
  * Kafka's topic configs in a stream's record. `topic.configs` holds what Kafka's clients have set. Two configs are also
  * settings of the stream, which other protocols can change: `retention.ms` and validation. For these the settings count.
+ * Protection is only a setting, so that `AlterConfigs` and mirrors never replace it together with the configs.
  */
 import type { RetentionPolicy, SizeLimit } from '../../protocol/controller/messages.ts'
 import { NO_MAXIMUM } from '../../client/metadata/policy.ts'
@@ -8,6 +9,7 @@ import { joinRetention, splitRetention } from '../../protocol/controller/retenti
 import {
   type ConfigChange,
   isCompacted,
+  PROTECTION_CONFIG,
   RETENTION_CONFIG,
   type Topic,
   VALIDATION_CONFIG,
@@ -21,6 +23,7 @@ export function configsOf({ topic, settings }: StreamRecord): Topic['configs'] {
   const ms = retentionMsOf(settings.retentionPolicy)
   return {
     ...others,
+    ...(settings.isProtected && { [PROTECTION_CONFIG]: 'true' }),
     ...((ms !== UNLIMITED || !settings.hasDefaultAge) && { [RETENTION_CONFIG]: ms }),
     ...((settings.validate ?? validation) && {
       [VALIDATION_CONFIG]: String(settings.validate !== undefined),
@@ -48,7 +51,10 @@ export function withConfigs(
   change: ConfigChange,
   ofNew: RetentionPolicy | undefined,
 ): StreamRecord {
-  const changes = { ...(change.replaces && omitted(record)), ...change.changes }
+  const { [PROTECTION_CONFIG]: protection, ...changes } = {
+    ...(change.replaces && omitted(record)),
+    ...change.changes,
+  }
   const { [RETENTION_CONFIG]: ms, [VALIDATION_CONFIG]: validation } = changes
   const { retentionPolicy, hasDefaultAge, validate = 'id' } = record.settings
   const { age, size } = splitRetention(retentionPolicy)
@@ -67,6 +73,7 @@ export function withConfigs(
           retentionPolicy: joinRetention({ age: splitRetention(ofNew).age, size }),
           hasDefaultAge: true,
         }),
+      ...(protection !== undefined && { isProtected: protection === 'true' || undefined }),
       ...(validation !== undefined && { validate: validation === 'true' ? validate : undefined }),
     },
   )

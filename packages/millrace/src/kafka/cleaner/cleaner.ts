@@ -72,6 +72,7 @@ export class Cleaner {
   /** Call periodically. After its work, it also rejects if a deletion has waited for long. */
   async run(): Promise<void> {
     const log = this.#log
+    if (log.env.isRescue) return
     log.state.expire((atMs) => log.container.time.ageOf(atMs))
     log.chargeProducers()
     await this.trim()
@@ -178,6 +179,7 @@ export class Cleaner {
   /** The stream's policy cannot expire records without events, such as aborted ones. */
   async #hideExpired(until: number): Promise<void> {
     const { state, entries, container, limits } = this.#log
+    if (this.#log.env.isRescue) return
     if (limits.retention.ms === Infinity || state.start >= until || this.#isReplica) return
     const isKept = ({ offset, count, atMs }: StoredEntry): boolean =>
       offset + count > until ||

@@ -227,6 +227,19 @@ export class GroupCoordinator {
     })
   }
 
+  /** For a topic that was restored. It applies even if the group has members, which may be reading other topics. */
+  replace(id: string, topicId: string, commits: readonly Commit[]): Promise<void> {
+    return this.#durably(() => {
+      const group = this.#groups.get(id) ?? this.#newGroup(id)
+      const partitions = new Set(commits.map(({ partition }) => partition))
+      group.offsets.commit(commits, this.#parts.time.now())
+      group.offsets.remove(
+        (one) => one.topicId === topicId && (one.transaction !== undefined || !partitions.has(one.partition)),
+      )
+      this.#groups.set(id, group)
+    })
+  }
+
   /** `join` adds the group to the producer's transaction, and resolves with the transaction's number. */
   async commitInTransaction(
     id: string,

@@ -10,6 +10,7 @@ export const DEFAULT_CONFIGS = {
   'message.timestamp.after.max.ms': '3600000',
   'message.timestamp.before.max.ms': '9223372036854775807',
   'message.timestamp.type': 'CreateTime',
+  'millrace.protected': 'false',
   'min.cleanable.dirty.ratio': '0.5',
   'min.compaction.lag.ms': '0',
   'retention.bytes': '-1',

@@ -90,6 +90,7 @@ export interface Round {
     readonly validate?: 'id' | 'full' | undefined
     readonly kind?: StreamKind | undefined
     readonly wasCompacted?: true | undefined
+    readonly isProtected?: true | undefined
     /** Of the kind `topic`, whose homes cannot be created without them. */
     readonly partitions?: TopicRound['partitions'] | undefined
   }

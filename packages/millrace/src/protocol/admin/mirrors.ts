@@ -2,6 +2,7 @@
 import type { CallContext } from '../controller/call-context.ts'
 import type { MirrorSourceService } from './mirror-rounds.ts'
 import type { MirrorStatus, Rejoining, SiteInfo } from './mirror-health.ts'
+import type { StreamPolicy } from './policy.ts'
 
 export type { MirrorStatus, Rejoining, SiteInfo } from './mirror-health.ts'
 
@@ -65,6 +66,17 @@ export interface MirrorRequest extends MirrorName {
   readonly wait?: boolean | undefined
 }
 
+/** How far the restore of a stream is. `unchanged` means that an earlier call has finished it. */
+export type StreamRestore =
+  | { readonly state: 'copying' }
+  | {
+      readonly state: 'restored' | 'unchanged'
+      /** The reader groups that this call has moved to a valid position, as `scope/group`. */
+      readonly movedGroups: readonly string[]
+      /** The parts of the backup's policy that the stream lacks. */
+      readonly omitted: Pick<StreamPolicy, 'retention' | 'tiering' | 'guarantee'>
+    }
+
 /** A call on a set or a scope applies to each of its mirrored streams. Lists are sorted by name. */
 /* biome-ignore format: one line an RPC */
 export interface MirrorService extends MirrorSourceService {
@@ -81,6 +93,8 @@ export interface MirrorService extends MirrorSourceService {
   listMirrors(request: { readonly scope?: string | undefined; readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly mirrors: readonly MirrorStatus[] }>
   promoteMirror(request: MirrorName & { readonly force?: boolean | undefined }, call?: CallContext): Promise<{ readonly streams: readonly Promotion[] }>
   rejoinMirror(request: MirrorName & RejoinOptions, call?: CallContext): Promise<{ readonly streams: readonly Rejoining[] }>
+  /** Brings a deleted stream back from a site. After `copying`, repeat it once the mirror is complete. Rejects with `conflict` if the name is taken. */
+  restoreStream(request: { readonly scope: string; readonly stream: string; readonly from: string }, call?: CallContext): Promise<StreamRestore>
   /** Deletes the local copies, and takes in no later streams. Returns them as `scope/stream`. */
   deleteMirror(request: MirrorName, call?: CallContext): Promise<{ readonly streams: readonly string[] }>
 }

@@ -57,6 +57,11 @@ export interface StreamPolicy {
    * readers can never read a topic that has had it. A Pravega server rejects it with `unsupported`.
    */
   readonly compact?: boolean | undefined
+  /**
+   * Makes the server reject deleting or sealing the stream, and deleting its scope, with `conflict`. Retention and
+   * truncation still apply. Pass false to lift it. A Pravega server rejects it with `unsupported`.
+   */
+  readonly protected?: boolean | undefined
 }
 
 /** How a stream stores keys, headers and times: in an envelope around each event, or in Kafka's batches. A plain stream has no kind. */

@@ -445,6 +445,14 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
     subject: ofMirror,
     streamPath: null,
   },
+  restoreStream: {
+    ...CHANGE,
+    servedBy: 'mirrors',
+    names: ['scope', 'stream', 'from'],
+    rights: administration,
+    subject: ofMirror,
+    streamPath: null,
+  },
   deleteMirror: {
     ...CHANGE,
     servedBy: 'mirrors',

@@ -150,6 +150,8 @@ export interface StreamConfig {
   readonly guaranteedBytesPerSecond?: bigint | undefined
   /** A `Validation`. An update without it keeps the stream's setting. Responses omit `off`. */
   readonly validate?: string | undefined
+  /** An update without it keeps the stream's setting. Responses omit false. */
+  readonly isProtected?: boolean | undefined
   /** A `StreamKind`. Absent for a plain stream. `updateStream` ignores it. */
   readonly kind?: string | undefined
   /** Only for a topic. `updateStream` ignores it. */

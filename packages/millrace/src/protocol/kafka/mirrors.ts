@@ -95,9 +95,9 @@ export interface MirroredTopics {
   committedOffsets(topic: Topic): Promise<(GroupOffsets & { resource: string })[]>
   /**
    * Stores no offset beyond the end of its partition. `sinceMs` is the wall-clock time at which this site stopped being the
-   * source, or 0 if it never was. See `GroupCoordinator.copy`.
+   * source, or 0 if it never was. See `GroupCoordinator.copy`. With `replace`, each group gets exactly these offsets in the topic.
    */
-  copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number): Promise<void>
+  copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number | 'replace'): Promise<void>
 }
 
 /** The bytes of an entry that `placeOfEntry` needs. */

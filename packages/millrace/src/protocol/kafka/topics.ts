@@ -209,6 +209,9 @@ export function isDeleting(configs: Topic['configs']): boolean {
 /** Confluent's topic config. It is true unless the stream's `validate` is `off`, and setting it turns `off` into `id`. */
 export const VALIDATION_CONFIG = 'confluent.value.schema.validation'
 
+/** The stream's `protected`. */
+export const PROTECTION_CONFIG = 'millrace.protected'
+
 export const RETENTION_CONFIG = 'retention.ms'
 
 /** The configs that each site sets for itself. A mirror copies all others from its source. */

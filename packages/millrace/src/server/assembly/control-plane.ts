@@ -147,6 +147,7 @@ function lazyBroker(
         tenants,
         validator,
         transactionMsMax,
+        isRescue: options.rescue,
         hasPort: options.listen?.kafka !== undefined,
         tasks: context.tasks.child(),
         onFailure,
@@ -201,6 +202,7 @@ function attachNode(
   const fixedState = {
     hasTls: listen.tls !== undefined,
     settings: {
+      '--rescue': String(options.rescue ?? false),
       '--retention': JSON.stringify(options.retention ?? {}),
       '--scope-size': JSON.stringify(
         [...(options.scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b)),

@@ -16,6 +16,7 @@ const FEATURES = {
   'retention by size': [0.3],
   truncation: [0.5],
   sealing: [0.25],
+  protection: [0.15],
   compaction: [0.5, 'kafka'],
   'compact,delete': [0.6, 'compaction'],
   tombstones: [0.5, 'compaction'],

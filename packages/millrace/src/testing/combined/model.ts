@@ -85,6 +85,8 @@ export interface Copy {
   readonly released: Set<number>
   /** These may be before Kafka's log start, which a mirror takes from its source. */
   readonly hidden: Set<number>
+  /** The streams that a user has protected here. */
+  readonly protected: Set<string>
 }
 
 /** At most this much of a batch and its marker belongs to one record, besides the value. */
@@ -158,6 +160,7 @@ export class Feed {
       seen,
       released: new Set(),
       hidden: new Set(),
+      protected: new Set(),
     })
   }
 

@@ -10,7 +10,7 @@ import { COMBINED_BUGS } from './planted-bugs.ts'
 import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
-const SEEDS = [4, 5, 23, 41, 84]
+const SEEDS = [4, 5, 22, 23, 41, 84]
 
 /** An action proves nothing unless these follow from it. */
 const EFFECTS = [

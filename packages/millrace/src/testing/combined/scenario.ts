@@ -14,13 +14,22 @@ import { DELETIONS } from './actions/deletions.ts'
 import { FAILURES } from './actions/failures.ts'
 import { GROUPS, visit } from './actions/groups.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
+import { PROTECTION } from './actions/protection.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
 import { WRITES } from './actions/writes.ts'
 import { checkCopy, checkEvents, checkExpiry } from './checks.ts'
 import type { Feed } from './model.ts'
 import { type Action, type Actions, DAY_MS, HOUR_MS, Run } from './run.ts'
 
-export const ACTIONS: Actions = { ...WRITES, ...STREAMS, ...DELETIONS, ...GROUPS, ...MIRRORS, ...FAILURES }
+export const ACTIONS: Actions = {
+  ...WRITES,
+  ...STREAMS,
+  ...DELETIONS,
+  ...GROUPS,
+  ...MIRRORS,
+  ...FAILURES,
+  ...PROTECTION,
+}
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
 
 const STEPS = 30

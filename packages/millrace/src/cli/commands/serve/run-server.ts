@@ -157,6 +157,7 @@ async function start(
     stateBytesMax: halfOfHeap(),
     containers: config.containers,
     retention: config.retention,
+    rescue: config.rescue,
     scopeSizes: config.scopeSizes,
     capacity: config.capacity,
     transactions: { leaseMsMax: config.transactionLeaseMaxMs, keptMs: config.transactionRetentionMs },

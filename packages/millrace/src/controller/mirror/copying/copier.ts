@@ -277,7 +277,10 @@ export class Copier {
     })
     const sinceEpoch = currentEpoch(record)
     const unless = waits && this.#failure === undefined ? this.#last?.digest : undefined
-    const round = await source.round({ sinceEpoch, unless }, { signal })
+    const given = await source.round({ sinceEpoch, unless }, { signal })
+    // The next stream of a switch has gone on without this one, which is therefore restored as a sealed stream.
+    const round =
+      record.mirror.isRestore && given.continuedIn ? { ...given, continuedIn: undefined, aliases: [] } : given
     const takenMs = (this.#contactMs = this.#nowMs)
     await this.#check(context, round, lengths)
 

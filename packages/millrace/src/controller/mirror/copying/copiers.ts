@@ -76,7 +76,7 @@ export class Copiers {
   create(
     open: ScopeTable,
     stream: string,
-    { site, groups }: Pick<MirrorRecord, 'site' | 'groups'>,
+    { site, groups, isRestore }: Pick<MirrorRecord, 'site' | 'groups' | 'isRestore'>,
   ): Promise<'created' | 'exists'> {
     const { streams, closing } = this.#with
     const name = scopedName(open.scope, stream)
@@ -100,7 +100,7 @@ export class Copiers {
               : `Cannot copy ${name} from site ${site}: ${text}`,
           )
         })
-        const { scalingPolicy, tags, validate, kind, wasCompacted } = round.settings
+        const { scalingPolicy, tags, validate, kind, wasCompacted, isProtected } = round.settings
         // After a switch, this site's policy for the alias goes on in the new stream.
         const before = round.continues && (await streams.peek(open, round.continues.stream))
         const own = before?.mirror && before.settings
@@ -114,11 +114,12 @@ export class Copiers {
           ...(validate && { validate }),
           ...(kind && { kind }),
           ...(wasCompacted && { wasCompacted }),
+          ...(isProtected && { isProtected }),
           ...(own?.tiering && { tiering: own.tiering }),
         }
         const fields = {
           ...beginningOf(round, { stream: name, containers: this.#with.containers }),
-          mirror: { site, groups, tags, isComplete: false },
+          mirror: { site, groups, tags, isComplete: false, ...(isRestore && { isRestore }) },
         }
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
         return 'created'

@@ -59,12 +59,12 @@ export interface GroupCopy extends Wait {
   readonly isMigrating?: boolean | undefined
 }
 
-interface Group extends GroupSnapshot {
+export interface Group extends GroupSnapshot {
   readonly config: GroupConfig
 }
 
 /** A group's position in one chain. */
-interface Part {
+export interface Part {
   readonly unassigned: Map<string, number>
   readonly future: CompactGroup['future']
   readonly ranges: Map<string, KeyRange | undefined>
@@ -303,7 +303,7 @@ function bytesOf(init: CompactGroup): Buffer {
 }
 
 /** Where readers would continue if all of them failed now. */
-function partOf(state: GroupState, chain: Chain): Part {
+export function partOf(state: GroupState, chain: Chain): Part {
   const positions = state.positions()
   const unassigned = new Map(chain.flatMap((stream) => [...(positions.get(stream) ?? [])]))
   const waiting = [...state.future].filter(([segment]) => chain.includes(streamOfSegment(segment)))
@@ -322,7 +322,7 @@ export async function listGroups(
   return pages.flat().flatMap((stream) => groupOfStream(stream) ?? [])
 }
 
-async function fetchGroup(
+export async function fetchGroup(
   { controller, segments }: Side,
   name: string,
   { signal }: Wait,

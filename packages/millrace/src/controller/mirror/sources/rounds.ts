@@ -135,7 +135,7 @@ export class Rounds {
     const commits = transactions.countCommits(name)
     if (lacksEntries || commits === undefined || record.mirror?.staged?.filled !== undefined)
       return 'committing'
-    const { spelling, scalingPolicy, tags, validate, kind, wasCompacted } = record.settings
+    const { spelling, scalingPolicy, tags, validate, kind, wasCompacted, isProtected } = record.settings
     const partitions = kind === 'topic' ? record.topic?.layout?.partitions : undefined
     const round: Round = {
       // After the lengths: a round with events from after a switch must know of that switch.
@@ -156,7 +156,7 @@ export class Rounds {
       topic,
       run: this.#run,
       commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
-      settings: { spelling, scalingPolicy, tags, validate, kind, wasCompacted, partitions },
+      settings: { spelling, scalingPolicy, tags, validate, kind, wasCompacted, isProtected, partitions },
     }
     return { ...round, digest: Object.values(murmur3OfText(JSON.stringify(round), 0)).join() }
   }

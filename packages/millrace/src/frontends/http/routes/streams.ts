@@ -89,6 +89,10 @@ const policyOf = (amount: Schema, segments: Schema, removable = (one: Schema): S
       description: 'Creates a topic with this many partitions. An update can add more',
     },
     compact: { type: 'boolean', description: 'Creates a topic that keeps the last event of each key' },
+    protected: {
+      type: 'boolean',
+      description: 'Refuses deleting or sealing the stream, and deleting its scope',
+    },
   })
 const POLICY = policyOf(POSITIVE, SEGMENTS)
 /** Pravega's clients and its REST API can store values that our own API refuses, such as 0. */

@@ -614,6 +614,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool wasCompacted = 1011;
    */
   wasCompacted?: boolean | undefined;
+
+  /**
+   * Ours: the stream cannot be sealed or deleted. An update without it keeps the stream's setting.
+   *
+   * @generated from field: optional bool isProtected = 1012;
+   */
+  isProtected?: boolean | undefined;
 };
 
 /**

@@ -7,6 +7,7 @@ import { type Actions, type Run, SET, SET_TAGS } from '../run.ts'
 import { scoped } from '../site.ts'
 import { visit } from './groups.ts'
 import { write } from './writes.ts'
+import { unprotect } from './protection.ts'
 
 export const MIRRORS: Actions = {
   'create the mirrors': {
@@ -95,6 +96,7 @@ export async function catchUp(run: Run, ...feeds: readonly Feed[]): Promise<void
 export async function replaceMirror(run: Run, feed: Feed): Promise<void> {
   const { secondary } = run
   run.note(`  the mirror of ${feed.name} is deleted and created again`)
+  await unprotect(run, secondary, feed)
   await secondary.mirror(feed.name).delete()
   run.groups = run.groups.filter(({ home, feeds }) => home !== secondary || !feeds.includes(feed))
   await createMirror(run, feed)

@@ -8,6 +8,7 @@ import { Feed, type StreamKind } from '../model.ts'
 import { type Actions, DAY_MS, HOUR_MS, type Run, SET, SET_TAGS } from '../run.ts'
 import { scoped, type Site } from '../site.ts'
 import { catchUp } from './mirrors.ts'
+import { unprotect } from './protection.ts'
 import { STRAY, write, writeStray } from './writes.ts'
 
 const SCHEMA = JSON.stringify({ type: 'object', properties: { id: { type: 'integer' } } })
@@ -83,6 +84,7 @@ export const STREAMS: Actions = {
     weight: 1,
     when: (_, feed) => !feed.isSealed && !feed.isAlias && feed.records.size > 30,
     async play(run, feed, random) {
+      await unprotect(run, run.primary, feed)
       // Values that wait behind one of Kafka's transactions would not reach the sealed stream, unless it is a topic.
       if (feed.kind !== 'topic') await checkCopy(run, run.primary, feed)
       await run.withCrash(random, 20, () => run.retry(() => run.primary.stream(feed.name).seal()))

@@ -1,0 +1,167 @@
+/**
+ * Gives reader groups valid positions in a restored stream. A group keeps its position for each key, unless that is beyond
+ * the backup. A group that was deleted too is copied from the backup.
+ */
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
+import { isDeepStrictEqual } from '../../../base/equal.ts'
+import { newGroupConfig, startOf } from '../../../client/group/state/configuration.ts'
+import { StreamMetadata } from '../../../client/metadata/metadata.ts'
+import { unlessMissing } from '../../../client/wire/segment-calls.ts'
+import { rejection } from '../../../protocol/controller/rejection.ts'
+import { shareKeys } from '../../../protocol/key-range.ts'
+import { parseSegmentName, scopedName, segmentIdOfName, streamOfSegment } from '../../../protocol/names.ts'
+import { GroupState } from '../../../protocol/reader-group/group-state.ts'
+import { UUID_ZERO } from '../../../protocol/uuid.ts'
+import { StoredGroupLog } from '../../group/stored-log.ts'
+import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../limits.ts'
+import { emptyState } from '../../sets/group-log.ts'
+import { currentEpoch, firstNumber, nextSegmentNumber } from '../../stream/history.ts'
+import type { ScopeTable } from '../../stream/streams.ts'
+import type { CopyContext } from '../copying/copier.ts'
+import type { GroupCopies } from '../groups/group-copies.ts'
+import { fetchGroup, type Group, listGroups, type Part, partOf } from '../groups/groups.ts'
+import type { MirrorParts } from '../parts.ts'
+
+export interface GroupParts extends MirrorParts {
+  readonly groupCopies: GroupCopies
+}
+
+/** The mirror must be complete and paused. Resolves with the groups that were moved, as `scope/group`. */
+export async function restoreGroups(parts: GroupParts, context: CopyContext): Promise<string[]> {
+  const groups = new GroupRestore(parts, context)
+  await groups.copyMissing()
+  const moved: string[] = []
+  for await (const open of parts.scopes.everyScope())
+    for await (const group of parts.scopes.groups.list(open))
+      if (await groups.move(open, group)) moved.push(scopedName(open.scope, group))
+  return moved.sort()
+}
+
+class GroupRestore {
+  readonly #with: GroupParts
+  readonly #context: CopyContext
+  readonly #metadata: StreamMetadata
+
+  constructor(parts: GroupParts, context: CopyContext) {
+    this.#with = parts
+    this.#context = context
+    this.#metadata = new StreamMetadata(parts.service(), context.name)
+  }
+
+  /** An unused copy is made again, so that a group of several streams gets each one as it is restored. */
+  async copyMissing(): Promise<void> {
+    const context = this.#context
+    const { name, record, connection } = context
+    const groups: string[] = []
+    for (const group of await listGroups(connection.context.controller, name.scope, context)) {
+      const own = await this.#fetch(scopedName(name.scope, group))
+      if (own?.state === undefined || (own.copiedAt !== undefined && !own.isUsed && !own.isReset))
+        groups.push(group)
+    }
+    await this.#with.groupCopies.copy(
+      { ...context, record: { ...record, mirror: { ...record.mirror, groups } } },
+      { isFinal: true },
+    )
+  }
+
+  /** Resolves with whether the group's position has changed. Its readers go offline, because they may be beyond it. */
+  async move(open: ScopeTable, group: string): Promise<boolean> {
+    const { stream } = this.#metadata
+    const name = scopedName(open.scope, group)
+    const { config, joined } = (await this.#with.scopes.groups.record(open, group)) ?? {}
+    const { name: own, record } = this.#context
+    if (!config?.startingStreamCuts.some(({ streamInfo }) => streamInfo.scope === own.scope)) return false
+    const hasJoined = open.scope === own.scope && joined?.get(own.stream) === firstNumber(record)
+    for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
+      const found = await this.#fetch(name)
+      if (found?.state === undefined || !(hasJoined || (await this.#isReader(found.state)))) return false
+      const { state, segment, end } = found
+      const before = partOf(state, [stream])
+      const part = await this.#withinBackup(
+        this.#isInLaterStream(state) ? await this.#savedState(name) : state,
+      )
+      const isMoved = !isDeepStrictEqual(part.unassigned, before.unassigned)
+      if (!isMoved && part.future.size === before.future.size && state.readers.length === 0) return false
+      const streams = [...state.positions().keys(), ...[...state.future.keys()].map(streamOfSegment)]
+      const others = partOf(
+        state,
+        [...new Set(streams)].filter((one) => one !== stream),
+      )
+      const unassigned = new Map([...others.unassigned, ...part.unassigned])
+      const next = {
+        ...emptyState(state.config),
+        unassigned,
+        lastRead: unassigned,
+        future: new Map([...others.future, ...part.future]),
+        ranges: new Map([...others.ranges, ...part.ranges]),
+        endSegments: state.endSegments,
+      }
+      if (await new StoredGroupLog(this.#with.segments, segment, end).replace(next)) return isMoved
+    }
+    throw rejection('conflict', `The group ${name} keeps changing. Stop its readers, and restore again`)
+  }
+
+  #fetch(name: string): Promise<Group | undefined> {
+    return fetchGroup(
+      { controller: this.#with.service(), segments: this.#with.segments },
+      name,
+      this.#context,
+    )
+  }
+
+  /** A deletion seals the stream first, so a group at its tail may have finished it, and have no position in it. */
+  async #isReader(state: GroupState): Promise<boolean> {
+    const { open, name } = this.#context
+    const reading = [...state.positions().keys()]
+    if (reading.includes(this.#metadata.stream)) return true
+    const named = state.config.startingStreamCuts
+    // It is in another stream of a switch.
+    if (reading.some((stream) => !named.has(stream))) return false
+    const aliases = await this.#with.names.aliasesOf(open, name.stream)
+    return [name.stream, ...aliases.map((alias) => alias.name)].some((one) =>
+      named.has(scopedName(name.scope, one)),
+    )
+  }
+
+  /** A stream that was created again has new segment numbers in old epochs. A group that went on there has lost its position. */
+  #isInLaterStream(state: GroupState): boolean {
+    const { record } = this.#context
+    return [...state.readable(), ...(state.lastCompleted === undefined ? [] : [state.lastCompleted])]
+      .filter((segment) => streamOfSegment(segment) === this.#metadata.stream)
+      .map(parseSegmentName)
+      .some(({ number, epoch }) => number >= nextSegmentNumber(record) && epoch <= currentEpoch(record))
+  }
+
+  /** The group in the backup, or else a new one at the head. */
+  async #savedState(name: string): Promise<GroupState> {
+    const { stream } = this.#metadata
+    const saved = (await fetchGroup(this.#context.connection.context, name, this.#context))?.state
+    if (saved?.positions().has(stream)) return saved
+    return new GroupState(await startOf(newGroupConfig(stream, {}, UUID_ZERO), this.#metadata, this.#context))
+  }
+
+  /** For each key, the earlier of the group's position and the end of the backup. */
+  async #withinBackup(state: GroupState): Promise<Part> {
+    const { record, signal } = this.#context
+    const metadata = this.#metadata
+    const part = partOf(state, [metadata.stream])
+    const isKept = ([segment]: readonly [string, unknown]): boolean =>
+      parseSegmentName(segment).epoch <= currentEpoch(record)
+    const offsets = [...part.unassigned].filter(isKept)
+    const ranges = new Map([...part.ranges].filter(isKept))
+    const known = await metadata.rangesOf([...ranges.keys()].map(segmentIdOfName), { signal })
+    const unread = [...ranges].map(([segment, range]) => known.get(segmentIdOfName(segment)) ?? range)
+    const isBounded = state.config.endingStreamCuts.get(metadata.stream) !== undefined
+    for (const { name, low, high } of isBounded ? [] : await metadata.current({ signal }))
+      if (!unread.some((range) => shareKeys(range, { low, high }))) {
+        offsets.push([name, Infinity])
+        ranges.set(name, { low, high })
+      }
+    const clamped = await mapInParallel(offsets, CALL_CONCURRENCY, async ([segment, offset]) => {
+      // A missing segment was truncated before the backup.
+      const found = await unlessMissing(this.#with.segments.segmentState(segment, { signal }))
+      return [segment, Math.min(offset, found?.writeOffset ?? offset)] as const
+    })
+    return { unassigned: new Map(clamped), future: new Map([...part.future].filter(isKept)), ranges }
+  }
+}

@@ -1,0 +1,242 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { toArray } from '../../../base/concurrency/queues.ts'
+import type { StreamPolicy } from '../../../protocol/admin/policy.ts'
+import { startServer } from '../../../server/server.ts'
+import { backUpTo, hostOf, restoreAs } from '../../../testing/cluster/backups.ts'
+import { Kafka } from '../../../testing/combined/kafka.ts'
+import { range } from '../../../testing/harness/values.ts'
+import { type SimSite, SimSites } from '../../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../../testing/sim/simulate.ts'
+import type { World } from '../../../testing/sim/world.ts'
+import { slowTest } from '../../../testing/size.ts'
+
+const REQUEST = { scope: 'default', stream: 's', from: 'rescue' }
+const KINDS: Readonly<Record<string, StreamPolicy>> = {
+  'a plain stream': { scaling: { segments: 2 } },
+  'a stream with metadata': { metadata: true, scaling: { segments: 2 } },
+  'a topic': { partitions: 2 },
+  'a compacted topic': { partitions: 2, compact: true },
+}
+
+const sorted = (records: readonly { id: number }[]): number[] =>
+  records.map(({ id }) => id).sort((a, b) => a - b)
+
+/** A cluster with the stream `default/s`. */
+class Scene {
+  readonly world: World
+  readonly live: SimSite
+  readonly kafka: Kafka
+
+  constructor(world: World, live: SimSite) {
+    this.world = world
+    this.live = live
+    this.kafka = new Kafka(world.node('kafka').host, live.machines)
+  }
+
+  stream(name = 's') {
+    return this.live.store.stream<{ id: number }>(`default/${name}`, {
+      key: ({ id }) => `key-${id}`,
+      create: false,
+    })
+  }
+
+  async write(from: number, to: number, name = 's'): Promise<void> {
+    await Promise.all(range(from, to).map((id) => this.stream(name).write({ id })))
+  }
+
+  events(name = 's') {
+    return toArray(this.stream(name).read({ until: 'tail' }))
+  }
+
+  async read(group: string, name = 's'): Promise<number[]> {
+    const got: { id: number }[] = []
+    await this.stream(name)
+      .group(group, { keeps: group === 'keeper' ? 'unread' : undefined })
+      .consume(({ value }) => void got.push(value), { until: 'tail' })
+    return sorted(got)
+  }
+
+  async consume(group: string): Promise<number[]> {
+    return sorted(await this.kafka.consume(group, 's', Infinity))
+  }
+
+  /** Backs the cluster up, and serves the backup as the site `rescue`. */
+  async backUp(): Promise<void> {
+    const { world } = this
+    await backUpTo(hostOf(world, 'tool'))
+    await restoreAs(world, 'server', 'rescue')
+    const listen = {
+      controller: { host: 'rescue', port: 9090 },
+      segmentStore: { host: 'rescue', port: 12_345 },
+      transport: 'local',
+    } as const
+    await startServer({
+      host: hostOf(world, 'rescue'),
+      data: 'data',
+      archive: { url: 's3://rescue' },
+      listen,
+      rescue: true,
+    })
+    await this.live.store.site('rescue').add({ uri: 'tcp://rescue:9090' })
+  }
+
+  async restore(stream = 's') {
+    for (; ; await this.world.sleep(50)) {
+      const result = await this.live.controller.restoreStream({ ...REQUEST, stream })
+      if (result.state !== 'copying') return result
+    }
+  }
+}
+
+async function play(scenario: (scene: Scene) => Promise<void>, seed = 1): Promise<void> {
+  await simulate(seed, async (world) => {
+    const settings = () => ({ listen: { kafka: { address: { host: '0.0.0.0', port: 9092 } } } })
+    const sites = await SimSites.start(world, ['live'], { cluster: 'live', settings })
+    await scenario(new Scene(world, sites.at('live')))
+    await sites.close()
+    world.node('rescue').crash()
+  })
+}
+
+for (const [kind, policy] of Object.entries(KINDS)) {
+  test(`stream restore: ${kind} returns, and no group skips an event`, () =>
+    play(async (scene) => {
+      const stream = scene.stream()
+      const isTopic = policy.partitions !== undefined
+      await stream.create(policy)
+      await scene.write(0, 10)
+      for (const group of ['behind', 'ahead', 'deleted']) await scene.read(group)
+      for (const group of ['behind', 'ahead']) await scene.consume(group)
+      await scene.write(10, 20)
+      const byPointer = async () =>
+        new Map((await scene.events()).map(({ pointer, key, time, value }) => [pointer, [key, time, value]]))
+      const before = [await byPointer(), await scene.kafka.readAll('s')]
+      await scene.backUp()
+
+      await scene.write(20, 30)
+      await scene.read('ahead')
+      await (isTopic ? stream.update({ partitions: 3 }) : stream.scale(4))
+      await scene.write(30, 40)
+      await scene.read('keeper')
+      await scene.consume('ahead')
+      await stream.group('deleted').delete()
+      await stream.seal()
+      await scene.read('finished')
+      await stream.delete()
+
+      deepStrictEqual((await scene.restore()).movedGroups, [
+        'default/ahead',
+        'default/finished',
+        'default/keeper',
+      ])
+      deepStrictEqual([await byPointer(), await scene.kafka.readAll('s')], before)
+      await scene.write(40, 50)
+      strictEqual((await scene.restore()).state, 'unchanged')
+      const [fresh, unread] = [range(40, 50), [...range(10, 20), ...range(40, 50)]]
+      for (const group of ['ahead', 'keeper', 'finished'])
+        deepStrictEqual(await scene.read(group), fresh, group)
+      for (const group of ['behind', 'deleted']) deepStrictEqual(await scene.read(group), unread, group)
+      deepStrictEqual(await scene.consume('behind'), unread)
+      deepStrictEqual(await scene.consume('ahead'), isTopic ? fresh : unread)
+      ok(await scene.live.store.site('rescue').remove())
+    }))
+
+  slowTest(`stream restore: ${kind} returns through crashes`, async () => {
+    for (const seed of range(0, 10))
+      await play(async (scene) => {
+        const { live, world } = scene
+        await scene.stream().create(policy)
+        await scene.write(0, 10)
+        await scene.consume('g')
+        await scene.backUp()
+        await scene.write(10, 20)
+        await scene.read('g')
+        await scene.consume('g')
+        await scene.stream().delete()
+        const attempt = () =>
+          scene.restore().then(
+            () => true,
+            () => false,
+          )
+        for (let crashes = 0; crashes < 3; crashes++)
+          await Promise.all([attempt(), world.sleep(world.random.exponential(500)).then(() => live.crash())])
+        while (!(await attempt())) await world.sleep(1000)
+        await scene.write(20, 30)
+        strictEqual((await scene.events()).length, 20)
+        deepStrictEqual([await scene.read('g'), await scene.consume('g')], [range(20, 30), range(20, 30)])
+      }, seed)
+  })
+}
+
+test('stream restore: nothing expires at the rescue server, or after the restore', () =>
+  play(async (scene) => {
+    const retention = { ageMs: 60_000 }
+    await scene.stream().create({ compact: true, retention })
+    await scene.kafka.configure('s', { 'segment.ms': 1000 })
+    for (const _ of range(0, 2)) await scene.write(0, 10)
+    while ((await scene.events()).length > 10) await scene.world.sleep(5000)
+    await scene.backUp()
+    await scene.stream().delete()
+    await scene.world.sleep(90_000)
+    deepStrictEqual((await scene.restore()).omitted, { retention })
+    await scene.world.sleep(20_000)
+    deepStrictEqual(await scene.consume('g'), range(0, 10))
+  }))
+
+test('stream restore: a name that was created again is refused, and its groups return to the backup', () =>
+  play(async (scene) => {
+    await scene.stream().create()
+    await scene.write(0, 10)
+    await scene.read('g')
+    await scene.write(10, 20)
+    await scene.backUp()
+    await scene.stream().delete()
+    await scene.stream().create()
+    await scene.write(20, 30)
+    await rejects(scene.restore(), /the stream exists/)
+    deepStrictEqual(await scene.read('g'), range(20, 30))
+    await scene.stream().delete()
+    await scene.live.controller.restoreStream(REQUEST)
+    await rejects(scene.live.store.mirror('default/s').promote(), /not complete|being restored/)
+    await scene.restore()
+    deepStrictEqual(await scene.read('g'), range(10, 20))
+  }))
+
+test('stream restore: the streams of a switch return after their scope was deleted', () =>
+  play(async (scene) => {
+    const alias = scene.live.store.alias('default/alias')
+    for (const name of ['old', 's']) await scene.stream(name).create({ partitions: 1 })
+    await alias.point('default/old')
+    await scene.write(0, 10, 'alias')
+    await alias.switch('default/s')
+    await scene.write(10, 20, 'alias')
+    await scene.read('g', 'alias')
+    await scene.kafka.consume('g', 'alias', Infinity)
+    await scene.backUp()
+    await scene.live.controller.deleteScopeRecursive(REQUEST)
+    await rejects(scene.restore('alias'), /name each stream/)
+    for (const name of ['old', 's']) await scene.restore(name)
+    strictEqual((await scene.events('old')).length, 10)
+    await scene.write(20, 30, 'alias')
+    deepStrictEqual(await scene.read('g', 'alias'), range(20, 30))
+    deepStrictEqual(sorted(await scene.kafka.consume('g', 'alias', Infinity)), range(20, 30))
+  }))
+
+test("stream restore: a set's group keeps its place in the other members", () =>
+  play(async (scene) => {
+    for (const name of ['s', 's2']) await scene.stream(name).create()
+    await scene.live.store.set('default/all').create({ prefix: 's' })
+    await scene.write(0, 10)
+    await scene.backUp()
+    await scene.write(10, 20)
+    await scene.write(20, 30, 's2')
+    await scene.read('g', 'all')
+    await scene.consume('late')
+    await scene.stream().delete()
+    await scene.restore()
+    await scene.write(30, 40)
+    await scene.write(40, 50, 's2')
+    deepStrictEqual(await scene.read('g', 'all'), range(30, 50))
+    deepStrictEqual(await scene.consume('late'), range(30, 40))
+  }))

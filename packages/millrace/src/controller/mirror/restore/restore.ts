@@ -1,0 +1,119 @@
+/**
+ * Brings a deleted stream back from a site that serves a backup. The stream is mirrored, its groups are moved to valid
+ * positions, and a fork makes it writable. So new events get no position that a lost event had. The site is not fenced.
+ *
+ * The stream's record holds all progress, and each step can be repeated. The groups move before the fork, while nothing can be written.
+ */
+import { policyOf } from '../../../client/metadata/policy.ts'
+import type { StreamRestore } from '../../../protocol/admin/mirrors.ts'
+import { rejection } from '../../../protocol/controller/rejection.ts'
+import { isDeleting } from '../../../protocol/kafka/topics.ts'
+import { scopedName, type StreamName } from '../../../protocol/names.ts'
+import { type StreamRecord, withSettings } from '../../stream/lifecycle.ts'
+import { withConfigs } from '../../stream/topic-configs.ts'
+import type { Copier } from '../copying/copier.ts'
+import type { Copiers } from '../copying/copiers.ts'
+import type { Failover } from '../failover.ts'
+import { checked } from '../selection.ts'
+import type { Sites } from '../sites.ts'
+import { TopicCopies } from '../topics.ts'
+import { type GroupParts, restoreGroups } from './groups.ts'
+import { requestOffsets, restoreOffsets } from './offsets.ts'
+
+interface Parts extends GroupParts {
+  readonly sites: Sites
+  readonly copiers: Copiers
+  readonly failover: Failover
+}
+
+/** See `MirrorService.restoreStream`. */
+export async function restoreStream(
+  parts: Parts,
+  { scope, stream, from: site }: StreamName & { readonly from: string },
+): Promise<StreamRestore> {
+  const { scopes, streams, sites, copiers } = parts
+  const name = { scope, stream }
+  const shown = scopedName(scope, stream)
+  checked(name)
+  const { kind, storeId } = (await sites.connect(site)).info
+  if (kind === 'pravega')
+    throw rejection('conflict', `Site ${site} runs Pravega. Use \`millrace mirror create\` instead`)
+  const open = await scopes.open(scope)
+  const record = open && (await streams.read(open, stream))
+  if (open === undefined || record === undefined) {
+    await begin(parts, name, site)
+    return { state: 'copying' }
+  }
+  const { mirror } = record
+  if (mirror ? !mirror.isRestore || mirror.site !== site : record.restoredFrom !== storeId)
+    throw rejection(
+      'conflict',
+      mirror
+        ? `Cannot restore ${shown}: it exists, as a mirror of site ${mirror.site}. Promote or delete the mirror`
+        : `Cannot restore ${shown}: the stream exists. If a client has created it again, stop that client, save the new events, and delete the stream`,
+    )
+  if (mirror?.stop !== undefined && mirror.stop.code !== 'promoting')
+    throw rejection(
+      'conflict',
+      `Cannot restore ${shown}: ${mirror.stop.reason}. To start again, run \`millrace mirror delete ${shown}\``,
+    )
+  if (mirror?.isComplete === false) return { state: 'copying' }
+
+  const theirs = policyOf(await sites.ask(site, (at, signal) => at.getStreamConfiguration(name, { signal })))
+  const moved = await copiers.paused(open, stream, async (copier) => copier && finish(parts, copier))
+  const ours = policyOf(await parts.service().getStreamConfiguration(name))
+  const omitted = (['retention', 'tiering', 'guarantee'] as const).filter(
+    (part) => theirs[part] && !ours[part],
+  )
+  return {
+    state: moved === undefined ? 'unchanged' : 'restored',
+    movedGroups: moved ?? [],
+    omitted: Object.fromEntries(omitted.map((part) => [part, theirs[part]])),
+  }
+}
+
+async function begin({ scopes, sites, copiers }: Parts, name: StreamName, site: string): Promise<void> {
+  const { scope, stream } = name
+  const { round } = await sites.ask(site, (at, signal) => at.getMirrorRound(name, { signal }))
+  if (round === undefined)
+    throw rejection(
+      'not-found',
+      `Site ${site} has no stream ${scopedName(scope, stream)}. Use a backup from before the deletion. For an alias or a set, name each stream`,
+    )
+  await scopes.create(scope)
+  const open = await scopes.open(scope)
+  if (open === undefined) throw rejection('conflict', `The scope ${scope} is being deleted`)
+  await copiers.create(open, stream, { site, groups: false, isRestore: true })
+}
+
+/** Resolves with the reader groups that it has moved. */
+async function finish(parts: Parts, copier: Copier): Promise<string[]> {
+  const { record, connection, replica } = await copier.context()
+  let moved: string[] = []
+  if (record.mirror.stop?.code !== 'promoting') {
+    await requestOffsets(parts, await copier.context())
+    const { topic } = await parts.failover.catchUp(copier)
+    // No command of ours sets this limit, and the backup is already within it.
+    const bytes = topic?.configs['retention.bytes']
+    if (bytes !== undefined)
+      await replica.change((now) =>
+        withConfigs(now, { changes: { 'retention.bytes': bytes }, replaces: false }, undefined),
+      )
+    moved = await restoreGroups(parts, await copier.context())
+    await restoreOffsets(parts, await copier.context())
+  }
+  const reason = 'The restore is unfinished. Run `millrace stream restore` again'
+  await parts.failover.fork(copier, reason, (now) => ({
+    ...withoutRetention(now),
+    restoredFrom: connection.info.storeId,
+  }))
+  // A partition that fails to open here opens with its first request.
+  await new TopicCopies(parts).open(replica.name).catch(() => undefined)
+  return moved
+}
+
+/** The mirror of a compacted topic has its source's retention, which could delete the restored events at once. */
+function withoutRetention(record: StreamRecord): StreamRecord {
+  if (!isDeleting(record.topic?.configs ?? {})) return record
+  return withSettings(record, { retentionPolicy: undefined, hasDefaultAge: undefined })
+}
