@@ -132,7 +132,7 @@ test('backup: each kept backup restores its own events, and what none needs is r
     )
     deepStrictEqual(chunksIn(world.bucket('backup/chunks')), [])
     await rejects(restoreStore({ host, ...RESTORE, number: 2 }), /no backup 2 in backup.*3, 4, 5/)
-    const { files } = await backUp({ host, ...BACKUP })
+    const { files } = await backUp({ host, ...BACKUP, keep: 1 })
     strictEqual((await host.disk.list('backup/files')).length, files)
     await original.close()
   }))
