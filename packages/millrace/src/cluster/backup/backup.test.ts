@@ -119,6 +119,16 @@ test('cluster backup: keeps the newest ones, removes all else, and tells the nod
     ok(![...scene.stored.values()].some((content) => content.includes('PRIVATE KEY')))
   }))
 
+test('cluster backup: without keep, as many are kept as the previous run asked for', () =>
+  play(async (scene) => {
+    const counts: number[] = []
+    for (const keep of [3, undefined, undefined, undefined, 1, undefined]) {
+      await scene.backUp({ keep })
+      counts.push((await scene.check()).counts.length)
+    }
+    deepStrictEqual(counts, [1, 2, 3, 3, 1, 1])
+  }))
+
 slowTest('cluster backup: copies archived events once, and after 1% more events at most 5%', () =>
   play(async (scene) => {
     await scene.writes.write(394)

@@ -22,7 +22,7 @@ const CUTS_MAX = 5
 export interface ClusterBackupOptions extends StorageOptions {
   /** A directory, or the URL of an object store. It must be empty, or hold backups of this cluster. */
   readonly to: string
-  /** The number of backups to keep, with this one. Default: 1. */
+  /** The number of backups to keep, with this one. Default: as in the previous run, or 1. */
   readonly keep?: number | undefined
   readonly onProgress?: OnProgress | undefined
   /** Called with a problem that does not affect the new backup. */
@@ -62,8 +62,8 @@ async function backUp(
   objects: Objects,
   options: ClusterBackupOptions,
 ): Promise<ClusterBackup> {
-  const { host, keep = 1, onProgress = () => undefined, onWarning = () => undefined } = options
-  assert(Number.isInteger(keep) && keep >= 1, 'The new backup is always kept')
+  const { host, keep, onProgress = () => undefined, onWarning = () => undefined } = options
+  assert(keep === undefined || (Number.isInteger(keep) && keep >= 1), 'The new backup is always kept')
   const [from, to] = [storage.objects.store, objects.store]
   if (to.endpoint === from.endpoint && `${to.url}/`.startsWith(`${from.url}/`))
     throw new ClusterError(

@@ -26,8 +26,8 @@ const COPIED_PREFIXES = ['cluster/', 'lost/', 'streams/']
 
 export interface DestinationOptions {
   readonly random: Random
-  /** The number of backups to keep, with the new one. */
-  readonly keep: number
+  /** The number of backups to keep, with the new one. Default: as in the newest intact manifest, or 1. */
+  readonly keep: number | undefined
   /** Reads the cluster's newest roster. */
   readRoster(): Promise<Roster>
   onWarning(message: string): void
@@ -38,6 +38,7 @@ export class Destination {
   copiedBytes = 0
   #number = 1
   #keptFrom = 1
+  #keptMax = 1
   /** The objects that the destination had before the cut, and that no kept backup names. */
   readonly #unused = new Set<string>()
   /** The sizes of the objects below `cluster/`. */
@@ -65,17 +66,19 @@ export class Destination {
         this.#unused.add(name)
         if (prefix === 'cluster/') this.#sizes.set(name, bytes)
       })
-    let [intact, hasCorrupt] = [0, false]
+    this.#keptMax = keep ?? 1
+    let [intact, newestCorrupt] = [0, 0]
     for await (const { number, manifest } of readManifests(objects)) {
       if (number >= this.#number) this.#keptFrom = this.#number = number + 1
-      const isKept = intact < keep - 1
+      if (intact === 0) this.#keptMax = keep ?? manifest?.keep ?? 1
+      const isKept = intact < this.#keptMax - 1
       if (intact > 0 && !isKept) break
       if (isKept) this.#keptFrom = number
       if (manifest === undefined) {
         onWarning(
           `The manifest ${manifestName(number)} in ${objects.store.url} is corrupt, so backup ${number} cannot be restored`,
         )
-        hasCorrupt ||= isKept
+        newestCorrupt ||= number
         continue
       }
       if (intact++ === 0) refuseRollback(objects, manifest, await readRoster())
@@ -84,7 +87,7 @@ export class Destination {
       if (isKept) this.#keep(manifest)
     }
     // The operator may still put an intact manifest back, and it could name any object.
-    if (hasCorrupt) this.#unused.clear()
+    if (newestCorrupt >= this.#keptFrom) this.#unused.clear()
   }
 
   #keep(manifest: Manifest): void {
@@ -106,8 +109,8 @@ export class Destination {
   }
 
   /** Completes the backup. Rejects with `ClusterError` if a concurrent run was faster. */
-  async commit(contents: Omit<Manifest, 'number' | 'keptFrom'>): Promise<Manifest> {
-    const manifest = { number: this.#number, keptFrom: this.#keptFrom, ...contents }
+  async commit(contents: Omit<Manifest, 'number' | 'keptFrom' | 'keep'>): Promise<Manifest> {
+    const manifest = { number: this.#number, keptFrom: this.#keptFrom, keep: this.#keptMax, ...contents }
     this.#keep(manifest)
     // The name is also free if later runs have used and deleted this number. The manifest does not count then.
     if (await createManifest(this.objects, manifest))

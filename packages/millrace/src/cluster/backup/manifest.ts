@@ -20,6 +20,8 @@ export interface Manifest {
   readonly number: number
   /** Backups with lower numbers are deleted, even if their manifests still exist. */
   readonly keptFrom: number
+  /** How many backups the run was to keep. It is the default of the next run. */
+  readonly keep: number
   /** The URL of the cluster's archive, for messages. */
   readonly archive: string
   readonly cut: Cut

@@ -53,6 +53,8 @@ export interface BackupManifest {
   readonly archive?: string | undefined
   /** Absent if the store has no archive, or the backup was made without chunks. */
   readonly chunks?: { readonly count: number; readonly bytes: number } | undefined
+  /** How many backups the run was to keep. It is the default of the next run. */
+  readonly keep?: number | undefined
   /** The other kept backups, oldest first. They have neither this field nor `dropped`. */
   readonly earlier?: readonly BackupManifest[] | undefined
   /** The chunks in the directory that this backup does not need, each with the number of the last one that may. */

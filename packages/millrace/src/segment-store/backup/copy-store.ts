@@ -48,7 +48,7 @@ export interface CopyStoreOptions {
   readonly held: HeldFiles
   /** Path of the users file. Default: the one in `from`. A store without this file has no users. */
   readonly users?: string | undefined
-  /** How many backups the directory keeps, including this one. Default: 1. */
+  /** How many backups the directory keeps, including this one. Default: as in the previous run, or 1. */
   readonly keep?: number | undefined
   /** Leaves out the archive's chunks. A restore then needs the archive. */
   readonly withoutChunks?: boolean | undefined
@@ -163,7 +163,7 @@ class Backup {
       from,
       to,
       held,
-      keep = 1,
+      keep = this.#last.keep ?? 1,
       withoutChunks = false,
       users: usersPath = `${from}/${USERS_NAME}`,
     } = this.#options
@@ -191,6 +191,7 @@ class Backup {
         ...(lost.length > 0 ? { lost } : {}),
         users,
         archive,
+        keep,
         earlier,
       }
       if (archive !== undefined) {

@@ -137,6 +137,18 @@ test('backup: each kept backup restores its own events, and what none needs is r
     await original.close()
   }))
 
+test('backup: without keep, as many are kept as the previous run asked for', () =>
+  play(async (world) => {
+    const { original, host } = await setUp(world)
+    const counts: number[] = []
+    for (const keep of [3, undefined, undefined, undefined, 1, undefined]) {
+      await backUp({ host, ...BACKUP, keep })
+      counts.push((await listStoreBackups(host, 'backup'))!.length)
+    }
+    deepStrictEqual(counts, [1, 2, 3, 3, 1, 1])
+    await original.close()
+  }))
+
 test('backup: a damaged chunk fails a backup, verify and a restore, and each names it', () =>
   play(async (world, bucket) => {
     const { original, host } = await setUp(world)

@@ -14,14 +14,14 @@ import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } fr
 
 interface Options extends StorageFlags {
   readonly data: string
-  readonly keep: number
+  readonly keep?: number
   readonly chunks: boolean
   readonly json?: boolean
 }
 
 const BACKUP_HELP = `
 Takes a consistent snapshot of the store, even while it is in use. Later backups to the same place copy only what
-is new. When one is complete, the oldest beyond --keep are removed.
+is new. When one is complete, the oldest beyond --keep are removed. The destination remembers --keep.
 
 A single server's backup includes the users file. If a stopped server keeps that outside its directory, pass --users.
 It also includes the chunks of the archive. With --no-chunks, a restore needs the archive for older events.
@@ -42,7 +42,7 @@ export function backupCommand(terminal: Terminal): Command {
     'data directory',
   )
     .argument('<destination>', 'a directory, or for a cluster also s3://BUCKET/PREFIX')
-    .option('--keep <count>', 'how many backups to keep', parsePositiveInteger, 1)
+    .option('--keep <count>', 'how many backups to keep (default: as last time, or 1)', parsePositiveInteger)
     .option('--no-chunks', "leave out the chunks of a single server's archive")
     .addOption(usersOption())
     .option('--json', 'print JSON')

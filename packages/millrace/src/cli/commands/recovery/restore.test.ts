@@ -12,6 +12,15 @@ async function run(args: readonly string[], status: number, output: RegExp): Pro
   match(status === 0 ? stdout : stderr, output)
 }
 
+test('restore: a scheduled backup is still there after a run without --keep', () =>
+  inDirectory(async (root) => {
+    await (await open(`${root}/old`)).close()
+    const backUp = ['backup', `${root}/backups`, '--data', `${root}/old`]
+    await run([...backUp, '--keep', '7'], 0, /backup 1/)
+    await run(backUp, 0, /backup 2/)
+    await run(['restore', `${root}/backups`, '--backup', '1', '--data', `${root}/new`], 0, /Restored/)
+  }))
+
 test('restore: a server becomes a cluster and a server again, and keeps its users', () =>
   inDirectory(async (root) => {
     {
