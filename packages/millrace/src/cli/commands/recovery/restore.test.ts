@@ -21,6 +21,19 @@ test('restore: a scheduled backup is still there after a run without --keep', ()
     await run(['restore', `${root}/backups`, '--backup', '1', '--data', `${root}/new`], 0, /Restored/)
   }))
 
+test('restore: without users, it says that authentication is off and OIDC must be set again', () =>
+  inDirectory(async (root) => {
+    await (await open(`${root}/old`)).close()
+    await run(['backup', `${root}/backups`, '--data', `${root}/old`], 0, /Backed up/)
+    const restore = ['restore', `${root}/backups`]
+    await run([...restore, '--data', `${root}/new`], 0, /no authentication.*--oidc-/s)
+    await run(
+      [...restore, '--cluster', 'archive', '--archive', `${root}/archive`, '--users', `${root}/users`],
+      0,
+      /no authentication.*--oidc-.*--data DIR --users/s,
+    )
+  }))
+
 test('restore: a server becomes a cluster and a server again, and keeps its users', () =>
   inDirectory(async (root) => {
     {

@@ -50,6 +50,11 @@ Examples:
   millrace restore s3://backups/shop --cluster archive --archive s3://bucket/restored
   millrace restore s3://backups/shop --backup 6 --cluster 'zk://zk1:2181/ledgers?cluster=two' --archive s3://bucket/two`
 
+const UNLOCKED =
+  'The backup has no users, so nodes on localhost require no authentication until one has started with it.'
+/** A single server does not store that it uses OIDC, so its backup cannot tell. */
+const NO_OIDC = 'No backup has OIDC settings. If the original used OIDC, start with its --oidc-* flags.'
+
 export function restoreCommand(terminal: Terminal): Command {
   const command = new Command('restore').description('create a store or a cluster from a backup')
   return addStorageOptions(addDataOption(command, 'new or empty directory for a single server'))
@@ -112,9 +117,10 @@ async function toCluster(common: RestoreOptions, options: Options, storage: Name
   const onUsers = async (text: string): Promise<void> => void (access = await saveUsers(text, options))
   const restored = await restoreToCluster({ ...common, ...storage, onUsers })
   const { hasAuthentication } = restored
-  const users = hasAuthentication ? ` --users ${quoted(options.users ?? 'FILE')}` : ''
+  const file = options.users ?? (hasAuthentication ? 'FILE' : undefined)
+  const users = file === undefined ? '' : ` --users ${quoted(file)}`
   const lines = [
-    ...(hasAuthentication ? [access] : []),
+    hasAuthentication ? access : `${UNLOCKED}\n${NO_OIDC}`,
     'Start each node with an empty data directory:',
     `  millrace serve --cluster ${quoted(backend)} --archive ${quoted(archive)} --data DIR${users}`,
     'Then restart the clients, add any sites again, and back up to a new destination.',
@@ -181,7 +187,7 @@ async function serverToServer(common: RestoreOptions, options: Options): Promise
 }
 
 function noUsers(data: string): string {
-  return `The backup has no users, so a server on localhost requires no authentication. To change that: millrace user add NAME --data ${data}`
+  return `The backup has no users, so a server on localhost requires no authentication. To change that: millrace user add NAME --data ${data}\n${NO_OIDC}`
 }
 
 function howToStart(data: string, archive: string | undefined): string[] {
