@@ -13,7 +13,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { slowTest } from '../../testing/size.ts'
 import { backUpCluster, type ClusterBackupOptions } from './backup.ts'
-import { manifestName, objectsOf } from './manifest.ts'
+import { completedName, manifestName, objectsOf } from './manifest.ts'
 import { listBackups, openBackup } from './open.ts'
 
 const TO = 's3://backups'
@@ -67,7 +67,7 @@ class Scene {
     const used = new Set(['store'])
     for (const { number } of await listBackups(this.world.node('reader').host, TO)) {
       const backup = await this.open(number)
-      used.add(manifestName(number))
+      used.add(manifestName(number)).add(completedName(number))
       let text = ''
       for (const { name, bytes } of objectsOf(backup.manifest)) {
         strictEqual(this.stored.get(name)?.length, bytes, `${name} of backup ${number}`)
@@ -328,6 +328,21 @@ slowTest(
       deepStrictEqual(await scene.check(), { counts: [6, 46], unused: [] })
     }),
 )
+
+test('cluster backup: an older one never stands in for one whose manifest is lost', () =>
+  play(async (scene) => {
+    await scene.backUp({ keep: 3 })
+    await scene.backUp()
+    const path = manifestName(2)
+    const content = scene.stored.get(path)!
+    scene.stored.delete(path)
+    await rejects(scene.open(), { code: 'not-found', path })
+    strictEqual((await scene.open(1)).manifest.number, 1)
+    strictEqual((await scene.backUp()).number, 3)
+    match(scene.warnings.join(), /backup 2 cannot be restored/)
+    scene.stored.set(path, content)
+    deepStrictEqual(await scene.check(), { counts: [6, 6, 6], unused: [] })
+  }))
 
 test('cluster backup: is complete even if its time cannot be recorded', () =>
   play(async (scene) => {

@@ -90,6 +90,7 @@ async function backUp(
       if (!(error instanceof ObjectStoreError)) throw error
       onWarning(`Backup ${number} is complete, but ${consequence}: ${error.message}`)
     })
+  await warnIfFails(destination.markCompleted(), 'the loss of its manifest would go unnoticed')
   await warnIfFails(
     rosters.change((next) => backedUp(next, cut.atMs)),
     'the cluster could not record its time',

@@ -10,8 +10,10 @@ import { checkStorage } from '../../segment-store/archive/probe.ts'
 import type { Roster } from '../roster.ts'
 import { ClusterError } from '../options.ts'
 import {
+  completedName,
   createManifest,
   createMarker,
+  listCompleted,
   listManifests,
   type Manifest,
   manifestName,
@@ -76,7 +78,7 @@ export class Destination {
       if (isKept) this.#keptFrom = number
       if (manifest === undefined) {
         onWarning(
-          `The manifest ${manifestName(number)} in ${objects.store.url} is corrupt, so backup ${number} cannot be restored`,
+          `The manifest ${manifestName(number)} in ${objects.store.url} is missing or corrupt, so backup ${number} cannot be restored`,
         )
         newestCorrupt ||= number
         continue
@@ -122,10 +124,17 @@ export class Destination {
   }
 
   /** Call after `commit`. */
+  async markCompleted(): Promise<void> {
+    await this.objects.create(completedName(this.#number), [])
+  }
+
+  /** Call after `commit`. */
   async prune(): Promise<void> {
     const { objects } = this
     for (const number of await listManifests(objects))
       if (number < this.#keptFrom) await objects.remove(manifestName(number))
+    for (const number of await listCompleted(objects))
+      if (number < this.#keptFrom) await objects.remove(completedName(number))
     await inParallel([...this.#unused], REMOVALS_MAX, (name) => objects.remove(name))
   }
 }

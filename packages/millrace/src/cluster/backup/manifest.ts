@@ -12,6 +12,8 @@ import { fileName } from '../../segment-store/shared-log/names.ts'
 import type { Cut } from '../maintenance/contents.ts'
 
 export const MANIFESTS = 'backups/'
+/** An empty object here says that a backup was completed. It tells a lost manifest from an interrupted run. */
+const COMPLETED = 'completed/'
 /** Eight hex digits and a newline. */
 const CHECKSUM_BYTES = 9
 
@@ -37,6 +39,10 @@ export function manifestName(number: number): string {
   return `${MANIFESTS}${padded(number, 10)}`
 }
 
+export function completedName(number: number): string {
+  return `${COMPLETED}${padded(number, 10)}`
+}
+
 export function objectsOf({ objects, files, chunks }: Manifest): ListedObject[] {
   return [...objects, ...files.map(({ file, bytes }) => ({ name: fileName(file), bytes })), ...chunks]
 }
@@ -57,10 +63,19 @@ export async function createManifest(objects: Objects, manifest: Manifest): Prom
 }
 
 /** The numbers of all manifests, newest first. */
-export async function listManifests(objects: Objects): Promise<number[]> {
+export function listManifests(objects: Objects): Promise<number[]> {
+  return listNumbers(objects, MANIFESTS)
+}
+
+/** The numbers of the backups that are marked as completed, newest first. */
+export function listCompleted(objects: Objects): Promise<number[]> {
+  return listNumbers(objects, COMPLETED)
+}
+
+async function listNumbers(objects: Objects, prefix: string): Promise<number[]> {
   const numbers: number[] = []
-  await objects.list(MANIFESTS, ({ name }) => {
-    if (/^backups\/\d{10}$/.test(name)) numbers.push(Number(name.slice(MANIFESTS.length)))
+  await objects.list(prefix, ({ name }) => {
+    if (/^\w+\/\d{10}$/.test(name)) numbers.push(Number(name.slice(prefix.length)))
   })
   return numbers.toReversed()
 }
@@ -73,7 +88,11 @@ export type Found = { readonly number: number } & (
 /** The backups that are not deleted, newest first. Rejects with `LogError` `unknown-version`. */
 export async function* readManifests(objects: Objects): AsyncGenerator<Found> {
   let [keptFrom, isFirst] = [0, true]
-  for (const number of await listManifests(objects)) {
+  // In this order, a backup that finishes meanwhile is not taken for a lost one.
+  const [completed = 0] = await listCompleted(objects)
+  const numbers = await listManifests(objects)
+  if (completed > (numbers[0] ?? 0)) yield lost(objects.store.url, completed, 'missing')
+  for (const number of numbers) {
     if (number < keptFrom) return
     const content = await objects.read(manifestName(number))
     if (content === undefined) {
@@ -88,13 +107,17 @@ export async function* readManifests(objects: Objects): AsyncGenerator<Found> {
   }
 }
 
+function lost(url: string, number: number, problem: 'missing' | 'corrupt'): Found {
+  const path = manifestName(number)
+  const message = `The manifest ${path} in ${url} is ${problem}, so backup ${number} cannot be restored. Choose another with --backup`
+  return { number, error: new LogError(problem === 'missing' ? 'not-found' : 'damaged', message, { path }) }
+}
+
 function decode(url: string, number: number, content: Buffer): Found {
   const path = manifestName(number)
   const text = content.subarray(CHECKSUM_BYTES)
-  if (content.toString('latin1', 0, CHECKSUM_BYTES) !== checksumOf(path, text)) {
-    const message = `The manifest ${path} in ${url} is corrupt, so backup ${number} cannot be restored. Choose another with --backup`
-    return { number, error: new LogError('damaged', message, { path }) }
-  }
+  if (content.toString('latin1', 0, CHECKSUM_BYTES) !== checksumOf(path, text))
+    return lost(url, number, 'corrupt')
   const manifest = JSON.parse(text.toString()) as Manifest
   const { format } = manifest
   const what = `Backup ${number} in ${url}`

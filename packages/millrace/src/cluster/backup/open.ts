@@ -15,7 +15,7 @@ export interface OpenedBackup extends CutSource {
   close(): void
 }
 
-/** `error` means that the manifest is corrupt. `bytes` includes the objects that other backups share. */
+/** `error` means that the manifest is missing or corrupt. `bytes` includes the objects that other backups share. */
 export type ListedBackup =
   | { readonly number: number; readonly atMs: number; readonly bytes: number; readonly chunks: number }
   | { readonly number: number; readonly error: LogError }
@@ -64,7 +64,7 @@ export async function listBackups(host: Host, url: string, options: Options = {}
 
 /**
  * Opens the backup with this number, or the newest. Rejects with `ClusterError` if there is none, and with `LogError` if its
- * manifest is corrupt.
+ * manifest is missing or corrupt.
  */
 export async function openBackup(
   host: Host,

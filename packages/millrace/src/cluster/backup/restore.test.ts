@@ -139,10 +139,7 @@ for (const target of TARGETS) {
     const victims = ['backups/', 'cluster/checkpoints/', 'cluster/journals/', 'streams/'].map(largest)
     for (const [path, intact] of victims) {
       objects.delete(path)
-      await rejects(
-        restoreAs(world, target, 'new'),
-        path.startsWith('backups/') ? /has no complete backup/ : { path },
-      )
+      await rejects(restoreAs(world, target, 'new'), { path })
       strictEqual(world.bucket('s3://new').objects.size, 0)
       objects.set(path, intact)
     }

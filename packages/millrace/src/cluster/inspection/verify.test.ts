@@ -321,22 +321,15 @@ test('cluster verify: names every object of every kept backup', () =>
     await scene.backUp(2)
     scene.objects = scene.world.bucket(BACKUPS).objects
     checkClean(await scene.verifyBackups())
-    const [names, newest] = [[...scene.objects.keys()].toSorted(), scene.find('backups/')]
+    const names = [...scene.objects.keys()].filter((name) => !name.startsWith('completed/')).toSorted()
     for (const object of names)
       for (const problem of ['missing', 'corrupt'] as const) {
         const putBack = scene.damage(object, problem)
-        const { damage, backups } = await scene.verifyBackups()
-        // That looks like a backup which is still running.
-        if (object === newest && problem === 'missing')
-          deepStrictEqual(
-            backups.map(({ number }) => number),
-            [1],
-          )
-        else
-          deepStrictEqual(
-            damage.map((one) => [one.object, one.problem]),
-            [[object, problem]],
-          )
+        const { damage } = await scene.verifyBackups()
+        deepStrictEqual(
+          damage.map((one) => [one.object, one.problem]),
+          [[object, problem]],
+        )
         putBack()
       }
     await rejects(
