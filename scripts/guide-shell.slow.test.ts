@@ -10,13 +10,13 @@ import { freePorts } from '../interop/server.ts'
 import { ROOT } from './jobs.ts'
 import { blocksOf, PAGES } from './snippets.ts'
 
-/** Runs `serve` in the background, after stopping the previous server. So does `gateway`, once. */
+/** Runs `serve` in the background, after stopping the previous server. `gateway` or `serve --rescue` runs beside it, once. */
 const SHELL = `set -euo pipefail
 npx() {
   [ "$1" = millrace ] && shift
-  if [ "$1" = gateway ]; then
-    node "$MILLRACE" "$@" --json > gateway-ready & gateway=$!
-    until grep -qs '"ready"' gateway-ready; do kill -0 $gateway; sleep 0.1; done
+  if [ "$1" = gateway ] || [[ "$*" = *--rescue* ]]; then
+    node "$MILLRACE" "$@" --json > second-ready & second=$!
+    until grep -qs '"ready"' second-ready; do kill -0 $second; sleep 0.1; done
     return
   fi
   if [ "$1" != serve ]; then node "$MILLRACE" "$@"; return; fi
@@ -26,7 +26,8 @@ npx() {
   until grep -qs '"ready"' ready; do kill -0 $server; sleep 0.1; done
 }
 stop() { [ -z "\${server-}" ] || { kill $server; wait $server || true; }; }
-trap '[ -z "\${gateway-}" ] || kill $gateway; stop' EXIT
+stop_all() { [ -z "\${second-}" ] || { kill $second; wait $second || true; }; stop; server= second=; }
+trap stop_all EXIT
 `
 
 for (const page of PAGES) {
@@ -35,7 +36,7 @@ for (const page of PAGES) {
   test(`docs: the commands in ${page} succeed, except those marked as refused`, async (t) => {
     const cwd = mkdtempSync(join(tmpdir(), 'millrace-guide-'))
     t.after(() => rmSync(cwd, { recursive: true }))
-    const [port, httpPort, kafkaPort, nfsPort, webhdfsPort] = await freePorts(5)
+    const [port, httpPort, kafkaPort, nfsPort, webhdfsPort, rescuePort] = await freePorts(6)
     const env = {
       ...process.env,
       MILLRACE: join(ROOT, 'packages/millrace/bin/millrace.js'),
@@ -52,6 +53,8 @@ for (const page of PAGES) {
         .replaceAll(/\b9092\b/g, String(kafkaPort))
         .replaceAll(/\b2049\b/g, String(nfsPort))
         .replaceAll(/\b9870\b/g, String(webhdfsPort))
+        .replaceAll(/\b9190\b/g, String(rescuePort))
+        .replaceAll('# Stop the servers with Ctrl-C.', 'stop_all')
         .replace(/^(.*\S) +# refused.*$/gm, 'if $1; then echo "allowed: $1"; exit 1; fi')
     const shell = promisify(execFile)('bash', ['-c', script], { cwd, env, timeout: 300_000 })
     const outcome = await shell.catch((error: { stdout: string; stderr: string }) => error)
