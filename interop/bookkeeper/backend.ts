@@ -247,6 +247,25 @@ test('bookkeeper: a journal whose open ledger is lost can be fenced, and is read
   })
 })
 
+test('bookkeeper: malformed metadata of a ledger is damage to its file', () => {
+  const clusterId = newId()
+  return runner({ clusterId })(async ({ join }) => {
+    const { journals } = await join()
+    await journals.open(1).append(Buffer.from('a'), { isLast: true })
+    await journals.fence(1)
+    const { path } = await ledgerOf(clusterId, FIRST_FILE)
+    const { data } = (await zooKeeper.get(path))!
+    for (const length of [data.length >> 1, 0]) {
+      await zooKeeper.write({ set: path, data: data.subarray(0, length) })
+      await rejects(Array.fromAsync(journals.read({ file: FIRST_FILE, record: 0 })), {
+        code: 'damaged',
+        path: 'cluster/journals/0000000001/0000000000',
+      })
+    }
+    await zooKeeper.write({ set: path, data })
+  })
+})
+
 test('bookkeeper: a repair replaces a lost roster, but not an intact one of the same version', () => {
   const clusterId = newId()
   return runner({ clusterId })(async ({ join }) => {

@@ -139,15 +139,23 @@ export class Ledgers {
     return new Ledger(id, this.pathOf(id), 0, new Message(metadata))
   }
 
-  /** Rejects with `not-found` if the ledger was deleted. */
+  /** Rejects with `not-found` if the ledger was deleted, and with `damaged` if its metadata is malformed. */
   async load(id: number): Promise<Ledger> {
     const path = this.pathOf(id)
     const znode = await this.#zooKeeper.get(path)
     if (znode === undefined) throw this.#context.error('not-found', `Ledger ${id} has been deleted`)
+    const corrupt = (): Error =>
+      this.#context.error('damaged', `The metadata of ledger ${id} in ${path} is corrupt`)
     if (!znode.data.subarray(0, METADATA_START.length).equals(METADATA_START))
-      throw this.#context.error('unknown-version', `${path} is not ledger metadata of version 3`)
-    const metadata = new Message(znode.data.subarray(METADATA_START.length), { isDelimited: true })
-    return new Ledger(id, path, znode.version, metadata)
+      throw /^BookieMetadataFormatVersion\t\d+\n/.test(String(znode.data))
+        ? this.#context.error('unknown-version', `${path} is not ledger metadata of version 3`)
+        : corrupt()
+    try {
+      const metadata = new Message(znode.data.subarray(METADATA_START.length), { isDelimited: true })
+      return new Ledger(id, path, znode.version, metadata)
+    } catch {
+      throw corrupt()
+    }
   }
 
   /** The entries of a closed ledger, from this one to at most `last`. */
