@@ -85,7 +85,7 @@ async function deployCluster(options: DeploymentOptions, servers: Storage): Prom
   })
   return {
     uri: cluster.uri,
-    brokers: cluster.nodes.map(({ host, ports }) => `${host}:${ports.kafka}`).join(','),
+    brokers: cluster.brokers,
     cluster,
     servers: () => cluster.nodes,
     async crash() {

@@ -7,10 +7,11 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { AUTHORITY, serverCertificate } from '../packages/millrace/src/testing/harness/certificates.ts'
-import { Child, type ChildEvent } from './child.ts'
+import { Child, type ChildEvent, within } from './child.ts'
 
 export const MILLRACE: string = join(import.meta.dirname, '../packages/millrace/bin/millrace.js')
 const READY_MS_MAX = 120_000
+const COMMAND_MS_MAX = 600_000
 
 export interface ServerOptions {
   readonly data: string
@@ -123,6 +124,28 @@ export function runMillrace(args: readonly string[], options: { cwd?: string; in
     stdio: 'pipe',
     maxBuffer: 2 ** 28,
   }).trim()
+}
+
+/** Starts the `millrace` command with `--json`. `result` resolves with its output, and rejects unless it ends with this status. */
+export function startMillrace(args: readonly string[]): {
+  readonly child: Child
+  result<T>(status?: number): Promise<T>
+} {
+  const lines: string[] = []
+  const child = new Child({
+    name: `millrace ${args.join(' ')}`,
+    command: process.execPath,
+    args: [MILLRACE, ...args, '--json'],
+    onLine: (line) => lines.push(line),
+  })
+  return {
+    child,
+    async result<T>(expected = 0) {
+      const status = await within(COMMAND_MS_MAX, child.name, child.ended)
+      if (status !== expected || lines.length === 0) throw child.failure(`ended with ${status}`)
+      return JSON.parse(lines.join('\n')) as T
+    },
+  }
 }
 
 /** Writes a certificate for one host into the directory. Returns the paths of the PEM files, and the server's TLS flags. */

@@ -92,6 +92,14 @@ const PARTS: Readonly<Record<string, Part>> = {
       ['interop/cluster/run-pauses.ts', 'bookkeeper'],
     ],
   },
+  recovery: {
+    about: 'backups of three nodes under load and kill -9, restores on new storage, and verify after damage',
+    peers: ['pravega-java', 'pravega-server', 'kafka-java', 'kcat', 'minio'],
+    steps: [
+      ['interop/recovery/run.ts', 'minio'],
+      ['interop/recovery/run.ts', 'bookkeeper'],
+    ],
+  },
   python: {
     about: "Pravega's Python client",
     peers: ['pravega-java', 'pravega-python'],

@@ -38,6 +38,8 @@ export interface BookKeeperServers extends AsyncDisposable {
   readonly url: string
   /** The same servers with mutual TLS: `zks://HOST:PORT/ledgers`. They trust `AUTHORITY`, which has signed their certificate. */
   readonly secureUrl: string
+  /** Has the files of all servers. */
+  readonly directory: string
   readonly zooKeeper: JavaServer
   readonly bookies: readonly JavaServer[]
   /** Runs a command of BookKeeper's shell, and resolves with its stdout. */
@@ -164,7 +166,7 @@ export async function startBookKeeper(options: ServerOptions = {}): Promise<Book
       ),
     )
     const secureUrl = `zks://${host}:${securePort}/ledgers`
-    return { url, secureUrl, zooKeeper, bookies, shell, [Symbol.asyncDispose]: dispose }
+    return { url, secureUrl, directory, zooKeeper, bookies, shell, [Symbol.asyncDispose]: dispose }
   } catch (error) {
     await dispose()
     throw error

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connectController } from '../../packages/millrace/src/client/wire/controller-client.ts'
 import { containerOf } from '../../packages/millrace/src/protocol/hash.ts'
 import { segmentNameOfId } from '../../packages/millrace/src/protocol/names.ts'
+import type { BookKeeperServers } from '../bookkeeper/servers.ts'
 import { freePorts, ServerProcess } from '../server.ts'
 
 const NODES = 3
@@ -97,6 +98,11 @@ export class Cluster implements AsyncDisposable {
     this.nodes = nodes
   }
 
+  /** For Kafka's clients. */
+  get brokers(): string {
+    return this.nodes.map(({ host, ports }) => `${host}:${ports.kafka}`).join(',')
+  }
+
   get lastOutput(): string {
     return this.nodes.map(({ name, server }) => `${name}:\n${server.child.lastOutput}`).join('\n')
   }
@@ -172,6 +178,7 @@ export type StorageKind = (typeof STORAGES)[number]
 export interface Storage extends AsyncDisposable {
   /** Empty unless the log is in BookKeeper. */
   readonly bookies: readonly { kill(): Promise<void>; restart(): Promise<void> }[]
+  readonly bookKeeper: BookKeeperServers | undefined
   /** The settings of a new cluster. The directory must have a unique name. `archive` replaces the default one. */
   settingsFor(directory: string, archive?: string): Pick<ClusterOptions, 'args' | 'env'>
 }
@@ -186,6 +193,7 @@ export async function startStorage(kind: StorageKind, host = '127.0.0.1'): Promi
       : undefined
   return {
     bookies: servers?.bookies ?? [],
+    bookKeeper: servers,
     settingsFor(directory, archive) {
       const name = basename(directory)
       archive ??= minio === undefined ? join(directory, 'archive') : `${minio.url}/${name}`

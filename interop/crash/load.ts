@@ -30,15 +30,15 @@ export interface LoadOptions {
   readonly seed: number
   /** Whether the programs also scale the stream and write transactions. */
   readonly elastic: boolean
+  /** Whether the Java program writes transactions, although it does not scale. */
+  readonly transactional?: boolean
   /** Whether they write a tenth as fast, and end only when their readers have caught up. */
   readonly paced?: boolean
 }
 
 /** Starts a program with the Java client and one with ours. */
 export function startLoads(options: LoadOptions): Load[] {
-  const java = new ProgramLoad('the Java client', join(options.directory, 'java'), (log, onLine) =>
-    startJava('Acked', argumentsOf(options, log), { onLine }),
-  )
+  const java = startJavaLoad(options)
   const program = join(import.meta.dirname, 'acked.ts')
   const typescript = new ProgramLoad('our client', join(options.directory, 'typescript'), (log, onLine) => {
     const args = [program, ...argumentsOf(options, log)]
@@ -48,11 +48,18 @@ export function startLoads(options: LoadOptions): Load[] {
   return [java, typescript]
 }
 
+export function startJavaLoad(options: LoadOptions): ProgramLoad {
+  return new ProgramLoad('the Java client', join(options.directory, 'java'), (log, onLine) =>
+    startJava('Acked', argumentsOf(options, log), { onLine }),
+  )
+}
+
 function argumentsOf(
-  { controller, scope, stream, seed, elastic, paced }: LoadOptions,
+  { controller, scope, stream, seed, elastic, transactional, paced }: LoadOptions,
   log: string,
 ): string[] {
-  return [controller, scope, stream, log, `${seed}`, elastic ? 'elastic' : 'plain', paced ? 'paced' : 'fast']
+  const manner = elastic ? 'elastic' : transactional ? 'transactional' : 'plain'
+  return [controller, scope, stream, log, `${seed}`, manner, paced ? 'paced' : 'fast']
 }
 
 class ProgramLoad implements Load {

@@ -42,10 +42,11 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 
 /**
- * {@code Acked URI SCOPE STREAM LOG SEED plain|elastic fast|paced|steered}: writers and a reader that work while the server is killed, until the
+ * {@code Acked URI SCOPE STREAM LOG SEED plain|transactional|elastic fast|paced|steered}: writers and a reader that work while the server is killed, until the
  * standard input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read, one per line with writer, key and sequence, for
  * {@link Check}. The program prints the number of acknowledgements when it grows. With {@code elastic} it also scales the stream at times
  * and writes transactions, listed in LOG.transactions. It prints "behind" when one of its writers lags, and "level" when none does any more.
+ * {@code transactional} is like {@code elastic}, but leaves the scaling to the caller.
  * With {@code paced} it writes a tenth as fast, and ends only when its reader has got the acknowledged events.
  * {@code steered} is like {@code paced}, but each line of the input sets the writers' pause in milliseconds, and they retry as the client does
  * by default. It also prints "waited MS", the longest wait for an acknowledgement since the last such line.
@@ -85,6 +86,7 @@ public final class Acked {
     private final String stream;
     private final long seed;
     private final boolean elastic;
+    private final boolean transactional;
     private final boolean paced;
     private final boolean steered;
     private final int inFlightMax;
@@ -110,6 +112,7 @@ public final class Acked {
         readLog = new Log(Path.of(args[3] + ".read"));
         seed = Long.parseLong(args[4]);
         elastic = args[5].equals("elastic");
+        transactional = elastic || args[5].equals("transactional");
         steered = args[6].equals("steered");
         paced = steered || args[6].equals("paced");
         inFlightMax = steered ? STEERED_IN_FLIGHT_MAX : IN_FLIGHT_MAX;
@@ -165,7 +168,7 @@ public final class Acked {
             ackedAt.set(writer, System.nanoTime());
             writers.add(new Thread(() -> write(writer), "writer-" + i));
         }
-        for (int i = 0; elastic && i < TRANSACTION_WRITERS; i++) {
+        for (int i = 0; transactional && i < TRANSACTION_WRITERS; i++) {
             int writer = TransactionLoad.WRITER_FIRST + i;
             writers.add(new Thread(() -> transactions.write(writer), "transactions-" + i));
         }

@@ -58,6 +58,8 @@ final class TransactionLoad {
     private synchronized void note(String fate, int writer, CharSequence events) {
         try {
             log.write(fate + " " + writer + events + "\n");
+            // The test of backups counts the lines while this program runs.
+            log.flush();
         } catch (IOException e) {
             throw new IllegalStateException("cannot write the log", e);
         }
