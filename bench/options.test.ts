@@ -15,6 +15,11 @@ test('--full is longer, and other options override its settings', () => {
   deepEqual([pairs, warmupMs, measureMs], [2, 30_000, 60_000])
 })
 
+test('options: --gigabytes sets the size of the backup', () => {
+  deepEqual([readOptions([]).backupBytes, readOptions(['--gigabytes', '0.5']).backupBytes], [5e9, 5e8])
+  for (const wrong of ['0', '5GB']) throws(() => readOptions(['--gigabytes', wrong]), UsageError)
+})
+
 test('parts are sorted, and unknown names are reported', () => {
   deepEqual(readOptions(['P10', 'P1', '--client', 'ts']).parts, ['P1', 'P10'])
   throws(

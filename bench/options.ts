@@ -22,6 +22,7 @@ const PARTS = [
   'archive',
   'history',
   'cluster',
+  'recovery',
   'watermarks',
   'groups',
   'scale-out',
@@ -88,13 +89,15 @@ export interface Options {
   readonly pairs: number
   readonly warmupMs: number
   readonly measureMs: number
+  /** The size of the events that the part `recovery` backs up. */
+  readonly backupBytes: number
   readonly profile: boolean
   /** The file for the results. By default its name has the time and the commit. */
   readonly out: string | undefined
 }
 
 export const USAGE: string = `Usage: npm run bench -- [PART...] [--full] [--pairs N] [--warmup SECONDS] [--measure SECONDS]
-         [--target NAME...] [--client NAME...] [--against COMMIT] [--profile] [--out FILE]
+         [--target NAME...] [--client NAME...] [--against COMMIT] [--gigabytes N] [--profile] [--out FILE]
        npm run bench -- --page
 
 Parts: ${PARTS.join(' ')}; default: all.
@@ -104,6 +107,7 @@ Parts: ${PARTS.join(' ')}; default: all.
   --client    ${CLIENTS.join(', ')}; default: both
   --against   measures this checkout and another commit alternately, each with its own client, and compares them;
               only ${COMPARABLE.join(', ')}
+  --gigabytes of events that the part recovery backs up and restores; default: 5
   --profile   prints the functions with the most CPU time, and keeps the profiles in bench/.cache/profiles
   --page      measures nothing, but writes bench/RESULTS.md and bench/results.svg from the sessions in bench/results`
 
@@ -124,6 +128,9 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
   const pairs = Number(values.pairs ?? (full ? 5 : 3))
   if (!Number.isInteger(pairs) || pairs < 1)
     throw new UsageError(`--pairs must be a whole number, not '${values.pairs}'`)
+  const gigabytes = Number(values.gigabytes ?? 5)
+  if (!(gigabytes > 0 && gigabytes <= 20))
+    throw new UsageError(`--gigabytes must be above 0 and at most 20, not '${values.gigabytes}'`)
   const against = values.against === undefined ? undefined : resolveCommit(values.against)
   if (against === undefined && values.against !== undefined)
     throw new UsageError(`Commit '${values.against}' is not in this repository`)
@@ -145,6 +152,7 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
     pairs,
     warmupMs: seconds(values.warmup, full ? 30 : 5, '--warmup'),
     measureMs: Math.max(seconds(values.measure, full ? 60 : 10, '--measure'), 100),
+    backupBytes: gigabytes * 1e9,
     profile: values.profile === true,
     out: values.out,
   }
@@ -163,6 +171,7 @@ function parse(args: readonly string[]) {
         target: { type: 'string', multiple: true },
         client: { type: 'string', multiple: true },
         against: { type: 'string' },
+        gigabytes: { type: 'string' },
         profile: { type: 'boolean' },
         page: { type: 'boolean' },
         out: { type: 'string' },

@@ -142,6 +142,30 @@ const SECTIONS: readonly Section[] = [
     ],
   },
   {
+    part: 'recovery',
+    title: 'Backups and faults',
+    about: 'Three nodes and their backups use one MinIO on the same machine. Each value is measured once.',
+    columns: ['Millrace', 'Plain copy'],
+    rows: [
+      ['events in the cluster', 'events'],
+      ['first backup: size', 'first backup, size'],
+      ['first backup: rate', 'first backup, rate', 'plain copy'],
+      ['first backup: peak memory', 'first backup, peak memory'],
+      [
+        'second backup after 1% more events: bytes copied, of the first',
+        'second backup, copied to the first',
+      ],
+      ['restore: rate', 'restore, rate', 'plain copy'],
+      ['restore: peak memory', 'restore, peak memory'],
+      ['during a backup: longest wait for an acknowledgement', 'longest wait during a backup'],
+      [
+        'one upload gets no answer: longest wait for an acknowledgement',
+        'longest wait with an unanswered upload',
+      ],
+      ['one node is isolated: time until all calls work', 'all calls work after an isolation'],
+    ],
+  },
+  {
     part: 'kafka',
     title: "Kafka's protocol",
     about: "Kafka's own tools, with their default settings, run against `--kafka-port` and against Kafka.",

@@ -19,6 +19,7 @@ import { measureMemory } from './memory.ts'
 import { measureMirrors } from './mirrors.ts'
 import { measureOpening } from './opening.ts'
 import { measureRecords } from './records.ts'
+import { measureRecovery } from './recovery.ts'
 import { measureRestart } from './restart.ts'
 import { measureRetention } from './retention.ts'
 import { runWorkloads } from './runs.ts'
@@ -44,6 +45,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   archive: measureArchive,
   history: measureHistory,
   cluster: measureCluster,
+  recovery: measureRecovery,
   watermarks: measureWatermarks,
   groups: measureGroups,
   'scale-out': measureScaleOut,
