@@ -59,7 +59,8 @@ test('failing tasks: every node shows them, until the work succeeds or its strea
   withThreeNodes(async ({ world, cluster, store, controllerFor }) => {
     const elsewhere = controllerFor()
     const shown = async (): Promise<string[]> => {
-      await world.sleep(8000)
+      // Retention may truncate 10 s after an event has expired.
+      await world.sleep(12_000)
       return [...(await problemsOf(elsewhere)), ...(await elsewhere.describeCluster({})).status!.problems]
     }
     const text = `${cluster.controllerNode} cannot apply retention for ${NAME}: broken`
