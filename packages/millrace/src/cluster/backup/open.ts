@@ -1,5 +1,8 @@
 /** Reads the backups of a cluster. An outage or a refusal rejects with `ObjectStoreError`. */
 import type { Host } from '../../base/host.ts'
+import { ObjectStoreError } from '../../base/object-store.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { BACKUP_MANIFEST_NAME } from '../../segment-store/backup/backup-manifest.ts'
 import { Objects } from '../../segment-store/archive/objects.ts'
 import type { LogError } from '../../segment-store/log/durable-log.ts'
 import type { CutSource } from '../maintenance/contents.ts'
@@ -28,18 +31,23 @@ export async function openDestination(
 ): Promise<Objects> {
   return new Objects({
     host,
-    store: await host.objectStores.open(url),
+    store: await host.objectStores.open(url).catch((error: unknown) => {
+      if (!(error instanceof ObjectStoreError && error.code === 'invalid')) throw error
+      throw new ControllerError('invalid-argument', error.message.replace('of the archive', 'of the backups'))
+    }),
     closing: signal ?? new AbortController().signal,
     failsFast: true,
     onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),
   })
 }
 
-/** Whether a cluster was backed up to this URL, even if that did not finish. */
+/** Whether a cluster was backed up to this URL, even if that did not finish. Rejects for a single server's backup in a bucket. */
 export async function isClusterBackup(host: Host, url: string, options: Options = {}): Promise<boolean> {
   const objects = await openDestination(host, url, options)
   try {
-    return (await readMarker(objects)) !== undefined || (await listManifests(objects)).length > 0
+    if ((await readMarker(objects)) !== undefined || (await listManifests(objects)).length > 0) return true
+    if (url.includes('://')) await refuseServerBackup(objects)
+    return false
   } finally {
     objects.store.close()
   }
@@ -101,9 +109,18 @@ async function findManifest(objects: Objects, wanted: number | undefined): Promi
   }
   if (others.length > 0)
     throw new ClusterError(`${url} has no backup ${wanted}. Choose from: ${others.join(', ')}`)
+  if (url.includes('://')) await refuseServerBackup(objects)
   throw new ClusterError(
     (await readMarker(objects)) === undefined
       ? `${url} has no backup of a cluster. Check the URL and any mount`
       : `${url} has no complete backup: no manifest is in backups/. If a backup was interrupted, run \`millrace backup\` again`,
+  )
+}
+
+async function refuseServerBackup(objects: Objects): Promise<void> {
+  if ((await objects.read(BACKUP_MANIFEST_NAME, { from: 0, to: 1 })) === undefined) return
+  throw new ControllerError(
+    'invalid-argument',
+    `${objects.store.url} has a single server's backup, which can be read only from a directory. Download all of it, for example with \`aws s3 sync\`, and pass the path of the directory`,
   )
 }

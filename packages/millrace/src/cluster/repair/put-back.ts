@@ -1,7 +1,6 @@
 /** Puts back the chunks, checkpoints and journal records that any backup in a destination has. Nodes may run meanwhile. */
-import type { OnProgress } from '../../base/progress.ts'
 import { parseChunkName } from '../../segment-store/archive/chunk-format.ts'
-import { putBackChunks } from '../../segment-store/backup/chunks.ts'
+import { putBackChunks, type PutBackListeners } from '../../segment-store/backup/chunks.ts'
 import { VERSION } from '../../segment-store/identity.ts'
 import { checkpointName, Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
 import { fileOf } from '../../segment-store/shared-log/names.ts'
@@ -17,7 +16,7 @@ export async function putBack(
   storage: Storage,
   backup: CutSource,
   damage: readonly Damage[],
-  onProgress: OnProgress | undefined,
+  { onProgress, onPartial }: PutBackListeners,
 ): Promise<string[]> {
   const { identity, roster } = await readCluster(storage)
   if (backup.cut.identity.store !== identity.store)
@@ -31,7 +30,7 @@ export async function putBack(
     kind === 'chunk' && parseChunkName(object)!.term < sharedBelow ? [object] : [],
   )
   const done = await putBackChunks(
-    { from: backup.objects, to: storage.objects, store: identity.store, onProgress },
+    { from: backup.objects, to: storage.objects, store: identity.store, onProgress, onPartial },
     chunks,
   )
   if (!isOwn) return done

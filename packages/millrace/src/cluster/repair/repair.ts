@@ -1,6 +1,6 @@
 /** Repairs what `verifyCluster` finds, as far as that loses nothing. See docs/formats/cluster.md. */
-import type { OnProgress } from '../../base/progress.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
+import type { PutBackListeners } from '../../segment-store/backup/chunks.ts'
 import { fileOf, positionOf } from '../../segment-store/shared-log/names.ts'
 import { openBackup, type OpenedBackup } from '../backup/open.ts'
 import type { Damage, Report } from '../inspection/findings.ts'
@@ -12,14 +12,13 @@ import { finishStaged, listStaged, rebuildEnvelope } from './records.ts'
 import { rewriteByOwners } from './rewrite.ts'
 
 /** Without `rebuilds` and `from`, nothing is repaired. */
-export interface RepairOptions {
+export interface RepairOptions extends PutBackListeners {
   /** Rebuilds the objects whose content follows from others, or that a running node still has. */
   readonly rebuilds?: boolean | undefined
   /** The destination of backups, from which objects are put back. It implies `rebuilds`. */
   readonly from?: string | undefined
   /** Checks only the names and sizes of chunks. */
   readonly isQuick?: boolean | undefined
-  readonly onProgress?: OnProgress | undefined
 }
 
 export interface Repaired {
@@ -49,7 +48,7 @@ export async function repairCluster(options: StorageOptions & RepairOptions): Pr
       const basic = damage.filter(({ kind }) => kind === 'identity' || kind === 'roster')
       const wanted = [...damage, ...accepted].filter(({ object }) => !tried.has(object))
       const done = new Set(
-        backup && basic.length === 0 ? await putBack(storage, backup, wanted, onProgress) : [],
+        backup && basic.length === 0 ? await putBack(storage, backup, wanted, options) : [],
       )
       for (const object of done) tried.set(object, 'put back')
       const rest = (basic.length > 0 ? basic : damage).filter(

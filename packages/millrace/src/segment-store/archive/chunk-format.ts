@@ -152,7 +152,10 @@ export class ChunkFormat {
     return { from: positionOfBlock(chunk, range.from), to: storedBytesOf({ from: chunk.from, to: range.to }) }
   }
 
-  /** The blocks of `range`, given the bytes of its `storedRange`. A corrupt or missing block is undefined. */
+  /**
+   * The blocks of `range`, given the bytes of its `storedRange`. A corrupt or missing block is undefined. The last stored
+   * block is short if a repair has put back an earlier version of the chunk.
+   */
   checkedBlocks(stored: Buffer, range: ByteRange): (Buffer | undefined)[] {
     const blocks: (Buffer | undefined)[] = []
     for (
@@ -160,10 +163,9 @@ export class ChunkFormat {
       offset < range.to;
       offset += CHUNK_BLOCK_BYTES, at += STORED_BLOCK_BYTES
     ) {
-      const end = at + Math.min(CHUNK_BLOCK_BYTES, range.to - offset)
+      const end = Math.min(at + Math.min(CHUNK_BLOCK_BYTES, range.to - offset), stored.length - CRC_BYTES)
       const block = stored.subarray(at, end)
-      const isIntact =
-        end + CRC_BYTES <= stored.length && stored.readUInt32BE(end) === this.#crcOf(block, offset)
+      const isIntact = end > at && stored.readUInt32BE(end) === this.#crcOf(block, offset)
       blocks.push(isIntact ? block : undefined)
     }
     return blocks

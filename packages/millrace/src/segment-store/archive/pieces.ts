@@ -137,7 +137,8 @@ export class Pieces {
       const stored = await objects.read(name, format.storedRange(chunk, whole))
       if (stored !== undefined) {
         const blocks = format.checkedBlocks(stored, whole)
-        return { name, blocks, isAccepted: blocks.includes(undefined) && (await isAccepted()) }
+        const intactBytes = blocks.reduce((sum, block) => sum + (block?.length ?? 0), 0)
+        return { name, blocks, isAccepted: intactBytes < whole.to - whole.from && (await isAccepted()) }
       }
       await untilPresent()
       chunk = await findSubstitute(objects, format, named)
@@ -163,7 +164,7 @@ export class Pieces {
       while (at < end) {
         const start = (at - entry.from) % CHUNK_BLOCK_BYTES
         const slice = blocks[(at - entry.from - start) / CHUNK_BLOCK_BYTES]?.subarray(start, start + end - at)
-        if (slice === undefined) break
+        if (slice === undefined || slice.length === 0) break
         found.push(slice)
         at += slice.length
       }
@@ -174,7 +175,7 @@ export class Pieces {
       const { url } = this.#options.objects.store
       const first = Math.floor((offset - entry.from) / CHUNK_BLOCK_BYTES)
       const intact = blocks.findIndex((block, nth) => nth > first && block !== undefined)
-      const from = entry.from + first * CHUNK_BLOCK_BYTES
+      const from = entry.from + first * CHUNK_BLOCK_BYTES + (blocks[first]?.length ?? 0)
       const to = intact < 0 ? entry.to : entry.from + intact * CHUNK_BLOCK_BYTES
       const lost = isAccepted ? lostRangeOf(entry.segment, { from, to }) : undefined
       throw chunkError(name, `in ${url} is corrupt at offset ${offset} of its segment`, lost)

@@ -6,13 +6,14 @@ import type { OnProgress } from '../../base/progress.ts'
 import {
   CHUNK_BLOCK_BYTES,
   ChunkFormat,
+  padded,
   parseChunkName,
   STREAMS_PREFIX,
   storedBytesOf,
 } from '../archive/chunk-format.ts'
 import { listLosses, lostName, readLoss } from '../archive/losses.ts'
 import { Objects } from '../archive/objects.ts'
-import { findSubstitute } from '../archive/pieces.ts'
+import { canSubstitute, findSubstitute } from '../archive/pieces.ts'
 import type { StoredSegment } from '../inspection/contents.ts'
 import { LogError } from '../log/durable-log.ts'
 
@@ -176,12 +177,24 @@ function bytesOf(chunks: readonly NamedChunk[]): number {
   return chunks.reduce((sum, { bytes }) => sum + bytes, 0)
 }
 
+export interface PutBackListeners {
+  readonly onProgress?: OnProgress | undefined
+  /** Called for a chunk that has grown since the backup. It has the backup's bytes again, and still lacks the later ones. */
+  readonly onPartial?: ((name: string) => void) | undefined
+}
+
 /**
  * Replaces damaged chunks by the intact copies that a backup has, and withdraws the acceptance of their loss. Servers may run
  * meanwhile. Resolves with the names that it has put back.
  */
 export async function putBackChunks(
-  { from, to, store, onProgress }: Pick<CopyChunksOptions, 'from' | 'to' | 'store' | 'onProgress'>,
+  {
+    from,
+    to,
+    store,
+    onProgress,
+    onPartial,
+  }: Pick<CopyChunksOptions, 'from' | 'to' | 'store'> & PutBackListeners,
   names: readonly string[],
 ): Promise<string[]> {
   const done: string[] = []
@@ -194,7 +207,10 @@ export async function putBackChunks(
     try {
       const object = await from.read(name)
       onProgress?.('Putting back chunks', (doneBytes += bytes), totalBytes)
-      if (faultOfChunk(store, name, object) !== undefined) return
+      if (faultOfChunk(store, name, object) !== undefined) {
+        if (await putBackEarlier({ from, to, store }, name)) onPartial?.(name)
+        return
+      }
       await to.remove(name)
       await to.create(name, [object!])
       await to.remove(lostName(name))
@@ -204,4 +220,40 @@ export async function putBackChunks(
     }
   })
   return done.toSorted()
+}
+
+/** Stores the backup's longest earlier version of a chunk under the chunk's name, unless that would drop intact bytes. */
+async function putBackEarlier(
+  { from, to, store }: Pick<CopyChunksOptions, 'from' | 'to' | 'store'>,
+  name: string,
+): Promise<boolean> {
+  const named = parseChunkName(name)!
+  const format = ChunkFormat.ofObject(store, name)
+  const versions = await from.retry('list', async () => {
+    const found: string[] = []
+    const after = format.prefix + padded(named.from, 16)
+    for await (const listed of from.store.list(format.prefix, { ...from.wait, after })) {
+      const chunk = parseChunkName(listed.name)
+      if (chunk === undefined) continue
+      if (chunk.from > named.from) break
+      if (chunk.to < named.to && canSubstitute(named, chunk)) found.unshift(listed.name)
+    }
+    return found
+  })
+  for (const version of versions) {
+    const object = await from.read(version)
+    if (faultOfChunk(store, version, object) !== undefined) continue
+    const present = await to.read(name)
+    if (present?.equals(object!)) return true
+    // Readers use a longer chunk only while the named one is missing.
+    if (present === undefined && (await findSubstitute(to, format, named)) !== undefined) return false
+    const blocks =
+      present && format.checkedBlocks(present.subarray(format.storedRange(named, named).from), named)
+    const bytes = parseChunkName(version)!.to - named.from
+    if (blocks?.some((block, nth) => block && nth * CHUNK_BLOCK_BYTES + block.length > bytes)) return false
+    await to.remove(name)
+    await to.create(name, [object!])
+    return true
+  }
+  return false
 }

@@ -85,10 +85,11 @@ export async function loadChunk(
   if (what === undefined) return { blocks }
   const ranges: { from: number; to: number }[] = []
   for (const [nth, block] of blocks().entries()) {
-    if (block !== undefined) continue
-    const from = chunk.from + nth * CHUNK_BLOCK_BYTES
+    const start = chunk.from + nth * CHUNK_BLOCK_BYTES
+    const [from, to] = [start + (block?.length ?? 0), Math.min(start + CHUNK_BLOCK_BYTES, chunk.to)]
+    if (from === to) continue
     if (ranges.at(-1)?.to !== from) ranges.push({ from, to: from })
-    ranges.at(-1)!.to = Math.min(from + CHUNK_BLOCK_BYTES, chunk.to)
+    ranges.at(-1)!.to = to
   }
   const problem = content === undefined ? 'missing' : 'corrupt'
   const isAccepted = (await readLoss(objects, object)) !== undefined

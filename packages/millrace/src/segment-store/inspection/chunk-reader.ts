@@ -100,7 +100,8 @@ export class ChunkReader {
       for (const to = Math.min(chunk.to, localFrom); at < to; ) {
         const start = (at - chunk.from) % CHUNK_BLOCK_BYTES
         const bytes = blocks[(at - chunk.from - start) / CHUNK_BLOCK_BYTES]?.subarray(start, start + to - at)
-        if (bytes === undefined) throw new LogError('damaged', problem!.message, { path: problem!.path })
+        if (bytes === undefined || bytes.length === 0)
+          throw new LogError('damaged', problem!.message, { path: problem!.path })
         yield bytes
         at += bytes.length
       }

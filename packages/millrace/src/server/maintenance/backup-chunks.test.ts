@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
+import { isClusterBackup, openBackup } from '../../cluster/backup/open.ts'
 import { range } from '../../testing/harness/values.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../testing/size.ts'
@@ -16,6 +17,7 @@ import {
 import { Metrics } from '../monitoring/metrics.ts'
 import type { Server } from '../server.ts'
 import { backUp, listStoreBackups, restoreStore } from './backup.ts'
+import { acceptLosses, rebuildChunks, withDirectory } from './chunk-losses.ts'
 import { verify } from './inspection.ts'
 import { repairStore } from './repair.ts'
 
@@ -290,4 +292,53 @@ test("metrics: the time of a server's last backup survives a restart, but not a 
       strictEqual(await gaugeOf(running.server), expected)
       await running.close()
     }
+  }))
+
+for (const isInLog of [false, true])
+  test(`repair: a chunk that has grown since the backup ${isInLog ? 'is completed from the log' : 'loses only the later events'}`, () =>
+    play(async (world, bucket) => {
+      const original = await start(world, { chunkBytes: 4 * 1024 * 1024, localBytesMax: 64 * 1024 * 1024 })
+      const { host } = world.node('tool', { on: world.node('a') })
+      const write = async (from: number, to: number, keepLocalMs: number): Promise<void> => {
+        await original.orders.update({ tiering: { archiveAfterMs: 0, keepLocalMs } })
+        await original.write(from, to)
+        await world.sleep(60_000)
+      }
+      await original.write(0, 1)
+      await write(1, 9, 0)
+      await backUp({ host, ...BACKUP })
+      await write(9, 15, isInLog ? HOUR : 0)
+      await original.close()
+      const name = chunksIn(bucket).at(-1)!
+      for (const one of chunksIn(bucket)) bucket.objects.delete(one)
+
+      const [store, partial] = [{ host, directory: 'data' }, new Set<string>()]
+      await repairStore({ ...store, from: 'backup', onPartial: (one) => partial.add(one) })
+      const rebuilt = await withDirectory(store, (owner) => rebuildChunks(owner, [name], partial))
+      deepStrictEqual(rebuilt, isInLog ? [name] : [])
+      const { damage } = await repairStore({ ...store, isQuick: true })
+      deepStrictEqual(
+        damage.flatMap(({ lost }) => lost!.map(({ from, to }) => [from, to])),
+        isInLog ? [] : [[90_000, 150_000]],
+      )
+      if (!isInLog) await withDirectory(store, (owner) => acceptLosses(owner, [name]))
+
+      const again = await start(world, { chunkBytes: 4 * 1024 * 1024, localBytesMax: 64 * 1024 * 1024 })
+      await again.orders.update({ tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
+      await again.write(15, 16)
+      await world.sleep(HOUR)
+      strictEqual(again.segment().localFrom, 160_000)
+      const events: number[] = []
+      for await (const { value } of again.orders.read({ until: 'tail', onDamage: 'skip' }))
+        events.push(Number.parseInt(value, 10))
+      deepStrictEqual(events, [...range(0, isInLog ? 15 : 9), 15])
+    }))
+
+test("backup: a single server's backup in a bucket is recognised", () =>
+  play(async (world, bucket) => {
+    const { host } = world.node('tool')
+    bucket.objects.set('manifest', Buffer.from('copied'))
+    await rejects(isClusterBackup(host, URL), /Download/)
+    await rejects(openBackup(host, URL), /Download/)
+    await rejects(repairStore({ host, directory: 'data', from: URL }), /Download/)
   }))

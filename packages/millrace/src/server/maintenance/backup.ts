@@ -30,7 +30,7 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
     throw new DiskError(
       'exists',
       to,
-      "A single server's backup needs the path of a directory, not a URL. Back up to a directory, and then copy that to the bucket",
+      "A single server's backup needs the path of a directory, not a URL. Back up to a directory, and then copy that to the bucket. To restore or verify it, download it first",
     )
   if (`${resolve(to)}${sep}`.startsWith(`${resolve(from)}${sep}`))
     throw new DiskError(

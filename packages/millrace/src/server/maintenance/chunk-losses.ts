@@ -1,4 +1,4 @@
-/** Tells what damaged chunks cost, and accepts their loss. Servers keep running, and notice it at their next failed read. */
+/** Tells what damaged chunks cost, and rebuilds them or accepts their loss. Servers notice it at their next failed read. */
 import type { Host } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
 import type { OnProgress } from '../../base/progress.ts'
@@ -11,7 +11,7 @@ import { type LostOffsets, offsetsLostAt } from '../../kafka/loss/cost.ts'
 import { acceptedLoss, type ReadBytes } from '../../kafka/loss/holes.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { owningStreamOf, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
-import { ChunkFormat, parseChunkName } from '../../segment-store/archive/chunk-format.ts'
+import { CHUNK_BLOCK_BYTES, ChunkFormat, parseChunkName } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
 import { Objects } from '../../segment-store/archive/objects.ts'
 import { checkIdentity } from '../../segment-store/archive/ownership.ts'
@@ -22,6 +22,7 @@ import { archiveFileOf } from '../../segment-store/inspection/chunk-reader.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import { readContents, type StoredSegment } from '../../segment-store/inspection/contents.ts'
 import { readSegment } from '../../segment-store/inspection/describe.ts'
+import { eventsBefore } from '../../segment-store/state/segment-index.ts'
 import { inspect, type InspectionOptions } from './inspection.ts'
 
 const CACHE_BYTES = 32 * 1024 * 1024
@@ -113,10 +114,7 @@ export async function costsOf(
   names: readonly string[],
 ): Promise<Map<string, ChunkCost | 'intact'>> {
   const { objects, store } = owner
-  const bySegment = Map.groupBy(
-    names.toSorted(),
-    (name) => `${parseChunkName(name)?.container}/${parseChunkName(name)?.id}`,
-  )
+  const bySegment = groupBySegment(names)
   const affected: [StoredSegment, string[]][] = []
   const members: StoredSegment['segment'][] = []
   for await (const stored of owner.segments) {
@@ -163,6 +161,53 @@ export async function costsOf(
   return costs
 }
 
+/**
+ * Writes damaged chunks again from the log, and resolves with their names. The log must have all of a chunk, because its
+ * object is removed first. For those in `partial`, whose start a backup has, the log needs only the rest.
+ */
+export async function rebuildChunks(
+  owner: ChunkOwner,
+  names: readonly string[],
+  partial: ReadonlySet<string>,
+): Promise<string[]> {
+  const { host, objects, store } = owner
+  await checkIdentity(objects, store, (name) => objects.read(name))
+  const bySegment = groupBySegment(names)
+  const done: string[] = []
+  for await (const stored of owner.segments)
+    for (const name of bySegment.get(`${stored.container}/${stored.segment.id}`) ?? []) {
+      const { container, segment } = stored
+      const format = new ChunkFormat(store, container, segment)
+      const chunk = segment.chunks?.find(parseChunkName(name)!.from)
+      if (chunk === undefined || format.nameOf(chunk) !== name || chunk.from < segment.startOffset) continue
+      if (chunk.from < segment.localFrom && !partial.has(name)) continue
+      const read = readerOf(owner, stored, format)
+      const bytes = await read(chunk.from, chunk.to).catch((error: unknown) => {
+        if (!(error instanceof LogError && error.code === 'damaged')) throw error
+      })
+      if (bytes === undefined) continue
+      // Only a running container can convert its times, so these bounds are wide.
+      const times = { firstMs: 0, lastMs: host.clock.now() }
+      const object = format.allocate(chunk, { ...times, eventsBefore: eventsBefore(segment, chunk.from) })
+      for (let at = chunk.from; at < chunk.to; at += CHUNK_BLOCK_BYTES) {
+        bytes.copy(format.blockOf(object, chunk, at), 0, at - chunk.from)
+        format.seal(object, chunk, at)
+      }
+      await objects.remove(name)
+      await objects.create(name, [object])
+      await objects.remove(lostName(name))
+      done.push(name)
+    }
+  return done
+}
+
+function groupBySegment(names: readonly string[]): Map<string, string[]> {
+  return Map.groupBy(
+    names.toSorted(),
+    (name) => `${parseChunkName(name)?.container}/${parseChunkName(name)?.id}`,
+  )
+}
+
 /** Idempotent. Rejects with `ControllerError` `invalid-argument`, before any change, unless each name is a damaged chunk. */
 export async function acceptLosses(owner: ChunkOwner, names: readonly string[]): Promise<ChunkCost[]> {
   const found = await costsOf(owner, names)
@@ -179,7 +224,7 @@ export async function acceptLosses(owner: ChunkOwner, names: readonly string[]):
     if (cost === 'intact') throw refusal('is intact')
     if (cost.isInLog)
       throw refusal(
-        'is not lost, because the log still has its events. Remove what is left of it and restart its server, which uploads it again',
+        'is not lost, because the log still has its events. Run `millrace repair` with --rebuild instead',
       )
     return cost
   })

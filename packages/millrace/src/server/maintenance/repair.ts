@@ -26,6 +26,12 @@ export async function repairStore(options: Options): Promise<Repaired> {
     from,
     onProgress,
   } = options
+  if (from?.includes('://'))
+    throw new DiskError(
+      'not-found',
+      from,
+      "A single server's backup can be read only from a directory. Download it, and pass the path as --from",
+    )
   const backup = from === undefined ? undefined : await readBackupManifest(disk, from)
   if (from !== undefined && backup === undefined)
     throw new DiskError('not-found', from, `There is no backup of a single server in ${from}. Check --from`)
@@ -78,7 +84,7 @@ async function putBack(options: Options, backupOf: string, damage: readonly Dama
     for (const { kind, object } of damage) if (kind === 'chunk') wanted.add(object)
     const names = [...wanted].filter((name) => parseChunkName(name)!.term < sharedBelow)
     return withObjects(options, chunksUrlOf(options.from!), (from) =>
-      putBackChunks({ from, to, store, onProgress }, names),
+      putBackChunks({ from, to, store, onProgress, onPartial: options.onPartial }, names),
     )
   })
 }

@@ -1,5 +1,5 @@
 import { match, strictEqual } from 'node:assert/strict'
-import { rm } from 'node:fs/promises'
+import { readdir, rm, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../index.ts'
@@ -34,5 +34,21 @@ test('repair: names the offsets of a lost chunk, and accepts its loss while the 
     const accept = /give up its events: millrace (.*)/.exec(listed.stdout)![1]!.split(' ')
     strictEqual((await millrace([...accept, 'store'])).status, 2)
     match((await millrace(accept)).stdout, /^Accepted the loss of streams/)
+    strictEqual((await millrace(repair)).status, 0)
+  }))
+
+test('repair: offers only --rebuild for a chunk that the log still has', () =>
+  inDirectory(async (root) => {
+    {
+      await using store = await open(`${root}/data`, { archive: `${root}/archive` })
+      const stream = store.stream('shop/orders', { key: null, create: { tiering: { archiveAfterMs: 0 } } })
+      await stream.write('tea')
+      while (!(await stream.info()).tiers?.archived) await sleep(50)
+    }
+    const names = await readdir(`${root}/archive/streams`, { recursive: true })
+    await writeFile(`${root}/archive/streams/${names.find((name) => /\/0{16}-/.test(name))}`, 'junk')
+    const repair = ['repair', '--data', `${root}/data`]
+    match((await millrace(repair)).stdout, /Nothing is lost.*\n.* --rebuild\n$/)
+    match((await millrace([...repair, '--rebuild'])).stdout, /^Rebuilt streams.*\nNo damage is left/)
     strictEqual((await millrace(repair)).status, 0)
   }))

@@ -6,6 +6,7 @@ import {
   type ChunkCost,
   type ChunkOwner,
   costsOf,
+  rebuildChunks,
   withCluster,
   withDirectory,
 } from '../../../server/maintenance/chunk-losses.ts'
@@ -48,6 +49,8 @@ interface Options extends StorageFlags {
 type Damage = Repaired['damage'][number]
 
 interface Outcome extends Repaired {
+  /** The chunks of which a backup had only the start. */
+  readonly partial: readonly string[]
   readonly accepted: readonly ChunkCost[]
   /** Of the chunks in `damage`. */
   readonly costs: Awaited<ReturnType<typeof costsOf>> | undefined
@@ -71,57 +74,103 @@ export function repairCommand(terminal: Terminal): Command {
     .action(async (options: Options) => {
       const storage = storageOf(options)
       const outcome = await withProgress(terminal, async (watched): Promise<Outcome> => {
+        const partial = new Set<string>()
         const how = {
           ...watched,
           host: nodeHost(),
           from: options.from,
           rebuilds: options.rebuild,
           isQuick: options.quick,
+          onPartial: (name: string) => void partial.add(name),
         }
         const [cluster, server] = [storage && { ...how, ...storage }, { ...how, directory: options.data }]
         const withOwner = <T>(use: (owner: ChunkOwner) => Promise<T>): Promise<T> =>
           cluster ? withCluster(cluster, use) : withDirectory(server, use)
+        // Other damage may be the reason for a failure, and must still be listed.
+        const noting =
+          (what: string) =>
+          (error: Error): undefined => {
+            watched.signal.throwIfAborted()
+            terminal.note(`${what}: ${error.message}`)
+          }
         const found: Repaired = checksAll(options)
           ? await (cluster ? repairCluster(cluster) : repairStore(server))
           : { repaired: [], damage: [], unchecked: [] }
+        const wanted = rebuilds(options) ? chunksIn(found.damage) : []
+        const rebuilt = new Set(
+          wanted.length === 0
+            ? []
+            : await withOwner((owner) => rebuildChunks(owner, wanted, partial)).catch(
+                noting('Cannot rebuild chunks from the log'),
+              ),
+        )
+        const repaired = [
+          ...found.repaired,
+          ...Array.from(rebuilt, (object) => ({ object, how: 'rebuilt' as const })),
+        ]
         const names = new Set(options.acceptLoss)
-        for (const { object } of found.repaired) names.delete(object)
+        for (const { object } of repaired) names.delete(object)
         const accepted = names.size === 0 ? [] : await withOwner((owner) => acceptLosses(owner, [...names]))
-        const damage = found.damage.filter(({ object }) => !names.has(object))
-        const chunks = damage.flatMap(({ kind, object }) => (kind === 'chunk' ? object : []))
+        const damage = found.damage.filter(({ object }) => !names.has(object) && !rebuilt.has(object))
+        const chunks = chunksIn(damage)
         const costs =
           chunks.length === 0
             ? undefined
-            : await withOwner((owner) => costsOf(owner, chunks)).catch((error: Error) => {
-                watched.signal.throwIfAborted()
-                // Other damage may be the reason, and must still be listed.
-                terminal.note(`Cannot tell which Kafka offsets are lost: ${error.message}`)
-                return undefined
-              })
-        return { ...found, damage, accepted, costs }
+            : await withOwner((owner) => costsOf(owner, chunks)).catch(
+                noting('Cannot tell which Kafka offsets are lost'),
+              )
+        return {
+          ...found,
+          repaired,
+          partial: [...partial].filter((name) => !rebuilt.has(name)),
+          damage,
+          accepted,
+          costs,
+        }
       })
       await report(terminal, options, outcome)
     })
 }
 
 /** Reading every chunk can take days, and a partition may be waiting for `--accept-loss`. */
-function checksAll({ acceptLoss, from, rebuild }: Options): boolean {
-  return acceptLoss === undefined || from !== undefined || rebuild !== undefined
+function checksAll(options: Options): boolean {
+  return options.acceptLoss === undefined || rebuilds(options)
+}
+
+function rebuilds({ from, rebuild }: Options): boolean {
+  return from !== undefined || rebuild !== undefined
+}
+
+function chunksIn(damage: readonly Damage[]): string[] {
+  return damage.flatMap(({ kind, object }) => (kind === 'chunk' ? object : []))
 }
 
 async function report(
   terminal: Terminal,
   options: Options,
-  { repaired, unchecked, costs, ...outcome }: Outcome,
+  { repaired, partial, unchecked, costs, ...outcome }: Outcome,
 ): Promise<void> {
   const damage = outcome.damage.map((one) => {
     const chunk = costs?.get(one.object)
     const cost =
       typeof chunk === 'object' ? { cost: showCost(chunk), kafka: chunk.kafka } : { cost: costOf(one) }
-    return { ...one, ...cost, next: remediesOf(one, options) }
+    const known = typeof chunk === 'object' ? chunk : undefined
+    // The scan ran before the start of the chunk was put back.
+    const rest = known &&
+      partial.includes(one.object) && {
+        lost: known.bytes.map((range) => ({ stream: known.stream, segment: known.segment, ...range })),
+      }
+    return {
+      ...one,
+      ...cost,
+      ...rest,
+      next: known?.isInLog ? [remedyFromLog(options)] : remediesOf(one, options),
+    }
   })
   const accepted = outcome.accepted.map((one) => ({ ...one, cost: showCost(one) }))
   const lines = repaired.map(({ object, how }) => `${how === 'rebuilt' ? 'Rebuilt' : 'Put back'} ${object}`)
+  for (const object of partial)
+    lines.push(`Put back the start of ${object}, which has grown since the backup`)
   for (const { object, cost } of accepted) lines.push(`Accepted the loss of ${object}`, `  Cost: ${cost}`)
   for (const { object, problem, cost, next } of damage)
     lines.push(
@@ -135,7 +184,7 @@ async function report(
   const ok = damage.length + unchecked.length === 0
   if (ok && checksAll(options))
     lines.push(repaired.length + accepted.length > 0 ? 'No damage is left' : 'Found nothing to repair')
-  await terminal.result(options, { ok, repaired, accepted, damage, unchecked }, lines.join('\n'))
+  await terminal.result(options, { ok, repaired, partial, accepted, damage, unchecked }, lines.join('\n'))
   if (!ok) throw new CommandError(Exit.failed, `Found ${showCount(damage.length, 'damaged object')}`)
 }
 
@@ -153,6 +202,16 @@ function costOf({ kind, containers = [], lost = [] }: Damage): string {
   if (kind === 'chunk') return shown || 'no data while the log still has its events'
   if (containers.length === 0) return shown || "see 'millrace verify'"
   return `no node can load ${containers.length === 1 ? 'container' : 'containers'} ${containers.toSorted((one, other) => one - other).join(', ')}. The other containers are served${shown && `. Lost: ${shown}`}`
+}
+
+/** A chunk whose start is truncated needs a new name, which only its server can record. */
+function remedyFromLog(options: Options): Remedy {
+  const command = ['millrace repair', ...flagsOf(options, storageOf(options) !== undefined)].join(' ')
+  if (!rebuilds(options)) return { command: `${command} --rebuild` }
+  return {
+    when: 'once all other damage is repaired, remove the object and restart its server, which uploads it again. Then',
+    command,
+  }
 }
 
 /** Leaves out what this run has tried. */
