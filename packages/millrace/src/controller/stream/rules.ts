@@ -72,7 +72,7 @@ function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
 }
 
 /** `why` gets the value of the role. */
-type Refusal = readonly [code: RefusalCode, why: (name: string) => string]
+type Refusal = readonly [code: RefusalCode, why: (name: string, stream: string) => string]
 
 const OK = undefined
 const SEALED: Refusal = ['sealed', () => 'it is sealed']
@@ -85,8 +85,7 @@ const MIRROR: Refusal = [
 /** Clients seal a stream before they delete it, and a seal is permanent. So sealing is refused too. */
 const PROTECTED: Refusal = [
   'conflict',
-  () =>
-    'it is protected against sealing and deletion. To lift that, run `millrace stream update --no-protect`',
+  (_, stream) => `it is protected. To lift that, run \`millrace stream update ${stream} --no-protect\``,
 ]
 const INCOMPLETE: Refusal = ['conflict', () => 'its first copy is not complete. Promote it once it is']
 const TARGET: Refusal = [
@@ -269,8 +268,9 @@ export async function refusalOf(
   for (const role of Object.keys(RULES) as Role[])
     for (const change of roles[role] ? changes : []) {
       const cell = RULES[role][change]
+      const verb = cell === PROTECTED && change === 'seal' ? 'seal or delete' : CHANGES[change]
       if (cell !== OK && !(cell === NOT_SEALED && changes.includes('seal')))
-        return refuse(cell[0], `Cannot ${CHANGES[change]} stream ${name}: ${cell[1](String(roles[role]))}`)
+        return refuse(cell[0], `Cannot ${verb} stream ${name}: ${cell[1](String(roles[role]), name)}`)
     }
   return undefined
 }

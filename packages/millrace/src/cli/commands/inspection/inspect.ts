@@ -27,7 +27,7 @@ Examples:
   millrace inspect segments shop/ --data /mnt/backup/monday
   millrace inspect segment 'shop/orders/0.#epoch.0' --data ./data
   millrace inspect roster --cluster archive --archive s3://bucket/prefix
-  millrace inspect backups --data s3://backups/orders`
+  millrace inspect backups s3://backups/orders`
 
 interface Call extends SourceOptions {
   readonly view: StoreView
@@ -73,8 +73,12 @@ export function inspectCommand(terminal: Terminal): Command {
   ).action(async (options: SourceOptions) => printFields(options, await rosterOf(terminal, options)))
 
   addSourceOptions(
-    parent.command('backups').description('list the backups in a directory or at a URL'),
-  ).action(async (options: SourceOptions) => {
+    parent
+      .command('backups')
+      .description('list the backups in a directory or at a URL')
+      .argument('[backups]', 'the same as --data'),
+  ).action(async (data: string | undefined, flags: SourceOptions) => {
+    const options = data === undefined ? flags : { ...flags, data, hasDataFlag: true }
     const backups = await backupsOf(terminal, options)
     await printRows(
       options,

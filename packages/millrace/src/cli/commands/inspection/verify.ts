@@ -26,7 +26,8 @@ Examples:
   millrace verify s3://backups/orders`
 
 const SOURCES = { stopped: 'store', running: 'running store', backup: 'backup' } as const
-const BACKUP_REMEDY = 'Found corruption. Keep your other backups, and back up again to a new directory.'
+const BACKUP_REMEDY =
+  'Found corruption. Keep your other backups, and back up again to a new directory or prefix. Later backups to this one can share the damage.'
 
 interface Options extends SourceOptions {
   readonly local?: true
@@ -142,9 +143,10 @@ async function verifySingle(source: InspectionOptions & Watched, options: Option
   const { lost = [], hasQuarantine = false, ...counts } = value ?? {}
   const dataLost = value === undefined || hasQuarantine || lost.length > 0
   let remedy = 'Found corruption, but no data is lost. Check the disk.'
-  if (value?.archive?.corruptChunks === problems.length)
-    remedy = `Found corrupt or missing chunks. Put back intact copies, for example older versions of the objects.${kind === 'backup' ? '' : ' If the log still has the events of a chunk, remove the object and restart the store, which uploads it again. `millrace repair` shows what else can be done.'}`
-  else if (kind === 'backup') remedy = BACKUP_REMEDY
+  if (kind === 'backup') remedy = BACKUP_REMEDY
+  else if (value?.archive?.corruptChunks === problems.length)
+    remedy =
+      'Found corrupt or missing chunks. To see what can be done, run `millrace repair` with the same --data.'
   else if (dataLost)
     remedy =
       'Found corruption, and data is lost. Check the disk, then put back intact copies of these files or restore a backup.'

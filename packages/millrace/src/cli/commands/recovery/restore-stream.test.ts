@@ -42,6 +42,7 @@ test('stream restore: a protected topic is unprotected, deleted, and restored fr
       `${ready.http}/v1/scopes/shop/streams/orders`,
     ])
       strictEqual((await fetch(target, { method: 'DELETE' })).status, 409, target)
+    match(await live('stream delete shop/orders --yes', 1), /delete stream.*update shop\/orders --no-protect/)
     await live('stream update shop/orders --no-protect')
     await live('stream delete shop/orders --yes')
     match(await live('stream undelete shop/orders', 2), /stream restore shop\/orders --from rescue/)

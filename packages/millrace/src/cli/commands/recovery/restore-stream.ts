@@ -43,6 +43,11 @@ export function addRestoreVerbs(command: Command, terminal: Terminal): void {
       const { from } = options
       const { scope, name } = parseName(text)
       const stream = scopedName(scope, name)
+      if (from.includes('/'))
+        throw new CommandError(
+          Exit.usage,
+          `--from takes the name of a site, not a path or a URL. Serve the backup as a site first:\n${stepsFor(stream)}`,
+        )
       const { state, movedGroups, omitted } = await withProgress(terminal, (watched) =>
         withController(options, (controller) => restore(controller, { scope, stream: name, from }, watched)),
       )

@@ -1,6 +1,7 @@
 import { match, strictEqual } from 'node:assert/strict'
-import { readFile, writeFile } from 'node:fs/promises'
+import { readFile, rm, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../index.ts'
 import { millrace } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
@@ -63,4 +64,22 @@ test('restore: a server becomes a cluster and a server again, and keeps its user
     await run([...toServer, ...users, '--json'], 0, /"users":"\S+new\/users","number":1,/)
     strictEqual(await readFile(`${root}/new/users`, 'utf8'), text)
     await run(['read', 'shop/orders', '--data', `${root}/new`], 0, /tea/)
+  }))
+
+test('restore: takes the archive from --config, and the commands around it say what to do', () =>
+  inDirectory(async (root) => {
+    await using store = await open(`${root}/old`, { archive: `${root}/archive` })
+    const tiering = { archiveAfterMs: 0, keepLocalMs: 0 }
+    const stream = store.stream('shop/orders', { key: null, create: { tiering } })
+    await stream.write('tea')
+    while ((await stream.info()).tiers?.local !== 0) await sleep(50)
+    const backups = `${root}/backups`
+    await run(['backup', backups, '--data', `${root}/old`], 0, /1 chunk/)
+    await writeFile(`${root}/new.json`, JSON.stringify({ data: `${root}/new`, archive: `${root}/second` }))
+    await run(['restore', backups, '--config', `${root}/new.json`], 0, /Its archive is \S+second/)
+    await run(['inspect', 'backups', backups], 0, /^1 /m)
+    await run(['stream', 'restore', 'shop/orders', '--from', backups], 2, /--rescue/)
+    await run(['verify', 'gs://backups'], 2, /URL of the backups/)
+    await rm(`${backups}/chunks/streams`, { recursive: true })
+    await run(['verify', backups], 1, /back up again to a new/)
   }))

@@ -5,7 +5,7 @@ import { Command, Option } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
 import { textOfFile } from '../../../base/parsing/text.ts'
 import { archiveUrlOf } from '../../../server/archive-url.ts'
-import { SETTINGS } from '../../../server/config.ts'
+import { readConfig, SETTINGS } from '../../../server/config.ts'
 import type { Restored, RestoreOptions } from '../../../server/maintenance/restore.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
@@ -35,6 +35,7 @@ interface Outcome extends Omit<Restored, 'hasAuthentication'> {
 const RESTORE_HELP = `
 Creates a single server's store (--data) or a cluster (--cluster) from a backup of either kind. The directory and the
 archive must be empty. If the command is interrupted, run it again. No server or node starts on an unfinished restore.
+Without --data, the directory and the archive can come from --config or the environment.
 
 The restored store has a new identity, so clients treat it as a different store, and both can run at once. On the
 original's BookKeeper, give it its own name with ?cluster=NAME.
@@ -51,9 +52,9 @@ Examples:
   millrace restore s3://backups/shop --backup 6 --cluster 'zk://zk1:2181/ledgers?cluster=two' --archive s3://bucket/two`
 
 const UNLOCKED =
-  'The backup has no users, so nodes on localhost require no authentication until one has started with it.'
+  'The backup has no users, so nodes on localhost require no authentication. To require it, start every node with --users FILE.'
 /** A single server does not store that it uses OIDC, so its backup cannot tell. */
-const NO_OIDC = 'No backup has OIDC settings. If the original used OIDC, start with its --oidc-* flags.'
+const NO_OIDC = 'If the original used OIDC instead, start with its --oidc-* flags.'
 
 export function restoreCommand(terminal: Terminal): Command {
   const command = new Command('restore').description('create a store or a cluster from a backup')
@@ -98,7 +99,8 @@ export function restoreCommand(terminal: Terminal): Command {
       })
       const at = new Date(atMs).toISOString()
       const text = [
-        `Restored ${storage?.archive ?? options.data} as of ${at}: ${showBytes(bytes)}`,
+        `Restored ${storage?.archive ?? options.data} as of ${at}: ${showBytes(bytes)} written`,
+        'A backup can be larger than that, because its log also has overhead, and events that are archived or deleted.',
         ...lines,
         ...(warnings > 0
           ? ['The backup was damaged. Run `millrace verify` on the new store to see what is lost.']
@@ -202,7 +204,10 @@ function quoted(text: string): string {
   return /^[\w./:,@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }
 
-function archiveOf({ archive, data }: Options): string | undefined {
+/** With `--data`, the configuration describes another store, so its archive does not apply. */
+function archiveOf({ archive, data, config, hasDataFlag, chunks }: Options): string | undefined {
+  if (archive === undefined && chunks && hasDataFlag !== true)
+    return readConfig({ flags: {}, env: process.env, file: config }).archive
   try {
     return archive === undefined ? undefined : archiveUrlOf(archive, data)
   } catch (cause) {
