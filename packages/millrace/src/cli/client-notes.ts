@@ -17,7 +17,8 @@ export async function withClientNotes<T>(terminal: Terminal, run: () => Promise<
         to === undefined ? `Any events from byte ${from} on` : `${showCount(to - from, 'byte')} of events`
       const reason =
         error === undefined ? 'were truncated before they could be read' : 'are corrupt and were skipped'
-      terminal.note(`${missed} in ${segment} ${reason}`)
+      const range = error === undefined || to === undefined ? '' : ` (bytes ${from} to ${to})`
+      terminal.note(`${missed} in ${segment} ${reason}${range}`)
     }
     if (diagnostic.kind === 'reader-silent')
       terminal.note(

@@ -94,7 +94,12 @@ export function startController(parts: {
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
     hasArchive: store.archive !== undefined,
-    sites: { storeId: store.publicId, transport: settings.listen?.transport ?? 'grpc', topics: parts.topics },
+    sites: {
+      storeId: store.publicId,
+      transport: settings.listen?.transport ?? 'grpc',
+      topics: parts.topics,
+      recordedLosses: store.archive?.recordedLosses,
+    },
     leaders: parts.leaders,
     history: settings.history,
     isRescue: settings.rescue,

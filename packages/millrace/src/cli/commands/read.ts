@@ -53,6 +53,7 @@ interface ReadOptions extends ServerOption, KeyOptions {
   readonly max?: number
   readonly json?: boolean
   readonly raw?: boolean
+  readonly skipDamaged?: boolean
 }
 
 export function readCommand(terminal: Terminal): Command {
@@ -78,6 +79,7 @@ export function readCommand(terminal: Terminal): Command {
     .option('-f, --follow', 'keep waiting for new events')
     .option('--group <name>', 'read as a member of this reader group')
     .addOption(new Option('--max <n>', 'exit after n events').argParser(parsePositiveInteger))
+    .option('--skip-damaged', 'continue after lost or corrupt events, and name each gap on stderr')
     .option('--raw', 'do not decode Avro, Protobuf and JSON events that begin with a schema id')
     .option('--json', 'print each event as a JSON object')
   return addServerOption(addKeyOptions(command))
@@ -157,8 +159,14 @@ function openReader(
   const stream = rawStream(store, name, options.keys)
   const until = options.follow === true ? {} : { until: options.until ?? 'tail' }
   const start = from === undefined ? {} : { from }
-  if (group === undefined) return stream.read({ ...start, ...until, last, key, tombstones: true, signal })
-  return groupOf(store, name, group, start).reader({ ...until, tombstones: true, signal })
+  const common = {
+    ...until,
+    tombstones: true,
+    onDamage: options.skipDamaged ? 'skip' : 'throw',
+    signal,
+  } as const
+  if (group === undefined) return stream.read({ ...start, ...common, last, key })
+  return groupOf(store, name, group, start).reader(common)
 }
 
 function groupOf(

@@ -5,6 +5,8 @@ import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
+import type { SegmentRange } from '../../protocol/admin/mirror-rounds.ts'
+import type { StreamName } from '../../protocol/names.ts'
 import type { Aliases } from '../aliases/aliases.ts'
 import type { Names } from '../names/names.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
@@ -25,6 +27,8 @@ export interface SiteOptions {
   readonly transport: 'grpc' | 'local'
   /** Loads this node's Kafka broker. */
   readonly topics: () => Promise<MirroredTopics>
+  /** Where the stream may have accepted losses. Undefined without an archive. */
+  readonly recordedLosses?: ((name: StreamName) => Promise<readonly SegmentRange[]>) | undefined
 }
 
 export interface MirrorParts extends SiteOptions {

@@ -11,6 +11,15 @@ export interface RoundRequest {
   readonly sinceEpoch?: number | undefined
   /** The `digest` of an earlier round. The source then waits up to a second for a round that differs. */
   readonly unless?: string | undefined
+  /** Also asks for `loss`, which costs requests to the source's archive. */
+  readonly findsLoss?: boolean | undefined
+}
+
+/** The bytes of a segment, from `from` to before `to`. */
+export interface SegmentRange {
+  readonly segment: string
+  readonly from: number
+  readonly to: number
 }
 
 export interface RoundEpoch {
@@ -112,8 +121,8 @@ export interface StepDownResponse {
 
 /* biome-ignore format: one line an RPC */
 export interface MirrorSourceService {
-  /** Takes a cut between commits. Without `round`, there is no such stream. */
-  getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round }>
+  /** Takes a cut between commits. Without `round`, there is no such stream. `loss` is one of its accepted losses. */
+  getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round; readonly loss?: SegmentRange }>
   /** Makes the source a mirror of its successor. Idempotent. */
   stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse>
   /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read, also those of its aliases. */

@@ -2,6 +2,7 @@
 import { assert } from '../../base/assert.ts'
 import type { Host } from '../../base/host.ts'
 import type { ObjectStore } from '../../base/object-store.ts'
+import type { StreamName } from '../../protocol/names.ts'
 import { type Task, Tasks } from '../../base/concurrency/tasks.ts'
 import type { ArchivedChunk } from '../../protocol/segment/archived-chunk.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -15,7 +16,7 @@ import { Acls } from './acls.ts'
 import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile } from './archive-file.ts'
 import { Archiver } from './archiver.ts'
 import { ChunkFormat, prefixOfChunk, storedBytesOf } from './chunk-format.ts'
-import { listLosses, lostName, readLoss } from './losses.ts'
+import { listLosses, listLossesOf, lostName, readLoss } from './losses.ts'
 import { Objects, type ObjectsEvent } from './objects.ts'
 import { attach, type Claim, Ownership, refuseCluster, STORE_NAME } from './ownership.ts'
 import { Pieces } from './pieces.ts'
@@ -188,6 +189,10 @@ export class Archive implements ContainerArchive {
   get isOwner(): boolean {
     return this.#ownership.isOwner
   }
+
+  /** See `listLossesOf`. */
+  readonly recordedLosses = (name: StreamName): ReturnType<typeof listLossesOf> =>
+    listLossesOf(this.objects, name)
 
   /** See `Archiver`. */
   flush(): void {

@@ -1,7 +1,11 @@
 /** The losses that an operator has accepted. Each is an object `lost/NAME` in the archive. See docs/formats/chunks.md. */
 import type { ByteRange } from '../../base/object-store.ts'
+import type { SegmentRange } from '../../protocol/admin/mirror-rounds.ts'
+import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { segmentName, type StreamName } from '../../protocol/names.ts'
 import type { LostRange } from '../../protocol/wire/coded-message.ts'
 import type { Segment } from '../state/segment.ts'
+import { parseChunkName, streamPrefix } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
 
 const LOST_PREFIX = 'lost/'
@@ -16,6 +20,30 @@ export async function listLosses(objects: Pick<Objects, 'list'>): Promise<Set<st
   const names = new Set<string>()
   await objects.list(LOST_PREFIX, ({ name }) => names.add(name.slice(LOST_PREFIX.length)))
   return names
+}
+
+/** The ranges in which a stream may have accepted losses. A chunk's name does not tell an order log from its bases. */
+export async function listLossesOf(
+  objects: Pick<Objects, 'list'>,
+  { scope, stream }: StreamName,
+): Promise<SegmentRange[]> {
+  const ranges: SegmentRange[] = []
+  for (const directory of [stream, `${stream}_kafka`]) {
+    const prefix = lostName(streamPrefix(scope, directory))
+    await objects.list(prefix, ({ name }) => {
+      const chunk = parseChunkName(name.slice(LOST_PREFIX.length))
+      if (chunk === undefined) return
+      const [epoch, number] = name.slice(prefix.length).split('-', 2).map(Number) as [number, number]
+      const segments =
+        directory === stream
+          ? [segmentName({ scope, stream, epoch, number })]
+          : (['log', 'base0', 'base1'] as const).map((part) =>
+              partitionSegmentName({ scope, stream }, number, part),
+            )
+      for (const segment of segments) ranges.push({ segment, from: chunk.from, to: chunk.to })
+    })
+  }
+  return ranges
 }
 
 /** The record of an accepted loss, or undefined. Only its existence matters, so it cannot be corrupt. */

@@ -1,7 +1,11 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
+import { glob, rm } from 'node:fs/promises'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { open } from '../../../index.ts'
 import { millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
+import { slowTest } from '../../../testing/size.ts'
 
 async function run(line: string, status = 0, input = ''): Promise<string> {
   const { stdout, stderr, ...outcome } = await millrace(line.split(' '), { input })
@@ -61,3 +65,47 @@ test('stream restore: a protected topic is unprotected, deleted, and restored fr
     await live('site remove rescue')
     await run(`write shop/orders --server ${rescue.ready.controller}`, 0, '"not fenced"\n')
   }))
+
+for (const [kind, policy, flags] of [
+  ['stream', {}, ''],
+  ['topic', { partitions: 1 }, ' --partitions 1'],
+] as const)
+  slowTest(
+    `stream restore: the remedy for a ${kind} with an accepted loss copies all intact events, and names the gap`,
+    () =>
+      inDirectory(async (root) => {
+        {
+          await using store = await open(`${root}/live`, { archive: `${root}/archive` })
+          const create = { ...policy, tiering: { archiveAfterMs: 0, keepLocalMs: 0 } }
+          const stream = store.stream<string>('shop/orders', { key: null, create })
+          for (const letter of 'abc') {
+            // A small chunk would be written again with the next one.
+            await stream.write(letter.repeat(1_500_000))
+            while ((await stream.info()).tiers?.local !== 0) await sleep(50)
+          }
+        }
+        const chunks = await Array.fromAsync(glob('streams/shop/*/*/*', { cwd: `${root}/archive` }))
+        const lost = chunks.toSorted()[1]!
+        await rm(`${root}/archive/${lost}`)
+        await run(`repair --data ${root}/live --accept-loss ${lost}`)
+        await run(`backup ${root}/backups --data ${root}/live`)
+        await run(`restore ${root}/backups --data ${root}/rescue --archive ${root}/rescue-archive`)
+        const rescue = await serveProcess(`${root}/rescue`, ['--rescue'])
+        await using _rescue = rescue.server
+        const { server, ready } = await serveProcess(`${root}/live`, [])
+        await using _live = server
+        const live = (line: string, status = 0, input = '') =>
+          run(`${line} --server ${ready.controller}`, status, input)
+        await live('stream delete shop/orders --yes')
+        await live(`site add rescue ${rescue.ready.controller}`)
+
+        const refusal = await live('stream restore shop/orders --from rescue', 1)
+        const [, read, write] = /`millrace (read .*) \| millrace (write .*?)`/.exec(refusal)!
+        await live(`stream create shop/orders${flags}`)
+        const { stdout, stderr, status } = await millrace(read!.split(' '))
+        strictEqual(status, 0, stderr)
+        match(stderr, /were skipped \(bytes \d+ to \d+\)/)
+        await live(write!, 0, stdout)
+        strictEqual((await live('read shop/orders')).replaceAll(/"(.).*\n/g, '$1'), 'ac')
+      }),
+  )

@@ -2,8 +2,11 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../../base/concurrency/queues.ts'
 import type { StreamPolicy } from '../../../protocol/admin/policy.ts'
+import { acceptLosses, withCluster } from '../../../server/maintenance/chunk-losses.ts'
 import { startServer } from '../../../server/server.ts'
 import { backUpTo, hostOf, restoreAs } from '../../../testing/cluster/backups.ts'
+import { storageOn } from '../../../testing/cluster/cuts.ts'
+import { CLUSTER_ARCHIVE } from '../../../testing/cluster/sim-cluster.ts'
 import { Kafka } from '../../../testing/combined/kafka.ts'
 import { range } from '../../../testing/harness/values.ts'
 import { type SimSite, SimSites } from '../../../testing/mirrors/sim-sites.ts'
@@ -98,6 +101,43 @@ async function play(scenario: (scene: Scene) => Promise<void>, seed = 1): Promis
     world.node('rescue').crash()
   })
 }
+
+/** Archives the events 0 to 9, and accepts the loss of their chunks. */
+async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
+  const { world } = scene
+  await scene.stream().create({ ...policy, tiering: { archiveAfterMs: 500, keepLocalMs: 0 } })
+  await scene.write(0, 10)
+  await world.sleep(4000)
+  const { objects } = world.bucket(CLUSTER_ARCHIVE)
+  const names = [...objects.keys()].filter((name) => name.startsWith('streams/default/s'))
+  ok(names.length > 0)
+  for (const name of names) objects.delete(name)
+  await withCluster(storageOn(world, 'repair'), (owner) => acceptLosses(owner, names))
+}
+
+for (const [kind, policy] of Object.entries(KINDS))
+  test(`stream restore: ${kind} with an accepted loss is refused before it is created`, () =>
+    play(async (scene) => {
+      await loseChunks(scene, policy)
+      await scene.backUp()
+      await scene.stream().delete()
+      await rejects(scene.restore(), /accepted loss \(bytes 0 to \d+ of .*--skip-damaged/)
+      strictEqual((await scene.live.controller.checkStreamExists(REQUEST)).exists, false)
+    }))
+
+test('stream restore: an accepted loss that was truncated is no obstacle', () =>
+  play(async (scene) => {
+    await loseChunks(scene, {})
+    await scene.stream().truncate('tail')
+    await scene.write(10, 12)
+    await scene.backUp()
+    const { objects } = scene.world.bucket('s3://rescue')
+    for (const [name, object] of scene.world.bucket(CLUSTER_ARCHIVE).objects)
+      if (name.startsWith('lost/')) objects.set(name, object)
+    await scene.stream().delete()
+    await scene.restore()
+    deepStrictEqual(await scene.read('new'), [10, 11])
+  }))
 
 for (const [kind, policy] of Object.entries(KINDS)) {
   test(`stream restore: ${kind} returns, and no group skips an event`, () =>

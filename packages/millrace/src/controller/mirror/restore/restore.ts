@@ -5,7 +5,8 @@
  * The stream's record holds all progress, and each step can be repeated. The groups move before the fork, while nothing can be written.
  */
 import { policyOf } from '../../../client/metadata/policy.ts'
-import type { StreamRestore } from '../../../protocol/admin/mirrors.ts'
+import type { SegmentRange } from '../../../protocol/admin/mirror-rounds.ts'
+import type { SiteInfo, StreamRestore } from '../../../protocol/admin/mirrors.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { isDeleting } from '../../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
@@ -74,16 +75,31 @@ export async function restoreStream(
 
 async function begin({ scopes, sites, copiers }: Parts, name: StreamName, site: string): Promise<void> {
   const { scope, stream } = name
-  const { round } = await sites.ask(site, (at, signal) => at.getMirrorRound(name, { signal }))
+  const { round, loss } = await sites.ask(site, (at, signal) =>
+    at.getMirrorRound({ ...name, findsLoss: true }, { signal }),
+  )
   if (round === undefined)
     throw rejection(
       'not-found',
       `Site ${site} has no stream ${scopedName(scope, stream)}. Use a backup from before the deletion. For an alias or a set, name each stream`,
     )
+  if (loss !== undefined)
+    throw refusalOfLoss(scopedName(scope, stream), (await sites.connect(site)).info, loss)
   await scopes.create(scope)
   const open = await scopes.open(scope)
   if (open === undefined) throw rejection('conflict', `The scope ${scope} is being deleted`)
   await copiers.create(open, stream, { site, groups: false, isRestore: true })
+}
+
+/** A gap exists only as a chunk that is missing from an archive. No append can make one, and filler would hide the loss. */
+function refusalOfLoss(stream: string, site: SiteInfo, { segment, from, to }: SegmentRange): Error {
+  return rejection(
+    'conflict',
+    `Cannot restore ${stream}: at site ${site.name}, it has an accepted loss (bytes ${from} to ${to} of ${segment}), and a restore cannot copy a gap. Nothing was created. ` +
+      'To get all intact events, at new offsets and without the groups, create the stream and run ' +
+      `\`millrace read ${stream} --server ${site.uri} --json --skip-damaged | millrace write ${stream} --records\`. ` +
+      'To keep the offsets, restore the whole store with `millrace restore`',
+  )
 }
 
 /** Resolves with the reader groups that it has moved. */

@@ -28,6 +28,7 @@ import { MIRROR_SUBSCRIBER } from '../../stream/subscribers.ts'
 import { describeSwitches } from '../aliases.ts'
 import type { MirrorParts } from '../parts.ts'
 import { SourceTopics } from '../topics.ts'
+import { findLoss } from './losses.ts'
 
 interface Parts extends MirrorParts {
   /** Whether this store's mirror of that name is failing or stopped. */
@@ -53,7 +54,11 @@ export class Rounds {
   }
 
   readonly calls: Omit<MirrorSourceService, 'stepDown'> = {
-    getMirrorRound: (request, call) => this.#next(request, call),
+    getMirrorRound: async (request, call) => {
+      const found = await this.#next(request, call)
+      const loss = found.round && request.findsLoss && (await findLoss(this.#with, request, call?.signal))
+      return loss ? { ...found, loss } : found
+    },
     getTopicOffsets: ({ scope, stream }, call) => this.topics.offsets({ scope, stream }, call),
     holdForMirror: (request) => this.#hold(request),
   }
