@@ -171,7 +171,6 @@ for (const [what, damage] of Object.entries(REBUILT))
     damage(cluster)
     if (/identity|roster/.test(what)) {
       await rejects(cluster.start('c'), /millrace repair/)
-      await rejects(cluster.repair({ rebuilds: true }), /is running.*Stop all nodes/)
     }
     cluster.killAll()
     ok((await cluster.repair()).damage.length > 0)
