@@ -12,6 +12,7 @@ import { checkStorage } from '../segment-store/archive/probe.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { decodeChecked, encodeChecked } from '../segment-store/shared-log/checked-json.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
+import { JOURNALS } from '../segment-store/shared-log/names.ts'
 import { ClusterError } from './options.ts'
 import { NOBODY, type Roster } from './roster.ts'
 
@@ -20,6 +21,8 @@ export const IDENTITY_NAME: string = CLUSTER_IDENTITY_NAME
 export const LOCKED_NAME = 'cluster/locked'
 /** Present from the start of a restore until after it has written the identity. */
 export const RESTORING_NAME = 'cluster/restoring'
+/** See `SpareKeeper`. */
+export const SPARES = 'cluster/spares/'
 /** The name in the certificates of the peer port. */
 export const PEER_NAME = 'peer.millrace'
 const SAVES_MAX = 16
@@ -53,6 +56,17 @@ export async function refuseUnfinishedRestore(objects: Objects): Promise<void> {
     )
 }
 
+/** Whether nodes have written to an archive that has no identity. `hasMark` tells whether it has the object `store`. */
+export async function hasTracesOfNodes(objects: Objects, hasMark: boolean): Promise<boolean> {
+  const hasAny = (prefix: string): Promise<boolean> =>
+    objects.retry('list', async () => {
+      for await (const _ of objects.store.list(prefix, objects.wait)) return true
+      return false
+    })
+  // An unfinished conversion leaves a journal in the archive of a single server.
+  return (await hasAny(SPARES)) || (!hasMark && (await hasAny(JOURNALS)))
+}
+
 /** Founds a cluster in an empty archive. Of concurrent founders, one decides. */
 export async function found(
   { random }: Pick<Host, 'random'>,
@@ -61,12 +75,17 @@ export async function found(
     containers = CONTAINERS_DEFAULT,
     ...wanted
   }: Pick<ClusterIdentity, 'backend' | 'format'> & { containers?: number | undefined },
-): Promise<ClusterIdentity> {
+): Promise<{ identity: ClusterIdentity; isFounder: boolean }> {
   const mark = await objects.read(STORE_NAME)
-  if (mark !== undefined) {
-    checkArchiveFormat(objects.store.url, mark)
+  if (mark !== undefined) checkArchiveFormat(objects.store.url, mark)
+  const wasUsed = await hasTracesOfNodes(objects, mark !== undefined)
+  if (mark !== undefined || wasUsed) {
     const known = await readIdentity(objects)
-    if (known !== undefined) return known
+    if (known !== undefined) return { identity: known, isFounder: false }
+    if (wasUsed)
+      throw new ClusterError(
+        `${IDENTITY_NAME} is missing from ${objects.store.url}, but nodes have written there. Keep them running, and run \`millrace repair\`. For a new cluster, choose an empty prefix`,
+      )
     throw new ClusterError(
       `${objects.store.url} is the archive of a single server. Run \`millrace cluster convert\` on that server's directory, or give the cluster its own prefix`,
     )
@@ -77,12 +96,9 @@ export async function found(
   await inParallel([...Array(containers).keys()], SAVES_MAX, (container) =>
     checkpoints.save({ container, term: 0, number: 0 }, { format: wanted.format, pins: [] }, []),
   )
-  return createIdentity(objects, {
-    ...wanted,
-    containers,
-    store: random.bytes(8).toString('hex'),
-    firstVersion: 1,
-  })
+  const store = random.bytes(8).toString('hex')
+  const identity = await createIdentity(objects, { ...wanted, containers, store, firstVersion: 1 })
+  return { identity, isFounder: identity.store === store }
 }
 
 /** Every container must have a checkpoint of term 0. Resolves with the identity that was created first. */

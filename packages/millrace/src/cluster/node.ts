@@ -25,6 +25,7 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
+import { IDENTITY_NAME, lockCluster } from './identity.ts'
 import { Holds } from './maintenance/hold.ts'
 import { copyOfRunningError, isProofOfCopy, withLocation } from './copies/original.ts'
 import { runObjectCollector } from './copies/run-objects.ts'
@@ -43,6 +44,7 @@ import {
   type Member,
   type Roster,
 } from './roster.ts'
+import { SpareKeeper } from './repair/spares.ts'
 import { Routes } from './routes.ts'
 import { statusOf, Vitals } from './status.ts'
 
@@ -55,6 +57,7 @@ const POLL_MS = 2000
 const USERS_DIFFER_MS = 10_000
 /** Longer than a fail-over of the controller takes. */
 const NO_CONTROLLER_MS = 15_000
+const DAMAGE_CHECK_MS = 10_000
 const JOIN = { retryMs: 1000, firstMsMax: 20_000, shareMsMax: 10_000 }
 const DRAIN = { msMax: 15_000, lingerMs: 25_000, leaveMsMax: 5000 }
 
@@ -109,6 +112,7 @@ export class ClusterNode {
   readonly #port: PeerPort
   readonly #tasks: Tasks
   readonly #vitals: Vitals
+  readonly #spares: SpareKeeper
   readonly #calls = {} as PeerCalls
   readonly #stateBytesMax: number
   #started:
@@ -129,7 +133,11 @@ export class ClusterNode {
       vitals.note(event)
       options.onEvent(event)
     }
-    return new ClusterNode(options, await openNode({ ...options, onEvent }), vitals)
+    const onCorruptRead: NodeOptions['onCorruptRead'] = (read, persists) => {
+      vitals.noteDamage(read, persists)
+      options.onCorruptRead?.(read, persists)
+    }
+    return new ClusterNode(options, await openNode({ ...options, onEvent, onCorruptRead }), vitals)
   }
 
   private constructor(options: NodeOptions, opened: OpenedNode, vitals: Vitals) {
@@ -171,6 +179,17 @@ export class ClusterNode {
       silentMs: () => log.progress?.silentMs ?? Infinity,
     })
     this.routes = new Routes({ host, rosters, peers: this.peers, closing, isIsolated: () => this.isIsolated })
+    this.#spares = new SpareKeeper({
+      objects: opened.objects,
+      membership: backend.membership,
+      identity,
+      rosters,
+      id: opened.runObject.name.split('/').at(-1)!,
+      onLoss: (lost) => this.#onLoss(lost),
+      onReplaced: () => this.#onReplaced(),
+    })
+    opened.selfCheck.onIdentity = (bytes) =>
+      void this.#tasks.run({ name: 'cluster', part: 'identity' }, () => this.#spares.check(bytes))
     rosters.onChange((roster, before) => this.#onRoster(roster, before))
   }
 
@@ -356,6 +375,9 @@ export class ClusterNode {
     this.peers.start()
     void this.#poll()
     this.#watchPartitions()
+    this.#tasks.every({ name: 'cluster', part: 'damage' }, DAMAGE_CHECK_MS, () =>
+      this.#vitals.recheckDamage(),
+    )
     const first = await this.#admit(peer, clock.monotonicMs() + JOIN.firstMsMax)
     this.#serving = this.#serveAndRejoin(first, peer)
     const hasShare = (): boolean =>
@@ -651,6 +673,27 @@ export class ClusterNode {
     selfCheck.runIfDue()
   }
 
+  async #onLoss(objects: readonly string[]): Promise<void> {
+    this.#options.onEvent({ kind: 'lost', objects })
+    if (!objects.includes(IDENTITY_NAME)) return
+    // The whole archive may be gone, and no later write could be recovered without a checkpoint.
+    for (const container of this.store.containers)
+      if (container.failure === undefined) container.checkpointDue()
+    if (this.#options.hasAuthentication()) await lockCluster(this.#opened.objects)
+  }
+
+  /** Even leaving would fence a journal and change the roster, which are now those of the other cluster. */
+  #onReplaced(): void {
+    const { url } = this.#opened.objects.store
+    this.interrupt()
+    this.#options.onFailure?.(
+      new LogError(
+        'fenced',
+        `${url} has a new identity: a cluster was founded, restored or repaired there while this node ran. Restart the node to join that cluster`,
+      ),
+    )
+  }
+
   #compareUsers(): void {
     const nowMs = this.#host.clock.monotonicMs()
     const { users } = this.#started!.services.state()
@@ -684,8 +727,10 @@ export class ClusterNode {
       isBegun: await this.#started!.containers.rewrite(container, file),
     }),
 
-    health: async () =>
-      this.#vitals.health(this.store, this.peers.all, this.dependencies(), this.#options.tasks.failing()),
+    health: async () => ({
+      ...this.#vitals.health(this.store, this.peers.all, this.dependencies(), this.#options.tasks.failing()),
+      damaged: [...this.#spares.lost, ...this.#vitals.damaged],
+    }),
 
     chunks: async ({ segment, after }) => {
       const container = this.store.containerOf(segment)

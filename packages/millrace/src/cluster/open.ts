@@ -145,8 +145,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     const format = (roster ?? known)?.format ?? formatMax
     if (format < VERSION_MIN) throw new ClusterError(tooOld(`The cluster of ${bucket.url}`, format))
     const wanted = { backend: kind, format: formatMax, containers: options.containers } as const
-    const identity =
-      known ?? (roster === undefined ? await found(host, first, wanted) : await readIdentity(first))
+    const founded = (known ?? roster) === undefined ? await found(host, first, wanted) : undefined
+    const identity = known ?? founded?.identity ?? (await readIdentity(first))
     const checkpoints = new Checkpoints(objects, formatMax)
     if (roster === undefined) {
       // A conversion creates the first roster itself.
@@ -177,7 +177,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     if (lost !== undefined) throw lost
     await (options.hasAuthentication() ? lockCluster(first) : refuseIfLocked(first))
     if (roster === undefined) await markArchive(first, identity.store)
-    if (known === undefined) onEvent({ kind: 'founded', archive: bucket.url })
+    if (founded?.isFounder === true) onEvent({ kind: 'founded', archive: bucket.url })
     const rosters = new Rosters(backend.membership, roster ?? noRoster(identity))
 
     const opened: { store?: SegmentStore } = {}

@@ -51,6 +51,8 @@ export type ClusterEvent =
   | { readonly kind: 'adopted' | 'released'; readonly containers: readonly number[]; readonly tookMs: number }
   /** An object of a journal is damaged, but the containers of this node have lost nothing by it. */
   | { readonly kind: 'skipped'; readonly object: string; readonly problem: 'missing' | 'corrupt' }
+  /** The identity or the newest roster is missing or corrupt. */
+  | { readonly kind: 'lost'; readonly objects: readonly string[] }
   | { readonly kind: 'controller'; readonly isHere: boolean }
   | { readonly kind: 'format'; readonly format: number }
   /** These nodes have had other users than this one for several seconds. Empty when all agree again. */

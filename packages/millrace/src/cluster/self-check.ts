@@ -4,13 +4,15 @@
  */
 import type { Host } from '../base/host.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
-import { readIdentity } from './identity.ts'
+import { IDENTITY_NAME } from './identity.ts'
 
 const PERIOD_MS = 5000
 /** A node whose checks have not passed for this long gives its containers up, if another node passes them. */
 const FAILING_MS_MAX = 30_000
 
 export class SelfCheck {
+  /** Gets what each check has read as the cluster's identity. */
+  onIdentity: ((bytes: Buffer | undefined) => void) | undefined
   readonly #host: Pick<Host, 'clock' | 'disk'>
   readonly #objects: Objects
   readonly #scratch: string
@@ -64,7 +66,8 @@ export class SelfCheck {
       await disk.remove(path)
     }
     this.#isAtDisk = false
-    await readIdentity(this.#objects)
+    const identity = await this.#objects.read(IDENTITY_NAME)
+    this.onIdentity?.(identity)
     this.#passedMs = clock.monotonicMs()
   }
 }

@@ -10,6 +10,7 @@ import type {
   NodeStatus,
 } from '../protocol/admin/cluster-status.ts'
 import { distinctTasks, failingTaskOf } from '../protocol/admin/failing-tasks.ts'
+import type { CorruptRead } from '../segment-store/container/container.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import { fitsWithout, toIsolate } from './liveness/partitions.ts'
@@ -26,12 +27,15 @@ const CLOCK_MS_MAX = 5000
 /** An idle node writes its journal every 2 s. */
 const JOURNAL_MS_MAX = 5000
 const TASKS_SHOWN = 10
+const DAMAGE_MAX = 10
 
 /** Keeps what a node needs to describe itself. */
 export class Vitals {
   readonly #clock: Clock
   /** By dependency and operation. */
   readonly #failures = new Map<string, { readonly dependency: string; readonly message: string }>()
+  /** By object and segment. */
+  readonly #damage = new Map<string, { readonly object: string; persists(): Promise<boolean> }>()
   #samples: { readonly atMs: number; readonly bytes: number }[] = []
 
   constructor(clock: Clock) {
@@ -45,6 +49,22 @@ export class Vitals {
     else this.#failures.set(`${dependency} ${operation}`, { dependency, message: error.message })
   }
 
+  /** The objects at which reads have failed, and still do. */
+  get damaged(): string[] {
+    return [...new Set(Array.from(this.#damage.values(), ({ object }) => object))]
+  }
+
+  noteDamage({ error, at }: CorruptRead, persists: () => Promise<boolean>): void {
+    const object = error.path ?? at?.segment ?? 'a journal'
+    if (this.#damage.size < DAMAGE_MAX) this.#damage.set(`${object} ${at?.segment}`, { object, persists })
+  }
+
+  /** Forgets the damage that was repaired, accepted or deleted, or whose container has left. */
+  async recheckDamage(): Promise<void> {
+    for (const [key, { persists }] of Array.from(this.#damage))
+      if (!(await persists())) this.#damage.delete(key)
+  }
+
   /** Call every few seconds. */
   sample(bytes: number): void {
     const atMs = this.#clock.monotonicMs()
@@ -56,7 +76,7 @@ export class Vitals {
     peers: readonly Peer[],
     dependencies: readonly Dependency[],
     failing: readonly TaskFailure[],
-  ): NodeHealth {
+  ): Omit<NodeHealth, 'damaged'> {
     const tasks = distinctTasks(failing.map(failingTaskOf))
     const archive = store.archive!
     const [first, last] = [this.#samples[0], this.#samples.at(-1)]
@@ -212,7 +232,7 @@ function* problemsOf(
 ): Generator<string> {
   const { name, quarantined, clockAheadMs, health } = node
   if (quarantined.length > 0)
-    yield `${name} has quarantined containers: ${quarantined.join(', ')}. Its log has the cause`
+    yield `${name} has quarantined containers: ${quarantined.join(', ')}. Its log has the cause. Run \`millrace repair\``
   if (Math.abs(clockAheadMs) > CLOCK_MS_MAX)
     yield `The clock of ${name} is ${Math.round(Math.abs(clockAheadMs) / 1000)} s ${clockAheadMs > 0 ? 'ahead of' : 'behind'} that of ${seenBy}. Synchronize the clocks`
   if (health === undefined) return yield `${name} does not answer ${seenBy} at ${node.peer}`
@@ -220,6 +240,8 @@ function* problemsOf(
   if (silentMs > JOURNAL_MS_MAX)
     yield `${name} has not written its journal for ${Math.round(silentMs / 1000)} s`
   if (last?.failure !== undefined) yield `${name} ${last.failure}`
+  if (health.damaged.length > 0)
+    yield `${name} has found missing or corrupt objects: ${health.damaged.join(', ')}. Keep all nodes running, and run \`millrace repair\``
   if (health.isFull)
     yield `${name} refuses appends, because its scratch space is full of events that are not archived`
   if (withTasks) for (const task of health.failingTasks) yield `${name} ${task}`

@@ -7,7 +7,7 @@ import { ObjectStoreError } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
-import { Container, type CorruptRead } from './container/container.ts'
+import { Container, type OnCorruptRead } from './container/container.ts'
 import { ARCHIVE_NAME, BACKED_UP_NAME, markBegun, openIdentity, refuseForeignDirectory } from './identity.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
@@ -35,7 +35,7 @@ export interface SegmentStoreOptions {
   readonly onProgress?: FileLogOptions['onProgress']
   readonly onRecovered?: FileLogOptions['onRecovered']
   /** Called each time a client or compaction reads corrupt bytes. The store keeps running. */
-  readonly onCorruptRead?: (read: CorruptRead) => void
+  readonly onCorruptRead?: OnCorruptRead
   /** Called for corruption that was repaired from a copy. */
   readonly onCorruption?: FileLogOptions['onCorruption']
   /** Called once, when the log has failed. The store then rejects all requests. */

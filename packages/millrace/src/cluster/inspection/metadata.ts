@@ -6,7 +6,7 @@ import { decodeChecked } from '../../segment-store/shared-log/checked-json.ts'
 import { recordName, rosterName, ROSTERS } from '../../segment-store/shared-log/names.ts'
 import { isDamage } from '../../segment-store/shared-log/record.ts'
 import { readMarker } from '../backup/manifest.ts'
-import { IDENTITY_NAME, readIdentity, refuseUnfinishedRestore } from '../identity.ts'
+import { hasTracesOfNodes, IDENTITY_NAME, readIdentity, refuseUnfinishedRestore } from '../identity.ts'
 import { lostRoster } from '../lost-roster.ts'
 import { readCluster, type Storage } from '../maintenance/storage.ts'
 import { ClusterError } from '../options.ts'
@@ -37,7 +37,7 @@ export async function checkMetadata(storage: Storage, findings: Findings): Promi
   const checkpoints = await storage.checkpoints.list()
   const hasIdentity = (await objects.read(IDENTITY_NAME)) !== undefined
   if (!hasIdentity) await refuseUnfinishedRestore(objects)
-  if (!hasIdentity && checkpoints.size === 0)
+  if (!hasIdentity && checkpoints.size === 0 && !(await hasTracesOfNodes(objects, mark !== undefined)))
     throw mark === undefined
       ? new ObjectStoreError('invalid', `${url} has no cluster. Check --archive and any mount`)
       : new ClusterError(

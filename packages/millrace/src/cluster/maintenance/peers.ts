@@ -51,12 +51,16 @@ export async function connectPeers(storage: Storage, identity: ClusterIdentity):
 
 /**
  * Call before fencing or proposing. Rejects with `ClusterError` if the archive is a copy that was not taken over. It writes
- * nothing if the roster has no members.
+ * nothing if the roster has no members. `spare` stands in for a lost identity.
  */
-export async function requireOriginal(storage: Storage, roster: Roster): Promise<void> {
+export async function requireOriginal(
+  storage: Storage,
+  roster: Roster,
+  spare?: ClusterIdentity,
+): Promise<void> {
   const runObject = new RunObject(storage.host.random, storage.objects)
   try {
-    await refuseCopy({ ...storage, identity: await identityIfIntact(storage), runObject }, roster)
+    await refuseCopy({ ...storage, identity: (await identityIfIntact(storage)) ?? spare, runObject }, roster)
   } finally {
     await runObject.remove()
   }

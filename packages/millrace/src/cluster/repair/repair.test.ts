@@ -189,3 +189,86 @@ for (const [what, damage] of Object.entries(REBUILT))
     deepStrictEqual((await cluster.repair()).damage, [])
     await checkAfterCrash(cluster)
   })
+
+async function problems({ servers }: DamagedCluster): Promise<string> {
+  return (await [...servers.values()][0]!.node!.status()).problems.join('\n')
+}
+
+for (const [what, damage] of Object.entries(REBUILT).filter(([name]) => /identity|roster/.test(name)))
+  scenario(`repair: running nodes bring back ${what}, and then a record`, async (cluster) => {
+    damage(cluster)
+    cluster.damage(cluster.recordOf(10))
+    deepStrictEqual((await cluster.repair({ rebuilds: true })).damage, [])
+    await cluster.start('c')
+    await checkAfterCrash(cluster)
+  })
+
+scenario(
+  'loss: nodes report an emptied bucket, nobody founds a cluster in it, and a repair saves all',
+  async (cluster) => {
+    cluster.bucket.objects.clear()
+    await cluster.writes.write(CONTAINERS)
+    await rejects(cluster.start('c'), /nodes have written there.*millrace repair/)
+    await cluster.world.sleep(10_000)
+    match(await problems(cluster), /cluster\/identity, cluster\/rosters.*millrace repair/)
+    ok((await cluster.repair()).damage.some(({ kind }) => kind === 'identity'))
+    deepStrictEqual((await cluster.repair({ rebuilds: true })).damage, [])
+    await cluster.world.sleep(10_000)
+    deepStrictEqual([await problems(cluster), cluster.names('cluster/spares/')], ['', []])
+    await checkAfterCrash(cluster)
+  },
+)
+
+scenario(
+  'loss: what nodes acknowledge after they have found the bucket empty survives their crash',
+  async (cluster) => {
+    await cluster.backUp()
+    cluster.bucket.objects.clear()
+    await cluster.world.sleep(10_000)
+    await cluster.writes.write(CONTAINERS)
+    cluster.killAll()
+    deepStrictEqual((await cluster.repair({ from: BACKUP })).damage, [])
+    await checkAfterCrash(cluster)
+  },
+)
+
+scenario('loss: a node stops writing when another cluster has replaced its own', async (cluster) => {
+  cluster.kill('a')
+  cluster.world.node('b').pause()
+  await cluster.world.sleep(1000)
+  cluster.bucket.objects.clear()
+  await cluster.start('c')
+  await cluster.world.sleep(6000)
+  cluster.world.node('b').resume()
+  await cluster.world.sleep(10_000)
+  ok(cluster.events.some(({ event }) => 'error' in event && /has a new identity/.test(String(event.error))))
+  const records = cluster.names(JOURNAL_OF_B)
+  await cluster.world.sleep(5000)
+  deepStrictEqual(cluster.names(JOURNAL_OF_B), records)
+})
+
+for (const remedy of ['is back', 'is needless'])
+  scenario(`loss: the status names a record that a read has missed, until it ${remedy}`, async (cluster) => {
+    await cluster.stop('b')
+    const name = cluster.recordOf(10)
+    const putBack = cluster.damage(name)
+    deepStrictEqual(await cluster.unreadable(), [4])
+    await cluster.world.sleep(25_000)
+    match(await problems(cluster), new RegExp(`corrupt objects: ${name}.*millrace repair`))
+    if (remedy === 'is back') putBack()
+    else await cluster.writes.streams[4]!.delete()
+    await cluster.world.sleep(25_000)
+    deepStrictEqual(await problems(cluster), '')
+    await cluster.backUp()
+  })
+
+test('cluster: of nodes that start together, only one reports that it has founded the cluster', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new DamagedCluster(world)
+    await Promise.all(['a', 'b', 'c'].map((name) => cluster.start(name)))
+    deepStrictEqual(
+      cluster.events.filter(({ event }) => event.kind === 'cluster' && event.event.kind === 'founded').length,
+      1,
+    )
+  })
+})

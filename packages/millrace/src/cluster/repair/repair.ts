@@ -7,9 +7,10 @@ import type { Damage, Report } from '../inspection/findings.ts'
 import { verifyCluster } from '../inspection/verify.ts'
 import { openStorage, type Storage, type StorageOptions } from '../maintenance/storage.ts'
 import { putBack } from './put-back.ts'
-import { rebuildIdentity, rebuildRoster, rebuildStore } from './rebuild.ts'
+import { putBackSpare, rebuildIdentity, rebuildRoster, rebuildStore } from './rebuild.ts'
 import { finishStaged, listStaged, rebuildEnvelope } from './records.ts'
 import { rewriteByOwners } from './rewrite.ts'
+import { removeSpares } from './spares.ts'
 
 /** Without `rebuilds` and `from`, nothing is repaired. */
 export interface RepairOptions extends PutBackListeners {
@@ -46,6 +47,14 @@ export async function repairCluster(options: StorageOptions & RepairOptions): Pr
       const { damage, accepted, unchecked } = await scan(options, storage)
       // All other repairs need these two.
       const basic = damage.filter(({ kind }) => kind === 'identity' || kind === 'roster')
+      if (rebuilds && basic.length === 0) await removeSpares(storage.objects)
+      if (rebuilds && basic.some(({ object }) => !tried.has(object))) {
+        onProgress?.('Waiting for the nodes', 0)
+        const kinds: string[] = await putBackSpare(storage)
+        const back = basic.filter(({ kind, object }) => kinds.includes(kind) && !tried.has(object))
+        for (const { object } of back) tried.set(object, 'put back')
+        if (back.length > 0) continue
+      }
       const wanted = [...damage, ...accepted].filter(({ object }) => !tried.has(object))
       const done = new Set(
         backup && basic.length === 0 ? await putBack(storage, backup, wanted, options) : [],

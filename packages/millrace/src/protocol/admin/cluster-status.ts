@@ -56,6 +56,8 @@ export interface NodeHealth {
   readonly dependencies: readonly DependencyHealth[]
   /** Its failing background work, such as `cannot apply retention for shop/orders: …`. A long list ends with a count. */
   readonly failingTasks: readonly string[]
+  /** The first few missing or corrupt objects that it has met. `millrace repair` lists all. */
+  readonly damaged: readonly string[]
 }
 
 /** The counts are since the start of the node. */

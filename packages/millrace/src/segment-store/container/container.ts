@@ -24,7 +24,7 @@ import type { Chunk } from '../state/chunks.ts'
 import { ContainerState } from '../state/state.ts'
 import { accept, type Outcome, type Refusal, type Request } from '../state/requests.ts'
 import { type Release, rangesOfReleases } from '../state/merged-runs.ts'
-import type { Segment } from '../state/segment.ts'
+import { isComputed, type Segment } from '../state/segment.ts'
 import type { ExtentRange } from './extent.ts'
 import { Extents } from './extents.ts'
 import {
@@ -76,6 +76,9 @@ export interface CorruptRead {
   readonly at?: { readonly segment: string; readonly offset: number }
 }
 
+/** `persists` repeats the read without reporting it, and resolves with whether it still finds corruption. */
+export type OnCorruptRead = (read: CorruptRead, persists: () => Promise<boolean>) => void
+
 /** See `Archive`. */
 export interface ContainerArchive {
   read(
@@ -104,7 +107,7 @@ export interface ContainerOptions {
   readonly loads?: SegmentLoads
   /** Called when an internal error has stopped the container. */
   readonly onBroken?: (error: LogError) => void
-  readonly onCorruptRead?: ((read: CorruptRead) => void) | undefined
+  readonly onCorruptRead?: OnCorruptRead | undefined
   /** Called after a checkpoint, which may have freed log files. */
   readonly onCheckpoint?: () => void
   /** Called when a deletion or truncation is durable. Compaction may then free files, or a checkpoint may shrink. */
@@ -396,8 +399,7 @@ export class Container implements FrameSource {
     try {
       return await this.#reader.read(request)
     } catch (error) {
-      if (this.#isCorruptData(error))
-        this.#onCorruptRead?.({ error, at: { segment: request.segment.name, offset: request.offset } })
+      this.#reportRead(error, request.segment, { from: request.offset, to: request.offset + 1 })
       const isTold = error instanceof LogError && error.code !== 'not-found'
       if (this.#failure?.code !== 'damaged' || isTold) throw error
       // Compaction may have moved the bytes after the last operation that was recovered.
@@ -415,8 +417,7 @@ export class Container implements FrameSource {
     try {
       await this.#reader.gather(segment, range, use)
     } catch (error) {
-      if (this.#isCorruptData(error))
-        this.#onCorruptRead?.({ error, at: { segment: segment.name, offset: range.from } })
+      this.#reportRead(error, segment, range)
       throw error
     }
   }
@@ -424,6 +425,22 @@ export class Container implements FrameSource {
   /** See `ContainerReader`. */
   isOnlyInLog(segment: Segment, offset: number): boolean {
     return this.#failure === undefined && this.#reader.isOnlyInLog(segment, offset)
+  }
+
+  #reportRead(error: unknown, segment: Segment, { from, to }: { from: number; to: number }): void {
+    if (!this.#isCorruptData(error)) return
+    const read = async (): Promise<void> => {
+      // The read of its order log is reported too.
+      if (isComputed(segment) || to <= segment.startOffset) return
+      await this.#reader.gather(segment, { from: Math.max(from, segment.startOffset), to }, () => undefined)
+    }
+    this.#onCorruptRead?.({ error, at: { segment: segment.name, offset: from } }, () =>
+      this.#findsCorruption(read),
+    )
+  }
+
+  async #findsCorruption(read: () => Promise<unknown>): Promise<boolean> {
+    return this.#failure === undefined && this.#isCorruptData(await read().catch((error: unknown) => error))
   }
 
   /** Excludes the container's own failure, which was reported when it was quarantined, and accepted losses. */
@@ -748,9 +765,11 @@ export class Container implements FrameSource {
     for (const chunk of this.#extents.toMove(file, partBytes)) {
       // Each read costs a loop iteration. With sequential reads, a busy server would fill files faster than it compacts
       // them.
-      const reading = mapInParallel(chunk, MOVE_READS_CONCURRENCY, (range) => this.#readLeft(range, file))
+      const readAll = (): Promise<(ReadMove | undefined)[]> =>
+        mapInParallel(chunk, MOVE_READS_CONCURRENCY, (range) => this.#readLeft(range, file))
+      const reading = readAll()
       reading.catch((error: unknown) => {
-        if (this.#isCorruptData(error)) this.#onCorruptRead?.({ error })
+        if (this.#isCorruptData(error)) this.#onCorruptRead?.({ error }, () => this.#findsCorruption(readAll))
       })
       const read = await reading
       if (this.#failure !== undefined) throw this.#failure

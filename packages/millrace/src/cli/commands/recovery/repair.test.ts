@@ -1,8 +1,10 @@
 import { match, strictEqual } from 'node:assert/strict'
-import { readdir, rm, writeFile } from 'node:fs/promises'
+import { glob, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { open } from '../../../index.ts'
+import { nodeHost } from '../../../base/node/host.ts'
+import { connect, open } from '../../../index.ts'
+import { startServer } from '../../../server/server.ts'
 import { millrace } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
 
@@ -51,4 +53,29 @@ test('repair: offers only --rebuild for a chunk that the log still has', () =>
     match((await millrace(repair)).stdout, /Nothing is lost.*\n.* --rebuild\n$/)
     match((await millrace([...repair, '--rebuild'])).stdout, /^Rebuilt streams.*\nNo damage is left/)
     strictEqual((await millrace(repair)).status, 0)
+  }))
+
+test('repair: offers to delete or restore only the streams that need a lost record', () =>
+  inDirectory(async (root) => {
+    const any = { host: '127.0.0.1', port: 0 }
+    const server = await startServer({
+      host: nodeHost(),
+      data: `${root}/node`,
+      containers: 1,
+      archive: { url: `${root}/archive` },
+      listen: { controller: any, segmentStore: any },
+      cluster: { backend: 'archive', peer: any, lingerMs: 0 },
+    })
+    try {
+      await using store = await connect(`tcp://127.0.0.1:${server.controllerAddress!.port}`)
+      await store.stream('shop/plain', { key: null }).write('marker')
+      await store.stream('shop/topic', { key: null, create: { partitions: 1 } }).write('marker')
+    } finally {
+      await server.close()
+    }
+    for await (const path of glob(`${root}/archive/cluster/journals/*/*/*`))
+      if ((await readFile(path)).includes('marker')) await rm(path)
+    const { stdout } = await millrace(['repair', '--cluster', 'archive', '--archive', `${root}/archive`])
+    for (const stream of ['shop/plain', 'shop/topic'])
+      match(stdout, new RegExp(`millrace stream delete ${stream} && millrace stream restore ${stream} `))
   }))

@@ -28,7 +28,7 @@ checkpoints and journal records that a backup has. Neither loses anything. An in
 --accept-loss gives up what the named chunks have lost, so that partitions open again and Kafka's consumers get a gap.
 It checks only those chunks, and exits with 2 if one is intact. With --from, it first puts back what the backup has.
 
-Nodes and servers can keep running, except while a cluster's identity or roster is rebuilt.
+Keep nodes and servers running, because they may have the last copy of an object.
 
 The exit status is 1 if any damage is left, and 3 if the storage cannot be reached.
 
@@ -215,11 +215,13 @@ function remedyFromLog(options: Options): Remedy {
 }
 
 /** Leaves out what this run has tried. */
-function remediesOf({ kind, object }: Damage, options: Options): Remedy[] {
+function remediesOf(damage: Damage, options: Options): Remedy[] {
+  const { kind, object } = damage
   const isCluster = storageOf(options) !== undefined
   const repair = ['millrace repair', ...flagsOf(options, isCluster)].join(' ')
   const rebuild = `${repair} --rebuild`
-  if (kind === 'identity' || kind === 'roster') return [{ when: 'with all nodes stopped', command: rebuild }]
+  if (kind === 'identity' || kind === 'roster')
+    return [{ when: 'without stopping any node', command: rebuild }]
   if (kind === 'store' || kind === 'envelope' || kind === 'end') return [{ command: rebuild }]
   const remedies: Remedy[] = []
   if (isCluster && kind !== 'chunk' && options.rebuild === undefined && options.from === undefined)
@@ -227,6 +229,22 @@ function remediesOf({ kind, object }: Damage, options: Options): Remedy[] {
   if ((isCluster || kind === 'chunk') && options.from === undefined)
     remedies.push({ when: 'if a backup has it', command: `${repair} --from BACKUP` })
   remedies.push({ when: 'after putting back an intact copy yourself', command: repair })
+  const streams = isCluster ? streamsThatNeed(damage) : []
+  const forEach = (command: (stream: string) => string): string =>
+    streams.map(quoted).map(command).join(' && ')
+  if (streams.length > 0)
+    remedies.push(
+      {
+        when: `to give up only ${streams.join(', ')}`,
+        command: forEach((stream) => `millrace stream delete ${stream}`),
+      },
+      {
+        when: `to return only ${streams.join(', ')} to a backup (see 'millrace stream restore --help')`,
+        command: forEach(
+          (stream) => `millrace stream delete ${stream} && millrace stream restore ${stream} --from SITE`,
+        ),
+      },
+    )
   const target = isCluster ? '--cluster BACKEND' : '--data NEW_DIRECTORY'
   remedies.push(
     kind === 'chunk'
@@ -237,6 +255,13 @@ function remediesOf({ kind, object }: Damage, options: Options): Remedy[] {
         },
   )
   return remedies
+}
+
+/** The streams whose deletion makes a journal record needless. Empty if anything else needs the record. */
+function streamsThatNeed({ kind, containers = [], lost = [] }: Damage): string[] {
+  if (kind !== 'record' || containers.length > 0) return []
+  const streams = lost.map(({ stream }) => stream)
+  return streams.every((stream) => stream !== undefined) ? [...new Set(streams)] : []
 }
 
 /** The flags that name the same storage again. The environment still applies. */

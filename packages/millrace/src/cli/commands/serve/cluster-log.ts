@@ -6,6 +6,12 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
   switch (event.kind) {
     case 'founded':
       return log.write('warn', {}, `${event.archive} had no cluster, so this node has founded a new one`)
+    case 'lost':
+      return log.write(
+        'error',
+        { objects: event.objects },
+        `the cluster has lost ${event.objects.join(' and ')}, and maybe more. Keep all nodes running, and run \`millrace repair\``,
+      )
     case 'waiting':
       return log.write('warn', {}, `cannot join the cluster yet. ${event.reason}`)
     case 'joined':

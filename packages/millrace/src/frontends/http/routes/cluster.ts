@@ -9,6 +9,7 @@ const HEALTH = object({
   isFull: { ...BOOLEAN, description: 'The node refuses appends, because its scratch space is full' },
   unreachable: arrayOf(object({ node: TEXT, reason: TEXT })),
   failingTasks: { ...arrayOf(TEXT), description: 'Its background work that fails, with the causes' },
+  damaged: { ...arrayOf(TEXT), description: 'The first few missing or corrupt objects that it has met' },
   dependencies: arrayOf(
     object({ name: TEXT, requests: INTEGER, errors: INTEGER, meanMs: { type: 'number' }, failure: TEXT }, [
       'failure',
