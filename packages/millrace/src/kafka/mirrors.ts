@@ -66,6 +66,10 @@ export class Mirrors implements MirroredTopics {
     await this.#atLeaders(topic, (leader, name) => this.#broker.call(leader, 'openForMirror', name))
   }
 
+  async finishSwitch(alias: Topic): Promise<void> {
+    if (alias.alias?.switches) await this.#ends(alias).catch(unlessMoving)
+  }
+
   /** A marker is written after all records of its transaction. So no marker may be written while the partitions are cut. */
   async cut(topic: Topic): Promise<PartitionCut[]> {
     const broker = this.#broker
@@ -95,14 +99,8 @@ export class Mirrors implements MirroredTopics {
     sinceMs: number | 'replace',
   ): Promise<void> {
     const broker = this.#broker
-    const { scope, name, id: topicId, alias } = topic
-    // An alias is asked for by its stream, because a leader may not know of a recent switch yet.
-    const ends = await this.#atLeaders(topic, (leader, partition) =>
-      broker.call(leader, 'endOffset', {
-        ...partition,
-        ...(alias && { topic: alias.topic, left: { id: alias.id, switches: alias.switches } }),
-      }),
-    )
+    const { scope, name, id: topicId } = topic
+    const ends = await this.#ends(topic)
     await mapInParallel(groups, CALLS_AT_ONCE, ({ group: id, offsets }) => {
       const commits = offsets
         .filter(({ partition }) => partition < ends.length)
@@ -198,6 +196,17 @@ export class Mirrors implements MirroredTopics {
       await this.#broker.groups.of(scope, id).copy(id, commits, sinceMs)
       return {}
     },
+  }
+
+  /** An alias is asked for by its stream, because a leader may not know of a recent switch yet. */
+  #ends(topic: Topic): Promise<{ offset: number }[]> {
+    const { alias } = topic
+    return this.#atLeaders(topic, (leader, partition) =>
+      this.#broker.call(leader, 'endOffset', {
+        ...partition,
+        ...(alias && { topic: alias.topic, left: { id: alias.id, switches: alias.switches } }),
+      }),
+    )
   }
 
   #atLeaders<T>(topic: Topic, call: (leader: number, name: PartitionName) => Promise<T>): Promise<T[]> {

@@ -219,6 +219,25 @@ export class Aliases {
     })
   }
 
+  /** Gives a restored stream back to those of its `saved` aliases that now begin at `next`, which continues it. */
+  prepend(open: ScopeTable, stream: string, next: string, saved: readonly RoundAlias[]): Promise<void> {
+    const { names, streams } = this.#with
+    return names.withLock(open, async () => {
+      const targets = await this.#targetsWith(open, stream, next)
+      const earlier = await streamsBefore(streams, open, next)
+      await names.change(open, (all) => {
+        const byName = new Map(all.byName)
+        for (const { name } of saved) {
+          const alias = byName.get(name)
+          if (alias?.kind !== 'alias' || alias.first !== next) continue
+          const back = earlier.slice(0, alias.deleted)
+          byName.set(name, { ...alias, first: back.at(-1) ?? next, deleted: alias.deleted - back.length })
+        }
+        return { byName, targets }
+      })
+    })
+  }
+
   async #mirrorBehind(open: ScopeTable, alias: string): Promise<StreamRecord['mirror']> {
     const [found] = await this.list(open, alias)
     return found && (await this.#with.streams.peek(open, found.target))?.mirror

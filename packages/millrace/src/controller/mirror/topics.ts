@@ -80,10 +80,12 @@ export class SourceTopics {
     const groups: GroupOffsets[] = []
     const list = async (broker: MirroredTopics, topic: Topic): Promise<void> => {
       await broker.open(topic)
-      for (const named of await withAliases(this.#with, topic))
+      for (const named of await withAliases(this.#with, topic)) {
+        await broker.finishSwitch(named)
         for (const { resource, ...group } of await broker.committedOffsets(named))
           if (call?.identity === undefined || includes(call.identity.permissionOn(resource), 'read'))
             groups.push(group)
+      }
     }
     await withTopic(this.#with, name, list, { evenIfUnused: true })
     return { groups }

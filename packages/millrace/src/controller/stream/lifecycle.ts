@@ -261,7 +261,7 @@ export type StreamWork =
   | { readonly kind: 'delete-staging'; readonly segment: string; readonly transaction: string }
   | { readonly kind: 'remove-pages'; readonly pages: readonly string[] }
   /** `nextNumber` is for the first segment of the next stream of this name. */
-  | { readonly kind: 'put-tombstone'; readonly nextNumber: number }
+  | { readonly kind: 'put-tombstone'; readonly nextNumber: number; readonly firstNumber: number }
 
 export function newStream(options: {
   settings: StreamSettings
@@ -417,7 +417,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
     case 'deleting':
       return [
         // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
-        [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record) }],
+        [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record), firstNumber: firstNumber(record) }],
         [{ kind: 'detach-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
         // A home without its order log would look corrupt to a reader.
         ...(record.settings.kind === 'topic' ? [each('delete-segment', [...everySegment(record)])] : []),

@@ -327,6 +327,11 @@ export class Streams {
     })
   }
 
+  /** See `Tombstones.lastIncarnation`. */
+  lastIncarnation({ scope }: ScopeTable, stream: string): Promise<number | undefined> {
+    return this.#tombstones.lastIncarnation({ scope, stream })
+  }
+
   async #withPolicy(
     scope: ScopeTable,
     stream: string,
@@ -783,7 +788,7 @@ export class Streams {
       case 'remove-pages':
         return this.#records.removePages(key, work.pages)
       case 'put-tombstone':
-        return this.#tombstones.put(key, work.nextNumber)
+        return this.#tombstones.put(key, work.nextNumber, work.firstNumber)
       default:
         await this.#segments.do(key, segmentSettingsOf(record), work)
         if (work.kind === 'create-segment') this.#budget.recordCreated(idOf(key))

@@ -26,6 +26,8 @@ type Listed = StoredRecord<Tombstone> & { readonly key: string }
 interface Tombstone {
   /** Number for the first segment of the next stream of this name. */
   readonly nextNumber: number
+  /** Of the last deleted stream of this name. */
+  readonly firstNumber?: number
   readonly deletedAtMs: number
 }
 
@@ -110,7 +112,12 @@ export class Tombstones {
     }
   }
 
-  async put(stream: StreamName, nextNumber: number): Promise<void> {
+  /** The first segment number of the last deleted stream of this name. Undefined without a tombstone. */
+  async lastIncarnation(stream: StreamName): Promise<number | undefined> {
+    return (await unlessCorrupt(this.#records.get(keyOf(stream))))?.record.firstNumber
+  }
+
+  async put(stream: StreamName, nextNumber: number, firstNumber?: number): Promise<void> {
     await this.#reconcile()
     await unlessCorrupt(
       // Never create the entry here, because it must cover every existing tombstone.
@@ -118,7 +125,10 @@ export class Tombstones {
     )
     try {
       if ((await this.#floorOf(stream)) >= nextNumber) return
-      await this.#raise(keyOf(stream), nextNumber)
+      await this.#records.update(keyOf(stream), (known) => {
+        const next = raised(known, nextNumber, this.#clock.now())
+        return next === known || firstNumber === undefined ? next : { ...next, firstNumber }
+      })
     } catch (error) {
       if (!isSegmentError(error, 'data-loss')) throw error
       return this.#raise(MISSED, nextNumber)

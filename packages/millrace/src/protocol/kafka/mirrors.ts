@@ -82,6 +82,8 @@ export interface RescuePlan {
 export interface MirroredTopics {
   /** Opens every partition, and gives offsets to the events that have none. */
   open(topic: Topic): Promise<void>
+  /** Lets the partitions that are ready take over from the alias's previous stream. A mirror cannot do that itself. */
+  finishSwitch(alias: Topic): Promise<void>
   /**
    * A transaction that has a marker in the cut has all its records in it. It never waits for the controller, so it may be
    * called under the stream's lock. It rejects if a partition is not open.

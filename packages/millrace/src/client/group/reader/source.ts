@@ -568,12 +568,26 @@ export class GroupSource implements EventSource {
     this.#verified.set(stream, false)
     const { signal } = this.#closing
     const verify = async (): Promise<void> => {
-      if (!(await mayRead(identity, stream, { signal }))) throw mismatch()
-      this.#verified.set(stream, true)
+      if (await mayRead(identity, stream, { signal })) this.#verified.set(stream, true)
+      else if (this.#parts.isSet && (await metadata.head({ signal }).then(() => false, saysLeft)))
+        this.#skipDeleted(stream)
+      else throw mismatch()
       this.#alarm.ring()
     }
     verify().catch((error: unknown) => signal.aborted || this.#fail(error))
     return false
+  }
+
+  /** Ends the segments of a set's deleted member without reading them. A new stream of that name needs its own check. */
+  #skipDeleted(stream: string): void {
+    this.#verified.delete(stream)
+    for (const assignment of this.#assignments.values()) {
+      const { segment, position, end } = assignment
+      if (streamOfSegment(segment) !== stream) continue
+      if (end === undefined) this.#reportMissed({ segment, from: position, to: undefined })
+      assignment.paused = false
+      assignment.end = { kind: 'ended', following: { kind: 'successors', successors: [] } }
+    }
   }
 
   #read(assignment: Assignment): void {

@@ -278,9 +278,11 @@ export class Copier {
     const sinceEpoch = currentEpoch(record)
     const unless = waits && this.#failure === undefined ? this.#last?.digest : undefined
     const given = await source.round({ sinceEpoch, unless }, { signal })
-    // The next stream of a switch has gone on without this one, which is therefore restored as a sealed stream.
+    // A restore copies only this stream, and links it to the next one at the end.
     const round =
-      record.mirror.isRestore && given.continuedIn ? { ...given, continuedIn: undefined, aliases: [] } : given
+      record.mirror.isRestore && given.continuedIn && !record.continuedIn
+        ? { ...given, continuedIn: undefined, aliases: [] }
+        : given
     const takenMs = (this.#contactMs = this.#nowMs)
     await this.#check(context, round, lengths)
 

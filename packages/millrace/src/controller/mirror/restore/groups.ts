@@ -2,18 +2,19 @@
  * Gives reader groups valid positions in a restored stream. A group keeps its position for each key, unless that is beyond
  * the backup. A group that was deleted too is copied from the backup.
  */
-import { mapInParallel } from '../../../base/concurrency/queues.ts'
+import { inParallel, mapInParallel, toArray } from '../../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../../base/equal.ts'
 import { newGroupConfig, startOf } from '../../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
 import { unlessMissing } from '../../../client/wire/segment-calls.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
-import { shareKeys } from '../../../protocol/key-range.ts'
+import { byKey, shareKeys } from '../../../protocol/key-range.ts'
 import { parseSegmentName, scopedName, segmentIdOfName, streamOfSegment } from '../../../protocol/names.ts'
 import { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { UUID_ZERO } from '../../../protocol/uuid.ts'
 import { StoredGroupLog } from '../../group/stored-log.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../limits.ts'
+import { chainOf, streamsBefore } from '../../names/chain.ts'
 import { emptyState } from '../../sets/group-log.ts'
 import { currentEpoch, firstNumber, nextSegmentNumber } from '../../stream/history.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
@@ -26,23 +27,51 @@ export interface GroupParts extends MirrorParts {
   readonly groupCopies: GroupCopies
 }
 
+/** The streams that switches have linked to the restored one, as `scope/stream`. */
+interface Linked {
+  readonly earlier: readonly string[]
+  /** Includes the restored stream. */
+  readonly all: readonly string[]
+}
+
 /** The mirror must be complete and paused. Resolves with the groups that were moved, as `scope/group`. */
 export async function restoreGroups(parts: GroupParts, context: CopyContext): Promise<string[]> {
-  const groups = new GroupRestore(parts, context)
+  const groups = new GroupRestore(parts, context, await linkedTo(parts, context))
   await groups.copyMissing()
   const moved: string[] = []
   for await (const open of parts.scopes.everyScope())
-    for await (const group of parts.scopes.groups.list(open))
+    await inParallel(await toArray(parts.scopes.groups.list(open)), CALL_CONCURRENCY, async (group) => {
       if (await groups.move(open, group)) moved.push(scopedName(open.scope, group))
+    })
   return moved.sort()
+}
+
+/** The record also names neighbors that have yet to be restored. */
+async function linkedTo({ streams }: MirrorParts, { open, name, record }: CopyContext): Promise<Linked> {
+  const scoped = (all: readonly (string | undefined)[]): string[] =>
+    [...new Set(all)].flatMap((one) => (one === undefined ? [] : scopedName(open.scope, one)))
+  const earlier = scoped([record.continues?.stream, ...(await streamsBefore(streams, open, name.stream))])
+  const rest = scoped([...(await toArray(chainOf(streams, open, name.stream))), record.continuedIn?.stream])
+  return { earlier, all: [...earlier, ...rest] }
+}
+
+/** Whether every key has a position, and no segment waits for one that the group has dropped. */
+function isWhole({ future, ranges }: Part): boolean {
+  const ids = new Set([...ranges.keys()].map(segmentIdOfName))
+  let covered = 0
+  for (const { low, high } of [...ranges.values()].filter((range) => range !== undefined).sort(byKey))
+    if (low <= covered) covered = Math.max(covered, high)
+  return covered === 1 && [...future.values()].flat().every((id) => ids.has(id))
 }
 
 class GroupRestore {
   readonly #with: GroupParts
   readonly #context: CopyContext
+  readonly #linked: Linked
   readonly #metadata: StreamMetadata
 
-  constructor(parts: GroupParts, context: CopyContext) {
+  constructor(parts: GroupParts, context: CopyContext, linked: Linked) {
+    this.#linked = linked
     this.#with = parts
     this.#context = context
     this.#metadata = new StreamMetadata(parts.service(), context.name)
@@ -53,13 +82,16 @@ class GroupRestore {
     const context = this.#context
     const { name, record, connection } = context
     const groups: string[] = []
-    for (const group of await listGroups(connection.context.controller, name.scope, context)) {
+    const saved = await listGroups(connection.context.controller, name.scope, context)
+    await inParallel(saved, CALL_CONCURRENCY, async (group) => {
       const own = await this.#fetch(scopedName(name.scope, group))
       if (own?.state === undefined || (own.copiedAt !== undefined && !own.isUsed && !own.isReset))
         groups.push(group)
-    }
+    })
+    // A mirror leaves its groups to the next stream of a switch, but that one may never be restored.
+    const { continuedIn: _, ...unlinked } = record
     await this.#with.groupCopies.copy(
-      { ...context, record: { ...record, mirror: { ...record.mirror, groups } } },
+      { ...context, record: { ...unlinked, mirror: { ...record.mirror, groups } } },
       { isFinal: true },
     )
   }
@@ -78,7 +110,9 @@ class GroupRestore {
       const { state, segment, end } = found
       const before = partOf(state, [stream])
       const part = await this.#withinBackup(
-        this.#isInLaterStream(state) ? await this.#savedState(name) : state,
+        (await this.#hasLostPosition(state, { readsSet: joined !== undefined }))
+          ? await this.#savedState(name)
+          : state,
       )
       const isMoved = !isDeepStrictEqual(part.unassigned, before.unassigned)
       if (!isMoved && part.future.size === before.future.size && state.readers.length === 0) return false
@@ -123,20 +157,29 @@ class GroupRestore {
     )
   }
 
-  /** A stream that was created again has new segment numbers in old epochs. A group that went on there has lost its position. */
-  #isInLaterStream(state: GroupState): boolean {
-    const { record } = this.#context
+  /**
+   * A reader drops the unread segments of a deleted stream if it reads a set, or finds a new stream of that name. Its state
+   * can then look as if it had read them. In doubt this is true, because repeating events is better than skipping them.
+   */
+  async #hasLostPosition(state: GroupState, { readsSet }: { readonly readsSet: boolean }): Promise<boolean> {
+    const { open, name, record } = this.#context
+    const mayBeRecreated =
+      (await this.#with.streams.lastIncarnation(open, name.stream)) !== firstNumber(record)
+    if ((readsSet || mayBeRecreated) && !isWhole(partOf(state, this.#linked.all))) return true
     return [...state.readable(), ...(state.lastCompleted === undefined ? [] : [state.lastCompleted])]
       .filter((segment) => streamOfSegment(segment) === this.#metadata.stream)
       .map(parseSegmentName)
-      .some(({ number, epoch }) => number >= nextSegmentNumber(record) && epoch <= currentEpoch(record))
+      .some(
+        ({ number, epoch }) =>
+          number >= nextSegmentNumber(record) && (mayBeRecreated || epoch <= currentEpoch(record)),
+      )
   }
 
   /** The group in the backup, or else a new one at the head. */
   async #savedState(name: string): Promise<GroupState> {
     const { stream } = this.#metadata
     const saved = (await fetchGroup(this.#context.connection.context, name, this.#context))?.state
-    if (saved?.positions().has(stream)) return saved
+    if (saved !== undefined && partOf(saved, this.#linked.all).unassigned.size > 0) return saved
     return new GroupState(await startOf(newGroupConfig(stream, {}, UUID_ZERO), this.#metadata, this.#context))
   }
 
@@ -150,7 +193,10 @@ class GroupRestore {
     const offsets = [...part.unassigned].filter(isKept)
     const ranges = new Map([...part.ranges].filter(isKept))
     const known = await metadata.rangesOf([...ranges.keys()].map(segmentIdOfName), { signal })
-    const unread = [...ranges].map(([segment, range]) => known.get(segmentIdOfName(segment)) ?? range)
+    const unread = [
+      ...[...ranges].map(([segment, range]) => known.get(segmentIdOfName(segment)) ?? range),
+      ...partOf(state, this.#linked.earlier).ranges.values(),
+    ]
     const isBounded = state.config.endingStreamCuts.get(metadata.stream) !== undefined
     for (const { name, low, high } of isBounded ? [] : await metadata.current({ signal }))
       if (!unread.some((range) => shareKeys(range, { low, high }))) {

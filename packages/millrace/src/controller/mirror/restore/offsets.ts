@@ -10,7 +10,12 @@ type Parts = MirrorParts & { readonly sites: Sites }
 
 /** If Kafka's groups began to read the stream after the backup, the site must number its events. Call before the last round. */
 export async function requestOffsets(parts: Parts, context: CopyContext): Promise<void> {
-  if (context.record.topic?.layout !== undefined) return
+  const { layout, continues } = context.record.topic ?? {}
+  if (layout !== undefined) {
+    // The backup may be from the middle of a switch, which the site finishes when it is asked.
+    if (continues !== undefined) await offsetsAtSite(parts, context)
+    return
+  }
   const request = async (broker: MirroredTopics, topic: Topic): Promise<void> => {
     if ((await broker.committedOffsets(topic)).length > 0) await offsetsAtSite(parts, context)
   }
@@ -21,7 +26,8 @@ export async function requestOffsets(parts: Parts, context: CopyContext): Promis
 export function restoreOffsets(parts: Parts, context: CopyContext): Promise<void> {
   return withTopic(parts, context.name, async (broker, topic) => {
     const all = await offsetsAtSite(parts, context)
-    for (const named of await withAliases(parts, topic)) {
+    // After a switch, the alias's offsets return with the next stream.
+    for (const named of context.record.continuedIn ? [topic] : await withAliases(parts, topic)) {
       const saved = all.filter(({ topicId }) => topicId === named.id)
       const own = await broker.committedOffsets(named)
       // Only a topic numbers its events as they arrive. In another stream, the site may have numbered the last ones differently.

@@ -280,3 +280,106 @@ test("stream restore: a set's group keeps its place in the other members", () =>
     deepStrictEqual(await scene.read('g', 'all'), range(30, 50))
     deepStrictEqual(await scene.consume('late'), range(30, 40))
   }))
+
+for (const [order, deleted] of [
+  [['old', 's'], 'scope'],
+  [['s', 'old'], 'scope'],
+  [['old', 's'], 'streams'],
+  [['s', 'old'], 'streams'],
+] as const)
+  (deleted === 'scope' ? test : slowTest)(
+    `stream restore: a group passes a switch after losing its ${deleted}, if ${order[0]} returns first`,
+    () =>
+      play(async (scene) => {
+        const alias = scene.live.store.alias('default/alias')
+        for (const name of order) await scene.stream(name).create({ partitions: 1 })
+        await alias.point('default/old')
+        await scene.write(0, 3, 'alias')
+        await scene.read('g', 'alias')
+        await scene.kafka.consume('g', 'alias', Infinity)
+        await scene.write(3, 5, 'alias')
+        await alias.switch('default/s')
+        await scene.write(5, 10, 'alias')
+        await scene.backUp()
+        await alias.delete()
+        for (const name of ['old', 's']) await scene.stream(name).delete()
+        if (deleted === 'scope') await scene.live.controller.deleteScopeRecursive(REQUEST)
+        for (const name of order) await scene.restore(name)
+        await scene.write(10, 12, 'alias')
+        deepStrictEqual(await scene.read('g', 'alias'), range(3, 12))
+        deepStrictEqual(await scene.read('new', 'alias'), range(0, 12))
+        deepStrictEqual(sorted(await scene.kafka.consume('g', 'alias', Infinity)), range(3, 12))
+      }),
+  )
+
+test('stream restore: a group that went on in a later epoch of a new stream returns to the backup', () =>
+  play(async (scene) => {
+    await scene.stream().create()
+    await scene.write(0, 5)
+    await scene.read('g')
+    await scene.write(5, 10)
+    await scene.backUp()
+    await scene.stream().delete()
+    await scene.stream().create()
+    for (const segments of [2, 4]) await scene.stream().scale(segments)
+    await scene.write(20, 40)
+    await scene.read('g')
+    await scene.stream().delete()
+    await scene.restore()
+    deepStrictEqual(await scene.read('g'), range(5, 10))
+  }))
+
+/** Backs up a set whose group `g` has yet to read the events 5 to 9 of `s`. */
+async function backUpSet(scene: Scene) {
+  const set = scene.live.store.set<{ id: number }>('default/all')
+  for (const name of ['s', 's2']) await scene.stream(name).create()
+  await set.create({ prefix: 's', writesTo: 's2' })
+  await scene.write(0, 5)
+  await scene.read('g', 'all')
+  await scene.write(5, 10)
+  await scene.backUp()
+  return set
+}
+
+for (const hasChanged of [false, true])
+  test(`stream restore: a set's group runs without a deleted member${hasChanged ? ' that the set has forgotten' : ''}, and later gets its unread events`, () =>
+    play(async (scene) => {
+      const set = await backUpSet(scene)
+      await scene.world.sleep(10_000)
+      await scene.stream().delete()
+      if (hasChanged) await scene.stream('s3').create()
+      await scene.world.sleep(1000)
+      await scene.write(20, 22, 's2')
+      const got: { id: number }[] = []
+      const stop = new AbortController()
+      await Promise.all([
+        rejects(
+          set.group('g').consume(({ value }) => void got.push(value), { signal: stop.signal }),
+          { name: 'AbortError' },
+        ),
+        scene.world.sleep(3000).then(() => stop.abort()),
+      ])
+      deepStrictEqual(sorted(got), [20, 21])
+      await scene.restore()
+      deepStrictEqual((await scene.read('g', 'all')).slice(-5), range(5, 10))
+    }))
+
+test('stream restore: a set and its group return after their scope was deleted', () =>
+  play(async (scene) => {
+    await backUpSet(scene)
+    await scene.live.controller.deleteScopeRecursive(REQUEST)
+    for (const name of ['s', 's2']) await scene.restore(name)
+    await scene.write(10, 12, 'all')
+    deepStrictEqual(await scene.read('g', 'all'), range(5, 12))
+  }))
+
+slowTest('stream restore: one call moves 600 groups', () =>
+  play(async (scene) => {
+    await scene.stream().create()
+    await scene.backUp()
+    await scene.write(0, 2)
+    await Promise.all(range(0, 600).map((nth) => scene.read(`g${nth}`)))
+    await scene.stream().delete()
+    strictEqual((await scene.restore()).movedGroups.length, 600)
+  }),
+)

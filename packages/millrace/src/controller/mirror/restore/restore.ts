@@ -19,6 +19,7 @@ import { checked } from '../selection.ts'
 import type { Sites } from '../sites.ts'
 import { TopicCopies } from '../topics.ts'
 import { type GroupParts, restoreGroups } from './groups.ts'
+import { restoreSets, restoreSwitch } from './names.ts'
 import { requestOffsets, restoreOffsets } from './offsets.ts'
 
 interface Parts extends GroupParts {
@@ -115,12 +116,15 @@ async function finish(parts: Parts, copier: Copier): Promise<string[]> {
       await replica.change((now) =>
         withConfigs(now, { changes: { 'retention.bytes': bytes }, replaces: false }, undefined),
       )
+    await restoreSwitch(parts, await copier.context())
+    await restoreSets(parts, await copier.context())
     moved = await restoreGroups(parts, await copier.context())
     await restoreOffsets(parts, await copier.context())
   }
   const reason = 'The restore is unfinished. Run `millrace stream restore` again'
   await parts.failover.fork(copier, reason, (now) => ({
     ...withoutRetention(now),
+    promotesNext: undefined,
     restoredFrom: connection.info.storeId,
   }))
   // A partition that fails to open here opens with its first request.
