@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Store } from '../../client/store.ts'
 import { readWholeFile } from '../../segment-store/log/files/files.ts'
@@ -17,7 +17,7 @@ import { range } from '../../testing/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../testing/size.ts'
-import { chunksIn, HOUR, KIB, start } from '../../testing/stores/archived-store.ts'
+import { chunksIn, HOUR, KIB, reasonOf, start } from '../../testing/stores/archived-store.ts'
 import { fill, numbersIn } from '../../testing/stores/filled-store.ts'
 import { restoreToCluster, restoreToServer } from './restore.ts'
 
@@ -267,3 +267,20 @@ for (const hasArchive of [true, false])
       await check((await startRestored(world, 'cluster', 'new')).store)
     },
   )
+
+simTest("a cluster at the URL of a server's lost archive fences that server", async (world) => {
+  const single = await start(world, { url: 's3://old' })
+  await single.write(0, 60)
+  await world.sleep(HOUR)
+  const { host } = world.node('a')
+  await backUp({ host, from: 'data', to: 'backup' })
+  const bucket = world.bucket('s3://old')
+  bucket.objects.clear()
+  await restoreToCluster({ host, from: 'backup', archive: 's3://old', cluster: { backend: 'archive' } })
+  const restored = chunksIn(bucket)
+  ok(restored.length > 0)
+  await single.orders.delete()
+  await world.sleep(HOUR + 60_000)
+  deepStrictEqual(chunksIn(bucket), restored)
+  match(reasonOf(single), /taken the archive over/)
+})
