@@ -113,6 +113,7 @@ async function copy(storage: Storage, destination: Destination, onProgress: OnPr
     const source = await takeCut(storage)
     const { cut, objects, journals, signal } = source
     try {
+      destination.refuseTruncated(cut)
       const copied = await copyLog(source, destination, onProgress).catch(async (error: unknown) => {
         if (!isDamage(error) || !(await source.isOutdated())) throw error
       })

@@ -7,6 +7,8 @@ import type { Random } from '../../base/host.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
+import { truncationError } from '../../segment-store/shared-log/names.ts'
+import { type Cut, truncatedSince } from '../maintenance/contents.ts'
 import type { Roster } from '../roster.ts'
 import { ClusterError } from '../options.ts'
 import {
@@ -41,6 +43,8 @@ export class Destination {
   #number = 1
   #keptFrom = 1
   #keptMax = 1
+  /** Of the newest intact manifest. */
+  #lastCut: Cut | undefined
   /** The objects that the destination had before the cut, and that no kept backup names. */
   readonly #unused = new Set<string>()
   /** The sizes of the objects below `cluster/`. */
@@ -83,6 +87,7 @@ export class Destination {
         newestCorrupt ||= number
         continue
       }
+      this.#lastCut ??= manifest.cut
       if (intact++ === 0) refuseRollback(objects, manifest, await readRoster())
       for (const { name, bytes } of objectsOf(manifest))
         if ((this.#sizes.get(name) ?? bytes) !== bytes) this.#damaged.add(name)
@@ -95,6 +100,12 @@ export class Destination {
   #keep(manifest: Manifest): void {
     for (const { name } of objectsOf(manifest))
       for (const used of [name, lostName(name)]) this.#unused.delete(used)
+  }
+
+  /** Throws `LogError` if the last backup has records that the cut has lost. Pruning would delete their only copy. */
+  refuseTruncated(cut: Cut): void {
+    const [lost] = truncatedSince(this.#lastCut ?? cut, cut)
+    if (lost !== undefined) throw truncationError(lost.end, `the last backup in ${this.objects.store.url}`)
   }
 
   /** Stores an object below `cluster/`, unless the destination has it. Resolves with its size. */

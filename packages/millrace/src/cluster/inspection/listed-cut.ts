@@ -1,6 +1,7 @@
 /** Stands in for `takeCut` where that cannot work: without an identity or a roster, and on a copy. It writes nothing. */
 import { VERSION } from '../../segment-store/identity.ts'
 import {
+  FILES_PER_MEMBER,
   isBefore,
   type MemberId,
   memberOfFile,
@@ -42,7 +43,8 @@ export async function listCut(
     owners.push({ member, term: id?.term ?? 0 })
     if (from === undefined || ended.some((one) => one.member === member)) continue
     open.add(member)
-    ended.push({ member, end: (await readableEnd(storage, member)) ?? from })
+    const end = (await readableEnd(storage, member)) ?? { file: member * FILES_PER_MEMBER, record: 0 }
+    ended.push({ member, end, isOpen: kind !== 'archive' })
   }
   const identity = { store, containers, backend: kind, format: VERSION, firstVersion: 1 }
   const cut = {

@@ -4,7 +4,7 @@ import type { CheckpointParts } from '../../segment-store/container/checkpoint.t
 import { VERSION } from '../../segment-store/identity.ts'
 import { recoverInto, segmentsOf, type StoredSegment } from '../../segment-store/inspection/contents.ts'
 import type { ContainerRecovery } from '../../segment-store/log/durable-log.ts'
-import type { Journals } from '../../segment-store/shared-log/backend.ts'
+import { isBefore, type Journals } from '../../segment-store/shared-log/backend.ts'
 import { type CheckpointId, Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
 import { type Ended, replay, type Replayed, type ReplayParts } from '../../segment-store/shared-log/replay.ts'
 import type { ClusterIdentity } from '../identity.ts'
@@ -59,6 +59,13 @@ export function replayCut(
       recover,
     },
     ids.map((id) => ({ ...cut.roster.owners[id]!, id })),
+  )
+}
+
+/** The journals of a cut that have lost their last records, as an earlier cut of the same instance proves. */
+export function truncatedSince(earlier: Cut, { ended }: Cut): Ended[] {
+  return ended.filter(({ member, end }) =>
+    earlier.ended.some((one) => one.member === member && isBefore(end, one.end)),
   )
 }
 

@@ -10,10 +10,14 @@ import { repairCluster } from './repair.ts'
 const JOURNAL_OF_B = 'cluster/journals/0000000002/'
 
 /** `a` has the containers 0 to 2, and `b` the others. Each has two events, and the last record of `b` has event 11. */
-function scenario(name: string, play: (cluster: DamagedCluster) => Promise<void>): void {
+function scenario(
+  name: string,
+  play: (cluster: DamagedCluster) => Promise<void>,
+  fileCostMax?: number,
+): void {
   test(name, async () => {
     await simulate(1, async (world) => {
-      const cluster = new DamagedCluster(world)
+      const cluster = new DamagedCluster(world, fileCostMax)
       for (const node of 'ab') await cluster.start(node)
       await cluster.writes.write(2 * CONTAINERS)
       await play(cluster)
@@ -150,6 +154,83 @@ scenario(
     cluster.damage(cluster.recordOf(10))
     const { repaired, damage } = await cluster.repair({ rebuilds: true })
     deepStrictEqual([repaired.length, damage], [2, []])
+    await checkAfterCrash(cluster)
+  },
+)
+
+async function damagedObjects(cluster: DamagedCluster, from?: string): Promise<string[]> {
+  const { repaired, damage } = await cluster.repair({ from })
+  deepStrictEqual(repaired, [])
+  return damage.map(({ object }) => object)
+}
+
+for (const [where, fileCostMax] of [
+  ['within', undefined],
+  ['at the end of', 1],
+] as const)
+  scenario(
+    `loss: repeated fences do not hide a lost last record ${where} a file`,
+    async (cluster) => {
+      cluster.killAll()
+      await cluster.backUp()
+      const object = cluster.recordOf(11)
+      cluster.damage(object)
+      for (let scans = 0; scans < 3; scans++) deepStrictEqual(await damagedObjects(cluster), [object])
+      deepStrictEqual((await cluster.repair({ from: BACKUP })).repaired, [{ object, how: 'put back' }])
+      await checkAfterCrash(cluster)
+    },
+    fileCostMax,
+  )
+
+scenario(
+  'loss: the checkpoints prove the loss of a whole journal, and no repair rolls it back',
+  async (cluster) => {
+    await cluster.backUp()
+    await cluster.writes.write(CONTAINERS)
+    cluster.killAll()
+    const lost = cluster.names(JOURNAL_OF_B)
+    for (const name of lost) cluster.damage(name)
+    for (const from of [undefined, BACKUP]) deepStrictEqual(await damagedObjects(cluster, from), [lost[0]])
+    await cluster.start('z')
+    deepStrictEqual(await cluster.unreadable(), [3, 4, 5])
+  },
+)
+
+scenario('loss: a backup proves the loss of the last records, and is not replaced', async (cluster) => {
+  await cluster.backUp()
+  cluster.killAll()
+  const path = cluster.recordOf(10)
+  const undo = cluster.names(JOURNAL_OF_B).flatMap((name) => (name >= path ? cluster.damage(name) : []))
+  const before = new Map(cluster.world.bucket(BACKUP).objects)
+  await rejects(cluster.backUp(), { path, message: /the journal was longer/ })
+  deepStrictEqual(cluster.world.bucket(BACKUP).objects, before)
+  deepStrictEqual(await damagedObjects(cluster, BACKUP), [path])
+  for (const putBack of undo) putBack()
+  await checkAfterCrash(cluster)
+})
+
+scenario(
+  'repair: a checkpoint whose journal files were collected is not put back',
+  async (cluster) => {
+    await cluster.backUp()
+    await cluster.writes.write(60)
+    await cluster.world.sleep(130_000)
+    for (const name of cluster.names('cluster/checkpoints/0003/')) cluster.damage(name)
+    cluster.killAll()
+    match((await damagedObjects(cluster, BACKUP)).join(), /^cluster.checkpoints.0003.[\d-]+$/)
+    deepStrictEqual(cluster.names('cluster/checkpoints/0003/'), [])
+  },
+  1 << 19,
+)
+
+scenario(
+  'repair: a checkpoint is put back if only the backup has a record that it replays',
+  async (cluster) => {
+    await cluster.backUp()
+    cluster.killAll()
+    cluster.damage(cluster.names('cluster/checkpoints/0003/').at(-1)!)
+    cluster.damage(cluster.recordOf(9))
+    deepStrictEqual((await cluster.repair({ from: BACKUP })).damage, [])
     await checkAfterCrash(cluster)
   },
 )

@@ -56,9 +56,8 @@ export async function repairCluster(options: StorageOptions & RepairOptions): Pr
         if (back.length > 0) continue
       }
       const wanted = [...damage, ...accepted].filter(({ object }) => !tried.has(object))
-      const done = new Set(
-        backup && basic.length === 0 ? await putBack(storage, backup, wanted, options) : [],
-      )
+      const put = backup && basic.length === 0 ? await putBack(storage, backup, wanted, options) : undefined
+      const done = new Set(put?.done)
       for (const object of done) tried.set(object, 'put back')
       const rest = (basic.length > 0 ? basic : damage).filter(
         ({ object }) => rebuilds && !done.has(object) && tried.get(object) !== 'rebuilt',
@@ -75,6 +74,8 @@ export async function repairCluster(options: StorageOptions & RepairOptions): Pr
       }
       if (damage.some(({ kind, object }) => kind !== 'chunk' && done.has(object))) continue
       const left = damage.filter(({ object }) => !done.has(object))
+      for (const one of put?.truncated ?? [])
+        if (!left.some(({ object }) => object === one.object)) left.push(one)
       for (const { object } of left) tried.delete(object)
       return { repaired: Array.from(tried, ([object, how]) => ({ object, how })), damage: left, unchecked }
     }

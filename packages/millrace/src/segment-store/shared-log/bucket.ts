@@ -92,9 +92,10 @@ class BucketJournals implements Journals {
 
   async fence(member: MemberId, known?: Position): Promise<Position | 'alive'> {
     // An earlier fence also shows which records there were.
-    known ??= (await this.#listFrom(member, undefined)).findLast(({ bytes }) => bytes === 0)
+    known ??= await this.#earlierEnd(member)
     const acknowledged = known?.record ? { file: known.file, record: known.record - 1 } : undefined
     let at = await this.#durableThrough(member, acknowledged)
+    if (known?.record === 0 && isBefore(at, known)) at = known
     let races = 0
     const endAt = async (position: Position): Promise<Found> => {
       let found = await this.#envelope(position)
@@ -187,6 +188,14 @@ class BucketJournals implements Journals {
       if (later.length > 0) return later.at(-1)!.bytes > 0
     }
     return false
+  }
+
+  async #earlierEnd(member: MemberId): Promise<Position | undefined> {
+    const ends = (await this.#listFrom(member, undefined)).filter(({ bytes }) => bytes === 0)
+    const [previous, last] = [ends.at(-2), ends.at(-1)]
+    // After a damaged record, a fence also takes the first name of the next file (rule R4).
+    const end = last?.record === 0 && previous?.file === last.file - 1 ? previous : last
+    return end && { file: end.file, record: end.record }
   }
 
   /** The best lower bound of the journal's end that its newest record gives. */

@@ -42,3 +42,13 @@ export function lossError(code: 'not-found' | 'damaged', object: string, what: s
     { path: object },
   )
 }
+
+/** `witness` is the object that proves a later end. */
+export function truncationError(end: Position, witness: string): LogError {
+  const path = recordName(end)
+  return new LogError(
+    'not-found',
+    `The journal records from ${path} on are missing: ${witness} shows that the journal was longer. Put back all of them before any node starts, or restore a backup`,
+    { path },
+  )
+}

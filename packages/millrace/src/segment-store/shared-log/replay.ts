@@ -1,9 +1,16 @@
 /** Rebuilds containers from their newest checkpoints and the journals of their previous owners (rule F5). */
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { type ContainerRecovery, type FileNumber, LogError } from '../log/durable-log.ts'
-import { isBefore, type Journals, type MemberId, memberOfFile, type Position } from './backend.ts'
+import {
+  FILES_PER_MEMBER,
+  isBefore,
+  type Journals,
+  type MemberId,
+  memberOfFile,
+  type Position,
+} from './backend.ts'
 import { type CheckpointId, checkpointName, type Checkpoints, type FileSize } from './checkpoints.ts'
-import { lossError, recordName } from './names.ts'
+import { lossError, recordName, truncationError } from './names.ts'
 import { blocksOf, type FrameCounts, isDamage, readRecords, wasEmpty } from './record.ts'
 import { costOf } from './record-writer.ts'
 
@@ -20,6 +27,8 @@ export interface Ended {
   readonly end: Position
   /** Of the frames before `end`, if the member's last heartbeat gave them. No record describes the last one. */
   readonly counts?: FrameCounts
+  /** The journal continues after `end`, in a ledger that cannot be read yet. Never stored. */
+  readonly isOpen?: boolean
 }
 
 /** A checkpoint that is known to have been saved. */
@@ -114,11 +123,14 @@ async function replayJournal(
   { member, sizes }: { member: MemberId; sizes: Map<FileNumber, FileSize> },
   containers: readonly Replayed[],
 ): Promise<void> {
-  const { end, counts } = parts.ended.find((one) => one.member === member) ?? {}
+  const { end, counts, isOpen = false } = parts.ended.find((one) => one.member === member) ?? {}
   if (end === undefined)
     throw new LogError('not-found', `The roster does not have the end of journal ${member}`)
   const byId = new Map(containers.map((one) => [one.id, one]))
   const first = containers.reduce((one, other) => (isBefore(other.from!, one.from!) ? other : one))
+  const ahead = containers.filter(({ from }) => !isOpen && isBefore(end, from!))
+  const truncated = ({ id }: Replayed): LogError => truncationError(end, `the checkpoint of container ${id}`)
+  for (const one of ahead) if (!lacksOnlyLastRecord(end, one.from!)) throw truncated(one)
   let frames = first.framesBefore ?? 0
   let hole: LogError | undefined
   const endHole = (error: LogError, at: Position, before: FrameCounts | undefined): void => {
@@ -160,6 +172,18 @@ async function replayJournal(
     sizes.set(file, { file, bytes, cost })
   }
   if (hole !== undefined) endHole(hole, end, counts)
+  // Only the checkpoints that are ahead include the frames of the lost record.
+  else if ((ahead[0]?.framesBefore ?? 0) > frames)
+    fail(
+      containers.filter((one) => !ahead.includes(one)),
+      truncated(ahead[0]!),
+    )
+}
+
+/** Whether the loss of one object explains why a journal ends before `from` (rule R6). */
+function lacksOnlyLastRecord(end: Position, from: Position): boolean {
+  const isEmpty = end.file % FILES_PER_MEMBER === 0 && end.record === 0
+  return !isEmpty && from.file === end.file && from.record === end.record + 1
 }
 
 /** False if the counts prove that the container has no frame from this number on. */
