@@ -1,7 +1,6 @@
 /** Copies the checkpoints and journal files that a restore of a cut needs. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { OnProgress } from '../../base/progress.ts'
-import { archivedTo } from '../../segment-store/archive/upload.ts'
 import { chunksOf, type NamedChunk } from '../../segment-store/backup/chunks.ts'
 import { VERSION } from '../../segment-store/identity.ts'
 import type { FileNumber, LogError } from '../../segment-store/log/durable-log.ts'
@@ -16,7 +15,7 @@ import {
   verifyBlocks,
 } from '../../segment-store/shared-log/record.ts'
 import { LOCKED_NAME } from '../identity.ts'
-import { type CutSource, type ReadContainer, readContainers } from '../maintenance/contents.ts'
+import { type CutSource, dropArchived, type ReadContainer, readContainers } from '../maintenance/contents.ts'
 import type { Destination } from './destination.ts'
 import { encodeFile } from './journal-files.ts'
 import type { Manifest } from './manifest.ts'
@@ -63,13 +62,10 @@ export async function copyLog(
   return { objects, files, chunks: chunks.flat() }
 }
 
-/** Nodes keep archived bytes in their journals for fast reads. A restore evicts those, so a backup needs them only once. */
 async function* readUnarchived(source: CutSource): AsyncGenerator<ReadContainer> {
   for await (const container of readContainers(source)) {
-    const { error, parts, segments } = container
-    if (error !== undefined) throw error
-    for (const { segment } of segments) segment.localFrom = Math.max(segment.localFrom, archivedTo(segment))
-    parts.extents.keepOnly(parts.state.liveRanges())
+    if (container.error !== undefined) throw container.error
+    dropArchived(container)
     yield container
   }
 }

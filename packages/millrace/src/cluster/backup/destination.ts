@@ -151,11 +151,8 @@ export class Destination {
 }
 
 async function claim(objects: Objects, instance: string): Promise<void> {
-  const { store, wait } = objects
-  const first = await objects.retry('list', async () => {
-    for await (const { name } of store.list('', wait)) return name
-    return undefined
-  })
+  const { store } = objects
+  const first = await objects.firstName()
   const known = (await instanceInManifest(objects)) ?? (await readMarker(objects))
   if (known === undefined && first !== undefined)
     throw new ClusterError(

@@ -3,7 +3,7 @@ import type { Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { BACKUP_MANIFEST_NAME } from '../../segment-store/backup/backup-manifest.ts'
-import { Objects } from '../../segment-store/archive/objects.ts'
+import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
 import type { LogError } from '../../segment-store/log/durable-log.ts'
 import type { CutSource } from '../maintenance/contents.ts'
 import type { StorageOptions } from '../maintenance/storage.ts'
@@ -24,20 +24,10 @@ export type ListedBackup =
   | { readonly number: number; readonly error: LogError }
 
 /** The caller closes its `store`. */
-export async function openDestination(
-  host: Host,
-  url: string,
-  { signal, onRetry }: Options,
-): Promise<Objects> {
-  return new Objects({
-    host,
-    store: await host.objectStores.open(url).catch((error: unknown) => {
-      if (!(error instanceof ObjectStoreError && error.code === 'invalid')) throw error
-      throw new ControllerError('invalid-argument', error.message.replace('of the archive', 'of the backups'))
-    }),
-    closing: signal ?? new AbortController().signal,
-    failsFast: true,
-    onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),
+export function openDestination(host: Host, url: string, options: Options): Promise<Objects> {
+  return openObjects(host, url, options).catch((error: unknown) => {
+    if (!(error instanceof ObjectStoreError && error.code === 'invalid')) throw error
+    throw new ControllerError('invalid-argument', error.message.replace('of the archive', 'of the backups'))
   })
 }
 

@@ -7,7 +7,7 @@
  */
 import { endRosters, markArchive } from '../../segment-store/archive/ownership.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
-import { firstTermAfter, isEmptyArchive } from '../../segment-store/backup/target.ts'
+import { firstTermAfter } from '../../segment-store/backup/target.ts'
 import type { OpenSink } from '../../segment-store/export/export-store.ts'
 import { journalSink } from '../../segment-store/export/sinks.ts'
 import type { MemberId } from '../../segment-store/shared-log/backend.ts'
@@ -65,7 +65,7 @@ export async function restoreIntoCluster<T>(
 /** Resolves with the marker of the first attempt. Writes nothing to storage that is not empty. */
 async function mark(target: Target, wanted: Marker): Promise<Marker> {
   const { objects, backend } = target
-  if (await isEmptyArchive(objects)) {
+  if ((await objects.firstName()) === undefined) {
     if ((await backend.membership.read()) !== undefined || (await backend.journals.list()).length > 0)
       throw takenError(target)
     await objects.create(RESTORING_NAME, [Buffer.from(`${JSON.stringify(wanted)}\n`)])

@@ -109,11 +109,9 @@ async function cutOf(storage: Storage, metadata: Metadata, findings: Findings): 
 }
 
 /** In a directory that has been unmounted, every object seems to be missing. */
-function requireMounted({ objects }: Storage): Promise<void> {
-  return objects.retry('list', async () => {
-    for await (const _ of objects.store.list('cluster/', objects.wait)) return
+async function requireMounted({ objects }: Storage): Promise<void> {
+  if ((await objects.firstName('cluster/')) === undefined)
     throw new ObjectStoreError('invalid', `${objects.store.url} has become empty. Check its mount`)
-  })
 }
 
 /** Adds all stored chunks of the containers that cannot name theirs. */

@@ -1,6 +1,5 @@
 /** What `millrace inspect` prints about a cluster or one of its backups. */
 import type { OnProgress } from '../../base/progress.ts'
-import { archivedTo } from '../../segment-store/archive/upload.ts'
 import { readFrame } from '../../segment-store/container/frame.ts'
 import { ChunkReader } from '../../segment-store/inspection/chunk-reader.ts'
 import { locationsOf, type StoredSegment } from '../../segment-store/inspection/contents.ts'
@@ -11,7 +10,7 @@ import { fileName, positionOf } from '../../segment-store/shared-log/names.ts'
 import { blocksOf, isDamage, verifyBlocks } from '../../segment-store/shared-log/record.ts'
 import { locate } from '../../segment-store/state/merged-runs.ts'
 import { openBackup } from '../backup/open.ts'
-import { type CutSource, type ReadContainer, readContainers } from '../maintenance/contents.ts'
+import { type CutSource, dropArchived, type ReadContainer, readContainers } from '../maintenance/contents.ts'
 import { takeCut } from '../maintenance/cut.ts'
 import { openStorage, readCluster, type StorageOptions } from '../maintenance/storage.ts'
 import type { Roster } from '../roster.ts'
@@ -162,14 +161,10 @@ export class CutView implements StoreView {
   async *#containers(): AsyncGenerator<ReadContainer> {
     let count = 0
     for await (const container of readContainers(this.#source)) {
-      const { error, segments, parts } = container
+      const { error } = container
       this.#onProgress(`Read ${++count} of ${this.#source.cut.checkpoints.length} containers`, 0)
       if (error !== undefined) this.#problems.add(error.message)
-      else if (this.#stored !== undefined) {
-        for (const { segment } of segments)
-          segment.localFrom = Math.max(segment.localFrom, archivedTo(segment))
-        parts.extents.keepOnly(parts.state.liveRanges())
-      }
+      else if (this.#stored !== undefined) dropArchived(container)
       yield container
     }
   }

@@ -1,5 +1,6 @@
 /** Rebuilds the containers of a cut, from a cluster's storage or from a backup. */
 import type { Objects } from '../../segment-store/archive/objects.ts'
+import { archivedTo } from '../../segment-store/archive/upload.ts'
 import type { CheckpointParts } from '../../segment-store/container/checkpoint.ts'
 import { VERSION } from '../../segment-store/identity.ts'
 import { recoverInto, segmentsOf, type StoredSegment } from '../../segment-store/inspection/contents.ts'
@@ -89,4 +90,10 @@ export async function* readContainers(
       yield { ...one, parts, segments: segmentsOf(one.id, parts) }
     }
   }
+}
+
+/** Nodes keep archived bytes in their journals for fast reads. A backup has those bytes only in its chunks. */
+export function dropArchived({ parts, segments }: ReadContainer): void {
+  for (const { segment } of segments) segment.localFrom = Math.max(segment.localFrom, archivedTo(segment))
+  parts.extents.keepOnly(parts.state.liveRanges())
 }

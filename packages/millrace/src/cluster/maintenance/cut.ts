@@ -105,8 +105,6 @@ async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'ident
   const after = (await backend.membership.read())!
   const moved = before.owners.findIndex((_, id) => ownershipOf(before, id) !== ownershipOf(after, id))
   if (moved >= 0) return `container ${moved} has moved to another node`
-  const returned = after.saved?.findIndex(({ term }, id) => term > (before.saved?.[id]?.term ?? 0)) ?? -1
-  if (returned >= 0) return `container ${returned} has just been loaded`
   const checkpoints = before.owners.map((_, id) => listed.get(id)?.at(-1))
   return { roster: before, atMs, checkpoints, ended: [...before.ended, ...ends] }
 }

@@ -2,7 +2,7 @@
 import { anyOf } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { Objects } from '../../segment-store/archive/objects.ts'
+import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
 import { tooOld, VERSION, VERSION_MIN } from '../../segment-store/identity.ts'
 import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
 import { Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
@@ -42,14 +42,8 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
   const kind = kindOf(cluster)
   const closing = new AbortController()
   const signal = anyOf(options.signal, closing.signal)
-  const store = await host.objectStores.open(options.archive)
-  const objects = new Objects({
-    host,
-    store,
-    closing: signal,
-    failsFast: true,
-    onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),
-  })
+  const objects = await openObjects(host, options.archive, { signal, onRetry })
+  const { store } = objects
   let problem: Error | undefined
   const unreachable = (cause: Error | undefined): Error =>
     new ObjectStoreError(

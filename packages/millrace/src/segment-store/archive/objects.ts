@@ -44,6 +44,24 @@ const PAUSES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
 const FAST_ATTEMPTS_MAX = 5
 const REFUSALS_MAX = 4
 
+/** For a command that an operator waits for. The caller closes its `store`. */
+export async function openObjects(
+  host: Pick<Host, 'clock' | 'random' | 'objectStores'>,
+  url: string,
+  {
+    signal,
+    onRetry,
+  }: { readonly signal?: AbortSignal | undefined; readonly onRetry?: ((error: Error) => void) | undefined },
+): Promise<Objects> {
+  return new Objects({
+    host,
+    store: await host.objectStores.open(url),
+    closing: signal ?? new AbortController().signal,
+    failsFast: true,
+    onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),
+  })
+}
+
 export class Objects {
   /** Makes single attempts. */
   readonly store: ObjectStore
@@ -135,6 +153,14 @@ export class Objects {
         last = object.name
         visit(object)
       }
+    })
+  }
+
+  /** Undefined if no object has this prefix. */
+  firstName(prefix = ''): Promise<string | undefined> {
+    return this.retry('list', async () => {
+      for await (const { name } of this.store.list(prefix, this.wait)) return name
+      return undefined
     })
   }
 

@@ -12,7 +12,7 @@ import {
   storedBytesOf,
 } from '../archive/chunk-format.ts'
 import { listLosses, lostName, readLoss } from '../archive/losses.ts'
-import { Objects } from '../archive/objects.ts'
+import { type Objects, openObjects } from '../archive/objects.ts'
 import { canSubstitute, findSubstitute } from '../archive/pieces.ts'
 import type { StoredSegment } from '../inspection/contents.ts'
 import { LogError } from '../log/durable-log.ts'
@@ -50,15 +50,15 @@ export interface ToolAccess {
 
 /** Opens an object store for the duration of `use`. A refusal or a lasting outage rejects with `ObjectStoreError`. */
 export async function withObjects<T>(
-  { host, signal = new AbortController().signal }: ToolAccess,
+  { host, signal }: ToolAccess,
   url: string,
   use: (objects: Objects) => Promise<T>,
 ): Promise<T> {
-  const store = await host.objectStores.open(url)
+  const objects = await openObjects(host, url, { signal })
   try {
-    return await use(new Objects({ host, store, closing: signal, failsFast: true }))
+    return await use(objects)
   } finally {
-    store.close()
+    objects.store.close()
   }
 }
 

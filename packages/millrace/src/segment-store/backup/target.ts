@@ -90,13 +90,6 @@ export function firstTermAfter(term: number): number {
   return (historyOf(term + 1) + 1) * TERMS_PER_HISTORY
 }
 
-export function isEmptyArchive(objects: Objects): Promise<boolean> {
-  return objects.retry('list', async () => {
-    for await (const _ of objects.store.list('', objects.wait)) return false
-    return true
-  })
-}
-
 /** Writes nothing. */
 async function fileFor(
   { host, original }: RestoreTarget,
@@ -106,7 +99,7 @@ async function fileFor(
   const term = firstTermAfter(original?.term ?? 0)
   const store = original?.store ?? run.slice(0, 16)
   const file = { url: objects.store.url, store, term, run, since: term, sweptMs: host.clock.now() }
-  if (!(await isEmptyArchive(objects)) && !(await hasRoster(objects, file))) throw notEmpty(file)
+  if ((await objects.firstName()) !== undefined && !(await hasRoster(objects, file))) throw notEmpty(file)
   return file
 }
 

@@ -3,7 +3,7 @@ import type { Host } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
 import { type ArchiveFile, readArchiveFile } from '../archive/archive-file.ts'
 import { CHUNK_BLOCK_BYTES, ChunkFormat, type NamedChunk, parseChunkName } from '../archive/chunk-format.ts'
-import { Objects } from '../archive/objects.ts'
+import { type Objects, openObjects } from '../archive/objects.ts'
 import { checkIdentity } from '../archive/ownership.ts'
 import { chunksOf } from '../backup/chunks.ts'
 import { ARCHIVE_NAME } from '../identity.ts'
@@ -58,9 +58,7 @@ export class ChunkReader {
   }
 
   static async open({ host, signal }: ArchiveAccess, file: ChunkSource): Promise<ChunkReader> {
-    const store = await host.objectStores.open(file.url)
-    const closing = signal ?? new AbortController().signal
-    return new ChunkReader(new Objects({ host, store, closing, failsFast: true }), file)
+    return new ChunkReader(await openObjects(host, file.url, { signal }), file)
   }
 
   close(): void {

@@ -13,7 +13,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { owningStreamOf, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { CHUNK_BLOCK_BYTES, ChunkFormat, parseChunkName } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
-import { Objects } from '../../segment-store/archive/objects.ts'
+import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
 import { checkIdentity } from '../../segment-store/archive/ownership.ts'
 import { findSubstitute, Pieces } from '../../segment-store/archive/pieces.ts'
 import { faultOfChunk } from '../../segment-store/backup/chunks.ts'
@@ -63,7 +63,7 @@ export async function withDirectory<T>(
   options: InspectionOptions,
   use: (owner: ChunkOwner) => Promise<T>,
 ): Promise<T> {
-  const { host, directory, signal: closing = new AbortController().signal } = options
+  const { host, directory } = options
   const { value, problems } = await inspect(options, async (snapshot) => {
     const contents = await readContents(snapshot)
     const file = await archiveFileOf(snapshot, contents)
@@ -72,14 +72,14 @@ export async function withDirectory<T>(
         'invalid-argument',
         `${directory} is not the data directory of a store with an archive`,
       )
-    const store = await host.objectStores.open(file.url)
+    const objects = await openObjects(host, file.url, options)
     return use({
       host,
-      objects: new Objects({ host, store, closing, failsFast: true }),
+      objects,
       store: file.store,
       segments: contents.segments,
       read: (stored) => readSegment(snapshot, contents, stored, options),
-    }).finally(() => store.close())
+    }).finally(() => objects.store.close())
   })
   if (value === undefined) throw new LogError('damaged', problems.at(-1)!.message)
   return value
