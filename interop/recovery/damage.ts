@@ -53,7 +53,7 @@ export async function assertIntact(source: readonly string[]): Promise<void> {
 export async function damageCluster(
   cluster: Cluster,
   source: readonly string[],
-  { bookKeeper, isSmoke }: { readonly bookKeeper: BookKeeperServers | undefined; readonly isSmoke: boolean },
+  bookKeeper: BookKeeperServers | undefined,
 ): Promise<void> {
   const [, backend = '', , archive = ''] = source
   await using stack = new AsyncDisposableStack()
@@ -62,7 +62,6 @@ export async function damageCluster(
   )
   const { store } = storage.objects
   const chunks = await chunksIn(store)
-  if (isSmoke) return runSuite(casesOf('a running cluster', source, chunks).slice(-1))
 
   // This event is never archived, so the cluster needs the record that has it.
   const marker = randomUUID()
@@ -106,7 +105,6 @@ export async function damageCluster(
   await runSuite(casesOf('a stopped cluster', source, victims))
 }
 
-/** The directory must have at least two backups: nothing shows that the newest manifest is missing. */
 export async function damageBackups(directory: string): Promise<void> {
   const store = await nodeHost().objectStores.open(directory)
   const first = async (prefix: string): Promise<string> => (await namesIn(store, prefix))[0]!
@@ -141,9 +139,12 @@ function casesOf(title: string, source: readonly string[], victims: readonly Vic
 
 function chunksIn(store: ObjectStore): Promise<Victim[]> {
   return Promise.all(
-    Object.entries(CHUNKS).map(async ([what, prefix]) =>
-      objectIn(store, what, 'chunk', (await namesIn(store, prefix))[0]!),
-    ),
+    Object.entries(CHUNKS).map(async ([what, prefix]) => {
+      // A small chunk is written again as it grows, and a longer version stands in for a missing one.
+      const names = await namesIn(store, prefix)
+      const start = names[0]!.slice(0, names[0]!.indexOf('-', names[0]!.lastIndexOf('/')))
+      return objectIn(store, what, 'chunk', names.findLast((name) => name.startsWith(start))!)
+    }),
   )
 }
 

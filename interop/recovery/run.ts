@@ -4,7 +4,7 @@
  * restores each backup to three nodes, and one also to a single server. Each must have all that was acknowledged before its command began,
  * whole transactions, and positions that match the outputs. The pipeline must continue exactly once. Last come the cases of damage.ts.
  *
- * - `--smoke`: one backup, one restore to three nodes, and one damaged object.
+ * - `--smoke`: one backup, which is verified and restored to three nodes.
  * - `--keep`: keeps the backups, the lists of events, and the log of the nodes.
  */
 import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
@@ -82,7 +82,7 @@ const rehearse = async (root: string): Promise<void> => {
   await runSuite(
     isSmoke ? toClusters : [toServer(root, storage, history, history.backups[1]!), ...toClusters],
   )
-  if (!isSmoke) await damageBackups(backupsIn(root))
+  await (isSmoke ? assertIntact([backupsIn(root)]) : damageBackups(backupsIn(root)))
 }
 console.log(`${chosen}, seed ${seed}`)
 await withDirectory(rehearse, values)
@@ -186,9 +186,9 @@ function toCluster(root: string, storage: Storage, history: History, backup: Bac
       await restore(root, backup, source)
       await using cluster = await startNodes(root, directory, source)
       await check(cluster, directory, history, backup)
-      if (!isSmoke) await assertIntact(source)
-      if (backup === history.backups.at(-1))
-        await damageCluster(cluster, source, { bookKeeper: storage.bookKeeper, isSmoke })
+      if (isSmoke) return
+      await assertIntact(source)
+      if (backup === history.backups.at(-1)) await damageCluster(cluster, source, storage.bookKeeper)
     },
   }
 }
