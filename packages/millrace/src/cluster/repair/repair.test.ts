@@ -164,6 +164,17 @@ async function damagedObjects(cluster: DamagedCluster, from?: string): Promise<s
   return damage.map(({ object }) => object)
 }
 
+scenario('loss: a second fence writes no end in place of the record that closed a file', async (cluster) => {
+  await cluster.backUp()
+  cluster.killAll()
+  await cluster.repair()
+  const [object, end] = cluster.names(JOURNAL_OF_B).slice(-2)
+  deepStrictEqual(end, `${JOURNAL_OF_B}0000000001/0000000000`)
+  cluster.damage(object!)
+  deepStrictEqual(await damagedObjects(cluster), [object])
+  deepStrictEqual(cluster.names(object!), [])
+})
+
 for (const [where, fileCostMax] of [
   ['within', undefined],
   ['at the end of', 1],
