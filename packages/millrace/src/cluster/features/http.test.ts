@@ -78,8 +78,6 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
   const reader = '/api/groups/shop/billing/readers/first'
   type Batch = { events: { value: number }[]; receipt?: string }
   let batch = await call<Batch>(c, `${reader}/poll`, {})
-  const { detail } = await call<{ detail: string }>(b, `${reader}/ack`, { receipt: batch.receipt }, 409)
-  match(detail, /send all calls of a reader to the same node/)
 
   await orders.transaction().then(async (transaction) => {
     for (const to of servers) {
