@@ -187,6 +187,7 @@ export class ClusterController {
     | 'chunks'
     | 'arrivals'
     | 'broker'
+    | 'reader'
     | 'activity'
     | keyof CutCalls
   > = {

@@ -70,6 +70,7 @@ export interface NodeServices extends ControllerHost {
   readonly kafkaAddress: () => Address | undefined
   takeFrontend(connection: Connection): void
   serveBroker(request: object): Promise<object>
+  serveReader(request: object, signal: AbortSignal): Promise<object>
   serveActivity(part: 'vitals' | 'lists' | 'tasks'): Promise<object>
   /** Called after containers have left this node. */
   onUnloaded(): void
@@ -717,11 +718,15 @@ export class ClusterNode {
 
   readonly #ownCalls: Pick<
     PeerCalls,
-    'heartbeat' | 'dialBack' | 'health' | 'rewrite' | 'chunks' | 'arrivals' | 'broker' | 'activity'
+    'heartbeat' | 'dialBack' | 'health' | 'rewrite' | 'chunks' | 'arrivals' | 'broker' | 'reader' | 'activity'
   > = {
     activity: async ({ part }) => ({ share: await this.#started!.services.serveActivity(part) }),
 
     broker: async ({ request }) => ({ response: await this.#started!.services.serveBroker(request) }),
+
+    reader: async ({ request }, { signal }) => ({
+      response: await this.#started!.services.serveReader(request, signal!),
+    }),
 
     rewrite: async ({ container, file }) => ({
       isBegun: await this.#started!.containers.rewrite(container, file),

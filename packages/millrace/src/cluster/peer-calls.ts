@@ -44,6 +44,8 @@ export interface PeerCalls extends CutCalls {
     request: { name: keyof TopicCalls; request: object },
     context: CallContext,
   ): Promise<Elsewhere | { response: object }>
+  /** See `PolledReaders.serveForwarded`. */
+  reader(request: { request: object }, context: CallContext): Promise<{ response: object }>
   /** See `Broker.serve`. */
   broker(request: { request: object }): Promise<{ response: object }>
   /** The controller asks each node once a second. `isRepeat` says that the previous reply was lost. */

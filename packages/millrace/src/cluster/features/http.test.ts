@@ -78,6 +78,7 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
   const reader = '/api/groups/shop/billing/readers/first'
   type Batch = { events: { value: number }[]; receipt?: string }
   let batch = await call<Batch>(c, `${reader}/poll`, {})
+  for (const to of servers) deepStrictEqual(await call(to, `${reader}/poll`, {}), batch)
 
   await orders.transaction().then(async (transaction) => {
     for (const to of servers) {

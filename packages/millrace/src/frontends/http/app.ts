@@ -18,6 +18,7 @@ import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
 import { addRateLimits } from './rate-limits.ts'
+import { PolledReaders } from './readers/readers.ts'
 import { addRightsHooks, type Router } from './rights.ts'
 import { activityRoutes } from './routes/activity.ts'
 import { aliasRoutes } from './routes/aliases.ts'
@@ -64,6 +65,7 @@ const ROUTES: readonly ((app: Router, context: RouteContext) => void)[] = [
 const PARAMETER_LENGTH_MAX = 4096
 
 export interface App {
+  readonly readers: PolledReaders
   serve(request: IncomingMessage, response: ServerResponse): void
   close(): Promise<void>
 }
@@ -130,13 +132,15 @@ export async function createApp(options: HttpOptions): Promise<App> {
     if (options.monitoring.unreadiness() !== undefined) reply.header('connection', 'close')
     done(null, payload)
   })
-  const context = { ...options, closing: closing.signal }
+  const readers = new PolledReaders({ ...options, sessions, closing: closing.signal })
+  const context = { ...options, readers, closing: closing.signal }
   addRateLimits(app, context)
   await addOpenApi(app, cookieNameOf(options))
   // Each in its own plugin, so that it can have its own body parsers and hooks.
   for (const routes of ROUTES) app.register(async (plugin) => routes(plugin as Router, context))
   await app.ready()
   return {
+    readers,
     serve: (request, response) => app.routing(request, response),
     async close() {
       closing.abort(storeClosed())

@@ -9,6 +9,7 @@ import type { ClusterStatus } from '../../protocol/admin/cluster-status.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Backend, Caller } from '../backend.ts'
 import type { Session } from '../sessions.ts'
+import type { HttpNodes, PolledReaders } from './readers/readers.ts'
 
 /** Longer than the 60 s for which common load balancers keep an idle connection. */
 export const IDLE_MS = 75_000
@@ -16,6 +17,8 @@ export const IDLE_MS = 75_000
 export interface HttpOptions {
   readonly backend: Backend
   readonly monitoring: Monitoring
+  /** Absent on a single server. */
+  readonly nodes?: HttpNodes | undefined
   /** The first call loads the Kafka broker. */
   readonly topics: (caller: Caller) => Promise<TopicService>
   readonly address: Address
@@ -53,6 +56,7 @@ export interface Monitoring {
 export interface RouteContext extends HttpOptions {
   /** Aborted when the server stops. */
   readonly closing: AbortSignal
+  readonly readers: PolledReaders
 }
 
 declare module 'fastify' {

@@ -25,6 +25,8 @@ const LOAD_DELAY_MS = 50
 export interface HttpServer {
   /** With the actual ports, even if port 0 was requested. */
   readonly addresses: readonly Address[]
+  /** Serves a call that another node has forwarded to a reader of a group. */
+  serveReader(request: object, signal: AbortSignal): Promise<object>
   /** Finishes the writes in flight, ends all reads, and closes the ports. */
   close(): Promise<void>
 }
@@ -94,7 +96,15 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     await close()
     throw error
   }
-  return { addresses: listeners.map((listener) => listener.address), close }
+  return {
+    addresses: listeners.map((listener) => listener.address),
+    async serveReader(request, signal) {
+      if (isClosing) throw new Error('The HTTP port is closing')
+      preload()
+      return (await loading!).readers.serveForwarded(request, signal)
+    },
+    close,
+  }
 }
 
 /** Closes a connection that has had no request in progress for a while, also if its headers arrive too slowly. */

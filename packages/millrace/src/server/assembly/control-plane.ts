@@ -225,6 +225,7 @@ function attachNode(
     onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
     disconnectClients: (reason) => admission.disconnectClients(reason),
     serveBroker: async (request) => (await loadBroker()).serve(request),
+    serveReader: (request, signal) => context.late.http!.serveReader(request, signal),
     serveActivity: async (part) => (await loadActivity()).own[part](),
     state: () => ({
       http: httpUrl(context),

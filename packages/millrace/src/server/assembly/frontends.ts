@@ -1,5 +1,7 @@
 /** Opens the Kafka and HTTP ports of a server. */
+import type { ClusterNode } from '../../cluster/node.ts'
 import type { Caller, Backend } from '../../frontends/backend.ts'
+import type { HttpNodes } from '../../frontends/http/readers/readers.ts'
 import type { ActivityQuery } from '../../protocol/admin/activity.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Metrics } from '../monitoring/metrics.ts'
@@ -79,7 +81,21 @@ export async function openHttp(
     tls: listen.tls,
     backend,
     monitoring,
+    nodes: node && httpNodesOf(node),
     topics,
   })
   shutdown.add('frontends', () => late.http?.close())
+}
+
+function httpNodesOf(node: ClusterNode): HttpNodes {
+  return {
+    self: () => node.self?.id,
+    all: () =>
+      node
+        .members()
+        .filter(({ last, problem }) => last?.http !== undefined && problem === undefined)
+        .map(({ id, name, state }) => ({ id, name, isActive: state === 'active' })),
+    forward: async (id, request, signal) =>
+      (await node.peers.call(id, 'reader', { request }, { signal })).response,
+  }
 }

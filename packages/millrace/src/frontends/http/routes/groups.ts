@@ -1,9 +1,8 @@
 /** `/api/groups`: reader groups, and reading in them. */
 import type { FastifyRequest } from 'fastify'
-import { groupNotFound, readerReplaced } from '../../../client/errors.ts'
+import { groupNotFound } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import type { Kept } from '../../../client/group/state/configuration.ts'
-import { recordOf } from '../../../client/records.ts'
 import type { Wait } from '../../../client/wire/segment-calls.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
 import {
@@ -13,13 +12,14 @@ import {
 import { parseScopedName, scopedName } from '../../../protocol/names.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
-import { RECORD, recordMembers } from '../event-bodies.ts'
-import { EVENT_STREAM, streamMember } from '../event-text.ts'
+import { RECORD } from '../event-bodies.ts'
+import { EVENT_STREAM } from '../event-text.ts'
 import { arrayOf, BOOLEAN, NAME, object, TEXT } from '../openapi.ts'
 import { POSITION } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
+import type { Poll } from '../readers/reader.ts'
+import type { ReaderName } from '../readers/readers.ts'
 import { requireRights, type Router } from '../rights.ts'
-import { bytesOf, type Poll, PolledReader, staleReceipt } from './group-reader.ts'
 import {
   addNameList,
   type AddRoute,
@@ -47,7 +47,7 @@ const LAG = object({
 })
 const UNREAD = object({ events: COUNT, bytes: COUNT, ms: COUNT })
 const SEGMENTS = arrayOf(object({ id: TEXT, range: RANGE, lag: UNREAD }, ['range']))
-const RECEIPT = { type: 'string', pattern: '^[0-9a-f]{16}\\.[0-9]{1,15}$' }
+const RECEIPT = { type: 'string', pattern: '^[0-9a-f]{16}(\\.[0-9]{1,15}){1,2}$' }
 const POLL = optional({
   receipt: {
     type: ['string', 'null'],
@@ -238,54 +238,14 @@ export function groupRoutes(app: Router, context: RouteContext): void {
   )
 }
 
-function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
-  const readers = new Map<string, PolledReader>()
-  const keyOf = (request: GroupRequest): string => `${nameOf(request)}/${request.params.reader}`
-  closing.addEventListener('abort', () => {
-    for (const reader of readers.values()) void reader.close(closing.reason)
-  })
-
+function addReading(route: AddRoute, { backend, readers }: RouteContext): void {
   /** Every call checks the rights and the group, because a reader holds events. */
-  const readable = async (request: GroupRequest): Promise<ReaderGroupConfiguration> => {
+  const readable = async (request: GroupRequest): Promise<ReaderName & { firstStream: string }> => {
     const config = await existing(request)
-    await requireRights(backend, request, [rightOnName('read', streamNameOf(config), 'heads')])
-    return config
-  }
-
-  /** The caller's own reader of this name. */
-  const find = (request: GroupRequest, config: ReaderGroupConfiguration): PolledReader | undefined => {
-    const { caller } = request
-    const reader = readers.get(keyOf(request))
-    if (reader?.parts.version === versionOf(config)) return reader.serves(caller) ? reader : undefined
-    void reader?.close()
-    return undefined
-  }
-
-  const join = (request: GroupRequest, config: ReaderGroupConfiguration): PolledReader => {
-    closing.throwIfAborted()
-    const { caller, session, params } = request
-    const key = keyOf(request)
-    void readers.get(key)?.close(readerReplaced(nameOf(request), params.reader))
-    const reader = new PolledReader({
-      backend,
-      caller,
-      session,
-      group: handleOf(request, config),
-      version: versionOf(config),
-      id: params.reader,
-      onClose: () => readers.delete(key),
-    })
-    readers.set(key, reader)
-    return reader
-  }
-
-  const acknowledge = async (
-    reader: PolledReader | undefined,
-    receipt: string,
-    signal: AbortSignal,
-  ): Promise<void> => {
-    if (reader === undefined) throw staleReceipt()
-    await reader.acknowledge(receipt, signal)
+    const stream = streamNameOf(config)
+    await requireRights(backend, request, [rightOnName('read', stream, 'heads')])
+    const { group, reader: id } = request.params
+    return { ...stream, group, id, version: versionOf(config), firstStream: streamsOf(config)[0]! }
   }
 
   route<Poll & { receipt?: string | null }>(
@@ -306,25 +266,22 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       ),
     },
     async (request, reply) => {
-      const { body } = request
+      const { caller } = request
+      const { receipt: previous, ...poll } = request.body
       const signal = signalOf(reply)
-      const config = await readable(request)
+      const name = await readable(request)
       // A poll may wait for a minute, and must hold nothing that writers need.
       request.memory.holdBody(0, 0)
       request.memory.unreserve()
-      if (body.receipt) await acknowledge(find(request, config), body.receipt, signal)
-      const reader = find(request, config) ?? join(request, config)
-      const { events, ...rest } = await reader.poll(body, signal)
-      await request.memory.reserve(bytesOf(events))
+      if (previous) await readers.call(name, { kind: 'acknowledge', receipt: previous }, caller, signal)
+      const { bytes, receipt, ended } = await readers.call(name, { ...poll, kind: 'wait' }, caller, signal)
+      if (receipt === undefined) return { events: [], ended }
+      await request.memory.reserve(bytes)
       // The group may have been reset during the wait, or the caller may have lost a right.
-      if (events.length > 0 && find(request, await readable(request)) !== reader)
-        return { events: [], ended: false }
-      const [asked] = streamsOf(config)
-      const shown = events.map(
-        (event) =>
-          `{${recordMembers(recordOf(event))}${streamMember(asked!, event.stream)},"pointer":"${event.pointer}"}`,
-      )
-      return asJson(reply, `{"events":[${shown.join(',')}],${JSON.stringify(rest).slice(1)}`)
+      const take = { kind: 'take', receipt, stream: name.firstStream } as const
+      const events = await readers.call(await readable(request), take, caller, signal)
+      if (events === undefined) return { events: [], ended }
+      return asJson(reply, `{"events":${events},"receipt":"${receipt}","ended":false}`)
     },
   )
 
@@ -337,7 +294,8 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       response: ok('The group has saved the position after the batch', { acknowledged: BOOLEAN }),
     },
     async (request, reply) => {
-      await acknowledge(find(request, await readable(request)), request.body.receipt, signalOf(reply))
+      const call = { kind: 'acknowledge', receipt: request.body.receipt } as const
+      await readers.call(await readable(request), call, request.caller, signalOf(reply))
       return { acknowledged: true }
     },
   )
@@ -349,10 +307,9 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
       summary: 'Leave a group at once, so that other readers take over',
       response: ok('`closed` is false if the reader had already left', { closed: BOOLEAN }),
     },
-    async (request) => {
-      const reader = find(request, await readable(request))
-      await reader?.close()
-      return { closed: reader !== undefined }
+    async (request, reply) => {
+      const name = await readable(request)
+      return { closed: await readers.call(name, { kind: 'close' }, request.caller, signalOf(reply)) }
     },
   )
 }

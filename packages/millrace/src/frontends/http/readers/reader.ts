@@ -24,7 +24,8 @@ const HEADER_BYTES = 32
 type Events = readonly RawEvent[]
 
 export interface Batch {
-  readonly events: Events
+  /** The size of the events' values, keys and headers. */
+  readonly bytes: number
   /** Absent if there are no events. */
   readonly receipt?: string
   /** The stream is sealed, and the group has read all of it. */
@@ -46,6 +47,8 @@ export interface PolledReaderParts {
   /** Identifies the configuration of the group that the reader joins. */
   readonly version: string
   readonly id: string
+  /** The member id of this node, with which receipts end in a cluster. */
+  readonly node: number | undefined
   /** Called once, when the reader stops serving calls. */
   onClose(): void
 }
@@ -106,13 +109,25 @@ export class PolledReader {
     return this.#call(async () => {
       if (this.#events.length === 0 && !(await this.#fetchWithin(waitMs, signal))) {
         await this.close()
-        return { events: [], ended: true }
+        return { bytes: 0, ended: true }
       }
       this.#outstanding ||= Math.min(limit, this.#events.length)
-      if (this.#outstanding === 0) return { events: [], ended: false }
-      const receipt = `${this.#nonce}.${this.#acknowledged}`
-      return { events: this.#events.slice(0, this.#outstanding), receipt, ended: false }
+      if (this.#outstanding === 0) return { bytes: 0, ended: false }
+      return {
+        bytes: bytesOf(this.#events.slice(0, this.#outstanding)),
+        receipt: this.#receipt,
+        ended: false,
+      }
     })
+  }
+
+  /** Undefined once the batch has been acknowledged. */
+  eventsOf(receipt: string): Events | undefined {
+    return receipt === this.#receipt ? this.#events.slice(0, this.#outstanding) : undefined
+  }
+
+  get #receipt(): string {
+    return [this.#nonce, this.#acknowledged, this.parts.node ?? []].flat().join('.')
   }
 
   /** Resolves when the group has saved the position after the batch. A repeat succeeds. */
@@ -210,8 +225,11 @@ export class PolledReader {
   }
 }
 
-/** The size of the events' values, keys and headers. */
-export function bytesOf(events: Events): number {
+export function nodeOfReceipt(receipt: string): number {
+  return Number(receipt.split('.')[2])
+}
+
+function bytesOf(events: Events): number {
   let bytes = 0
   for (const { value, raw } of events) {
     bytes += (value?.length ?? 0) + (raw.key?.length ?? 0)
@@ -224,7 +242,7 @@ export function staleReceipt(): HttpError {
   const causes = 'the reader has timed out, the group was reset, or the server has restarted'
   return new HttpError(
     409,
-    `The receipt is no longer valid: ${causes}. Poll without it. Its events may be redelivered. In a cluster, send all calls of a reader to the same node`,
+    `The receipt is no longer valid: ${causes}. Poll without it. Its events may be redelivered`,
     'conflict',
   )
 }

@@ -1,0 +1,90 @@
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
+import { openLogins } from '../../access/logins.ts'
+import { nodeHost } from '../../base/node/host.ts'
+import { type Server, startServer } from '../../server/server.ts'
+import { userLine } from '../../testing/harness/users.ts'
+
+interface Batch {
+  readonly events: readonly { readonly value: number }[]
+  readonly receipt: string
+}
+
+test('cluster: any node serves the HTTP reader of a group, and no event repeats when its node drains', async (t) => {
+  const root = await mkdtemp(`${tmpdir()}/millrace-cluster-`)
+  await writeFile(
+    `${root}/users`,
+    ['alice', 'bob'].map((name) => userLine(name, 'secret', 'prn::*,READ_UPDATE')).join('\n'),
+  )
+  const [host, any] = [nodeHost(), { host: '127.0.0.1', port: 0 }]
+  const servers: Server[] = []
+  t.after(async () => {
+    await Promise.all(servers.map((server) => server.close()))
+    await rm(root, { recursive: true })
+  })
+  for (const name of 'abc')
+    servers.push(
+      await startServer({
+        host,
+        data: `${root}/${name}`,
+        containers: 3,
+        archive: { url: `${root}/archive` },
+        listen: {
+          controller: any,
+          segmentStore: any,
+          http: { address: any, origins: [] },
+          logins: { open: (given) => openLogins({ host, file: `${root}/users`, ...given }) },
+        },
+        cluster: { backend: 'archive', peer: any, name, lingerMs: 600_000 },
+      }),
+    )
+  const untilActive = async (count: number): Promise<void> => {
+    const agrees = ({ node }: Server): boolean =>
+      node!.members().filter(({ state, last }) => state === 'active' && last?.http).length === count
+    while (!servers.every(agrees)) await setTimeout(20)
+  }
+  await untilActive(3)
+  let turn = 0
+  const call = async (
+    route: string,
+    body: unknown,
+    { user = 'alice', status = 200 } = {},
+  ): Promise<Batch> => {
+    const [method, path] = route.split(' ') as [string, string]
+    const response = await fetch(`http://127.0.0.1:${servers[turn++ % 3]!.httpAddress!.port}/api/${path}`, {
+      method,
+      headers: { 'content-type': 'application/json', authorization: `Basic ${btoa(`${user}:secret`)}` },
+      body: JSON.stringify(body),
+    })
+    const text = await response.text()
+    strictEqual(response.status, status, text)
+    return JSON.parse(text) as Batch
+  }
+  for (let value = 0; value < 8; value++) await call('POST streams/shop/orders/events', value)
+  await call('PUT groups/shop/billing', { stream: 'orders' }, { status: 201 })
+  const reader = 'groups/shop/billing/readers/one'
+  let receipt = ''
+  const expect = async (...values: number[]): Promise<void> => {
+    for (const value of values) {
+      const batch = await call(`POST ${reader}/poll`, { receipt, limit: 1 })
+      strictEqual(batch.events[0]!.value, value)
+      receipt = batch.receipt
+    }
+  }
+  const issuer = (): Server => servers.find(({ node }) => receipt.endsWith(`.${node!.self!.id}`))!
+
+  await expect(0, 1, 2, 3)
+  for (const _ of servers) await call(`POST ${reader}/ack`, { receipt }, { user: 'bob', status: 409 })
+  const first = issuer()
+  void first.close()
+  await untilActive(2)
+  await expect(4, 5, 6)
+  ok(issuer() !== first)
+  deepStrictEqual(await call(`DELETE ${reader}`, {}), { closed: true })
+  for (const _ of servers) await call(`POST ${reader}/ack`, { receipt }, { status: 409 })
+  receipt = ''
+  await expect(6, 7)
+})
