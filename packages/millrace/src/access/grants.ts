@@ -18,6 +18,7 @@ import {
   type Permission,
   shorthandOf,
 } from '../protocol/access/resources.ts'
+import type { Grant } from '../protocol/admin/users.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
 import { storedName } from '../protocol/names.ts'
 
@@ -116,21 +117,32 @@ export function shadowedEntries(list: AccessList, entries: AccessList): AccessLi
 
 /** Formats an access list as grants where possible, and as Pravega's entries otherwise. */
 export function showGrants(list: AccessList): readonly string[] {
+  return grantsOf(list).map(showGrant)
+}
+
+export function showGrant({ permission, resource }: Grant): string {
+  if (!resource.startsWith('prn::')) return `${permission} ${resource}`
+  return `${resource},${showPermission(permission === 'none' ? undefined : permission)}`
+}
+
+/** The grants that make up an access list. An entry that is part of none keeps its pattern as the resource. */
+export function grantsOf(list: AccessList): readonly Grant[] {
   const shown = new Set<AccessEntry>()
-  const texts = list.flatMap((entry) => {
+  const grants = list.flatMap((entry) => {
     const entries = entriesWith(entry)
     if (entries.length === 0 || !entries.every((one) => includes(permissionIn(list, one), one.permission!)))
       return []
     for (const one of list)
       if (entries.some(({ pattern, permission }) => pattern === one.pattern && permission === one.permission))
         shown.add(one)
-    return [`${entry.permission} ${shorthandOf(entry.pattern)}`]
+    return [{ permission: entry.permission!, resource: shorthandOf(entry.pattern)! }]
   })
   const others = list.filter((entry) => !shown.has(entry))
-  return [
-    ...new Set(texts),
-    ...others.map(({ pattern, permission }) => `${pattern},${showPermission(permission)}`),
-  ]
+  return [...new Map(grants.map((one) => [showGrant(one), one])).values(), ...others.map(grantOfEntry)]
+}
+
+export function grantOfEntry({ pattern, permission }: AccessEntry): Grant {
+  return { permission: permission ?? 'none', resource: pattern }
 }
 
 function permissionIn(list: AccessList, entry: AccessEntry): Permission | undefined {

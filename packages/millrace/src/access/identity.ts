@@ -3,6 +3,7 @@ import type { Address } from '../base/host.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Identify } from '../protocol/controller/service.ts'
 import type { ScramKeys, ScramMechanism } from './scram.ts'
+import type { UserAdmin, UserAdminOptions } from './users/admin.ts'
 
 export type { Identity } from '../protocol/access/identity.ts'
 
@@ -32,6 +33,8 @@ export interface OpenLogins extends Logins {
   scramKeys?(mechanism: ScramMechanism, name: string): ScramKeys
   /** The users of the users file, without API tokens and OIDC groups. */
   users(): readonly Identity[]
+  /** Absent if these users cannot be managed. */
+  openAdmin?(options: Pick<UserAdminOptions, 'identify' | 'onAudit'>): UserAdmin
   /** Reports a failed login, and throws the error for the client. */
   refuse(refusal: Omit<Refusal, 'kind'>): never
   close(): void

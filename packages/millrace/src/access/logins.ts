@@ -1,4 +1,4 @@
-/** Authenticates clients against the users file and, if configured, an OIDC provider. */
+/** Authenticates clients against the stored and the static users and, if configured, an OIDC provider. */
 import type { Address, Host } from '../base/host.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import type { IdentityProvider, Identity, Login, OidcUser, OpenLogins, Refusal } from './identity.ts'
@@ -16,9 +16,11 @@ import {
   NO_USERS,
   ownerOf,
   parseUsers,
-  type Token,
 } from './users.ts'
-import { WatchedFile } from './watched-file.ts'
+import { UserAdmin, type UserAdminOptions } from './users/admin.ts'
+import { FileUserStorage } from './users/file-storage.ts'
+import type { UserStorage } from './users/storage.ts'
+import { UsersView } from './users/view.ts'
 
 /** Enough for the longest valid user name and password. */
 const HEADER_LENGTH_MAX = 4096
@@ -32,8 +34,10 @@ export type LoginEvent =
 
 export interface LoginsOptions {
   readonly host: Host
-  /** Path of the users file. */
-  readonly file: string
+  /** The editable users: the path of a users file, or another storage. */
+  readonly file: string | UserStorage
+  /** Path of a file of read-only users, which hide editable users of the same names. */
+  readonly staticFile?: string | undefined
   /** With a provider, authentication is required even if there are no users. */
   readonly provider?: IdentityProvider | undefined
   /** Called after each reload with the affected principals, so that their delegation tokens can be revoked. */
@@ -45,31 +49,34 @@ export interface LoginsOptions {
 
 /** Unless `isLate`, rejects with `UsersError` for an invalid line and with `DiskError` for an unreadable file. */
 export async function openLogins(options: LoginsOptions): Promise<OpenLogins> {
-  const logins = new FileLogins(options)
+  const logins = new StoredLogins(options)
   await logins.open()
   return logins
 }
 
-class FileLogins implements OpenLogins {
+interface Source {
+  readonly part: 'stored' | 'statics'
+  readonly storage: UserStorage
+}
+
+class StoredLogins implements OpenLogins {
   digest: string = digestOf(NO_USERS)
   readonly #options: LoginsOptions
-  readonly #file: WatchedFile
+  readonly #sources: [Source, ...Source[]]
   readonly #checks: PasswordChecks
-  #users = NO_USERS
-  #tokensByName: ReadonlyMap<string, Token> = new Map()
+  #users = new UsersView(NO_USERS)
   #isAuthEnabled = false
 
   constructor(options: LoginsOptions) {
-    const { host, file: path, onEvent } = options
+    const { host, file, staticFile } = options
     this.#options = options
     this.#isAuthEnabled = options.provider !== undefined
     this.#checks = new PasswordChecks(host, () => this.#users.byName)
-    this.#file = new WatchedFile({
-      host,
-      path,
-      onChange: (text) => this.#change(text),
-      onFailure: (error) => onEvent?.({ kind: 'users-failed', error }),
-    })
+    this.#sources = [
+      { part: 'stored', storage: typeof file === 'string' ? new FileUserStorage(host, file) : file },
+    ]
+    if (staticFile !== undefined)
+      this.#sources.push({ part: 'statics', storage: new FileUserStorage(host, staticFile) })
   }
 
   get isAuthEnabled(): boolean {
@@ -77,10 +84,18 @@ class FileLogins implements OpenLogins {
   }
 
   async open(): Promise<void> {
-    if (this.#options.isLate === true) return this.#file.openAsNew()
-    const text = await this.#file.open()
+    const { isLate, onEvent } = this.#options
     try {
-      this.#use(text)
+      for (const source of this.#sources) {
+        const { storage } = source
+        const listener = {
+          onChange: (text: string | undefined) => this.#change(source, text),
+          onFailure: (error: Error) => onEvent?.({ kind: 'users-failed', error }),
+        }
+        if (isLate !== true) this.#use(source, await storage.open(listener))
+        else if (storage instanceof FileUserStorage) await storage.open(listener, { isLate })
+        else listener.onChange(await storage.open(listener))
+      }
     } catch (error) {
       this.close()
       throw error
@@ -88,13 +103,18 @@ class FileLogins implements OpenLogins {
   }
 
   close(): void {
-    this.#file.close()
+    for (const { storage } of this.#sources) storage.close()
     this.#checks.close()
     this.#options.provider?.close()
   }
 
   async refresh(): Promise<void> {
-    await this.#file.refresh()
+    for (const { storage } of this.#sources) await storage.refresh()
+  }
+
+  openAdmin(options: Pick<UserAdminOptions, 'identify' | 'onAudit'>): UserAdmin {
+    const [{ storage }] = this.#sources
+    return new UserAdmin({ ...options, host: this.#options.host, storage, users: () => this.#users })
   }
 
   async identify(
@@ -122,7 +142,9 @@ class FileLogins implements OpenLogins {
     const user = claim === undefined ? 'wrong' : await this.#checks.userOf(claim, from, signal)
     if (typeof user === 'object') return identityOf(user)
     // Any other name may be a password or a token in the wrong field.
-    const isKnown = [this.#users.byName, this.#tokensByName].some((names) => names.has(claim?.name ?? ''))
+    const isKnown = [this.#users.byName, this.#users.tokensByName].some((names) =>
+      names.has(claim?.name ?? ''),
+    )
     return this.refuse({ user: isKnown ? claim?.name : undefined, from, reason: user })
   }
 
@@ -130,7 +152,7 @@ class FileLogins implements OpenLogins {
     const { byName } = this.#users
     const user = byName.get(name)
     if (user !== undefined) return { identity: identityOf(user), credential: user.password.text }
-    const token = this.#tokensByName.get(name)
+    const token = this.#users.tokensByName.get(name)
     const owner = byName.get(ownerOf(name) ?? '')
     if (token === undefined || owner === undefined) return undefined
     return { identity: identityOfToken(token, owner), credential: showTokenKey(token.key) }
@@ -166,11 +188,11 @@ class FileLogins implements OpenLogins {
     throw REFUSALS[refusal.reason]()
   }
 
-  #change(text: string | undefined): void {
+  #change(source: Source, text: string | undefined): void {
     const { onChange, onEvent } = this.#options
     const before = this.#users
     try {
-      this.#use(text)
+      this.#use(source, text)
     } catch (error) {
       return onEvent?.({ kind: 'users-failed', error: error as Error })
     }
@@ -179,10 +201,11 @@ class FileLogins implements OpenLogins {
   }
 
   /** Once a users file has existed, authentication stays on until a restart, even if the file is deleted. */
-  #use(text: string | undefined): void {
-    this.#users = text === undefined ? NO_USERS : parseUsers(text, this.#options.file)
+  #use({ part, storage }: Source, text: string | undefined): void {
+    const parsed = text === undefined ? NO_USERS : parseUsers(text, storage.name)
+    const { stored, statics } = this.#users
+    this.#users = part === 'stored' ? new UsersView(parsed, statics) : new UsersView(stored, parsed)
     this.digest = digestOf(this.#users)
-    this.#tokensByName = new Map([...this.#users.tokens.values()].map((token) => [token.name, token]))
     this.#isAuthEnabled ||= text !== undefined
   }
 }

@@ -192,9 +192,13 @@ const OIDC_PREFIX = 'oidc'
 
 /** The principals whose entries differ. Group members are unknown, so a changed group affects all OIDC users. */
 export function changedBetween(before: Users, after: Users): readonly string[] {
+  return changedEntries(before, after).map((name) => (name.startsWith('@') ? OIDC_PREFIX : name))
+}
+
+/** The names of the users, tokens and groups that were added, changed or removed. */
+export function changedEntries(before: Users, after: Users): readonly string[] {
   const [old, now] = [before, after].map(linesByName) as [Map<string, string>, Map<string, string>]
-  const names = [...new Set([...old.keys(), ...now.keys()])].filter((name) => old.get(name) !== now.get(name))
-  return names.map((name) => (name.startsWith('@') ? OIDC_PREFIX : name))
+  return [...new Set([...old.keys(), ...now.keys()])].filter((name) => old.get(name) !== now.get(name))
 }
 
 /** See `OpenLogins.digest`. */
@@ -221,6 +225,13 @@ export function withEntry(text: string, entry: Entry): string {
   const lines = linesOf(text)
   const at = lines.findIndex((other) => nameIn(other) === entry.name)
   return [...(at < 0 ? [...lines, line] : lines.with(at, line)), ''].join('\n')
+}
+
+/** Like `withEntry`, for all entries of another file. */
+export function withEntriesOf(text: string, other: string): string {
+  const added = other.split(/\r?\n/).filter(hasEntry)
+  const names = new Set(added.map(nameIn))
+  return [...linesOf(text).filter((line) => !names.has(nameIn(line))), ...added, ''].join('\n')
 }
 
 /** Removes an entry from the file's text. Removing a user also removes the user's tokens. */

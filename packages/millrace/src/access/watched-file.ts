@@ -87,7 +87,7 @@ function isSame(one: Buffer | undefined, other: Buffer | undefined): boolean {
 }
 
 /** Resolves with undefined if the file does not exist. */
-async function readSmall(disk: Disk, path: string): Promise<Buffer | undefined> {
+export async function readSmall(disk: Disk, path: string): Promise<Buffer | undefined> {
   const file = await disk.open(path, 'read').catch((error: unknown) => {
     if (error instanceof DiskError && error.code === 'not-found') return undefined
     throw error

@@ -70,6 +70,10 @@ export interface Disk {
   space(path: string): Promise<{ readonly freeBytes: number; readonly totalBytes: number }>
   /** A number that a file keeps when it is moved within its volume, but not when it is copied. Absent if there is none. */
   inode?(path: string): Promise<string>
+  /** Resolves symbolic links. Absent if there are none. */
+  realPath?(path: string): Promise<string>
+  /** Gives `to` the owner of `from`. Absent if files have no owners. */
+  copyOwner?(from: string, to: string): Promise<void>
   /**
    * Locks a directory for this process, or fails with `locked` and a message that names the holder. The lock ends with the
    * process, however that dies. `holder` is the name that the message shows to others.

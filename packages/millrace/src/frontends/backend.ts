@@ -1,5 +1,6 @@
 /** What a front end needs from its server. */
 import type { ScramKeys, ScramMechanism } from '../access/scram.ts'
+import type { UserAdmin } from '../access/users/admin.ts'
 import type { AdmissionControl } from '../admission/control.ts'
 import type { Address, Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
@@ -62,6 +63,8 @@ export interface Backend {
   readonly streamsOf: (name: StreamName, which: 'any' | 'heads') => Promise<readonly string[]>
   /** The users of the users file, without API tokens and OIDC groups. It checks no rights. */
   readonly users: () => readonly Identity[]
+  /** Lists and changes users. Throws `failed-precondition` while authentication is off. */
+  readonly userAdmin: () => UserAdmin
   /** Reports a request that failed through no fault of the client. */
   readonly onFailure: (failure: { rpc: string; error: unknown }) => void
 }

@@ -10,6 +10,7 @@ import { arrivalsIn } from '../segment-store/container/arrivals.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
 import type { AccessControl } from './security/access-control.ts'
+import { userAdminOf } from './security/users.ts'
 
 export { startHttpServer } from '../frontends/http/http-server.ts'
 
@@ -54,6 +55,7 @@ export async function openBackend(parts: {
     watchUsers: (listener) => access?.watchUsers(listener),
     audit: (caller, request) => access?.audit(caller, request),
     users: () => access?.users() ?? [],
+    userAdmin: () => userAdminOf(access),
     archive: store.archive && {
       store: store.archive.objects.store,
       chunksOf: async (segment, after, signal) =>

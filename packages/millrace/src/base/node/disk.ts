@@ -81,6 +81,15 @@ export const nodeDisk: Disk = {
     return String((await attempt<fs.BigIntStats>(path, 'inspect', stat)).ino)
   },
 
+  realPath: (path) => attempt<string>(path, 'resolve', (done) => fs.realpath(path, done)),
+
+  async copyOwner(from, to) {
+    const { uid, gid } = await attempt<fs.Stats>(from, 'inspect', (done) => fs.stat(from, done))
+    const now = await attempt<fs.Stats>(to, 'inspect', (done) => fs.lstat(to, done))
+    if (now.uid !== uid)
+      await attempt<void>(to, 'change the owner of', (done) => fs.lchown(to, uid, gid, done))
+  },
+
   lock: lockDirectory,
 }
 

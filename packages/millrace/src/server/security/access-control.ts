@@ -6,6 +6,7 @@ import type { DelegationTokens } from '../../access/delegation-tokens.ts'
 import type { AuditEvent, checkRight } from '../../access/guarded-calls.ts'
 import type { OpenLogins } from '../../access/identity.ts'
 import type { ScramKeys, ScramMechanism } from '../../access/scram.ts'
+import type { UserAdmin } from '../../access/users/admin.ts'
 import type { Connection, Host, Timer } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
@@ -71,6 +72,7 @@ function withProvisionalToken(response: object): object {
 interface Loaded {
   readonly logins: OpenLogins
   readonly tokens: DelegationTokens
+  readonly userAdmin: UserAdmin | undefined
   readonly admit: Admit
   readonly checkRight: typeof checkRight
   guard(service: ControllerService): ControllerService
@@ -198,6 +200,11 @@ export class AccessControl {
     this.#userWatchers.push(listener)
   }
 
+  /** Undefined while authentication is off. */
+  get userAdmin(): UserAdmin | undefined {
+    return this.requiresLogin() ? this.#loaded?.userAdmin : undefined
+  }
+
   /** Undefined until authentication is loaded. */
   get tokens(): DelegationTokens | undefined {
     return this.#loaded?.tokens
@@ -317,6 +324,7 @@ export class AccessControl {
     this.#loaded = {
       logins,
       tokens,
+      userAdmin: logins.openAdmin?.({ identify: this.identify, onAudit }),
       admit: admitCallers({ tokens, onAudit }),
       checkRight,
       guard: (service) => guardCalls({ clock: host.clock, service, tokens, onAudit }),

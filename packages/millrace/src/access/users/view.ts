@@ -1,0 +1,109 @@
+/** The users in effect: the stored ones, overlaid by the static ones. */
+import { type AccessList, showAccessList } from '../../protocol/access/access-list.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
+import { EVERYTHING } from '../../protocol/access/resources.ts'
+import type { Permissions, TokenInfo, UserInfo } from '../../protocol/admin/users.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { dateOf } from '../../base/date.ts'
+import { grantsOf } from '../grants.ts'
+import { NO_PASSWORD } from '../password-hash.ts'
+import {
+  type Entry,
+  type Group,
+  identityOf,
+  NO_USERS,
+  ownerOf,
+  type Token,
+  type User,
+  type Users,
+} from '../users.ts'
+
+export class UsersView implements Users {
+  readonly byName: Users['byName']
+  readonly tokens: Users['tokens']
+  readonly groups: Users['groups']
+  readonly tokensByName: ReadonlyMap<string, Token>
+  readonly stored: Users
+  readonly statics: Users
+
+  constructor(stored: Users, statics: Users = NO_USERS) {
+    this.stored = stored
+    this.statics = statics
+    this.byName = new Map([...stored.byName, ...statics.byName])
+    this.groups = new Map([...stored.groups, ...statics.groups])
+    // A token must not get the rights of another user who has the name of its owner.
+    const hasStaticOwner = ([, { name }]: [string, Token]): boolean => statics.byName.has(ownerOf(name)!)
+    this.tokens = new Map([
+      ...[...stored.tokens].filter((token) => !hasStaticOwner(token)),
+      ...[...statics.tokens].filter(hasStaticOwner),
+    ])
+    this.tokensByName = new Map([...this.tokens.values()].map((token) => [token.name, token]))
+  }
+
+  entry(name: string): Entry | undefined {
+    return this.byName.get(name) ?? this.groups.get(name) ?? this.tokensByName.get(name)
+  }
+
+  /** True for a static user or group, and for any token of a static user. */
+  isStatic(name: string): boolean {
+    const { byName, groups } = this.statics
+    return byName.has(name) || groups.has(name) || byName.has(ownerOf(name) ?? '')
+  }
+
+  /** Throws `failed-precondition` if the name is static. */
+  refuseStatic(name: string): void {
+    if (this.isStatic(name))
+      throw new ControllerError(
+        'failed-precondition',
+        `${name} belongs to the server's static users, which are read-only. Change their file, or use another user`,
+      )
+  }
+
+  /** Describes the users and groups. */
+  list(): UserInfo[] {
+    const tokens = Map.groupBy(this.tokens.values(), ({ name }) => ownerOf(name))
+    return [...this.byName.values(), ...this.groups.values()].map((entry) =>
+      this.#infoOf(entry, tokens.get(entry.name) ?? []),
+    )
+  }
+
+  describe(name: string): UserInfo | undefined {
+    const entry = this.byName.get(name) ?? this.groups.get(name)
+    const tokens = [...this.tokens.values()].filter((token) => ownerOf(token.name) === name)
+    return entry && this.#infoOf(entry, tokens)
+  }
+
+  #infoOf(entry: User | Group, tokens: readonly Token[]): UserInfo {
+    return {
+      name: entry.name,
+      login: 'password' in entry ? loginOf(entry) : 'oidc',
+      scram: 'scram' in entry && entry.scram !== undefined,
+      static: this.isStatic(entry.name),
+      administrator: isAdministrator(identityOf({ password: NO_PASSWORD, ...entry })),
+      ...permissionsOf(entry.access),
+      tokens: tokens.map(tokenInfoOf),
+    }
+  }
+}
+
+export function loginOf({ password }: User): UserInfo['login'] {
+  return password === NO_PASSWORD ? 'certificate' : 'password'
+}
+
+/**
+ * Whoever manages users can obtain every right, so they must have every right already. `update` on the root alone, or with a
+ * denial, is not enough. A pattern matches itself, so it can stand for the resources that it covers.
+ */
+export function isAdministrator(identity: Identity): boolean {
+  const patterns = (identity.patterns?.() ?? []).map((one) => one.replace(/^prn::(?=\.?\*)/, EVERYTHING))
+  return [EVERYTHING, `${EVERYTHING}*`, ...patterns].every((one) => identity.permissionOn(one) === 'update')
+}
+
+function permissionsOf(access: AccessList): Permissions {
+  return { grants: grantsOf(access), access: showAccessList(access) }
+}
+
+function tokenInfoOf({ name, access, key: { untilMs } }: Token): TokenInfo {
+  const expiry = untilMs === undefined ? {} : { until: dateOf(untilMs).toISOString().replace(/\.\d+/, '') }
+  return { name, ...permissionsOf(access), ...expiry }
+}
