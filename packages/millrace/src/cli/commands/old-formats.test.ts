@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { open } from '../../open.ts'
 import { VERSION_MIN } from '../../segment-store/identity.ts'
+import { decodeChecked, encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
 import { startServer } from '../../server/server.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../../testing/cluster/sim-cluster.ts'
 import { millrace } from '../../testing/harness/command-line.ts'
@@ -64,17 +65,18 @@ test('old formats: a node refuses a cluster, and changes no object', async () =>
     const { objects } = cluster.bucket
     for (const [name, content] of objects)
       if (/^cluster\/(identity|rosters)/.test(name))
-        objects.set(
-          name,
-          Buffer.from(
-            String(content)
-              .replace(/"format":\d+/, `"format":${OLD}`)
-              .replace(/,"crc":\d+/, ''),
-          ),
-        )
+        objects.set(name, encodeChecked({ ...decodeChecked<object>(content), format: OLD }))
     const before = new Map(objects)
     await rejects(cluster.start('b'), TOO_OLD)
     deepStrictEqual(objects, before)
+
+    // These objects had no checksum before format 7.
+    for (const [name, content] of objects)
+      if (/^cluster\/(identity|rosters)/.test(name))
+        objects.set(name, Buffer.from(JSON.stringify({ ...decodeChecked<object>(content), format: 6 })))
+    const unchecked = new Map(objects)
+    await rejects(cluster.start('b'), /has format 6, but this Millrace needs at least/)
+    deepStrictEqual(objects, unchecked)
   })
 })
 
