@@ -5,6 +5,8 @@
 #   Millrace and Pravega  pravega://127.0.0.1:9090     Console     http://127.0.0.1:10081
 #   Kafka                 127.0.0.1:9092               Grafana     http://127.0.0.1:3000
 #   HTTP                  http://127.0.0.1:10080       Prometheus  http://127.0.0.1:9099
+#
+# Kafka's clients in other containers of this project connect to node1:19092.
 name: millrace
 
 x-node: &node
@@ -39,6 +41,7 @@ services:
       <<: *settings
       MILLRACE_NODE_NAME: node1
       MILLRACE_PEER_HOST: node1
+      MILLRACE_KAFKA_LISTENER: 19092=node1:19092
     ports:
       - 127.0.0.1:9090:9090
       - 127.0.0.1:12345:12345
@@ -51,6 +54,7 @@ services:
       <<: *settings
       MILLRACE_NODE_NAME: node2
       MILLRACE_PEER_HOST: node2
+      MILLRACE_KAFKA_LISTENER: 19092=node2:19092
       MILLRACE_CONTROLLER_PORT: 9190
       MILLRACE_SEGMENT_STORE_PORT: 12445
       MILLRACE_KAFKA_PORT: 9192
@@ -64,6 +68,7 @@ services:
       <<: *settings
       MILLRACE_NODE_NAME: node3
       MILLRACE_PEER_HOST: node3
+      MILLRACE_KAFKA_LISTENER: 19092=node3:19092
       MILLRACE_CONTROLLER_PORT: 9290
       MILLRACE_SEGMENT_STORE_PORT: 12545
       MILLRACE_KAFKA_PORT: 9292

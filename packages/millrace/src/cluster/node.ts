@@ -41,6 +41,7 @@ import {
   CONTROLLER_CONTAINER,
   draining,
   evicted,
+  type KafkaAddress,
   type Member,
   type Roster,
 } from './roster.ts'
@@ -67,7 +68,7 @@ export interface NodeServices extends ControllerHost {
   /** As clients reach them. */
   readonly addresses: Pick<Member, 'controller' | 'store'>
   /** Known before `join`. */
-  readonly kafkaAddress: () => Address | undefined
+  readonly kafkaAddress: () => KafkaAddress | undefined
   takeFrontend(connection: Connection): void
   serveBroker(request: object): Promise<object>
   serveReader(request: object, signal: AbortSignal): Promise<object>

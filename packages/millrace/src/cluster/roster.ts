@@ -34,8 +34,14 @@ export interface Member {
   readonly isIsolated?: true
 }
 
+/** A node's Kafka port, as clients reach it. */
+export interface KafkaAddress extends Address {
+  /** The same for each `--kafka-listener`, in their order. */
+  readonly listeners?: readonly Address[]
+}
+
 /** A node as Kafka's clients know it. Its id is that of the member that it first was, so no two brokers share one. */
-export interface Broker extends Address {
+export interface Broker extends KafkaAddress {
   readonly id: number
 }
 
@@ -110,11 +116,11 @@ export function nextRoster(roster: Roster, update: (next: Roster) => Roster | un
   return next
 }
 
-/** `kafka` is the node's Kafka port, as clients reach it. Clients keep state by broker id, so a node that returns gets its old one. */
+/** Kafka's clients keep state by broker id, so a node that returns gets its old one. */
 export function admitted(
   roster: Roster,
   member: Omit<Member, 'id' | 'state' | 'broker'>,
-  kafka?: Address,
+  kafka?: KafkaAddress,
 ): Roster | undefined {
   if (roster.members.some(({ run }) => run === member.run)) return undefined
   const id = roster.lastMember + 1
@@ -158,7 +164,11 @@ export function evicted(roster: Roster, ended: Ended): Roster | undefined {
   if (member === undefined) return undefined
   const { broker, name } = member
   const formerBrokers =
-    broker && [{ ...broker, name }, ...(roster.formerBrokers ?? [])].slice(0, FORMER_BROKERS_MAX)
+    broker &&
+    [{ host: broker.host, port: broker.port, id: broker.id, name }, ...(roster.formerBrokers ?? [])].slice(
+      0,
+      FORMER_BROKERS_MAX,
+    )
   const members = roster.members.filter(({ id }) => id !== ended.member)
   return { ...roster, members, ended: [...roster.ended, ended], ...(formerBrokers && { formerBrokers }) }
 }

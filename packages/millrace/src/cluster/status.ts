@@ -150,6 +150,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
       peer: showAddress(peer),
       http: last?.http,
       kafka: broker && showAddress(broker),
+      kafkaListeners: broker?.listeners?.map(showAddress),
       brokerId: broker?.id,
       containers: roster.owners.flatMap(({ member }, container) => (member === id ? [container] : [])),
       quarantined: last?.quarantined ?? [],
@@ -214,12 +215,22 @@ function* problemsOfCluster(
 function* problemsOfBrokers({ members, owners }: Roster): Generator<string> {
   const brokers = members.flatMap(({ name, broker }) => (broker ? [{ ...broker, name }] : []))
   if (brokers.length === 0) return
-  for (const [address, alike] of Map.groupBy(brokers, (broker) => showAddress(broker)))
-    if (alike.length > 1)
-      yield `${alike.map(({ name }) => name).join(' and ')} advertise the same Kafka address, ${address}, so clients reach only one of them. Give each its own --advertise or --kafka-advertise-port`
-  const local = brokers.filter(({ host }) => isLoopback(host))
-  for (const broker of local.length < brokers.length ? local : [])
-    yield `${broker.name} advertises the Kafka address ${showAddress(broker)}, which clients on other machines cannot reach. Start it with --advertise`
+  const count = 1 + Math.max(...brokers.map(({ listeners = [] }) => listeners.length))
+  for (let listener = 0; listener < count; listener++) {
+    const advertised = brokers.flatMap((broker) => {
+      const address = listener === 0 ? broker : broker.listeners?.[listener - 1]
+      return address === undefined ? [] : { ...address, name: broker.name }
+    })
+    for (const [address, alike] of Map.groupBy(advertised, (one) => showAddress(one)))
+      if (alike.length > 1)
+        yield `${alike.map(({ name }) => name).join(' and ')} advertise the same Kafka address, ${address}, so clients reach only one of them. Give each its own ${listener === 0 ? '--advertise or --kafka-advertise-port' : 'address in --kafka-listener'}`
+    const local = advertised.filter(({ host }) => isLoopback(host))
+    for (const one of local.length < advertised.length ? local : [])
+      yield `${one.name} advertises the Kafka address ${showAddress(one)}, which clients on other machines cannot reach. Start it with ${listener === 0 ? '--advertise' : 'another host in --kafka-listener'}`
+  }
+  for (const { name, listeners = [] } of brokers)
+    if (1 + listeners.length < count)
+      yield `${name} has ${1 + listeners.length} of the cluster's ${count} Kafka listeners, so clients of the others cannot reach its partitions and groups. Give every node the same number of --kafka-listener flags, in the same order`
   for (const { id, name, broker } of members)
     if (broker === undefined && owners.some(({ member }) => member === id))
       yield `${name} has no Kafka port, so the partitions and groups of its containers have no leader. Start it with --kafka-port`

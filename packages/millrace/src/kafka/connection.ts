@@ -5,7 +5,7 @@
  * A request is taken from the input only when it can run. Its memory and that of its response are charged here, for every API.
  */
 import { EVERYONE } from '../admission/flow.ts'
-import type { Address, Connection } from '../base/host.ts'
+import type { Connection } from '../base/host.ts'
 import { pause } from '../base/concurrency/waiting.ts'
 import { API_RIGHTS } from '../protocol/access/kafka-rights.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
@@ -38,9 +38,8 @@ const NO_INPUT: Buffer = Buffer.alloc(0)
 /** These wait for the other members of a group. A Fetch parks itself. */
 const PARKED: ReadonlySet<ApiName> = new Set(['JoinGroup', 'SyncGroup'])
 
-export interface ConnectionParts extends Pick<Session, 'broker' | 'backend' | 'settings'> {
-  /** The address to give to a client that has connected to this one. */
-  advertised(local: Address): Address
+export interface ConnectionParts
+  extends Pick<Session, 'broker' | 'backend' | 'settings' | 'listener' | 'address'> {
   /** `reason` is undefined if the client has closed it. */
   onClosed(connection: KafkaConnection, reason: Error | undefined): void
 }
@@ -83,7 +82,8 @@ export class KafkaConnection {
       settings,
       flow,
       signal: this.#closed.signal,
-      address: parts.advertised(socket.local),
+      listener: parts.listener,
+      address: parts.address,
       sasl: () => this.login,
       mute: (ms) => this.#mute(ms),
       scope: settings.scope,

@@ -40,10 +40,10 @@ export interface BrokerAddress extends Address {
 }
 
 export interface Cluster {
-  /** The nodes that have a Kafka port. */
-  brokers(): BrokerAddress[]
-  /** Undefined while the container has no owner with a Kafka port. */
-  ownerOf(container: number): BrokerAddress | undefined
+  /** The nodes that have this listener, with its address. See `Session.listener`. */
+  brokers(listener: number): BrokerAddress[]
+  /** Undefined while the container has no owner with this listener. */
+  ownerOf(container: number, listener: number): BrokerAddress | undefined
   /** See `ClusterController.isFailing`. */
   isControllerFailing(): boolean
   /** Calls `Broker.serve` on the container's owner. Rejects with `ControllerError` `unavailable` if the outcome is unknown. */

@@ -1,4 +1,4 @@
-/** The Kafka port. */
+/** The Kafka ports. They differ only in the addresses that their clients are given. */
 import {
   type Address,
   type Connection,
@@ -7,6 +7,7 @@ import {
   type ServerTls,
   showAddress,
 } from '../base/host.ts'
+import type { MappedPort } from '../base/parsing/address.ts'
 import type { Backend } from '../frontends/backend.ts'
 import type { KafkaSettings } from './apis/call.ts'
 import type { Broker } from './broker.ts'
@@ -18,11 +19,13 @@ export interface KafkaOptions
   readonly address: Address
   /** The port to give to clients, if a mapping makes it another. */
   readonly advertisedPort?: number | undefined
+  /** Further ports on the same host. The nodes of a cluster match theirs by position. */
+  readonly listeners?: readonly MappedPort[] | undefined
 }
 
 export interface KafkaListener {
   readonly address: Address
-  /** Closes the port, or opens it again. Open connections stay. Calls must not overlap each other or `close`. */
+  /** Closes all ports, or opens them again. Open connections stay. Calls must not overlap each other or `close`. */
   setListening(isWanted: boolean): Promise<void>
   close(): Promise<void>
 }
@@ -47,14 +50,10 @@ export async function listenForKafka(
 ): Promise<KafkaListener> {
   const { host, broker, backend, tls, advertisedHost, onBroken } = parts
   const connections = new Set<KafkaConnection>()
-  const shared: ConnectionParts = {
+  const shared: Omit<ConnectionParts, 'listener' | 'address'> = {
     broker,
     backend,
     settings: settingsOf(options),
-    advertised: (local) => ({
-      host: advertisedHost ?? local.host.replace(/^::ffff:(?=\d+\.)/, ''),
-      port: options.advertisedPort ?? local.port,
-    }),
     onClosed(connection, reason) {
       connections.delete(connection)
       broker.traffic.connections--
@@ -64,28 +63,45 @@ export async function listenForKafka(
   backend.watchUsers((names) => {
     for (const { login } of connections) login.onUsersChanged(names)
   })
-  const accept = (socket: Connection): void => {
+  const ports: { port: number; readonly advertised?: Address; open?: Listener | undefined }[] = [
+    { port: options.address.port },
+    ...(options.listeners ?? []).map(({ port, advertised }) => ({ port, advertised })),
+  ]
+  const accept = (socket: Connection, listener: number): void => {
     if (backend.isIsolated()) return socket.destroy()
+    const address = ports[listener]!.advertised ?? {
+      host: advertisedHost ?? socket.local.host.replace(/^::ffff:(?=\d+\.)/, ''),
+      port: options.advertisedPort ?? socket.local.port,
+    }
     broker.traffic.connections++
-    connections.add(new KafkaConnection(socket, shared))
+    connections.add(new KafkaConnection(socket, { ...shared, listener, address }))
   }
-  const listen = (at: Address): Promise<Listener> =>
-    host.network.listen(at, accept, { tls, guard: backend.admission.guard })
-  let listener: Listener | undefined = await listen(options.address)
-  const { address } = listener
+  const openPorts = async (): Promise<void> => {
+    for (const [listener, one] of ports.entries()) {
+      one.open ??= await host.network.listen(
+        { ...options.address, port: one.port },
+        (socket) => accept(socket, listener),
+        { tls, guard: backend.admission.guard },
+      )
+      one.port = one.open.address.port
+    }
+  }
+  const closePorts = async (): Promise<void> => {
+    await Promise.all(ports.map(async ({ open }) => open?.close()))
+    for (const one of ports) one.open = undefined
+  }
+  const close = async (): Promise<void> => {
+    const closing = closePorts()
+    for (const connection of connections) connection.close()
+    await closing
+  }
+  await openPorts().catch(async (error: unknown) => {
+    await close()
+    throw error
+  })
   return {
-    address,
-    async setListening(isWanted) {
-      if (isWanted) listener ??= await listen({ ...options.address, port: address.port })
-      else {
-        await listener?.close()
-        listener = undefined
-      }
-    },
-    async close() {
-      const closing = listener?.close()
-      for (const connection of connections) connection.close()
-      await closing
-    },
+    address: ports[0]!.open!.address,
+    setListening: (isWanted) => (isWanted ? openPorts() : closePorts()),
+    close,
   }
 }

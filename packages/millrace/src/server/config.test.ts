@@ -23,6 +23,7 @@ test('config: by default a server listens on loopback, on the ports of Pravega',
     httpHosts: [],
     kafkaPort: undefined,
     kafkaAdvertisePort: undefined,
+    kafkaListeners: [],
     kafkaScope: 'default',
     kafkaPartitions: 1,
     kafkaAutoCreate: true,
@@ -182,4 +183,19 @@ test('config: the settings of a node are refused without the back end that they 
     [{ cluster: 'archive', peerHost: 'a:1' }, /without a port/],
   ] as const)
     throws(() => read(flags), message)
+})
+
+test('config: a Kafka listener needs a port of its own, and an address that clients can use', () => {
+  const read = (text: string, kafkaPort = '9092') =>
+    readConfig({ flags: { kafkaPort }, env: { MILLRACE_KAFKA_LISTENER: text } }).kafkaListeners
+  deepStrictEqual(read('9093=kafka.example:443, 9094=[::1]:9094'), [
+    { port: 9093, advertised: { host: 'kafka.example', port: 443 } },
+    { port: 9094, advertised: { host: '::1', port: 9094 } },
+  ])
+  for (const text of ['9093', '9093=a', '9093=::1:9093', '9093=SSL://a:1', '9093=a:1,'])
+    throws(() => read(text), /MILLRACE_KAFKA_LISTENER .* must be PORT=HOST:PORT/)
+  for (const text of ['0=a:1', '9093=a:65536']) throws(() => read(text), /from 1 to 65535/)
+  for (const text of ['9093=0.0.0.0:1', '9093=[::]:1']) throws(() => read(text), /clients can connect to/)
+  for (const text of ['9092=a:1', '9093=a:1,9093=b:1']) throws(() => read(text), /port of its own/)
+  throws(() => read('9093=a:1', ''), /needs --kafka-port/)
 })

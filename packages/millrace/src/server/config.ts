@@ -4,6 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
+import { type MappedPort, parseAdvertise, parseMappedPorts } from '../base/parsing/address.ts'
 import { textOfFile } from '../base/parsing/text.ts'
 import { readRate, readSize, readSpan } from '../base/parsing/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
@@ -30,6 +31,7 @@ export interface ServerConfig extends ClusterConfig {
   readonly kafkaPort: number | undefined
   /** The Kafka port that clients are given. Undefined: `kafkaPort`. */
   readonly kafkaAdvertisePort: number | undefined
+  readonly kafkaListeners: readonly MappedPort[]
   /** See `KafkaSettings`. */
   readonly kafkaScope: string
   readonly kafkaPartitions: number
@@ -214,6 +216,16 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     help: 'Kafka port to give to clients, if a port mapping changes it; by default --kafka-port',
     fallback: undefined,
     parse: (text) => parseInteger(text, 1, 65_535),
+  },
+  kafkaListeners: {
+    flag: '--kafka-listener',
+    env: 'MILLRACE_KAFKA_LISTENER',
+    key: 'kafkaListeners',
+    argument: 'PORT=HOST:PORT',
+    help: 'further Kafka port, and the address to give to its clients; can be repeated',
+    fallback: [],
+    isList: true,
+    parse: parseMappedPorts,
   },
   kafkaScope: {
     flag: '--kafka-scope',
@@ -670,6 +682,11 @@ export function readConfig(sources: {
     )
   if ((value('bookkeeperTlsCert') === undefined) !== (value('bookkeeperTlsKey') === undefined))
     throw new ConfigError('--bookkeeper-tls-cert and --bookkeeper-tls-key must be set together')
+  const [kafkaPort, kafkaListeners] = [value('kafkaPort'), value('kafkaListeners')]
+  if (kafkaListeners.length > 0 && kafkaPort === undefined)
+    throw new ConfigError('--kafka-listener adds a further port, so it needs --kafka-port')
+  if (new Set([kafkaPort, ...kafkaListeners.map(({ port }) => port)]).size <= kafkaListeners.length)
+    throw new ConfigError('Each --kafka-listener needs a port of its own, other than --kafka-port')
   return {
     data: value('data'),
     host: value('host'),
@@ -678,7 +695,8 @@ export function readConfig(sources: {
     httpPort: value('httpPort'),
     httpOrigins: value('httpOrigins'),
     httpHosts: value('httpHosts'),
-    kafkaPort: value('kafkaPort'),
+    kafkaPort,
+    kafkaListeners,
     kafkaAdvertisePort: value('kafkaAdvertisePort'),
     kafkaScope: value('kafkaScope'),
     kafkaPartitions: value('kafkaPartitions'),
@@ -794,13 +812,6 @@ function parseInteger(text: string, min: number, max: number): number {
 
 function parsePort(text: string): number {
   return parseInteger(text, 0, 65_535)
-}
-
-function parseAdvertise(text: string): { host: string; port: number | undefined } {
-  const match = /^(?:\[([^\]]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(text)
-  const host = match?.[1] ?? match?.[2]
-  if (host === undefined) throw new Error('must be HOST or HOST:PORT, an IPv6 address in brackets')
-  return { host, port: match?.[3] === undefined ? undefined : parseInteger(match[3], 1, 65_535) }
 }
 
 function parseHost(text: string): string {

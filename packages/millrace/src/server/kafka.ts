@@ -1,7 +1,8 @@
 /** Connects the Kafka broker to its server. Loaded only when it is needed. */
 import type { ClusterNode } from '../cluster/node.ts'
+import type { Member } from '../cluster/roster.ts'
 import { Broker } from '../kafka/broker.ts'
-import type { Cluster, BrokerEnv } from '../kafka/env.ts'
+import type { BrokerAddress, BrokerEnv, Cluster } from '../kafka/env.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 
 export { CRC_LOADED }
@@ -18,13 +19,19 @@ export async function openBroker(
   return new Broker({ ...env, cluster: node && clusterOf(node) })
 }
 
+function addressOf(broker: Member['broker'], listener: number): BrokerAddress | undefined {
+  if (broker === undefined || listener === 0) return broker
+  const address = broker.listeners?.[listener - 1]
+  return address && { ...address, id: broker.id }
+}
+
 /** Brokers and leaders come from one roster, so every leader is in the list of brokers. */
 function clusterOf(node: ClusterNode): Cluster {
   return {
-    brokers: () => node.roster.members.flatMap(({ broker }) => broker ?? []),
-    ownerOf(container) {
+    brokers: (listener) => node.roster.members.flatMap(({ broker }) => addressOf(broker, listener) ?? []),
+    ownerOf(container, listener) {
       const { members, owners } = node.roster
-      return members.find(({ id }) => id === owners[container]!.member)?.broker
+      return addressOf(members.find(({ id }) => id === owners[container]!.member)?.broker, listener)
     },
     isControllerFailing: () => node.controller.isFailing,
     forward: async (container, request, signal) =>

@@ -46,7 +46,9 @@ export interface Session {
   readonly flow: Flow
   /** Aborts when the connection has closed. */
   readonly signal: AbortSignal
-  /** Where clients reach a single server. */
+  /** The port that the client has connected to: 0 for `--kafka-port`, then each `--kafka-listener`. */
+  readonly listener: number
+  /** Where that port's clients reach a single server. */
   readonly address: Address
   /** Sets `scope` and `caller`. */
   readonly sasl: () => Sasl
@@ -131,13 +133,17 @@ export class Call extends Rights {
   }
 
   brokers(): BrokerAddress[] {
-    return this.broker.env.cluster?.brokers() ?? [{ id: SINGLE_BROKER_ID, ...this.session.address }]
+    return (
+      this.broker.env.cluster?.brokers(this.session.listener) ?? [
+        { id: SINGLE_BROKER_ID, ...this.session.address },
+      ]
+    )
   }
 
-  /** Undefined while no node has the container. */
+  /** Undefined while no node with the client's listener has the container. */
   ownerOf(container: number): BrokerAddress | undefined {
     const { cluster } = this.broker.env
-    return cluster === undefined ? this.brokers()[0] : cluster.ownerOf(container)
+    return cluster === undefined ? this.brokers()[0] : cluster.ownerOf(container, this.session.listener)
   }
 
   /** `retriable` is the code for trouble of the server's own. It must make this API's clients try again. */

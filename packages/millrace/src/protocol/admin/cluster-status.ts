@@ -32,6 +32,8 @@ export interface NodeStatus {
   readonly http?: string | undefined
   /** `HOST:PORT` for Kafka's clients. */
   readonly kafka?: string | undefined
+  /** The advertised `HOST:PORT` of each `--kafka-listener`. */
+  readonly kafkaListeners?: readonly string[] | undefined
   /** Its id for Kafka's clients. A node keeps it through restarts. */
   readonly brokerId?: number | undefined
   readonly containers: readonly number[]

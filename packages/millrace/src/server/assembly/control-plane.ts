@@ -7,6 +7,7 @@ import { startLocalServer } from '../../controller/calls/local-server.ts'
 import type { Controller, ControllerEnv } from '../../controller/controller.ts'
 import { transactionLimits } from '../../controller/transaction/lifecycle.ts'
 import type { Caller } from '../../frontends/backend.ts'
+import type { KafkaAddress } from '../../cluster/roster.ts'
 import type { Broker } from '../../kafka/broker.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
@@ -242,8 +243,14 @@ function httpUrl({ options: { listen }, late: { http } }: Context): string | und
   )
 }
 
-function kafkaAddress({ options: { listen }, late: { kafka } }: Context): Address | undefined {
-  return kafka && { host: advertisedHost(listen!), port: listen!.kafka!.advertisedPort ?? kafka.address.port }
+function kafkaAddress({ options: { listen }, late: { kafka } }: Context): KafkaAddress | undefined {
+  if (kafka === undefined) return undefined
+  const { advertisedPort: port = kafka.address.port, listeners = [] } = listen!.kafka!
+  return {
+    host: advertisedHost(listen!),
+    port,
+    ...(listeners.length > 0 && { listeners: listeners.map(({ advertised }) => advertised) }),
+  }
 }
 
 /** Any node tells clients about any other, so a node cannot use the host by which a client happened to reach it. */

@@ -55,7 +55,9 @@ function showStatus(status: ClusterStatus): string {
     String(node.containers.length),
     health === undefined ? '-' : `${showBytes(health.bytesPerSecond)}/s`,
     health === undefined ? '-' : showBytes(health.unarchivedBytes),
-    ...(hasKafka ? [node.kafka ?? '-', String(node.brokerId ?? '-')] : []),
+    ...(hasKafka
+      ? [[node.kafka ?? '-', ...(node.kafkaListeners ?? [])].join(','), String(node.brokerId ?? '-')]
+      : []),
   ]
   const head = ['NODE', 'STATE', 'ADDRESS', 'RELEASE', 'FORMAT', 'CONTAINERS', 'LOAD', 'UNARCHIVED']
   if (hasKafka) head.push('KAFKA', 'BROKER')

@@ -103,6 +103,10 @@ function banner({ config, recovery, server }: Started, facts: Facts): string {
     ...(http === undefined ? [] : [`  HTTP              ${http}  (/api/openapi.json, /metrics, /readyz)`]),
     ...(http === undefined ? [] : [`  console           ${facts.console ?? noConsole}`]),
     ...(kafka === undefined ? [] : [`  Kafka             ${kafka}`]),
+    ...config.kafkaListeners.map(
+      ({ port, advertised }) =>
+        `  Kafka             ${showAddress({ host: config.host, port })}  (advertised as ${showAddress(advertised)})`,
+    ),
     `  security          TLS ${facts.tls}, authentication ${facts.authentication}`,
     ...(cluster === undefined
       ? []

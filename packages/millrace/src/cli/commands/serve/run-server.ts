@@ -189,6 +189,7 @@ async function start(
           : {
               address: { host, port: kafkaPort },
               advertisedPort: config.kafkaAdvertisePort,
+              listeners: config.kafkaListeners,
               scope: config.kafkaScope,
               partitions: config.kafkaPartitions,
               createsTopics: config.kafkaAutoCreate,
@@ -207,9 +208,12 @@ const PORTS = ['controllerPort', 'segmentStorePort', 'httpPort', 'kafkaPort', 'p
 
 function nameThePort(error: unknown, config: ServerConfig): unknown {
   if (!(error instanceof NetworkError) || error.code !== 'in-use') return error
-  const taken = PORTS.find((key) =>
-    [config[key]].flat().some((port) => new RegExp(`(Port |:)${port}\\b`).test(error.message)),
-  )
+  const isTaken = (port: number | undefined): boolean => new RegExp(`(Port |:)${port}\\b`).test(error.message)
+  if (config.kafkaListeners.some(({ port }) => isTaken(port)))
+    return new CommandError(Exit.failed, `${error.message}; choose another port for --kafka-listener`, {
+      cause: error,
+    })
+  const taken = PORTS.find((key) => [config[key]].flat().some(isTaken))
   if (taken === undefined) return error
   return new CommandError(
     Exit.failed,

@@ -27,6 +27,7 @@ const NODE = object(
     peer: TEXT,
     http: TEXT,
     kafka: { ...TEXT, description: "`HOST:PORT` for Kafka's clients" },
+    kafkaListeners: { ...arrayOf(TEXT), description: 'The advertised address of each `--kafka-listener`' },
     brokerId: { ...INTEGER, description: "Its id for Kafka's clients" },
     containers: arrayOf(INTEGER),
     quarantined: arrayOf(INTEGER),
@@ -34,7 +35,7 @@ const NODE = object(
     users: { ...TEXT, description: 'A digest of its users, or `none` without authentication' },
     health: HEALTH,
   },
-  ['http', 'kafka', 'brokerId', 'users', 'health'],
+  ['http', 'kafka', 'kafkaListeners', 'brokerId', 'users', 'health'],
 )
 
 const OF_CLUSTER = {
