@@ -73,6 +73,7 @@ export interface ServerConfig extends ClusterConfig {
   readonly logLevel: LogLevel
   /** The file of users. Undefined: `users` in the directory of the store. */
   readonly users: string | undefined
+  readonly staticUsers: string | undefined
   readonly adminPasswordFile: string | undefined
   /** The URL of the OIDC provider. */
   readonly oidcIssuer: string | undefined
@@ -563,6 +564,15 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: undefined,
     parse: parseText,
   },
+  staticUsers: {
+    flag: '--static-users',
+    env: 'MILLRACE_STATIC_USERS',
+    key: 'staticUsers',
+    argument: 'FILE',
+    help: 'file of read-only users, which hide other users of the same names',
+    fallback: undefined,
+    parse: parseText,
+  },
   adminPasswordFile: {
     flag: '--admin-password-file',
     env: 'MILLRACE_ADMIN_PASSWORD_FILE',
@@ -733,6 +743,7 @@ export function readConfig(sources: {
     tlsClientCa,
     logLevel: value('logLevel'),
     users: value('users'),
+    staticUsers: value('staticUsers'),
     adminPasswordFile: value('adminPasswordFile'),
     oidcIssuer,
     oidcAudience,

@@ -11,6 +11,7 @@ import {
   STREAM_SORTS,
   type FailingTask,
 } from '../protocol/admin/activity.ts'
+import { isUserChange } from '../protocol/admin/users.ts'
 import type { NodeService } from '../protocol/controller/admin.ts'
 import {
   type CallContext,
@@ -20,6 +21,7 @@ import {
 } from '../protocol/controller/service.ts'
 import type { GroupPosition, TopicService } from '../protocol/kafka/service.ts'
 import type { AccessControl } from './security/access-control.ts'
+import { userAdminOf } from './security/users.ts'
 
 interface Parts {
   readonly node: ClusterNode | undefined
@@ -54,6 +56,14 @@ export function withNodeCalls(
       // The status names hosts and storage, so it needs the same right as the metrics.
       guard?.authorize(callerOf(call), 'cluster status', { resource: EVERYTHING, permission: 'read' })
       return { status: await parts.node.status() }
+    },
+    listUsers: async ({ name }, call) => ({
+      users: userAdminOf(guard).read(callerOf(call), 'listUsers', name).list(name),
+    }),
+    async changeUsers({ change }, call) {
+      if (!isUserChange(change))
+        throw new ControllerError('invalid-argument', 'The request is not a valid change of users')
+      return userAdminOf(guard).change(callerOf(call), change)
     },
     getActivity: async (query, call) => parts.activityFor(checked({ ...query }), callerOf(call), guard),
     async listFailingTasks({ scope, stream }, call) {

@@ -46,7 +46,10 @@ const GROUP = /^@[^:\p{C}]{1,200}$/u
 export async function editUsers(
   storage: Pick<UserStorage, 'name' | 'update'>,
   edit: UsersEdit,
-  { statics, check }: { readonly statics?: Users; readonly check?: (edited: Edited) => void } = {},
+  {
+    statics,
+    check,
+  }: { readonly statics?: Users | undefined; readonly check?: (edited: Edited) => void } = {},
 ): Promise<Edited> {
   let edited: Edited | undefined
   await storage.update((text) => {
@@ -148,7 +151,7 @@ async function addUser(
   checkUserName(name)
   if (certificate === (password !== undefined)) invalid('A new user needs either `password` or `certificate`')
   if (certificate && scram) invalid('`scram` needs a password, so it cannot be used with `certificate`')
-  const access = granted(name, [], accessOf(grants))
+  const access = newAccess(name, grants)
   const hashesIn = password === undefined ? undefined : await hashesOf(host, name, { password, scram })
   return (text, users) => {
     if (users.byName.has(name)) throw new ControllerError('already-exists', `User ${name} already exists`)
@@ -185,7 +188,7 @@ function addToken(
   const untilMs = until === undefined ? undefined : msOfDate(until)
   if (untilMs !== undefined && !(/^\d{4}-/.test(until!) && untilMs > clock.now()))
     invalid(`Invalid expiry '${until}'. Use a time in the future, such as 2040-01-31T12:00:00Z`)
-  const access = grants === undefined ? FULL_ACCESS : granted(name, [], accessOf(grants))
+  const access = grants === undefined ? FULL_ACCESS : newAccess(name, grants)
   return (text, users) => {
     if (!users.byName.has(owner)) notFound(owner)
     if (users.entry(name) !== undefined)
@@ -216,6 +219,12 @@ function accessOf(grants: readonly Grant[]): AccessList {
       invalid(`A denial needs a pattern such as prn::/scope:shop/stream:cards, not '${resource}'`)
     return [{ pattern: resource, permission: undefined }]
   })
+}
+
+/** Patterns alone are an access list, whose order decides. */
+function newAccess(name: string, grants: readonly Grant[]): AccessList {
+  const access = accessOf(grants)
+  return grants.every(({ resource }) => resource.startsWith('prn::')) ? access : granted(name, [], access)
 }
 
 function granted(name: string, before: AccessList, more: AccessList): AccessList {

@@ -25,6 +25,7 @@ export class UsersView implements Users {
   readonly tokensByName: ReadonlyMap<string, Token>
   readonly stored: Users
   readonly statics: Users
+  #tokensByOwner: ReadonlyMap<string, Token[]> | undefined
 
   constructor(stored: Users, statics: Users = NO_USERS) {
     this.stored = stored
@@ -59,18 +60,20 @@ export class UsersView implements Users {
       )
   }
 
-  /** Describes the users and groups. */
-  list(): UserInfo[] {
-    const tokens = Map.groupBy(this.tokens.values(), ({ name }) => ownerOf(name))
-    return [...this.byName.values(), ...this.groups.values()].map((entry) =>
-      this.#infoOf(entry, tokens.get(entry.name) ?? []),
-    )
+  principals(): (User | Group)[] {
+    return [...this.byName.values(), ...this.groups.values()]
+  }
+
+  /** Describes all users and groups, or with `only` at most that one. */
+  list(only?: string): UserInfo[] {
+    const names = only === undefined ? this.principals().map(({ name }) => name) : [only]
+    return names.flatMap((name) => this.describe(name) ?? [])
   }
 
   describe(name: string): UserInfo | undefined {
     const entry = this.byName.get(name) ?? this.groups.get(name)
-    const tokens = [...this.tokens.values()].filter((token) => ownerOf(token.name) === name)
-    return entry && this.#infoOf(entry, tokens)
+    this.#tokensByOwner ??= Map.groupBy(this.tokens.values(), (token) => ownerOf(token.name)!)
+    return entry && this.#infoOf(entry, this.#tokensByOwner.get(name) ?? [])
   }
 
   #infoOf(entry: User | Group, tokens: readonly Token[]): UserInfo {

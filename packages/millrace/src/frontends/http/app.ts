@@ -38,6 +38,7 @@ import { tableRoutes } from './routes/tables.ts'
 import { tokenRoutes } from './routes/tokens.ts'
 import { topicRoutes } from './routes/topics.ts'
 import { transactionRoutes } from './routes/transactions.ts'
+import { userRoutes } from './routes/users.ts'
 
 const ROUTES: readonly ((app: Router, context: RouteContext) => void)[] = [
   eventRoutes,
@@ -57,6 +58,7 @@ const ROUTES: readonly ((app: Router, context: RouteContext) => void)[] = [
   activityRoutes,
   sessionRoutes,
   tokenRoutes,
+  userRoutes,
   pravegaRoutes,
   registryRoutes,
 ]

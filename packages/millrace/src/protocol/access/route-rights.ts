@@ -99,6 +99,18 @@ const TABLE = {
   'GET /api/permissions': 'authenticated',
   'POST /api/tokens': 'in-body',
 
+  // `UserAdmin` also refuses an administrator who has a denial, and lets users see themselves and set their own password.
+  'GET /api/users': server('update') as OfPath,
+  'GET /api/users/:user': 'filtered',
+  'PUT /api/users/:user': server('update') as OfPath,
+  'DELETE /api/users/:user': server('update') as OfPath,
+  'PUT /api/users/:user/password': 'in-body',
+  'POST /api/users/:user/grants': server('update') as OfPath,
+  'DELETE /api/users/:user/grants': server('update') as OfPath,
+  'GET /api/users/:user/tokens': 'filtered',
+  'POST /api/users/:user/tokens': server('update') as OfPath,
+  'DELETE /api/users/:user/tokens/:token': server('update') as OfPath,
+
   'GET /healthz': 'anybody',
   'GET /readyz': 'anybody',
   // Metrics name the streams of all scopes.

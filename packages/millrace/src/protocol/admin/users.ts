@@ -76,6 +76,55 @@ export type UserChange =
   /** `text` is a users file. Its entries replace those of the same names, or with `replace` all entries. */
   | { readonly kind: 'importUsers'; readonly text: string; readonly replace?: boolean | undefined }
 
+type Check = (value: unknown) => boolean
+
+const isText: Check = (value) => typeof value === 'string'
+const isFlag: Check = (value) => value === undefined || typeof value === 'boolean'
+const isPermission: Check = (value) => ['read', 'write', 'update', 'none'].includes(value as string)
+const optional =
+  (check: Check): Check =>
+  (value) =>
+    value === undefined || check(value)
+const listOf =
+  (check: Check): Check =>
+  (value) =>
+    Array.isArray(value) && value.every(check)
+const objectOf =
+  (fields: Readonly<Record<string, Check>>): Check =>
+  (value) =>
+    typeof value === 'object' &&
+    value !== null &&
+    Object.keys(value).every((key) => Object.hasOwn(fields, key)) &&
+    Object.entries(fields).every(([key, check]) => check((value as Record<string, unknown>)[key]))
+const areGrants = listOf(objectOf({ permission: isPermission, resource: isText }))
+
+const FIELDS: Readonly<Record<UserChange['kind'], Readonly<Record<string, Check>>>> = {
+  addUser: {
+    name: isText,
+    password: optional(isText),
+    certificate: isFlag,
+    scram: isFlag,
+    grants: optional(areGrants),
+  },
+  setPassword: { name: isText, password: isText, oldPassword: optional(isText), scram: isFlag },
+  addToken: { name: isText, grants: optional(areGrants), until: optional(isText) },
+  removeUser: { name: isText },
+  removeToken: { name: isText },
+  grant: { name: isText, grants: areGrants },
+  revoke: {
+    name: isText,
+    grants: listOf(objectOf({ permission: optional(isPermission), resource: isText })),
+  },
+  importUsers: { text: isText, replace: isFlag },
+}
+
+/** Checks the shape of a client's JSON. An unknown field fails, because it may be meant to restrict the change. */
+export function isUserChange(value: unknown): value is UserChange {
+  return Object.entries(FIELDS).some(([kind, fields]) =>
+    objectOf({ kind: (given) => given === kind, ...fields })(value),
+  )
+}
+
 export interface UserChangeResult {
   /** The user or group that the change names, or the owner of its token. Absent if it did not exist. */
   readonly before?: UserInfo | undefined

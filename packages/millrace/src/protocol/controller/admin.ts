@@ -12,6 +12,7 @@ import type { SetChange, SetInfo, SetName, SetRequest } from '../admin/sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts'
 import type { KafkaReset, OpenTransaction } from '../admin/resource-views.ts'
 import type { EpochSpan } from '../admin/stream-history.ts'
+import type { UserChange, UserChangeResult, UserList } from '../admin/users.ts'
 import type { CallContext } from './call-context.ts'
 import type { KVTablesInScopeRequest, KVTablesInScopeResponse, UpdateStreamStatus } from './messages.ts'
 import type { RegistryService } from './registry.ts'
@@ -24,6 +25,9 @@ export type NameKind = 'stream' | 'alias' | 'set'
 export interface NodeService {
   /** A single server has no `status`. */
   describeCluster(request: object, call?: CallContext): Promise<{ readonly status?: ClusterStatus }>
+  /** For administrators. With `name`, it lists at most that user, who may also ask. */
+  listUsers(request: { readonly name?: string | undefined }, call?: CallContext): Promise<UserList>
+  changeUsers(request: { readonly change: UserChange }, call?: CallContext): Promise<UserChangeResult>
   getActivity(request: ActivityQuery, call?: CallContext): Promise<Activity>
   /** The failing background work on a stream, its scope and the whole store, as far as the caller may see it. */
   listFailingTasks(request: StreamName, call?: CallContext): Promise<{ readonly tasks: readonly FailingTask[] }>

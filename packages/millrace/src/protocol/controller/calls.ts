@@ -465,6 +465,8 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   listMirrors: { ...ROUTINE, servedBy: 'mirrors', names: [], rights: authenticated, streamPath: null },
   // Anybody may learn that a server is not a cluster.
   describeCluster: { ...ON_NODE, names: [], rights: 'anybody' },
+  listUsers: { ...ON_NODE, names: [], large: 'response' },
+  changeUsers: { ...ON_NODE, retry: 'never', names: [], large: 'request' },
   getActivity: { ...ON_NODE, names: [] },
   listFailingTasks: { ...ON_NODE, names: ['scope', 'stream'] },
   getTopicOfStream: { ...ON_NODE, names: ['scope', 'stream'] },

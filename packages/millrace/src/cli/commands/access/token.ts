@@ -1,23 +1,12 @@
 /** `millrace token`: manages API tokens. */
 import { Command, Option } from 'commander'
-import { entriesFor, showGrants } from '../../../access/grants.ts'
-import { digestOfToken, newToken } from '../../../access/tokens.ts'
-import { ownerOf, type Token, withEntry, withoutEntry } from '../../../access/users.ts'
-import { nodeRandom } from '../../../base/node/random.ts'
-import { showAccessList } from '../../../protocol/access/access-list.ts'
-import { CommandError, Exit } from '../../exit.ts'
+import { showGrant } from '../../../access/grants.ts'
+import { ownerOf } from '../../../access/users.ts'
+import { showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parseExpiry } from '../../units.ts'
-import {
-  addUsersVerb,
-  changeUsers,
-  entryOf,
-  pathOf,
-  readUsers,
-  userNotFound,
-  type UsersOptions,
-} from './users-file.ts'
-import { rightsOf, showEntries } from './user.ts'
+import { actionOf, parseGrants, type Run, showPermissions } from './user.ts'
+import { addUsersVerb, type UsersOptions } from './users-target.ts'
 
 const HELP = `
 A token belongs to a user, and never has more permissions than that user. Its secret is shown only once. Change its
@@ -47,71 +36,51 @@ export function tokenCommand(terminal: Terminal): Command {
         parseExpiry,
       ),
     )
-    .action((name: string, right: string | undefined, resources: readonly string[], options: AddOptions) =>
-      add(terminal, name, { right, resources, options }),
-    )
-  addUsersVerb(command, 'list', [], 'list tokens and their permissions').action((options: UsersOptions) =>
-    list(terminal, options),
-  )
-  addUsersVerb(command, 'remove', ['<user/name>'], 'revoke a token').action(
-    (name: string, options: UsersOptions) => remove(terminal, name, options),
-  )
+    .action(actionOf(terminal, add))
+  addUsersVerb(command, 'list', [], 'list tokens and their permissions').action(actionOf(terminal, list))
+  addUsersVerb(command, 'remove', ['<user/name>'], 'revoke a token').action(actionOf(terminal, remove))
   return command.addHelpText('after', HELP)
 }
 
 async function add(
-  terminal: Terminal,
+  { terminal, options, target }: Run<AddOptions>,
   name: string,
-  asked: { right: string | undefined; resources: readonly string[]; options: AddOptions },
+  right: string | undefined,
+  resources: readonly string[],
 ): Promise<void> {
-  const { right, resources, options } = asked
-  const owner = ownerOf(name)
-  if (owner === undefined || !/^[\w.@/-]+$/.test(name))
-    throw new CommandError(Exit.usage, `Invalid token name '${name}'. Use USER/NAME, such as alice/billing`)
-  const access = right === undefined ? entriesFor('*', 'update') : rightsOf(right, resources)
-  const secret = newToken(nodeRandom)
-  const key = { digest: digestOfToken(secret)!, untilMs: options.until }
-  await changeUsers(options, (users, file) => {
-    if (!users.byName.has(owner)) throw userNotFound(owner, options)
-    if (entryOf(users, name) !== undefined)
-      throw new CommandError(Exit.failed, `Token ${name} already exists. Remove it, or choose another name`)
-    return withEntry(file, { name, key, access })
+  const { secret, after } = await target.change({
+    kind: 'addToken',
+    name,
+    grants: right === undefined ? undefined : parseGrants(right, resources),
+    until: options.until === undefined ? undefined : new Date(options.until).toISOString(),
   })
-  terminal.note(`Created token ${name}. It is shown only once:`)
-  await terminal.result(options, { token: name, secret, ...expiryOf(key.untilMs) }, secret)
+  const { until } = after!.tokens.find((token) => token.name === name)!
+  terminal.note(
+    `Created token ${name}${until === undefined ? '' : `, which expires at ${until}`}. It is shown only once:`,
+  )
+  await terminal.result(options, { token: name, secret, until }, secret!)
 }
 
-async function list(terminal: Terminal, options: UsersOptions): Promise<void> {
-  const tokens = [...((await readUsers(options))?.tokens.values() ?? [])]
-  if (options.json === true)
-    for (const { name, access, key } of tokens)
-      await terminal.json({
-        token: name,
-        may: showGrants(access),
-        access: showAccessList(access),
-        ...expiryOf(key.untilMs),
-      })
-  else if (tokens.length === 0) terminal.note('There are no tokens.')
-  else
-    await terminal.line(
-      showEntries('TOKEN', tokens, { head: 'EXPIRES', of: (token) => showExpiry(token as Token) }),
-    )
-}
-
-function showExpiry({ key }: Token): string {
-  return expiryOf(key.untilMs).until ?? 'never'
-}
-
-function expiryOf(untilMs: number | undefined): { until?: string } {
-  return untilMs === undefined ? {} : { until: new Date(untilMs).toISOString().replace(/\.\d+/, '') }
-}
-
-async function remove(terminal: Terminal, name: string, options: UsersOptions): Promise<void> {
-  await changeUsers(options, (users, file) => {
-    const token = entryOf(users, name)
-    if (token === undefined || !('key' in token))
-      throw new CommandError(Exit.notFound, `Token ${name} not found in ${pathOf(options)}`)
-    return withoutEntry(file, name)
+async function list({ terminal, options, target }: Run): Promise<void> {
+  const tokens = (await target.list())?.flatMap((user) => user.tokens) ?? []
+  if (options.json === true) {
+    for (const { name, grants, ...rest } of tokens)
+      await terminal.json({ token: name, may: grants.map(showGrant), ...rest })
+    return
+  }
+  if (tokens.length === 0) return terminal.note('There are no tokens.')
+  const rows = tokens.map((token) => {
+    const granted = showPermissions(token)
+    return [
+      token.name,
+      token.until ?? 'never',
+      granted === 'update *' ? `same as ${ownerOf(token.name)}` : granted,
+    ]
   })
+  await terminal.line(showTable([['TOKEN', 'EXPIRES', 'PERMISSIONS'], ...rows]))
+}
+
+async function remove({ terminal, options, target }: Run, name: string): Promise<void> {
+  await target.change({ kind: 'removeToken', name })
   await terminal.result(options, { token: name, removed: true }, `Revoked token ${name}`)
 }

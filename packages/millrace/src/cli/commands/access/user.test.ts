@@ -285,8 +285,8 @@ test('user: does not take the default directory for the server in MILLRACE_SERVE
     const env = { PATH: process.env['PATH'], MILLRACE_SERVER: 'tcp://127.0.0.1:1' }
     const command = join(import.meta.dirname, '../../../../bin/millrace.js')
     const { status, stderr } = spawnSync(process.execPath, [command, 'user', 'list'], { cwd, env })
-    ok(status !== 0)
-    match(String(stderr), /MILLRACE_SERVER/)
+    equal(status, 3)
+    match(String(stderr), /Cannot reach tcp:\/\/127.0.0.1:1/)
   }))
 
 test(

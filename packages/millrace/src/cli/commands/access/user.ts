@@ -1,42 +1,32 @@
 /** `millrace user`: manages users and their permissions. */
 import { Command } from 'commander'
-import { entriesFor, grant, revoke, showGrants, shadowedEntries } from '../../../access/grants.ts'
-import { hashPassword, NO_PASSWORD, parsePasswordHash } from '../../../access/password-hash.ts'
-import { newScramVerifier } from '../../../access/scram.ts'
-import {
-  anyScramVerifier,
-  type Entry,
-  ownerOf,
-  type User,
-  type Users,
-  withEntry,
-  withoutEntry,
-} from '../../../access/users.ts'
+import { grantOfEntry, showGrant } from '../../../access/grants.ts'
+import { parseUsers } from '../../../access/users.ts'
+import { checkUserName } from '../../../access/users/changes.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
-import { type AccessList, parseAccessList, showAccessList } from '../../../protocol/access/access-list.ts'
+import { parseAccessList } from '../../../protocol/access/access-list.ts'
+import type { Grant, Permissions, UserChange } from '../../../protocol/admin/users.ts'
+import { ControllerError } from '../../../protocol/controller/service.ts'
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { readSecret } from '../../secrets.ts'
 import { hasStore } from '../../session.ts'
 import { showCount, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
-import {
-  addUsersVerb,
-  changeUsers,
-  entryOf,
-  pathOf,
-  readUsers,
-  userNotFound,
-  type UsersOptions,
-} from './users-file.ts'
+import { credentialsFor, saveLogin } from './saved-logins.ts'
+import { readUsersFile } from './users-file.ts'
+import { addUsersVerb, type UsersOptions, type UsersTarget, withUsers } from './users-target.ts'
 
 const HELP = `
+With --server, an administrator manages the users of a running server or cluster, and any user can change their own password.
+With --data or --users, the command edits a file, and needs no login.
+
 A server requires authentication as soon as it has a user. Changes take effect within seconds, without a restart.
 To keep running clients connected, prepare the users in another file with --users, give the clients their credentials,
 and then move that file to "users" in the data directory.
 
 Examples:
-  millrace user add alice
+  millrace user add alice --server tls://store.example.org:9090
   millrace user grant alice read shop/orders shop/group:reports
   millrace user grant till write shop/orders
   millrace user grant bob update shop
@@ -55,6 +45,26 @@ interface PasswordOptions extends UsersOptions {
   readonly scram?: boolean
 }
 
+/** What a verb works with. */
+export interface Run<Options = UsersOptions> {
+  readonly terminal: Terminal
+  readonly options: Options
+  readonly target: UsersTarget
+}
+
+/** Makes an action for commander, which passes the arguments, then the options, and then the command. */
+export function actionOf<Options extends UsersOptions, Args extends unknown[]>(
+  terminal: Terminal,
+  verb: (run: Run<Options>, ...args: Args) => Promise<void>,
+): (...given: unknown[]) => Promise<void> {
+  return (...given) => {
+    const options = given.at(-2) as Options
+    return withUsers(options, (target) =>
+      verb({ terminal, options, target }, ...(given.slice(0, -2) as Args)),
+    )
+  }
+}
+
 export function userCommand(terminal: Terminal): Command {
   const command = new Command('user').description('manage users and their permissions')
   withPassword(addUsersVerb(command, 'add', ['<name>'], 'add a user with no permissions'))
@@ -62,35 +72,34 @@ export function userCommand(terminal: Terminal): Command {
       '--certificate',
       'authenticate by a client certificate with this name (mTLS) instead of a password',
     )
-    .action((name: string, options: PasswordOptions) => add(terminal, name, options))
-  addUsersVerb(command, 'list', [], 'list users and their permissions').action((options: UsersOptions) =>
-    list(terminal, options),
-  )
+    .action(actionOf(terminal, add))
+  addUsersVerb(command, 'list', [], 'list users and their permissions').action(actionOf(terminal, list))
   addUsersVerb(command, 'remove', ['<name>'], 'remove a user and revoke their tokens').action(
-    (name: string, options: UsersOptions) => remove(terminal, name, options),
+    actionOf(terminal, remove),
   )
-  const right = '<read|write|update>'
   addUsersVerb(
     command,
     'grant',
-    ['<name>', right, '[resources...]'],
+    ['<name>', '<read|write|update>', '[resources...]'],
     'grant a permission to a user, a token or an OIDC @group',
-  ).action((name: string, right: string, resources: readonly string[], options: UsersOptions) =>
-    change(terminal, { name, options, mayBeNew: GROUP.test(name) }, (before) =>
-      granted(name, before, rightsOf(right, resources)),
-    ),
-  )
+  ).action(actionOf(terminal, grant))
   addUsersVerb(
     command,
     'revoke',
     ['<name>', '<resources...>'],
     'revoke the grants on these resources',
-  ).action((name: string, resources: readonly string[], options: UsersOptions) =>
-    change(terminal, { name, options }, (before) => revoked(name, before, resources)),
-  )
+  ).action(actionOf(terminal, revoke))
   withPassword(addUsersVerb(command, 'password', ['<name>'], "change a user's password")).action(
-    (name: string, options: PasswordOptions) => replacePassword(terminal, name, options),
+    actionOf(terminal, replacePassword),
   )
+  addUsersVerb(
+    command,
+    'import',
+    ['<file>'],
+    'add the entries of a users file, replacing those of the same names',
+  )
+    .option('--replace', 'also remove the users, tokens and groups that the file does not have')
+    .action(actionOf(terminal, importFile))
   return command.addHelpText('after', HELP)
 }
 
@@ -101,64 +110,57 @@ function withPassword(command: Command): Command {
     .option('--scram', 'also let Kafka clients use the password with SCRAM, which stores a weaker hash of it')
 }
 
-/** OIDC groups are defined by the provider. The users file holds only their permissions. */
-const GROUP = /^@[^:\p{C}]{1,200}$/u
-
-async function add(terminal: Terminal, name: string, options: PasswordOptions): Promise<void> {
-  if (name.startsWith('@'))
-    throw new CommandError(
-      Exit.usage,
-      `${name} is an OIDC group, which does not need to be added. Grant it a permission instead: millrace user grant ${name} read shop/orders`,
-    )
-  if (!/^[\w.@-]{1,100}$/.test(name))
-    throw new CommandError(Exit.usage, `Invalid user name '${name}'. Use up to 100 letters, digits and ._@-`)
-  const before = await readUsers(options)
-  if (before?.byName.has(name) === true) throw userExists(name)
-  const { hashesIn, made } = await newPassword(terminal, name, options)
-  await changeUsers(options, (users, file) => {
-    if (users.byName.has(name)) throw userExists(name)
-    return withEntry(file, { name, ...hashesIn(users), access: [] })
+async function add(run: Run<PasswordOptions>, name: string): Promise<void> {
+  const { terminal, options, target } = run
+  // Fail before the prompt, if possible.
+  checkUserName(name)
+  const before = await target.list(name)
+  if (before?.length === 1) throw new CommandError(Exit.failed, `User ${name} already exists`)
+  const password = await newPassword(terminal, options)
+  await target.change({
+    kind: 'addUser',
+    name,
+    password,
+    certificate: options.certificate,
+    scram: options.scram,
   })
-  if (before === undefined) noteAuthEnabled(terminal, options)
-  await printPassword(terminal, options, { user: name, made, done: `Added ${name}` })
+  if (before === undefined) noteAuthEnabled(run)
+  await printPassword(run, { user: name, password, done: `Added ${name}` })
   terminal.note(`${name} has no permissions yet. To grant one: millrace user grant ${name} read shop/orders`)
 }
 
-function noteAuthEnabled(terminal: Terminal, options: UsersOptions): void {
+function noteAuthEnabled({ terminal, options, target: { file } }: Run): void {
   terminal.note(
-    `Servers that use ${pathOf(options)} now require authentication, and refuse clients without it.`,
+    `Servers that use ${file ?? 'this storage'} now require authentication, and refuse clients without it.`,
   )
-  if (options.users === undefined && !hasStore(options.data))
+  if (file !== undefined && options.users === undefined && !hasStore(options.data!))
     terminal.note(
-      `Warning: there is no store in ${options.data} yet. If your store is elsewhere, it is still unprotected: pass its directory with --data.`,
+      `Warning: there is no store in ${options.data} yet. If your store is elsewhere, it is still unprotected: pass its directory with --data. For a running server that has users, pass --server.`,
     )
 }
 
-function userExists(name: string): CommandError {
-  return new CommandError(Exit.failed, `User ${name} already exists`)
-}
-
-async function replacePassword(terminal: Terminal, name: string, options: PasswordOptions): Promise<void> {
-  if ((await readUsers(options))?.byName.has(name) !== true) throw userNotFound(name, options)
-  const { hashesIn, made } = await newPassword(terminal, name, options)
-  let hadScram = false
-  await changeUsers(options, (users, file) => {
-    const user = users.byName.get(name)
-    if (user === undefined) throw userNotFound(name, options)
-    hadScram = user.scram !== undefined
-    return withEntry(file, { ...user, ...hashesIn(users) })
-  })
-  if (hadScram && options.scram !== true)
+async function replacePassword(run: Run<PasswordOptions>, name: string): Promise<void> {
+  const { terminal, options, target } = run
+  const { server, scram = false } = options
+  if ((await target.list(name))?.length !== 1)
+    throw new ControllerError('not-found', `User ${name} not found`)
+  const password = (await newPassword(terminal, options))!
+  const login = options.data === undefined ? (options.credentials ?? credentialsFor(server)) : undefined
+  const oldPassword =
+    login !== undefined && 'user' in login && login.user === name ? login.password : undefined
+  const { before } = await target.change({ kind: 'setPassword', name, password, oldPassword, scram })
+  if (before?.scram === true && !scram)
     terminal.note(`${name} can no longer use SCRAM. To allow it, set the password again with --scram.`)
-  await printPassword(terminal, options, { user: name, made, done: `Changed the password of ${name}` })
+  await printPassword(run, { user: name, password, done: `Changed the password of ${name}` })
+  if (oldPassword !== undefined && options.credentials === undefined)
+    saveLogin(server, { user: name, password })
 }
 
-/** Returns the hashes to store in a file, and the password itself if it was generated. */
+/** Resolves with undefined for `--certificate`. */
 async function newPassword(
   terminal: Terminal,
-  name: string,
   { passwordStdin = false, generate = false, certificate = false, scram = false }: PasswordOptions,
-): Promise<{ hashesIn(users: Users): Pick<User, 'password' | 'scram'>; made: string | undefined }> {
+): Promise<string | undefined> {
   if (Number(passwordStdin) + Number(generate) + Number(certificate) > 1)
     throw new CommandError(
       Exit.usage,
@@ -166,126 +168,111 @@ async function newPassword(
     )
   if (certificate && scram)
     throw new CommandError(Exit.usage, '--scram needs a password, so it cannot be used with --certificate')
-  if (certificate) return { hashesIn: () => ({ password: NO_PASSWORD }), made: undefined }
-  const made = generate ? nodeRandom.bytes(18).toString('base64url') : undefined
-  const question = 'Password: '
-  const password = made ?? (await readSecret(terminal, { question, fromInput: passwordStdin }))
-  if (made === undefined && !passwordStdin && (await terminal.secret('Confirm password: ')) !== password)
+  if (certificate) return undefined
+  if (generate) return nodeRandom.bytes(18).toString('base64url')
+  const password = await readSecret(terminal, { question: 'Password: ', fromInput: passwordStdin })
+  if (!passwordStdin && (await terminal.secret('Confirm password: ')) !== password)
     throw new CommandError(Exit.failed, 'The passwords do not match. Nothing was changed.')
-  const hash = parsePasswordHash(await hashPassword(password, nodeRandom))!
-  return {
-    hashesIn: (users) => ({
-      password: hash,
-      scram: scram ? newScramVerifier({ name, password }, anyScramVerifier(users), nodeRandom) : undefined,
-    }),
-    made,
-  }
+  return password
 }
 
 async function printPassword(
-  terminal: Terminal,
-  options: UsersOptions,
-  { user, made, done }: { user: string; made: string | undefined; done: string },
+  { terminal, options }: Run<PasswordOptions>,
+  { user, password, done }: { user: string; password: string | undefined; done: string },
 ): Promise<void> {
-  if (made === undefined) return terminal.result(options, { user }, done)
+  if (options.generate !== true) return terminal.result(options, { user }, done)
   terminal.note(`${done}. The password is shown only once:`)
-  await terminal.result(options, { user, password: made }, made)
+  await terminal.result(options, { user, password }, password!)
 }
 
-async function list(terminal: Terminal, options: UsersOptions): Promise<void> {
-  const users = await readUsers(options)
-  if (users === undefined)
-    return terminal.note(
-      options.users === undefined && hasStore(options.data)
-        ? `${pathOf(options)} does not exist, so authentication is off for this store, unless its server has --users or --oidc-issuer.`
-        : `${pathOf(options)} does not exist. Pass the server's data directory as --data, or its users file as --users.`,
-    )
-  const entries = [...users.byName.values(), ...users.groups.values()]
-  if (options.json === true)
-    for (const { name, access } of entries)
-      await terminal.json({ user: name, may: showGrants(access), access: showAccessList(access) })
-  else if (entries.length > 0) await terminal.line(showEntries('USER', entries))
-  else terminal.note('There are no users, so the server refuses all clients.')
+async function list({ terminal, options, target }: Run): Promise<void> {
+  const users = await target.list()
+  if (users === undefined) return terminal.note(showAbsence(options, target))
+  if (options.json === true) {
+    for (const { name, grants, tokens: _tokens, ...rest } of users)
+      await terminal.json({ user: name, may: grants.map(showGrant), ...rest })
+    return
+  }
+  if (users.length === 0) return terminal.note('There are no users, so the server refuses all clients.')
+  const rows = users.map((user) => [user.static ? `${user.name} (static)` : user.name, showPermissions(user)])
+  await terminal.line(showTable([['USER', 'PERMISSIONS'], ...rows]))
 }
 
-export function showEntries(
-  head: string,
-  entries: readonly Entry[],
-  more?: { readonly head: string; of(entry: Entry): string },
-): string {
-  const rows = entries.map((entry) => {
-    const granted = showGrants(entry.access).join(', ') || 'none'
-    const may = 'key' in entry && granted === 'update *' ? `same as ${ownerOf(entry.name)}` : granted
-    return more === undefined ? [entry.name, may] : [entry.name, more.of(entry), may]
-  })
-  return showTable([more === undefined ? [head, 'PERMISSIONS'] : [head, more.head, 'PERMISSIONS'], ...rows])
+function showAbsence({ users, data }: UsersOptions, { file }: UsersTarget): string {
+  if (file === undefined) return 'There are no stored users.'
+  return users === undefined && hasStore(data!)
+    ? `${file} does not exist, so authentication is off for this store, unless its server has --users, --static-users or --oidc-issuer.`
+    : `${file} does not exist. Pass the server's data directory as --data, its users file as --users, or its address as --server.`
 }
 
-async function remove(terminal: Terminal, name: string, options: UsersOptions): Promise<void> {
-  let tokens = 0
-  let left = 0
-  await changeUsers(options, (users, file) => {
-    if (!users.byName.has(name) && !users.groups.has(name)) throw userNotFound(name, options)
-    left = users.byName.size + users.groups.size - 1
-    const owned = [...users.tokens.values()].filter((token) => ownerOf(token.name) === name)
-    tokens = owned.length
-    return withoutEntry(file, name)
-  })
+export function showPermissions({ grants }: Permissions): string {
+  return grants.map(showGrant).join(', ') || 'none'
+}
+
+async function remove({ terminal, options, target }: Run, name: string): Promise<void> {
+  const tokens = (await target.change({ kind: 'removeUser', name })).before!.tokens.length
   const withTokens = tokens === 0 ? '' : ` and ${showCount(tokens, 'token')}`
   await terminal.result(options, { user: name, removed: true, tokens }, `Removed ${name}${withTokens}`)
-  if (left === 0)
+  if (target.file !== undefined && (await target.list())?.length === 0)
     terminal.note(
-      `No users are left, so the server refuses all clients. To turn authentication off, delete ${pathOf(options)} and restart it.`,
+      `No users are left, so the server refuses all clients. To turn authentication off, delete ${target.file} and restart it.`,
     )
 }
 
-/** Updates the access list of a user, token or group, and prints the resulting permissions. */
-async function change(
-  terminal: Terminal,
-  { name, options, mayBeNew = false }: { name: string; options: UsersOptions; mayBeNew?: boolean },
-  changed: (before: AccessList) => AccessList,
-): Promise<void> {
-  let access: AccessList = []
-  const isFirst = mayBeNew && (await readUsers(options)) === undefined
-  await changeUsers(options, (users, file) => {
-    const entry = entryOf(users, name) ?? (mayBeNew ? { name, access } : undefined)
-    if (entry === undefined) throw userNotFound(name, options)
-    access = changed(entry.access)
-    return withEntry(file, { ...entry, access })
-  })
-  if (isFirst) noteAuthEnabled(terminal, options)
-  const may = showGrants(access)
-  await terminal.result(options, { user: name, may }, `Permissions of ${name}: ${may.join(', ') || 'none'}`)
+async function grant(run: Run, name: string, right: string, resources: readonly string[]): Promise<void> {
+  const isFirst = name.startsWith('@') && (await run.target.list(name)) === undefined
+  await changeGrants(run, { kind: 'grant', name, grants: parseGrants(right, resources) })
+  if (isFirst) noteAuthEnabled(run)
 }
 
-function granted(name: string, before: AccessList, more: AccessList): AccessList {
-  const after = grant(before, more)
-  const [forbidden] = shadowedEntries(after, more)
-  if (forbidden === undefined) return after
-  throw new CommandError(
-    Exit.failed,
-    `A NONE entry denies ${name} access to ${forbidden.pattern}. Revoke it first. Nothing was changed.`,
+function revoke(run: Run, name: string, resources: readonly string[]): Promise<void> {
+  // Accept an entry as `user list` prints it, with its permission.
+  const grants = resources.map((resource) => ({ resource: resource.replace(/,\w+$/, '') }))
+  return changeGrants(run, { kind: 'revoke', name, grants })
+}
+
+async function changeGrants(
+  { terminal, options, target }: Run,
+  change: Extract<UserChange, { kind: 'grant' | 'revoke' }>,
+): Promise<void> {
+  const { name } = change
+  const { after } = await target.change(change)
+  const changed = after!.tokens.find((token) => token.name === name) ?? after!
+  await terminal.result(
+    options,
+    { user: name, may: changed.grants.map(showGrant) },
+    `Permissions of ${name}: ${showPermissions(changed)}`,
   )
 }
 
-function revoked(name: string, before: AccessList, resources: readonly string[]): AccessList {
-  return resources.reduce((list, resource) => {
-    // Accept an entry as `user list` prints it, with its permission.
-    const after = orUsage(() => revoke(list, resource.replace(/,\w+$/, '')))
-    if (after === list)
-      throw new CommandError(Exit.notFound, `${name} has no grant on ${resource}. Nothing was changed.`)
-    return after
-  }, before)
+async function importFile(
+  run: Run<UsersOptions & { readonly replace?: boolean }>,
+  path: string,
+): Promise<void> {
+  const { terminal, options, target } = run
+  const text = await readUsersFile(path)
+  const { byName, tokens, groups } = parseUsers(text, path)
+  if (byName.size + tokens.size + groups.size === 0)
+    throw new CommandError(Exit.usage, `${path} has no users. Nothing was changed.`)
+  const isFirst = target.file !== undefined && (await target.list()) === undefined
+  await target.change({ kind: 'importUsers', text, replace: options.replace })
+  if (isFirst) noteAuthEnabled(run)
+  await terminal.result(
+    options,
+    { users: byName.size, tokens: tokens.size, groups: groups.size },
+    `Imported ${showCount(byName.size, 'user')}, ${showCount(tokens.size, 'token')} and ${showCount(groups.size, 'group')}`,
+  )
 }
 
 /** Parses `read`, `write` or `update` with resources, or a Pravega access list. */
-export function rightsOf(right: string, resources: readonly string[]): AccessList {
-  if (right.startsWith('prn::') && resources.length === 0) return orUsage(() => parseAccessList(right))
+export function parseGrants(right: string, resources: readonly string[]): Grant[] {
+  if (right.startsWith('prn::') && resources.length === 0)
+    return orUsage(() => parseAccessList(right)).map(grantOfEntry)
   if (right !== 'read' && right !== 'write' && right !== 'update')
     throw new CommandError(Exit.usage, `Invalid permission '${right}'. Use read, write or update`)
   if (resources.length === 0)
     throw new CommandError(Exit.usage, `Missing resource after '${right}', such as shop/orders`)
-  return resources.flatMap((resource) => orUsage(() => entriesFor(resource, right)))
+  return resources.map((resource) => ({ permission: right, resource }))
 }
 
 function orUsage<T>(parse: () => T): T {

@@ -39,13 +39,20 @@ export async function openAccess(options: {
   const { host, data, insecure } = config
   if (config.cluster !== undefined) checkUsersOfNode(config, file)
   else await refuseIfUnusable(data)
+  const staticFile = config.staticUsers && resolve(config.staticUsers)
+  if (staticFile !== undefined) checkStaticUsers(config, staticFile, file)
   if (insecure && existsSync(file))
     throw new ConfigError(`${file} has users, so --insecure has no effect. Remove the flag or the file`)
   if (config.users !== undefined && !existsSync(file) && existsSync(join(data, 'store')))
     throw new ConfigError(
       `Users file ${file} not found. Create it with \`millrace user add NAME --users ${file}\``,
     )
-  if (!insecure && config.cluster === undefined && lacksUsers({ host, users: file })) {
+  if (
+    !insecure &&
+    config.cluster === undefined &&
+    staticFile === undefined &&
+    lacksUsers({ host, users: file })
+  ) {
     // Check the ports first: the password is shown only once, so a start that will fail must not create it.
     for (const port of [config.controllerPort, config.segmentStorePort])
       await (await nodeHost().network.listen({ host, port }, (connection) => connection.destroy())).close()
@@ -67,15 +74,25 @@ export async function openAccess(options: {
       audit?.add({ who, from, call: 'login', resource, outcome: 'refused' })
     }
     const provider = await openProvider(config, log)
-    return openLogins({ host: nodeHost(), file, provider, onEvent, ...opening })
+    return openLogins({ host: nodeHost(), file, staticFile, provider, onEvent, ...opening })
   }
   const isWanted = (): boolean =>
-    config.oidcIssuer !== undefined || config.auditLog !== undefined || mayHaveUsers(file)
+    (staticFile ?? config.oidcIssuer ?? config.auditLog) !== undefined || mayHaveUsers(file)
   return {
     logins: { file, isWanted, open, onFailure },
     record: (event) => audit?.add(event),
     close: async () => audit?.close(),
   }
+}
+
+function checkStaticUsers({ insecure }: ServerConfig, path: string, usersFile: string): void {
+  if (insecure) throw new ConfigError('--insecure has no effect with --static-users. Remove one of them')
+  if (path === usersFile)
+    throw new ConfigError(`${path} is the users file. Pass another file with --static-users`)
+  if (!existsSync(path))
+    throw new ConfigError(
+      `Users file ${path} not found. Create it with \`millrace user add NAME --users ${path}\``,
+    )
 }
 
 /** A node may lose its data directory at any time, so nothing in there may decide whether it is open. */

@@ -63,6 +63,8 @@ type Parameter =
   | 'group'
   | 'reader'
   | 'table'
+  | 'user'
+  | 'token'
   | 'key'
   | 'transaction'
   | 'topic'
@@ -72,6 +74,8 @@ type Parameter =
 
 const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   scope: SCOPE,
+  user: TEXT,
+  token: TEXT,
   stream: NAME,
   alias: NAME,
   set: NAME,

@@ -1,0 +1,128 @@
+/** Decides whose users `millrace user` and `millrace token` manage: those of a running server, or of a file. */
+import { existsSync } from 'node:fs'
+import { Command, Option } from 'commander'
+import { parseUsers } from '../../../access/users.ts'
+import { applyChange, editUsers } from '../../../access/users/changes.ts'
+import type { UserStorage } from '../../../access/users/storage.ts'
+import { UsersView } from '../../../access/users/view.ts'
+import { nodeHost } from '../../../base/node/host.ts'
+import type { UserChange, UserChangeResult, UserInfo } from '../../../protocol/admin/users.ts'
+import { readConfig, SETTINGS } from '../../../server/config.ts'
+import { refuseIfUnusable } from '../../../server/directory/cluster-directory.ts'
+import { usersOption } from '../../data-option.ts'
+import { CommandError, codeOf, Exit } from '../../exit.ts'
+import { addServerOption, type ServerOption, withController } from '../../session.ts'
+import { readUsersFile, usersFile } from './users-file.ts'
+
+/** `data` is undefined if the command goes to a server. */
+export interface UsersOptions extends ServerOption {
+  readonly users?: string
+  readonly staticUsers?: string
+  readonly json?: boolean
+}
+
+export interface UsersTarget {
+  /** The path of the users file, if the command edits one. */
+  readonly file?: string
+  /** With `name`, at most that user. Undefined if there have never been users. */
+  list(name?: string): Promise<readonly UserInfo[] | undefined>
+  change(change: UserChange): Promise<UserChangeResult>
+}
+
+/** Adds a verb to its noun. `args` are its arguments in the syntax of commander. */
+export function addUsersVerb(
+  noun: Command,
+  name: string,
+  args: readonly string[],
+  description: string,
+): Command {
+  const verb = new Command(name).description(description).hook('preAction', chooseTarget)
+  for (const argument of args) verb.argument(argument)
+  noun.addCommand(verb)
+  addServerOption(verb)
+  const { env, fallback } = SETTINGS.data
+  const optionOf = (flag: string): Option => verb.options.find(({ long }) => long === flag)!
+  optionOf('--server').defaultValueDescription = 'edit the users file'
+  optionOf('--data').description =
+    `edit the users file in this data directory (default: ${fallback}, env: ${env})`
+  return verb
+    .addOption(usersOption())
+    .addOption(
+      new Option(
+        '--static-users <file>',
+        'read-only users of the server, which hide those in the users file',
+      ).env(SETTINGS.staticUsers.env),
+    )
+    .option('--json', 'print JSON')
+}
+
+/** Flags win over variables, and among the variables those that name files win over `MILLRACE_SERVER`. */
+function chooseTarget(verb: Command): void {
+  const { env } = process
+  const { data, users, staticUsers } = verb.opts<UsersOptions>()
+  const isFlag = (key: string): boolean => verb.getOptionValueSource(key) === 'cli'
+  if (isFlag('server')) {
+    const idle = (['data', 'users', 'staticUsers'] as const).find(isFlag)
+    if (idle === undefined) return
+    throw new CommandError(
+      Exit.usage,
+      `${SETTINGS[idle].flag} has no effect with --server. Remove one of them`,
+    )
+  }
+  const [file, directory] = [env['MILLRACE_CONFIG'], data ?? env[SETTINGS.data.env]]
+  if (env['MILLRACE_SERVER'] && !(directory || users || file)) return
+  const config = file ? readConfig({ flags: { data }, env, file }) : undefined
+  verb.setOptionValue('data', config?.data ?? (directory || SETTINGS.data.fallback))
+  verb.setOptionValue('users', users || config?.users)
+  verb.setOptionValue('staticUsers', staticUsers || config?.staticUsers)
+}
+
+export async function withUsers<T>(
+  options: UsersOptions,
+  run: (target: UsersTarget) => Promise<T>,
+): Promise<T> {
+  const { data, users } = options
+  if (data === undefined)
+    return withController(options, (controller) =>
+      run({
+        list: async (name) => (await controller.listUsers({ name })).users,
+        change: (change) => controller.changeUsers({ change }),
+      }),
+    )
+  if (users === undefined) await refuseIfMeantForCluster(data)
+  const storage = usersFile({ data, users })
+  const file = storage.name
+  return run({ file, ...(await targetOf(storage, options)) }).catch((error: Error) => {
+    if (codeOf(error) !== 'not-found' || !error.message.endsWith('not found')) throw error
+    const hint = existsSync(file)
+      ? ''
+      : ", which does not exist. Pass the server's data directory as --data, or its address as --server"
+    throw new CommandError(Exit.notFound, `${error.message} in ${file}${hint}`)
+  })
+}
+
+/** Whoever can write to the storage needs no login, and cannot be locked out. So no administrator has to remain. */
+async function targetOf(
+  storage: Pick<UserStorage, 'name' | 'update'> & { read(): Promise<string | undefined> },
+  { staticUsers }: UsersOptions,
+): Promise<UsersTarget> {
+  const statics =
+    staticUsers === undefined ? undefined : parseUsers(await readUsersFile(staticUsers), staticUsers)
+  return {
+    async list(name) {
+      const text = await storage.read()
+      if (text === undefined && statics === undefined) return undefined
+      return new UsersView(parseUsers(text ?? '', storage.name), statics).list(name)
+    },
+    change: (change) => applyChange(nodeHost(), change, (edit) => editUsers(storage, edit, { statics })),
+  }
+}
+
+/** No node would read a users file there, so the cluster would stay as it is. */
+async function refuseIfMeantForCluster(data: string): Promise<void> {
+  await refuseIfUnusable(data).catch((cause: unknown) => {
+    if (codeOf(cause) === 'unknown-version') throw cause
+    const message = `${data} belongs to a cluster, whose users are not in a data directory. Pass a node's address with --server, or the nodes' users file with --users`
+    throw new CommandError(Exit.usage, message, { cause })
+  })
+}
