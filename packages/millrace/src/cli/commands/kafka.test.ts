@@ -6,6 +6,9 @@ import { openDirectory } from '../../open.ts'
 import { millrace } from '../../testing/harness/command-line.ts'
 import { inDirectory } from '../../testing/harness/directories.ts'
 
+/** Ages grow between two commands, and so does the width of their column. */
+const withoutAges = (text: string): string => text.replaceAll(/ +(\d+ seconds?|BEHIND)/g, ' AGE')
+
 test("group, stream: the commands show a Kafka consumer's group and topic, over the network and with --data", () =>
   inDirectory(async (data) => {
     const embedded = await openDirectory(data, {
@@ -53,7 +56,8 @@ test("group, stream: the commands show a Kafka consumer's group and topic, over 
         described,
         /state +Stable\n +lag +2 offsets\n.*\n +my_orders +1 +1 +3 +2 +till-.*\n.*\n +till-\S+ +till +\S+ +my_orders:0,1\n/,
       )
-      strictEqual((await millrace(['group', 'describe', 'shop/my_group', '--data', data])).stdout, described)
+      const local = await millrace(['group', 'describe', 'shop/my_group', '--data', data])
+      strictEqual(withoutAges(local.stdout), withoutAges(described))
       for (const verb of [['delete'], ['reset', '--to', 'head']]) {
         const refused = await millrace(['group', ...verb, 'shop/my_group', '--yes', ...server])
         strictEqual(refused.status, 1)
