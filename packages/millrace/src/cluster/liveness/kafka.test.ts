@@ -30,7 +30,7 @@ async function prepare(world: World) {
   const idsOn = (host: string, kind: 'groups' | 'transactions'): string[] =>
     range(0, 100)
       .map(String)
-      .filter((id) => broker.env.cluster!.ownerOf(broker[kind].containerOf(scope, id))!.host === host)
+      .filter((id) => broker.env.cluster!.ownerOf(broker[kind].containerOf(scope, id), 0)!.host === host)
   const groupId = idsOn('b', 'groups')[0]!
   const metadata = async (...names: string[]) =>
     (
@@ -129,7 +129,7 @@ scenario('open partitions, groups and transactions wait under 2 s', async (scene
     }
     await world.sleep(500)
   }
-  strictEqual(scene.broker.env.cluster!.brokers().length, 2)
+  strictEqual(scene.broker.env.cluster!.brokers(0).length, 2)
 })
 
 scenario('a miss is retriable, and removes no topic and no offset', async (scene, world) => {
