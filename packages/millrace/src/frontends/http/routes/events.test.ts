@@ -115,7 +115,7 @@ test('events: an invalid request stores nothing, and says what is wrong', async 
     ['', post('text/plain', 'x'.repeat(8 * 1024 * 1024 + 1)), 413, /8388608/],
     ['', post('text/plain', 'x'.repeat(16 * 1024 * 1024 + 1)), 413, /16777216/],
     ['', post('application/x-ndjson', '1\n'.repeat(100_001)), 413, /100000 events/],
-    ['', batch([1], { 'content-encoding': 'gzip' }), 415, /Compressed/],
+    ['', batch([1], { 'content-encoding': 'br' }), 415, /Compressed/],
     ['?form=head', {}, 400, /additional properties: form/],
     ['?limit=-1', {}, 400, /limit must be >= 0/],
     ['?from=yesterday', {}, 400, /Invalid position/],
