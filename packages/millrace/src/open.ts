@@ -1,6 +1,7 @@
 /** Opens a store in a directory, embedded in the calling process. */
 import { join as joined, resolve } from 'node:path'
 import { type ServerTls, showAddress } from './base/host.ts'
+import { parseSubnet } from './base/node/subnets.ts'
 import { parseHostName, parseOrigin } from './base/parsing/origin.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './server/archive-url.ts'
 import { halfOfHeap } from './base/node/heap.ts'
@@ -64,13 +65,18 @@ export interface ListenOptions {
   readonly segmentStorePort?: number | undefined
   /** The port of the console, the HTTP API, the metrics and the probes. By default there is none; 0 picks a free port. */
   readonly httpPort?: number | undefined
-  /** Web origins that may call the HTTP API, such as `https://shop.example`. */
+  /** Web origins that may call the HTTP API, such as `https://shop.example`, `https://*.shop.example` or `capacitor://localhost`. */
   readonly httpOrigins?: readonly string[] | undefined
   /**
    * Host names for which a store without users answers HTTP requests, such as `store.example.org`. IP addresses,
    * `localhost` and names without a dot always pass.
    */
   readonly httpHosts?: readonly string[] | undefined
+  /**
+   * IP addresses or networks of the reverse proxies in front of the HTTP port, such as `10.0.0.0/24`. Login limits and the
+   * audit log then use the address in their `X-Forwarded-For`. By default, that header is ignored.
+   */
+  readonly trustProxy?: readonly string[] | undefined
   /**
    * The port for Kafka's clients. By default there is none. 0 picks a free port, and makes 0 the default of
    * `controllerPort` and `segmentStorePort` too, so that tests can run in parallel. See {@link OpenStore.kafkaBrokers}.
@@ -260,6 +266,7 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
             address: { host, port: httpPort },
             origins: listOf(listen, 'httpOrigins', parseOrigin),
             hosts: listOf(listen, 'httpHosts', parseHostName),
+            trustProxy: listOf(listen, 'trustProxy', parseSubnet),
           },
     tls,
     logins: insecure
@@ -276,7 +283,7 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
 
 function listOf(
   listen: ListenOptions,
-  key: 'httpOrigins' | 'httpHosts',
+  key: 'httpOrigins' | 'httpHosts' | 'trustProxy',
   parse: (text: string) => string,
 ): string[] {
   const texts = listen[key] ?? []
@@ -297,6 +304,7 @@ const LISTEN_OPTIONS = {
   httpPort: true,
   httpOrigins: true,
   httpHosts: true,
+  trustProxy: true,
   kafkaPort: true,
   kafkaScope: true,
   kafkaPartitions: true,

@@ -95,7 +95,7 @@ let probing: Promise<void> | undefined
 function probe(): Promise<void> {
   return (probing ??= fetch('healthz', { signal: AbortSignal.timeout(PROBE_MS) })
     .then(
-      () => setAway(false),
+      ({ status }) => setAway(status === 502 || status === 504),
       () => setAway(true),
     )
     .finally(() => (probing = undefined)))

@@ -6,7 +6,7 @@ import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
 import { type Budget, budgetOf, POOLS, totalBytesOf } from './budget.ts'
 import { AdmissionControl, AUTHENTICATION_MS } from './control.ts'
-import { EVERYONE, type Flow } from './flow.ts'
+import { ANONYMOUS, EVERYONE, type Flow } from './flow.ts'
 
 const MIB = 1024 * 1024
 
@@ -266,6 +266,20 @@ test('anonymous: charges move to the principal with the flow', () =>
     ann.flow.assign('ann')
     other.flow.charge('session', 15 * MIB)
     deepStrictEqual(evictedOf([ann, other]), [])
+  }))
+
+test('anonymous: a shared flow has no deadline, and moves between principals with its charges', () =>
+  withControl(async ({ world, connect }) => {
+    const [proxy, direct] = [connect(), connect('ann')]
+    proxy.flow.share()
+    await world.sleep(2 * AUTHENTICATION_MS)
+    proxy.flow.assign('ann')
+    proxy.flow.charge('reply', 30 * MIB)
+    ok(!direct.flow.hasCapacity('reply'))
+    proxy.flow.assign('bob')
+    ok(direct.flow.hasCapacity('reply'))
+    for (const { flow } of [proxy, direct]) flow.assign(ANONYMOUS)
+    deepStrictEqual([proxy.flow.isAnonymous, direct.flow.isAnonymous], [true, false])
   }))
 
 /** An event loop in which only work takes time. */

@@ -146,6 +146,7 @@ class OpenFlow implements Flow, Holder, Task {
   /** How much of it had arrived when it last made progress, and when that was. */
   #progress = { arrived: 0, atMs: 0 }
   #wasRefused = false
+  #isShared = false
   #isClosed = false
 
   constructor(shared: Shared, handler: FlowHandler, principal: Principal) {
@@ -182,8 +183,8 @@ class OpenFlow implements Flow, Holder, Task {
   }
 
   assign(name: string): Error | undefined {
-    if (this.#isClosed || !this.isAnonymous) return undefined
-    const pools = this.#pools
+    const [pools, previous] = [this.#pools, this.#principal]
+    if (this.#isClosed || name === previous.name || !(this.isAnonymous || this.#isShared)) return undefined
     const principal = pools.join(name, this)
     if (principal instanceof Error) {
       if (!this.#wasRefused) this.#shared.evictions++
@@ -192,14 +193,19 @@ class OpenFlow implements Flow, Holder, Task {
     }
     this.#deadline?.cancel()
     for (const pool of POOLS) {
-      pools.add(pools.anonymous, pool, -this.bytes[pool])
+      pools.add(previous, pool, -this.bytes[pool])
       pools.add(principal, pool, this.bytes[pool])
     }
-    pools.leave(pools.anonymous, this)
+    pools.leave(previous, this)
     this.#principal = principal
-    if (pools.anonymous.time.queue.delete(this)) this.#yield()
+    if (previous.time.queue.delete(this)) this.#yield()
     this.#shared.wakeSoon()
     return undefined
+  }
+
+  share(): void {
+    this.#isShared = true
+    this.#deadline?.cancel()
   }
 
   charge(pool: Pool, bytes: number): void {

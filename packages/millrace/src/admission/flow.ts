@@ -27,10 +27,15 @@ export interface Flow {
   readonly isBlocked: boolean
   /**
    * Moves an anonymous flow and its charges to a principal, and cancels the authentication deadline. Does nothing for
-   * any other flow. If the principal has too many connections, the flow stays anonymous, and the listener must refuse
+   * any other flow, unless it is shared. If the principal has too many connections, the flow does not move, and the listener must refuse
    * the client with the returned error.
    */
   assign(principal: string): Error | undefined
+  /**
+   * Declares that the connection serves one principal after another, as that of a proxy does. It then has no
+   * authentication deadline, and every `assign` moves it, also back to `ANONYMOUS`.
+   */
+  share(): void
   /**
    * A negative number releases. The listener releases `inFlight` and `reply` itself, also after `close`, because
    * work and writes can outlast the connection.

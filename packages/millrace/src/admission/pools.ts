@@ -74,8 +74,12 @@ export class Pools {
     return this.#authenticatedFlows + this.anonymous.flows.size
   }
 
-  /** Adds an authenticated flow. Returns an error if the principal has its share of the connections. */
+  /** Adds a flow to a principal. Returns an error if the principal has its share of the connections. */
   join(name: string, flow: Holder): Principal | Error {
+    if (name === ANONYMOUS) {
+      this.anonymous.flows.add(flow)
+      return this.anonymous
+    }
     const principal = this.#authenticated.get(name) ?? new Principal(name)
     const limit = Math.floor(this.budget.connections * (1 - ANONYMOUS_CONNECTIONS))
     if (!isWithinShare(principal, principal.flows.size, limit - this.#authenticatedFlows)) {

@@ -11,6 +11,7 @@ import type { Retention } from '../client/metadata/policy.ts'
 import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
 import { spellingProblem, userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from '../base/host.ts'
+import { parseSubnet } from '../base/node/subnets.ts'
 import { parseHostName, parseOrigin } from '../base/parsing/origin.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './archive-url.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
@@ -27,6 +28,8 @@ export interface ServerConfig extends ClusterConfig {
   readonly httpOrigins: readonly string[]
   /** Further host names for which a server without users answers HTTP requests. */
   readonly httpHosts: readonly string[]
+  /** The networks of reverse proxies, in CIDR notation. */
+  readonly trustProxy: readonly string[]
   /** Undefined: no Kafka port. */
   readonly kafkaPort: number | undefined
   /** The Kafka port that clients are given. Undefined: `kafkaPort`. */
@@ -185,7 +188,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_HTTP_ORIGIN',
     key: 'httpOrigins',
     argument: 'URL',
-    help: 'web origin that may call the HTTP API, such as https://shop.example; can be repeated',
+    help: 'web origin that may call the HTTP API, such as https://shop.example or https://*.shop.example; can be repeated',
     fallback: [],
     isList: true,
     parse: (text) => text.split(',').map(parseOrigin),
@@ -199,6 +202,16 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: [],
     isList: true,
     parse: (text) => text.split(',').map(parseHostName),
+  },
+  trustProxy: {
+    flag: '--trust-proxy',
+    env: 'MILLRACE_TRUST_PROXY',
+    key: 'trustProxy',
+    argument: 'ADDRESSES',
+    help: 'IP addresses or networks of reverse proxies, whose X-Forwarded headers name the visitor; can be repeated',
+    fallback: [],
+    isList: true,
+    parse: (text) => text.split(',').map(parseSubnet),
   },
   kafkaPort: {
     flag: '--kafka-port',
@@ -707,6 +720,7 @@ export function readConfig(sources: {
     httpHosts: value('httpHosts'),
     kafkaPort,
     kafkaListeners,
+    trustProxy: value('trustProxy'),
     kafkaAdvertisePort: value('kafkaAdvertisePort'),
     kafkaScope: value('kafkaScope'),
     kafkaPartitions: value('kafkaPartitions'),

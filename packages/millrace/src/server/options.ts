@@ -41,7 +41,7 @@ export interface ServerOptions extends ControllerSettings {
     readonly segmentStore: Address
     /** The HTTP port, and the web origins that may call it. Default: none. */
     readonly http?:
-      | Pick<HttpOptions, 'address' | 'otherPorts' | 'origins' | 'hosts' | 'consoleDirectory'>
+      | Pick<HttpOptions, 'address' | 'otherPorts' | 'origins' | 'hosts' | 'trustProxy' | 'consoleDirectory'>
       | undefined
     /** The Kafka port. Default: none. */
     readonly kafka?: KafkaOptions | undefined

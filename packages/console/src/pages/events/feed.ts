@@ -66,12 +66,17 @@ class Run {
     for (; !signal.aborted; await sleep(1000))
       try {
         const state = await this.#read(reader, signal)
-        if (!signal.aborted) this.#publish({ state })
+        if (!signal.aborted) this.#publish({ state, error: undefined })
         return
       } catch (error) {
         if (signal.aborted) return
         // The shell reports a server that is away. The reader continues where it was.
         if (error instanceof ApiError && error.status === 0) continue
+        // Behind a proxy, the next request may reach another node.
+        if (this.#isTail && error instanceof ApiError && error.status === 503) {
+          this.#publish({ state: 'reading', error })
+          continue
+        }
         return this.#publish({ state: 'idle', error: error as Error })
       }
   }
@@ -115,7 +120,7 @@ class Run {
           if (--wanted <= 0 && item.ack !== undefined) return 'idle'
         }
       const delayMs = this.#isTail && this.#feed.state === 'opening' ? 20 : UPDATE_MS
-      this.#timer ??= window.setTimeout(() => this.#publish({ state: 'reading' }), delayMs)
+      this.#timer ??= window.setTimeout(() => this.#publish({ state: 'reading', error: undefined }), delayMs)
       // Buffered chunks arrive without a pause, which would block input and painting.
       if (performance.now() - yieldedMs < 15) continue
       await sleep(0)

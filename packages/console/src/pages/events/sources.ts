@@ -170,7 +170,8 @@ export function eventSource(stream: string): Source {
       headers: follows ? { Accept: 'text/event-stream' } : {},
       signal,
     })
-    cursor.from = response.headers.get('millrace-position')!
+    // While the server is away, a proxy may answer with an empty event stream.
+    cursor.from = response.headers.get('millrace-position') ?? cursor.from
     let [count, isEnded] = [0, false]
     const items: Item[] = []
     for await (const lines of linesOf(response)) {

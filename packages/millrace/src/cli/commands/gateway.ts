@@ -1,9 +1,9 @@
 /** `millrace gateway`: serves streams as read-only files. */
 import { once } from 'node:events'
-import { BlockList, isIP } from 'node:net'
 import { Command, InvalidArgumentError } from 'commander'
 import { isLoopback, type Listener, showAddress } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
+import { parseSubnet, subnetMatcher } from '../../base/node/subnets.ts'
 import { parseHostName } from '../../base/parsing/origin.ts'
 import { WebPages } from '../../base/web-pages.ts'
 import { connect } from '../../client/connect.ts'
@@ -25,7 +25,7 @@ interface Options extends ServerOption {
   readonly nfsPort?: number
   readonly webhdfsPort?: number
   readonly host: string
-  readonly allow?: BlockList
+  readonly allow?: readonly string[]
   readonly httpHost?: readonly string[]
   readonly fileSize?: number
   readonly webhdfsCert?: string
@@ -88,8 +88,9 @@ async function run(terminal: Terminal, store: Store, options: Options): Promise<
   const caches = new Caches(options.fileSize)
   const tree = new Tree(store, caches)
   const callers = new Callers((token) => connectAs(token, options), caches, nodeHost().clock)
+  const isListed = subnetMatcher(allow ?? [])
   const isAllowed = (address: string): boolean =>
-    isLoopback(address.replace(/^::ffff:/, '')) || allow?.check(address, familyOf(address)) === true
+    isLoopback(address.replace(/^::ffff:/, '')) || isListed(address)
   let reported = ''
   const onProblem = ({ message }: FileError): void => {
     // Clients repeat a failed read many times.
@@ -179,17 +180,10 @@ function parseHosts(text: string, before: readonly string[] = []): string[] {
   }
 }
 
-function parseNetworks(text: string, networks: BlockList = new BlockList()): BlockList {
-  for (const network of text.split(',')) {
-    const [, address = '', prefix] = /^([^/]+)(?:\/(\d{1,3}))?$/.exec(network.trim()) ?? []
-    const bits = isIP(address) === 6 ? 128 : 32
-    if (isIP(address) === 0 || Number(prefix ?? bits) > bits)
-      throw new InvalidArgumentError('Expected IP addresses or networks, such as 10.1.0.0/16.')
-    networks.addSubnet(address, Number(prefix ?? bits), familyOf(address))
+function parseNetworks(text: string, before: readonly string[] = []): string[] {
+  try {
+    return [...before, ...text.split(',').map(parseSubnet)]
+  } catch (error) {
+    throw new InvalidArgumentError(`It ${(error as Error).message}.`)
   }
-  return networks
-}
-
-function familyOf(address: string): 'ipv4' | 'ipv6' {
-  return isIP(address) === 6 ? 'ipv6' : 'ipv4'
 }

@@ -39,6 +39,7 @@ import { tokenRoutes } from './routes/tokens.ts'
 import { topicRoutes } from './routes/topics.ts'
 import { transactionRoutes } from './routes/transactions.ts'
 import { userRoutes } from './routes/users.ts'
+import { addCompression } from './transport/compression.ts'
 
 const ROUTES: readonly ((app: Router, context: RouteContext) => void)[] = [
   eventRoutes,
@@ -83,8 +84,16 @@ export async function createApp(options: HttpOptions): Promise<App> {
       backend.onFailure({ rpc: `${String(method)} ${url}`, error })
     // Not `Basic`, for which browsers would show a dialog and then send the password on their own.
     if (problem.status === 401) reply.header('www-authenticate', 'Bearer realm="millrace"')
-    if ((problem.status === 429 || problem.status === 503) && !reply.hasHeader('retry-after'))
-      reply.header('retry-after', '1')
+    if (problem.status === 429 || problem.status === 503) {
+      if (!reply.hasHeader('retry-after')) reply.header('retry-after', '1')
+      const { accept, 'last-event-id': id } = reply.request.headers
+      // An `EventSource` that is reconnecting gives up after any status but 200.
+      if (accept === 'text/event-stream' && typeof id === 'string')
+        return reply
+          .code(200)
+          .type(accept)
+          .send(`id: ${id}\nevent: error\ndata: ${JSON.stringify(problem)}\n\n`)
+    }
     if (problem.status === 408) reply.header('connection', 'close')
     return reply.code(problem.status).type(PROBLEM_TYPE).send(JSON.stringify(problem))
   }
@@ -136,6 +145,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
   })
   const readers = new PolledReaders({ ...options, sessions, closing: closing.signal })
   const context = { ...options, readers, closing: closing.signal }
+  addCompression(app)
   addRateLimits(app, context)
   await addOpenApi(app, cookieNameOf(options))
   // Each in its own plugin, so that it can have its own body parsers and hooks.

@@ -1,5 +1,6 @@
 /** Reads request bodies under admission control. A sender waits while its principal has no memory left. */
 import { isUtf8 } from 'node:buffer'
+import { gunzipSync, type Zlib } from 'node:zlib'
 import type { FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import { scanJson, SHORT_JSON_BYTES } from '../../base/parsing/json-scan.ts'
@@ -32,13 +33,23 @@ export function whenUnblocked(transport: FlowSocket): Promise<void> {
   })
 }
 
-/** Reads the whole body, up to the route's `bodyLimit`, and waits for the memory to parse it. Rejects with an `HttpError`. */
+/**
+ * Reads the whole body, and waits for the memory to parse it. The route's `bodyLimit` applies before and after
+ * decompression. Rejects with an `HttpError`.
+ */
 export async function readBody(request: FastifyRequest): Promise<Buffer> {
   const transport = transportOf(request)
+  const encoding = request.headers['content-encoding']?.toLowerCase() || 'identity'
+  if (!['identity', 'gzip', 'x-gzip'].includes(encoding))
+    throw new HttpError(
+      415,
+      'Compressed bodies must use gzip. Send Content-Encoding: gzip, or an uncompressed body',
+    )
   try {
-    const body = await receive(request)
+    const received = await receive(request)
     // All connections that wait are woken together, and the first may take the room.
     while (transport.flow.isBlocked) await whenUnblocked(transport)
+    const body = encoding === 'identity' || received.length === 0 ? received : gunzip(request, received)
     request.memory.holdBody(body.length)
     return body
   } finally {
@@ -60,6 +71,29 @@ export async function readJson(request: FastifyRequest, parse: Parse = JSON.pars
   }
 }
 
+/** Synchronous, so that only one body at a time has grown and is not charged yet. */
+function gunzip(request: FastifyRequest, compressed: Buffer): Buffer {
+  const { bodyLimit } = request.routeOptions
+  const startMs = performance.now()
+  try {
+    const result: unknown = gunzipSync(compressed, { maxOutputLength: bodyLimit, info: true })
+    const { buffer, engine } = result as { buffer: Buffer; engine: Zlib }
+    // zlib would drop those bytes silently, and they may be events.
+    if (engine.bytesWritten < compressed.length) throw new Error('more bytes follow its end')
+    return buffer
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException
+    if (code !== 'ERR_BUFFER_TOO_LARGE') throw new HttpError(400, `The body is not valid gzip: ${message}`)
+    throw new HttpError(
+      413,
+      `The decompressed body exceeds the limit of ${bodyLimit} bytes. Send less at a time`,
+      'event-too-large',
+    )
+  } finally {
+    transportOf(request).flow.spend(performance.now() - startMs)
+  }
+}
+
 function receive(request: FastifyRequest): Promise<Buffer> {
   const { raw, headers } = request
   const { bodyLimit } = request.routeOptions
@@ -73,8 +107,6 @@ function receive(request: FastifyRequest): Promise<Buffer> {
       'event-too-large',
     )
   return new Promise((resolve, reject) => {
-    if ((headers['content-encoding'] ?? 'identity') !== 'identity')
-      throw new HttpError(415, 'Compressed bodies are not supported. Send the body without Content-Encoding')
     if ((declared ?? 0) > bodyLimit) throw tooLarge()
     // Not a list of the pieces, each of which may have one byte and take hundreds.
     let body: Buffer = Buffer.alloc(0)

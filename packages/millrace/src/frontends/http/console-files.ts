@@ -3,7 +3,9 @@ import { readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
+import { ANONYMOUS } from '../../admission/flow.ts'
 import type { HttpOptions } from './context.ts'
+import { acceptsEncoding } from './transport/accept-encoding.ts'
 
 /** It cannot match a path outside the directory. */
 const FILE = /^\/((?:assets\/)?[\w-][\w.-]*\.\w+)?(?:\?|$)/
@@ -56,6 +58,7 @@ export function serveConsole(
   const { body, encoding } = file ?? { body: NOT_BUILT }
   const status = file === undefined ? 404 : 200
   const { flow } = request.socket as unknown as FlowSocket
+  flow.assign(ANONYMOUS)
   flow.charge('session', body.length)
   response.once('close', () => flow.charge('session', -body.length))
   response.writeHead(status, {
@@ -73,8 +76,7 @@ export function serveConsole(
 
 /** Synchronous, so that pipelined requests cannot hold descriptors, and the time is charged to their connection. */
 function read(path: string, accepted = ''): { body: Buffer; encoding?: string | undefined } | undefined {
-  const names = accepted.split(',').filter((one) => !/; *q=0(\.0*)? *$/.test(one))
-  const encodings = ENCODINGS.filter(({ name }) => names.some((one) => one.split(';')[0]!.trim() === name))
+  const encodings = ENCODINGS.filter(({ name }) => acceptsEncoding(accepted, name))
   for (const { name, suffix } of [...encodings, { name: undefined, suffix: '' }])
     try {
       return { body: readFileSync(path + suffix), encoding: name }

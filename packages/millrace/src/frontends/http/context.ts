@@ -30,6 +30,8 @@ export interface HttpOptions {
   readonly origins: readonly string[]
   /** Further names for which a server without users answers. See `WebPages`. */
   readonly hosts?: readonly string[] | undefined
+  /** The addresses and networks of the reverse proxies whose forwarding headers count. */
+  readonly trustProxy?: readonly string[] | undefined
   /** See `Network.listen`. */
   readonly tls?: (() => ServerTls) | undefined
 }

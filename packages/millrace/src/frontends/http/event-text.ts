@@ -25,6 +25,7 @@ import { recordMembers } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
 import { positionsIn, showCuts } from '../../client/read/cuts.ts'
 import type { Filter } from './filter.ts'
+import { GzipEncoder } from './transport/compression.ts'
 
 /** What one read holds of events that are not sent yet. It can be small, because the segment store is close. */
 const READ_AHEAD_BYTES = 512 * 1024
@@ -254,6 +255,7 @@ export class Sender {
   readonly #transport: FlowSocket
   readonly #reply: FastifyReply
   #isUnframed = false
+  #gzip: GzipEncoder | undefined
 
   constructor(reply: FastifyReply) {
     this.#reply = reply
@@ -265,7 +267,13 @@ export class Sender {
     return this.#response.writableLength
   }
 
+  /** Begins a response that is compressed if the client accepts that. */
   begin(headers: Readonly<Record<string, string>>): void {
+    this.#gzip = GzipEncoder.negotiate(this.#reply)
+    this.#writeHead(headers)
+  }
+
+  #writeHead(headers: Readonly<Record<string, string>>): void {
     this.#reply.hijack()
     // The last header stops nginx from buffering.
     const common = {
@@ -276,14 +284,25 @@ export class Sender {
     this.#response.writeHead(200, { ...common, ...headers })
   }
 
-  /** Like `begin`, but the response ends with the connection. Without chunked encoding, `write` is twice as fast. */
+  /**
+   * Begins a response that ends with the connection. Without chunked encoding, `write` is twice as fast. It is never
+   * compressed, because followers share their text.
+   */
   beginUnframed(headers: Readonly<Record<string, string>>): void {
     this.#response.removeHeader('transfer-encoding')
-    this.begin({ ...headers, connection: 'close' })
+    this.#writeHead({ ...headers, connection: 'close' })
     this.#response.flushHeaders()
     this.#isUnframed = true
   }
 
+  /** Writes text in the encoding of the response. */
+  async send(text: Buffer): Promise<void> {
+    if (this.#gzip === undefined || text.length === 0) return this.write(text)
+    this.charge(text.length)
+    this.write(await this.#gzip.encode(text).finally(() => this.charge(-text.length)))
+  }
+
+  /** Writes bytes as they are. */
   write(text: Buffer | string): void {
     const [response, { socket }] = [this.#response, this.#transport]
     // With thousands of followers, the two streams above the socket cost as much as the system call.
@@ -294,12 +313,15 @@ export class Sender {
   }
 
   end(text: string = ''): void {
-    this.#response.end(text)
+    this.#response.end(this.#gzip?.finish(this.#gzip.encodeShort(text)) ?? text)
   }
 
   /** Sends a last piece, but not the end of the response. A client that ignores that piece still notices the failure. */
   abort(text: string): void {
-    this.#response.write(text, () => this.#transport.end())
+    const { socket } = this.#transport
+    // In HTTP/1.0, which nginx speaks by default, only a reset differs from the end. Node cannot reset a TLS socket.
+    if (!this.#response.chunkedEncoding && !('encrypted' in socket)) socket.resetAndDestroy()
+    else this.#response.write(this.#gzip?.encodeShort(text) ?? text, () => this.#transport.end())
   }
 
   /** A negative number releases. The largest holders are disconnected when memory is full. */

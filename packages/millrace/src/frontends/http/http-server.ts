@@ -7,6 +7,7 @@ import type { App } from './app.ts'
 import { serveConsole } from './console-files.ts'
 import { type HttpOptions, IDLE_MS } from './context.ts'
 import { rawProblem } from './problems.ts'
+import { trustProxies } from './transport/forwarded.ts'
 
 // An import would also load the module's WebSocket client.
 const { createServer } = process.getBuiltinModule('node:http')
@@ -35,6 +36,7 @@ export interface HttpServer {
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { backend, address, otherPorts = [], tls } = options
   const connections = new Map<Duplex, Connection>()
+  const readForwarded = trustProxies(options.trustProxy ?? [])
   let app: App | undefined
   let loading: Promise<App> | undefined
   let isClosing = false
@@ -51,6 +53,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   }
   const start = (request: IncomingMessage, response: ServerResponse): void => {
     if (isClosing || request.socket.destroyed) return void request.socket.destroy()
+    readForwarded(request)
     if (serveConsole(options, request, response)) {
       if (loading === undefined) setTimeout(preload, LOAD_DELAY_MS).unref()
       return

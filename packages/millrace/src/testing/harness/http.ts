@@ -27,6 +27,7 @@ export interface HttpTestOptions
   /** Also opens a Kafka port. */
   readonly kafka?: Partial<KafkaOptions>
   readonly origins?: readonly string[]
+  readonly trustProxy?: readonly string[]
   readonly consoleDirectory?: string
   readonly tls?: () => ServerTls
 }
@@ -60,7 +61,7 @@ export interface ServedHttp {
  * response does not fit the schema of its route.
  */
 export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): Promise<ServedHttp> {
-  const { users, origins = [], tls, kafka, consoleDirectory, ...limits } = options
+  const { users, origins = [], trustProxy, tls, kafka, consoleDirectory, ...limits } = options
   const data = await mkdtemp(join(tmpdir(), 'millrace-http-'))
   const [host, file] = [nodeHost(), join(data, 'users')]
   const writeText = async (text: string): Promise<void> => {
@@ -87,7 +88,7 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
       controller: address,
       segmentStore: address,
       transport: 'local',
-      http: { address, origins, consoleDirectory },
+      http: { address, origins, trustProxy, consoleDirectory },
       kafka: kafka && { address, ...kafka },
       tls,
       logins: { open: async (given) => (logins = await openLogins({ host, file, ...given })) },

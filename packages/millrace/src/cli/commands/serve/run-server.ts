@@ -182,7 +182,7 @@ async function start(
       http:
         httpPort === undefined
           ? undefined
-          : { address: { host, port: httpPort }, otherPorts, origins, hosts },
+          : { address: { host, port: httpPort }, otherPorts, origins, hosts, trustProxy: config.trustProxy },
       kafka:
         kafkaPort === undefined
           ? undefined

@@ -256,7 +256,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
       const first = await text.next(signal, sender)
       sender.begin({ 'content-type': NDJSON, 'millrace-position': start })
       if (first !== undefined) {
-        sender.write(first)
+        await sender.send(first)
         await copy(text, sender, signal)
       }
       sender.end(range.scanBytes === undefined ? '' : text.progress)
@@ -325,7 +325,7 @@ async function copy(text: EventText, sender: Sender, signal: AbortSignal): Promi
     await sender.ready(signal)
     const slice = await text.next(signal, sender)
     if (slice === undefined) return
-    sender.write(slice)
+    await sender.send(slice)
   }
 }
 

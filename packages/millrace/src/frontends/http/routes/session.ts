@@ -7,11 +7,12 @@ import { EVERYTHING, includes } from '../../../protocol/access/resources.ts'
 import type { Login, Permissions, SessionInfo } from '../../../protocol/admin/activity.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE } from '../../../protocol/names.ts'
-import { authenticate, cookieNameOf, isSameOrigin, sessionOf } from '../access.ts'
+import { authenticate, authorizationOf, cookieNameOf, isSameOrigin } from '../access.ts'
 import type { RouteContext } from '../context.ts'
 import { object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
+import { forwardedOf } from '../transport/forwarded.ts'
 
 const PERMISSIONS = ['describe', 'read', 'write', 'update'] as const
 
@@ -39,7 +40,9 @@ export function sessionRoutes(app: Router, context: RouteContext): void {
     isCluster: monitoring.cluster !== undefined,
   })
   const setCookie = (reply: FastifyReply, token: string, ms: number): void => {
-    const isSecure = tls !== undefined || reply.request.headers.origin?.startsWith('https:') === true
+    const { raw, headers } = reply.request
+    const isSecure =
+      tls !== undefined || forwardedOf(raw)?.isHttps === true || headers.origin?.startsWith('https:') === true
     const attributes = `Max-Age=${Math.ceil(ms / 1000)}; Path=/; HttpOnly; SameSite=Strict`
     reply.header(
       'set-cookie',
@@ -55,7 +58,7 @@ export function sessionRoutes(app: Router, context: RouteContext): void {
     route('getSession', 'Whether a login is needed, and who is logged in'),
     async (request) => {
       try {
-        const authorization = request.headers.authorization ?? sessionOf(context, request)
+        const authorization = authorizationOf(context, request)
         return infoOf((await authenticate(context, request, authorization)).identity)
       } catch (error) {
         if (error instanceof ControllerError && error.code === 'unauthenticated') return infoOf()
