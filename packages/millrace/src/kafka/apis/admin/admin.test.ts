@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, notStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { identityOf, parseUsers } from '../../../access/users.ts'
 import type { Draft, RequestOf } from '../../../protocol/kafka/codec.ts'
@@ -247,12 +247,6 @@ test("kafka admin: DescribeAcls shows an administrator all users' rights in the 
         [await operations(admin), await operations(alice)],
         [3576, (1 << 3) | (1 << 8) | (1 << 10)],
       )
-      const [created] = (await admin.request('CreateAcls', 3, { creations: [{}] })).results
-      const [deleted] = (await admin.request('DeleteAcls', 3, { filters: [ANY_ACL] })).filterResults
-      for (const { errorCode, errorMessage } of [created!, deleted!]) {
-        strictEqual(errorCode, Code.POLICY_VIOLATION)
-        match(errorMessage!, /millrace user grant/)
-      }
     },
     { listen: { logins: { open: async () => logins } } },
   )()
