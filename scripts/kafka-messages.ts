@@ -44,6 +44,8 @@ const SERVED: Readonly<Record<string, readonly [min: number, max: number]>> = {
   IncrementalAlterConfigs: [0, 1],
   ListPartitionReassignments: [0, 0],
   OffsetDelete: [0, 0],
+  DescribeUserScramCredentials: [0, 0],
+  AlterUserScramCredentials: [0, 0],
   DescribeCluster: [0, 1],
   DescribeProducers: [0, 0],
   DescribeTransactions: [0, 0],

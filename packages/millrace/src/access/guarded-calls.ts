@@ -26,6 +26,7 @@ import {
 } from '../protocol/controller/service.ts'
 import { tableStreamOf, userNameProblem } from '../protocol/names.ts'
 import type { DelegationTokens } from './delegation-tokens.ts'
+import { withSpellings } from './spellings.ts'
 
 export interface AuditEvent extends AuditedRequest {
   readonly from: Address | undefined
@@ -58,7 +59,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
   const admit = admitCallers({ tokens, onAudit })
   return serviceOf(async (rpc, request, context) => {
     const call = (what = request): Promise<object> => callByName(service, { rpc, request: what, context })
-    const identity = admit(rpc, context)
+    let identity = admit(rpc, context)
     const isAudited = CALLS[rpc].audit
     if (identity === undefined && !isAudited) return call()
     const seq = tokens.nextSeq()
@@ -67,15 +68,20 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       identity !== undefined && rpc === 'getDelegationToken'
         ? await rightOnJavaTable(service, request as StreamInfo, identity)
         : undefined
-    const needed = onTable ? [onTable] : rightsOf(rpc, request)
-    const missing =
-      identity &&
-      needed
-        .flatMap(
-          (right) =>
-            context.standsFor?.get(right.resource)?.map((resource) => ({ ...right, resource })) ?? right,
-        )
-        .find((right) => !isAllowed(identity, right))
+    const needed = (onTable ? [onTable] : rightsOf(rpc, request)).flatMap(
+      (right) => context.standsFor?.get(right.resource)?.map((resource) => ({ ...right, resource })) ?? right,
+    )
+    if (identity !== undefined && CALLS[rpc].servedBy !== 'roster') {
+      const forToken = rpc === 'getDelegationToken'
+      const { scope, stream } = request as StreamInfo
+      const inToken = forToken ? [stream, ...(context.alsoInToken ?? [])] : []
+      const resources = [
+        ...needed.map(({ resource }) => resource),
+        ...inToken.map((one) => streamResource(scope, one)),
+      ]
+      identity = await withSpellings(service, identity, resources, { forToken })
+    }
+    const missing = needed.find((right) => identity !== undefined && !isAllowed(identity, right))
     const audit = (outcome: AuditEvent['outcome']): void =>
       onAudit({
         who: identity?.name,
@@ -93,7 +99,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       const list = LISTS[rpc]
       const response = await (list === undefined || identity === undefined
         ? call()
-        : visiblePart(list, { clock, request, call, identity }))
+        : visiblePart(list, { clock, service, request, call, identity }))
       if (isAudited) audit('status' in response && response.status !== SUCCESS ? 'failed' : 'done')
       if (identity === undefined || !('delegationToken' in response)) return response
       const holder = `${identity.name} ${remoteAddress?.host ?? ''}`
@@ -245,11 +251,13 @@ async function visiblePart(
   { items, resourceOf, nameOf }: List,
   {
     clock,
+    service,
     request,
     call,
     identity,
   }: {
     clock: GuardOptions['clock']
+    service: ControllerService
     request: object
     call: (request: object) => Promise<object>
     identity: Identity
@@ -258,9 +266,10 @@ async function visiblePart(
   for (let page = request; ; ) {
     const response = (await call(page)) as Record<string, unknown>
     const all = response[items] as readonly never[]
+    const viewer = await withSpellings(service, identity, all.map(resourceOf))
     const visible = all.filter((item) => {
       const resource = resourceOf(item)
-      return resource !== undefined && isAllowed(identity, { resource, permission: 'describe' })
+      return resource !== undefined && isAllowed(viewer, { resource, permission: 'describe' })
     })
     const { continuationToken } = response
     if (continuationToken === undefined) return { ...response, [items]: visible }

@@ -16,6 +16,7 @@ import {
   NO_USERS,
   ownerOf,
   parseUsers,
+  passwordOf,
 } from './users.ts'
 import { UserAdmin, type UserAdminOptions } from './users/admin.ts'
 import { FileUserStorage } from './users/file-storage.ts'
@@ -151,7 +152,7 @@ class StoredLogins implements OpenLogins {
   find(name: string): Login | undefined {
     const { byName } = this.#users
     const user = byName.get(name)
-    if (user !== undefined) return { identity: identityOf(user), credential: user.password.text }
+    if (user !== undefined) return { identity: identityOf(user), credential: passwordOf(user).text }
     const token = this.#users.tokensByName.get(name)
     const owner = byName.get(ownerOf(name) ?? '')
     if (token === undefined || owner === undefined) return undefined

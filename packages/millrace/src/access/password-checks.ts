@@ -11,7 +11,7 @@ import { HashQueue, type Outcome } from './hash-queue.ts'
 import { NO_PASSWORD, type PasswordHash } from './password-hash.ts'
 import { RecentKeys } from './recent-keys.ts'
 import { clientKeyHash, type ScramMechanism } from './scram.ts'
-import type { User } from './users.ts'
+import { passwordOf, type User } from './users.ts'
 
 export interface BasicCredentials {
   readonly name: string
@@ -53,7 +53,7 @@ export class PasswordChecks {
   ): Promise<User | Exclude<Outcome, 'right'>> {
     signal?.throwIfAborted()
     const hashOf = (user: User | undefined): PasswordHash =>
-      scram === undefined ? (user?.password ?? NO_PASSWORD) : clientKeyHash(scram, user?.scram)
+      scram === undefined ? (user ? passwordOf(user) : NO_PASSWORD) : clientKeyHash(scram, user?.scram)
     const stored = hashOf(this.#users().get(name))
     const cacheKey = `${name}:${scram ?? ''}`
     // Includes the stored hash, so that a password change invalidates the cache entry.

@@ -31,9 +31,12 @@ export const NO_PASSWORD: PasswordHash = {
   },
 }
 
+/** Matches no password, and admits no certificate either. Such a user can log in only if they have a SCRAM verifier. */
+export const NO_LOGIN: PasswordHash = { ...NO_PASSWORD, text: '$none' }
+
 /** Returns undefined if the text is not a password hash, or if its cost parameters are too high. */
 export function parsePasswordHash(text: string): PasswordHash | undefined {
-  return text === NO_PASSWORD.text ? NO_PASSWORD : (parseScrypt(text) ?? parsePravega(text))
+  return [NO_PASSWORD, NO_LOGIN].find((one) => one.text === text) ?? parseScrypt(text) ?? parsePravega(text)
 }
 
 /** Returns the text to store in the users file. */

@@ -6,7 +6,7 @@
  *     @GROUP:$group:ACCESS LIST     an OIDC group
  *
  * Pravega reads tokens and groups as users whom no password matches. A `write` entry is stored as `RESOURCE=WRITE`,
- * and a user's SCRAM verifier is stored as the entry `prn::scram=VERIFIER`.
+ * a user's SCRAM verifier as the entry `prn::scram=VERIFIER`, and each Kafka ACL as `prn::acl=ACL`.
  */
 import { hash } from 'node:crypto'
 import {
@@ -15,18 +15,27 @@ import {
   permissionOn,
   showAccessList,
 } from '../protocol/access/access-list.ts'
+import {
+  type Acl,
+  decodeAcl,
+  encodeAcl,
+  grantsCreation,
+  patternsOfAcls,
+  rightsOfUser,
+} from '../protocol/access/kafka-acls.ts'
 import { intersection, union } from '../protocol/access/resources.ts'
 import type { Identity, OidcUser } from './identity.ts'
-import { type PasswordHash, parsePasswordHash } from './password-hash.ts'
-import { parseScramVerifier, type ScramVerifier } from './scram.ts'
+import { NO_LOGIN, type PasswordHash, parsePasswordHash } from './password-hash.ts'
+import { parseScramVerifier, scramPasswordHash, type ScramVerifier } from './scram.ts'
 import { parseTokenKey, showTokenKey, type TokenKey } from './tokens.ts'
 
 export interface User {
   readonly name: string
   readonly password: PasswordHash
-  /** Derived from the same password, if the operator has asked for it. */
+  /** Derived from the same password, if the operator has asked for it. With `NO_LOGIN`, it is the only credential. */
   readonly scram?: ScramVerifier | undefined
   readonly access: AccessList
+  readonly acls?: readonly Acl[]
 }
 
 export interface Token {
@@ -55,6 +64,7 @@ export interface Users {
 
 export const NO_USERS: Users = { byName: new Map(), tokens: new Map(), groups: new Map() }
 const GROUP_KEY = '$group'
+const ACL_ENTRY = 'prn::acl='
 const SCRAM_ENTRY = 'prn::scram='
 
 /** The users file is invalid. The message names the file and line, but never includes part of a hash. */
@@ -98,16 +108,22 @@ function parseEntry(line: string, refuse: (problem: string) => never): Entry {
     refuse('the second field is not a password hash')
   if (name.trim() === '') refuse('the name is missing')
   const access = parseList(list.join(':'), refuse)
+  const entries = list
+    .join(':')
+    .split(';')
+    .map((entry) => entry.trim())
+  const valuesOf = (prefix: string): string[] =>
+    entries.flatMap((entry) => (entry.startsWith(prefix) ? [entry.slice(prefix.length)] : []))
+  const acls = valuesOf(ACL_ENTRY).map(
+    (text, index) => decodeAcl(text) ?? refuse(`Kafka ACL ${index + 1} is invalid`),
+  )
   if (password !== undefined) {
-    const verifier = list.join(':').split(SCRAM_ENTRY)[1]?.split(';')[0]!.trim()
-    if (verifier === undefined) return { name, password, access }
-    return {
-      name,
-      password,
-      access,
-      scram: parseScramVerifier(verifier) ?? refuse('the SCRAM verifier is invalid'),
-    }
+    const [scram] = valuesOf(SCRAM_ENTRY).map(
+      (text) => parseScramVerifier(text) ?? refuse('the SCRAM verifier is invalid'),
+    )
+    return { name, password, access, ...(scram && { scram }), ...(acls.length > 0 && { acls }) }
   }
+  if (acls.length > 0) refuse('only a user can have Kafka ACLs')
   if (key === undefined)
     return name.startsWith('@') ? { name, access } : refuse(`a group name must start with @, as in @${name}`)
   if (ownerOf(name) === undefined) refuse(`a token name must include its owner, as in alice/${name}`)
@@ -134,30 +150,47 @@ export function ownerOf(token: string): string | undefined {
   return slash < 1 || slash === token.length - 1 ? undefined : token.slice(0, slash)
 }
 
-/** All verifiers of a file share their seed and their number of iterations. */
+/** The verifiers of a file that have a seed share it, and their number of iterations. */
 export function anyScramVerifier({ byName }: Users): ScramVerifier | undefined {
-  return [...byName.values()].find(({ scram }) => scram !== undefined)?.scram
+  return [...byName.values()].find(({ scram }) => scram?.seed !== undefined)?.scram
 }
 
-export function identityOf({ name, access }: User): Identity {
-  return {
+/** What checks the user's plain password. Its text changes with the password. */
+export function passwordOf({ name, password, scram }: User): PasswordHash {
+  return password === NO_LOGIN && scram !== undefined ? scramPasswordHash(name, scram) : password
+}
+
+export function identityOf({ name, access, acls = [] }: User): Identity {
+  const without: Identity = {
     name,
     patterns: () => patternsOf(access),
     permissionOn: (resource) => permissionOn(access, resource),
+  }
+  if (acls.length === 0) return without
+  return {
+    name,
+    acls: { stored: acls, without },
+    patterns: () => [...patternsOf(access), ...patternsOfAcls(acls)],
+    ...rightsOfUser(access, acls),
   }
 }
 
 /** A token has the intersection of its own permissions and its owner's. */
 export function identityOfToken({ name, key, access }: Token, owner: User): Identity {
+  const ofOwner = identityOf(owner)
+  const { mayCreate } = ofOwner
   return {
     name,
     account: owner.name,
     // A replaced token has the same name.
     variant: key.digest,
     untilMs: key.untilMs,
-    patterns: () => patternsOf(access, owner.access),
-    permissionOn: (resource) =>
-      intersection(permissionOn(access, resource), permissionOn(owner.access, resource)),
+    patterns: () => [...patternsOf(access), ...ofOwner.patterns!()],
+    permissionOn: (resource, spelling) =>
+      intersection(permissionOn(access, resource), ofOwner.permissionOn(resource, spelling)),
+    mayCreate:
+      mayCreate &&
+      ((resource, spelling) => grantsCreation(access, resource) && mayCreate(resource, spelling)),
   }
 }
 
@@ -216,7 +249,8 @@ function lineOf(entry: Entry): string {
     'key' in entry ? showTokenKey(entry.key) : 'password' in entry ? entry.password.text : GROUP_KEY
   const list = showAccessList(entry.access).replaceAll(',WRITE', '=WRITE')
   const scram = 'password' in entry && entry.scram !== undefined ? SCRAM_ENTRY + entry.scram.text : ''
-  return `${entry.name}:${stored}:${[list, scram].filter((part) => part !== '').join(';')}`
+  const acls = 'acls' in entry ? entry.acls.map((acl) => ACL_ENTRY + encodeAcl(acl)) : []
+  return `${entry.name}:${stored}:${[list, ...acls, scram].filter((part) => part !== '').join(';')}`
 }
 
 /** Adds the entry to the file's text, or replaces the entry of the same name. Other lines are preserved. */
@@ -232,6 +266,15 @@ export function withEntriesOf(text: string, other: string): string {
   const added = other.split(/\r?\n/).filter(hasEntry)
   const names = new Set(added.map(nameIn))
   return [...linesOf(text).filter((line) => !names.has(nameIn(line))), ...added, ''].join('\n')
+}
+
+/** Like `withEntry`, for many users in one pass. Undefined removes the line of that name. */
+export function withUsers(text: string, users: ReadonlyMap<string, User | undefined>): string {
+  const lines = new Map<string | number, string>(linesOf(text).map((line, at) => [nameIn(line) ?? at, line]))
+  for (const [name, user] of users)
+    if (user === undefined) lines.delete(name)
+    else lines.set(name, lineOf(user))
+  return [...lines.values(), ''].join('\n')
 }
 
 /** Removes an entry from the file's text. Removing a user also removes the user's tokens. */

@@ -28,6 +28,8 @@ export class Login implements Sasl {
   #mechanism: { next?: string; used?: string } = {}
   #certified: string | undefined
   #timer: Timer | undefined
+  /** Set during `whileChangingUsers`. */
+  #changing: { isConcerned: boolean } | undefined
 
   constructor(session: Session, close: (reason: Error) => void) {
     this.#session = session
@@ -86,10 +88,29 @@ export class Login implements Sasl {
     }
   }
 
+  /** An administrator may change their own entry. The connection then stays open for the response, and its login is checked again. */
+  async whileChangingUsers(change: () => Promise<unknown>): Promise<void> {
+    const changing = (this.#changing = { isConcerned: false })
+    try {
+      await change()
+    } finally {
+      while (changing.isConcerned) {
+        changing.isConcerned = false
+        const { caller } = this.#session
+        const identity = await this.#identify(caller.authorization).catch(() => undefined)
+        if (identity !== undefined) this.#session.caller = { ...caller, identity }
+        else this.#refuse(refused(`The credentials of ${caller.identity!.name} have changed`))
+      }
+      this.#changing = undefined
+    }
+  }
+
   /** `names` are the principals whose entries have changed. */
   onUsersChanged(names: ReadonlySet<string>): void {
     const { backend, caller, flow } = this.#session
-    if (isConcerned(caller.identity?.name, names))
+    const hasChanged = isConcerned(caller.identity?.name, names)
+    if (this.#changing !== undefined) this.#changing.isConcerned ||= hasChanged
+    else if (hasChanged)
       this.#close(refused(`The credentials or permissions of ${caller.identity!.name} have changed`))
     else if (caller.identity === undefined && !flow.isAnonymous && backend.requiresLogin())
       this.#close(refused('The server now requires authentication'))

@@ -12,6 +12,7 @@ import { type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
 import { HANDLERS } from './apis/all.ts'
 
 const RESOURCES = {
+  root: 'prn::/',
   scope: 'prn::/scope:default',
   topic: 'prn::/scope:default/stream:orders',
   group: 'prn::/scope:default/reader-group:billing',
@@ -49,8 +50,10 @@ const ROWS: { readonly [N in ApiName]?: Row<N> } = {
   DescribeLogDirs: ['listing', { topics: null }],
   ListPartitionReassignments: ['login', {}],
   DescribeAcls: ['listing', {}],
-  CreateAcls: ['login', {}],
-  DeleteAcls: ['login', {}],
+  CreateAcls: [{ root: 'update' }, { creations: [{}] }],
+  DeleteAcls: [{ root: 'update' }, { filters: [{}] }],
+  DescribeUserScramCredentials: [{ root: 'update' }, {}],
+  AlterUserScramCredentials: [{ root: 'update' }, { deletions: [{}] }],
   InitProducerId: [{ scope: 'describe' }, { transactionalId, transactionTimeoutMs: 1000 }],
   AddPartitionsToTxn: [
     { scope: 'describe', topic: 'write' },

@@ -1,11 +1,13 @@
 /** Checks one request against its entry in the table of rights. Only this module turns names into the resources whose rights count. */
 import { assert } from '../base/assert.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
+import { creation } from '../protocol/access/call-rights.ts'
+import { isAllowed } from '../protocol/access/identity.ts'
 import type { KafkaPermissions, KafkaRights } from '../protocol/access/kafka-rights.ts'
 import {
   EVERYTHING,
-  includes,
   type Permission,
+  type Right,
   scopeResource,
   streamResource,
 } from '../protocol/access/resources.ts'
@@ -58,11 +60,11 @@ export class Rights {
    * alias must have been resolved.
    */
   may(kind: Kind, name = '', entry: KafkaRights = this.#entry): boolean {
-    return this.#isOpen || this.#has(this.#needed(kind, entry), this.#resourceOf(kind, name))
+    return this.#isOpen || this.#has(this.#rightOn(kind, name, this.#needed(kind, entry)))
   }
 
   require(kind: Exclude<Kind, 'topic'>, name = ''): void {
-    if (!this.may(kind, name)) this.#authorize(kind, this.#resourceOf(kind, name))
+    if (!this.may(kind, name)) this.#authorize(kind, this.#rightOn(kind, name, this.#needed(kind)))
   }
 
   /** Prepares `may` for names that may be aliases. */
@@ -84,12 +86,16 @@ export class Rights {
    */
   requireOnStream(name: string, stream: string = streamOfTopic(name)): void {
     if (this.#isOpen) return
-    const [permission, resource] = [this.#needed('topic'), streamResource(this.scope, stream)]
-    if (this.#has(permission, resource)) return
+    const permission = this.#needed('topic')
+    const right = this.#rightOnStream(name, stream, permission)
+    if (this.#has(right)) return
     // Without the permission on the name itself, an alias looks like any other name.
-    this.#authorize('topic', name === stream ? resource : streamResource(this.scope, streamOfTopic(name)))
+    this.#authorize(
+      'topic',
+      name === stream ? right : this.#rightOnStream(name, streamOfTopic(name), permission),
+    )
     const { backend, caller } = this.#client
-    backend.audit(caller, { call: this.#call, resource: resource ?? '', outcome: 'refused' })
+    backend.audit(caller, { call: this.#call, resource: right.resource, outcome: 'refused' })
     const needs = `${permission === 'describe' ? 'read or write' : permission} on the streams of the alias ${this.scope}/${name}`
     const cause = new ControllerError(
       'permission-denied',
@@ -104,8 +110,11 @@ export class Rights {
   }
 
   mayReadOrWrite(topic: string): boolean {
-    const resource = this.#resourceOf('topic', topic)
-    return this.#isOpen || this.#has('read', resource) || this.#has('write', resource)
+    return (
+      this.#isOpen ||
+      this.#has(this.#rightOn('topic', topic, 'read')) ||
+      this.#has(this.#rightOn('topic', topic, 'write'))
+    )
   }
 
   /** Records the outcome of an administrative change in the audit log. */
@@ -116,7 +125,7 @@ export class Rights {
     call: string = this.#call,
   ): void {
     const { backend, caller } = this.#client
-    backend.audit(caller, { call, resource: this.#resourceOf(kind, name) ?? '', outcome })
+    backend.audit(caller, { call, resource: this.#rightOn(kind, name, 'update').resource, outcome })
   }
 
   get #isOpen(): boolean {
@@ -129,26 +138,31 @@ export class Rights {
     return permission
   }
 
-  /** Undefined for a name that nothing can have. */
-  #resourceOf(kind: Kind, name: string): string | undefined {
+  /** The resource is empty for a name that nothing can have. */
+  #rightOn(kind: Kind, name: string, permission: Permission): Right {
     const { scope } = this
-    if (kind === 'group') return groupResource(scope, name)
-    if (kind !== 'topic') return kind === 'otherUsers' ? EVERYTHING : scopeResource(scope)
-    return topicNameProblem(name) === undefined
-      ? streamResource(scope, this.#topics.streamOf(scope, name))
-      : undefined
+    if (kind === 'group') return { permission, resource: groupResource(scope, name) ?? '', spelling: name }
+    if (kind === 'newTopic') return creation({ scope, stream: streamOfTopic(name) }, name)
+    if (kind !== 'topic')
+      return { permission, resource: kind === 'otherUsers' ? EVERYTHING : (scopeResource(scope) ?? '') }
+    if (topicNameProblem(name) !== undefined) return { permission, resource: '' }
+    return this.#rightOnStream(name, this.#topics.streamOf(scope, name), permission)
   }
 
-  #has(permission: Permission, resource: string | undefined): boolean {
-    return (
-      resource !== undefined && includes(this.#client.caller.identity?.permissionOn(resource), permission)
-    )
+  #rightOnStream(name: string, stream: string, permission: Permission): Right {
+    const spelling = this.#topics.spellingOf(this.scope, name, stream)
+    return { permission, resource: streamResource(this.scope, stream) ?? '', spelling }
   }
 
-  #authorize(kind: Kind, resource = ''): void {
+  #has(right: Right): boolean {
+    const { identity } = this.#client.caller
+    return right.resource !== '' && identity !== undefined && isAllowed(identity, right)
+  }
+
+  #authorize(kind: Kind, right: Right): void {
     const { backend, caller } = this.#client
     try {
-      backend.authorize(caller, this.#call, { permission: this.#needed(kind), resource })
+      backend.authorize(caller, this.#call, right)
     } catch (cause) {
       throw new DeniedError(CODES[kind], (cause as Error).message, { cause })
     }

@@ -80,8 +80,9 @@ class Service implements TopicService {
   }
 
   async topicOfStream({ scope, stream }: { scope: string; stream: string }): Promise<TopicInfo | undefined> {
-    this.#rights('topicOfStream', { scope }).requireOnStream(stream, stream)
+    const rights = this.#rights('topicOfStream', { scope })
     const [topic] = (await this.#broker.env.topics('describe', { scope, streams: [stream] })).topics
+    rights.requireOnStream(topic?.name ?? stream, stream)
     return topic?.isUsed === true && topic.alias === undefined ? this.#infoOf(topic) : undefined
   }
 
@@ -331,7 +332,7 @@ class Service implements TopicService {
     const { settings } = this.#client
     const { topics } = this.#broker
     if (!settings.createsTopics) throw unknownTopic(name)
-    rights.require('newTopic')
+    rights.require('newTopic', name)
     const topic = await topics.create(
       { scope, name, partitions: settings.partitions, configs: {} },
       this.#client,

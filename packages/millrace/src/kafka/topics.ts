@@ -159,6 +159,15 @@ export class Topics {
     return this.#byName.get(`${scope}/${name}`)?.topic.stream ?? streamOfTopic(name)
   }
 
+  /** The name of the topic whose stream a request for `name` uses. For an alias, it is known only as long as `streamOf` is right. */
+  spellingOf(scope: string, name: string, stream: string): string | undefined {
+    if (stream === streamOfTopic(name)) return name
+    const topic = this.#byName.get(`${scope}/${name}`)?.topic
+    return topic?.stream === stream
+      ? topic.alias?.topic
+      : topic?.continues?.earlier.find((one) => one.stream === stream)?.name
+  }
+
   /** Prepares `streamOf`. A name that is known as a topic's own needs no controller. */
   async resolve(scope: string, name: string): Promise<void> {
     const known = this.#byName.get(`${scope}/${name}`)?.topic

@@ -8,7 +8,14 @@ import { EVERYTHING } from '../../protocol/access/resources.ts'
 import type { UserChange, UserChangeResult } from '../../protocol/admin/users.ts'
 import { type CallContext, ControllerError, type Identify } from '../../protocol/controller/service.ts'
 import type { AuditEvent } from '../guarded-calls.ts'
-import { changedEntries, identityOf, identityOfOidcUser, identityOfToken, UsersError } from '../users.ts'
+import {
+  changedEntries,
+  identityOf,
+  identityOfOidcUser,
+  identityOfToken,
+  passwordOf,
+  UsersError,
+} from '../users.ts'
 import { applyChange, type Edited, editUsers, type UsersEdit } from './changes.ts'
 import type { UserStorage } from './storage.ts'
 import { isAdministrator, loginOf, type UsersView } from './view.ts'
@@ -88,7 +95,7 @@ export class UserAdmin {
       throw new ControllerError('failed-precondition', `The password of ${name} is being changed already`)
     this.#changingOwn.add(name)
     try {
-      const checked = users().byName.get(name)!.password.text
+      const checked = passwordOf(users().byName.get(name)!).text
       // A login, so that guessing is throttled and counted as for any other.
       await identify(
         `Basic ${Buffer.from(`${name}:${oldPassword}`).toString('base64')}`,
@@ -98,7 +105,8 @@ export class UserAdmin {
       })
       // An administrator may have replaced a stolen password meanwhile.
       const check = ({ before }: Edited): void => {
-        if (before.byName.get(name)?.password.text !== checked) throw wrong
+        const user = before.byName.get(name)
+        if (user === undefined || passwordOf(user).text !== checked) throw wrong
       }
       return await this.#changes.run(() =>
         applyChange(host, change, (edit) => editUsers(storage, edit, { statics: users().statics, check })),

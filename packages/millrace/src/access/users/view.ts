@@ -1,12 +1,13 @@
 /** The users in effect: the stored ones, overlaid by the static ones. */
 import { type AccessList, showAccessList } from '../../protocol/access/access-list.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
+import { showAcl } from '../../protocol/access/kafka-acls.ts'
 import { EVERYTHING } from '../../protocol/access/resources.ts'
 import type { Permissions, TokenInfo, UserInfo } from '../../protocol/admin/users.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { dateOf } from '../../base/date.ts'
 import { grantsOf } from '../grants.ts'
-import { NO_PASSWORD } from '../password-hash.ts'
+import { NO_LOGIN, NO_PASSWORD } from '../password-hash.ts'
 import {
   type Entry,
   type Group,
@@ -84,12 +85,14 @@ export class UsersView implements Users {
       static: this.isStatic(entry.name),
       administrator: isAdministrator(identityOf({ password: NO_PASSWORD, ...entry })),
       ...permissionsOf(entry.access),
+      acls: 'acls' in entry ? entry.acls.map(showAcl) : [],
       tokens: tokens.map(tokenInfoOf),
     }
   }
 }
 
-export function loginOf({ password }: User): UserInfo['login'] {
+export function loginOf({ password, scram }: User): UserInfo['login'] {
+  if (password === NO_LOGIN && scram === undefined) return 'none'
   return password === NO_PASSWORD ? 'certificate' : 'password'
 }
 

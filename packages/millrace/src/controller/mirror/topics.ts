@@ -83,7 +83,10 @@ export class SourceTopics {
       for (const named of await withAliases(this.#with, topic)) {
         await broker.finishSwitch(named)
         for (const { resource, ...group } of await broker.committedOffsets(named))
-          if (call?.identity === undefined || includes(call.identity.permissionOn(resource), 'read'))
+          if (
+            call?.identity === undefined ||
+            includes(call.identity.permissionOn(resource, group.group), 'read')
+          )
             groups.push(group)
       }
     }

@@ -1,7 +1,6 @@
 /** Every API that is served. Only these are advertised. */
 import type { ApiName } from '../../protocol/kafka/codec.ts'
 import { APIS } from '../../protocol/kafka/gen/messages.ts'
-import { ACL_APIS } from './admin/acls.ts'
 import { CONFIG_APIS } from './admin/configs.ts'
 import { PARTITION_APIS } from './admin/partitions.ts'
 import { TOPIC_APIS } from './admin/topics.ts'
@@ -12,6 +11,8 @@ import { METADATA_APIS } from './metadata.ts'
 import { OFFSET_APIS } from './offsets.ts'
 import { PRODUCE_APIS } from './produce.ts'
 import { TRANSACTION_APIS } from './transactions.ts'
+import { ACL_APIS } from './users/acls.ts'
+import { SCRAM_APIS } from './users/scram.ts'
 
 /** With it, clients use the transactions of KIP-890. */
 const TRANSACTION_VERSION = { name: 'transaction.version', level: 2 }
@@ -24,6 +25,7 @@ export const HANDLERS: Handlers = {
   ...TOPIC_APIS,
   ...CONFIG_APIS,
   ...ACL_APIS,
+  ...SCRAM_APIS,
   ...PARTITION_APIS,
   ...PRODUCE_APIS,
   ...FETCH_APIS,

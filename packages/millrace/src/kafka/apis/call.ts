@@ -36,6 +36,7 @@ export interface KafkaSettings {
 export interface Sasl {
   handshake(mechanism: string, version: number): Reply<'SaslHandshake'>
   authenticate(message: Buffer): Promise<Reply<'SaslAuthenticate'>>
+  whileChangingUsers(change: () => Promise<unknown>): Promise<void>
 }
 
 /** What lasts as long as a connection. */

@@ -5,7 +5,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { isMoving, unknownTopic } from '../env.ts'
 import { noController } from '../topics.ts'
-import { clusterOperations, topicOperations } from './admin/acls.ts'
+import { clusterOperations, topicOperations } from './users/operations.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
 /** By FindCoordinator's key type. */
@@ -36,9 +36,9 @@ export const METADATA_APIS: Handlers = {
       call.requireOnStream(name, topic?.stream)
       if (topic !== undefined) return topic
       const stored = found.get(streamOfTopic(name))
-      if (stored?.isUnspelled && call.mayReadOrWrite(name))
+      if (stored?.isUnspelled && call.mayReadOrWrite(name) && call.mayReadOrWrite(stored.name))
         return (await broker.topics.spell(stored, name)) ?? Promise.reject(collision(name))
-      if (!mayCreate || !call.may('newTopic')) throw unknownTopic(name)
+      if (!mayCreate || !call.may('newTopic', name)) throw unknownTopic(name)
       if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
       const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
@@ -111,7 +111,7 @@ export async function createTopic(
   { name, partitions, configs }: Pick<Topic, 'name' | 'configs'> & { readonly partitions: number },
 ): Promise<Topic | undefined> {
   const { broker, scope, session } = call
-  call.require('newTopic')
+  call.require('newTopic', name)
   return call.audited('topic', name, () =>
     broker.topics.create({ scope, name, partitions, configs }, session).catch((error: unknown) => {
       if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error

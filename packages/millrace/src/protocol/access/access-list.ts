@@ -60,6 +60,12 @@ export function permissionOn(list: AccessList, resource: string): Permission | u
   return permissionOf(list.filter(({ pattern }) => matches(pattern, resource)))
 }
 
+/** Whether an entry denies the resource, as opposed to none granting it. */
+export function isDenied(list: AccessList, resource: string): boolean {
+  const first = list.find(({ pattern }) => matches(pattern, resource))
+  return first !== undefined && first.permission === undefined
+}
+
 /** What the entries that match one resource grant. The first decides, but `read` and `write` add up until a denial. */
 export function permissionOf(matching: AccessList): Permission | undefined {
   const first = matching[0]?.permission

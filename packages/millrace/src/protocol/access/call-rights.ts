@@ -14,7 +14,7 @@ import {
   type StreamInfo,
 } from '../controller/messages.ts'
 import { ownerOfSubject } from '../controller/registry.ts'
-import { isInternalName, isMarkStream } from '../names.ts'
+import { isInternalName, isMarkStream, type StreamName } from '../names.ts'
 import {
   groupResource,
   type Permission,
@@ -81,8 +81,14 @@ export function emptyScope({ scope }: ScopeInfo): readonly Right[] {
   return [{ ...ADMINISTRATION, or: scopeResource(scope) }]
 }
 
-export function newStream({ streamInfo }: StreamConfig): readonly Right[] {
-  return [right('update', scopeResource(streamInfo.scope))]
+export function newStream({ streamInfo, spelling }: StreamConfig): readonly Right[] {
+  return [creation(streamInfo, typeof spelling === 'string' ? spelling : streamInfo.stream)]
+}
+
+/** An internal name has the resource of something else, so only the scope's right covers it. */
+export function creation({ scope, stream: name }: StreamName, spelling?: string): Right {
+  const creates = name.includes('_') ? undefined : streamResource(scope, name)
+  return { ...right('update', scopeResource(scope)), creates, spelling }
 }
 
 /** An alias takes a name in the scope, as a stream does, and keeps its target from being sealed or deleted. */

@@ -1,4 +1,5 @@
-import { includes, type Permission, type Right } from './resources.ts'
+import type { Acl } from './kafka-acls.ts'
+import { includes, parseResource, type Permission, type Right } from './resources.ts'
 
 /** An authenticated caller and its permissions. */
 export interface Identity {
@@ -23,10 +24,23 @@ export interface Identity {
     | undefined
   /** Explains, for error messages, why the caller has few or no permissions. */
   readonly hint?: string | undefined
-  /** The patterns of the access lists that `permissionOn` consults, for listings of rights. */
+  /** The patterns of the access lists and ACLs that `permissionOn` consults, for listings of rights. */
   readonly patterns?: (() => readonly string[]) | undefined
-  /** A token has the intersection of its own permissions and its owner's. */
-  permissionOn(resource: string): Permission | undefined
+  /** Only for a user with Kafka ACLs: those, and the user with grants alone. */
+  readonly acls?: { readonly stored: readonly Acl[]; readonly without: Identity } | undefined
+  /**
+   * A token has the intersection of its own permissions and its owner's. `spelling` is the exact name of a topic, or the id of a
+   * Kafka group. Only Kafka's ACLs depend on it. Without it, an ACL on either spelling of a topic counts.
+   */
+  permissionOn(resource: string, spelling?: string): Permission | undefined
+  /** Whether the caller may create this stream. If absent, that needs `update` on the scope. */
+  readonly mayCreate?: ((resource: string, spelling?: string) => boolean) | undefined
+}
+
+/** What the caller has on a stream however its name is spelled. */
+export function permissionOnAnySpelling(identity: Identity, resource: string): Permission | undefined {
+  // No ACL on a topic has a '?'.
+  return identity.permissionOn(resource, parseResource(resource)?.name?.replaceAll('.', '?'))
 }
 
 /** The stable key of the caller's principal. */
@@ -49,7 +63,11 @@ export function isConcerned(name: string | undefined, changed: ReadonlySet<strin
   return name !== undefined && (changed.has(name) || changed.has(parentOf(name)))
 }
 
-export function isAllowed(identity: Identity, { resource, or, permission }: Right): boolean {
-  const has = (one: string): boolean => includes(identity.permissionOn(one), permission)
+export function isAllowed(
+  identity: Identity,
+  { resource, or, permission, creates, spelling }: Right,
+): boolean {
+  if (creates && identity.mayCreate) return identity.mayCreate(creates, spelling)
+  const has = (one: string): boolean => includes(identity.permissionOn(one, spelling), permission)
   return has(resource) || (or !== undefined && has(or))
 }

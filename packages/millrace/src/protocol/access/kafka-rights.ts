@@ -11,10 +11,10 @@ export interface KafkaPermissions {
   readonly group?: Permission
   /** On the scope. The id must also be the caller's own. */
   readonly transactionalId?: Permission
-  /** On the scope, if the request creates a topic. */
+  /** On the scope, if the request creates a topic. An ACL can allow or deny that by the topic's name. */
   readonly newTopic?: Permission
   readonly scope?: Permission
-  /** On the root resource, to see the rights of other users. */
+  /** On the root resource, to see other users, or to change any. */
   readonly otherUsers?: Permission
 }
 
@@ -53,10 +53,12 @@ export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
   DescribeProducers: { topic: 'read' },
   DescribeLogDirs: { topic: 'describe' },
   DescribeAcls: { otherUsers: 'update' },
-  // The answers to these three are the same for everybody, and change nothing.
+  CreateAcls: { otherUsers: 'update' },
+  DeleteAcls: { otherUsers: 'update' },
+  DescribeUserScramCredentials: { otherUsers: 'update' },
+  AlterUserScramCredentials: { otherUsers: 'update' },
+  // The answer is the same for everybody.
   ListPartitionReassignments: ANY_USER,
-  CreateAcls: ANY_USER,
-  DeleteAcls: ANY_USER,
 
   JoinGroup: { group: 'read' },
   SyncGroup: { group: 'read' },

@@ -15,6 +15,10 @@ export interface Right {
   readonly permission: Permission
   /** An alternative resource on which the same permission also suffices. */
   readonly or?: string | undefined
+  /** The stream that the request creates in the scope `resource`. `Identity.mayCreate` then decides, if the caller has it. */
+  readonly creates?: string | undefined
+  /** Of `creates`, or else of `resource`. See `Identity.permissionOn`. */
+  readonly spelling?: string | undefined
 }
 
 /** The root resource. `update` on it makes a principal an administrator. */
@@ -79,6 +83,14 @@ function within(scope: string, kind: string, name: string): string | undefined {
   if (parent === SYSTEM) return parent
   if (parent === undefined || anyNameProblem('stream', name) !== undefined) return undefined
   return `${parent}/${kind}:${name}`
+}
+
+/** The parts of a scope's resource, or of one inside a scope. Undefined for any other. */
+export function parseResource(
+  resource: string,
+): { scope: string; kind: string | undefined; name: string | undefined } | undefined {
+  const [, scope, kind, name] = /^prn::\/scope:([^/]+)(?:\/([^:]+):(.+))?$/s.exec(resource) ?? []
+  return scope === undefined ? undefined : { scope, kind, name }
 }
 
 /** Maps the CLI's resource kinds to Pravega's. */

@@ -9,7 +9,7 @@ import { ownerOfSubject } from '../controller/registry.ts'
 import { readerGroupOfId } from '../kafka/group-name.ts'
 import { streamOfTopic } from '../kafka/topics.ts'
 import type { StreamName } from '../names.ts'
-import { emptyScope, setChange } from './call-rights.ts'
+import { creation, emptyScope, setChange } from './call-rights.ts'
 import {
   EVERYTHING,
   groupResource,
@@ -66,7 +66,15 @@ export function rightOnName(permission: Permission, name: StreamName, streams: '
 const server = on(() => EVERYTHING)
 const scope = on((path) => scopeResource(path.scope))
 const group = on((path) => groupResource(path.scope, path.group))
-const kafkaGroup = on((path) => groupResource(path.scope, readerGroupOfId(path.groupId)))
+const kafkaGroup =
+  (permission: Permission): OfPath =>
+  (path) => [
+    {
+      ...right(permission, groupResource(path.scope, readerGroupOfId(path.groupId))),
+      spelling: path.groupId,
+    },
+  ]
+const newStream: OfPath = (path) => [creation(path)]
 const table = on((path) => tableResource(path.scope, path.table))
 const onlyStream = on((path) => streamResource(path.scope, path.stream))
 const stream = through((path) => path.stream)
@@ -126,7 +134,7 @@ const TABLE = {
   'GET /api/scopes/:scope/usage': scope('describe') as OfPath,
 
   'GET /api/streams': 'filtered',
-  'PUT /api/streams/:scope/:stream': scope('update') as OfPath,
+  'PUT /api/streams/:scope/:stream': newStream as OfPath,
   'GET /api/streams/:scope/:stream': stream('describe') as OfPath,
   'PATCH /api/streams/:scope/:stream': stream('update') as OfPath,
   'DELETE /api/streams/:scope/:stream': stream('update') as OfPath,

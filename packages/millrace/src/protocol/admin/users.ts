@@ -31,6 +31,8 @@ export interface UserInfo extends Permissions {
   readonly static: boolean
   /** Whether it has `update '*'` without any denial, and so may manage users. */
   readonly administrator: boolean
+  /** The ACLs from Kafka's tools, such as `ALLOW READ on TOPIC shop/orders`. */
+  readonly acls: readonly string[]
   readonly tokens: readonly TokenInfo[]
 }
 

@@ -89,8 +89,9 @@ export class Listing {
     viewer: Viewer | undefined,
   ): Promise<Pick<Activity, 'streams' | 'groups' | 'problems'>> {
     const { scope, stream, group, sort = 'written', groupSort = 'lag', limit = 20, offset = 0 } = query
-    const maySee = (resource: string | undefined): boolean =>
-      viewer === undefined || (resource !== undefined && viewer.identity.permissionOn(resource) !== undefined)
+    const maySee = (resource: string | undefined, id?: string): boolean =>
+      viewer === undefined ||
+      (resource !== undefined && viewer.identity.permissionOn(resource, id) !== undefined)
     const maySeeStream = (name: string): boolean =>
       viewer === undefined || maySee(streamResource(...(name.split('/') as [string, string])))
     const { name, account, variant } = viewer?.identity ?? {}
@@ -105,7 +106,9 @@ export class Listing {
       `groups ${groupSort} ${who}`,
       this.#groups,
       // A group's lag reveals the traffic of its streams.
-      (row) => maySee(row.resource) && row.streams.every(maySeeStream),
+      (row) =>
+        maySee(row.resource, row.type === 'kafka' ? row.name.slice(row.name.indexOf('/') + 1) : undefined) &&
+        row.streams.every(maySeeStream),
       (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))),
     )
 

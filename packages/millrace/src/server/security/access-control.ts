@@ -10,7 +10,7 @@ import type { UserAdmin } from '../../access/users/admin.ts'
 import type { Connection, Host, Timer } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
-import { type Identity, isOidcUser } from '../../protocol/access/identity.ts'
+import { type Identity, isOidcUser, permissionOnAnySpelling } from '../../protocol/access/identity.ts'
 import { includes, type Right, streamResource } from '../../protocol/access/resources.ts'
 import { ExpiredTokenError, parseSessionToken, parseStreamToken } from '../../protocol/access/stream-token.ts'
 import {
@@ -288,7 +288,7 @@ export class AccessControl {
       const resource = streamResource(scope, stream)
       if (resource === undefined) return []
       return users
-        .flatMap((user) => (includes(user.permissionOn(resource), 'read') ? [user.name] : []))
+        .flatMap((user) => (includes(permissionOnAnySpelling(user, resource), 'read') ? [user.name] : []))
         .toSorted()
     })
   }

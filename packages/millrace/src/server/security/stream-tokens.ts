@@ -84,14 +84,14 @@ export class StreamTokens {
     const claims = secret && claimsOf<Claims>(token, sign(secret, token.payload))
     if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
     const { resource, permission, untilMs, name, account, login } = claims
-    const isIssuerEntitled = (issuer: Login | undefined): boolean =>
-      issuer !== undefined &&
-      fingerprintOf(secret, issuer.credential) === login &&
-      includes(issuer.identity.permissionOn(resource), permission)
+    const issuer = logins.find(name ?? '')
+    const isSameLogin = issuer !== undefined && fingerprintOf(secret, issuer.credential) === login
+    const isIssuerEntitled = (spelling?: string): boolean =>
+      login === undefined ||
+      (isSameLogin && includes(issuer.identity.permissionOn(resource, spelling), permission))
     if (this.#clock.now() >= untilMs)
       throw new ExpiredTokenError('unauthenticated', 'The token has expired or was revoked')
-    if (name === undefined || (login !== undefined && !isIssuerEntitled(logins.find(name))))
-      return logins.refuse({ user: name, from, reason: 'ended' })
+    if (name === undefined || !isIssuerEntitled()) return logins.refuse({ user: name, from, reason: 'ended' })
     return {
       name,
       account,
@@ -101,7 +101,8 @@ export class StreamTokens {
       isShared: true,
       isStreamToken: true,
       hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
-      permissionOn: (asked) => (asked === resource ? permission : undefined),
+      permissionOn: (asked, spelling) =>
+        asked === resource && isIssuerEntitled(spelling) ? permission : undefined,
     }
   }
 

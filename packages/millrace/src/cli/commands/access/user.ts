@@ -205,8 +205,11 @@ function showAbsence({ users, data }: UsersOptions, { file }: UsersTarget): stri
     : `${file} does not exist. Pass the server's data directory as --data, its users file as --users, or its address as --server.`
 }
 
-export function showPermissions({ grants }: Permissions): string {
-  return grants.map(showGrant).join(', ') || 'none'
+export function showPermissions({
+  grants,
+  acls = [],
+}: Permissions & { readonly acls?: readonly string[] }): string {
+  return [...grants.map(showGrant), ...acls].join(', ') || 'none'
 }
 
 async function remove({ terminal, options, target }: Run, name: string): Promise<void> {

@@ -44,6 +44,7 @@ const USER = object({
   static: { ...BOOLEAN, description: 'It comes from `--static-users`, so changes get 409' },
   administrator: { ...BOOLEAN, description: 'It may manage users' },
   ...PERMISSIONS,
+  acls: { ...arrayOf(TEXT), description: "The ACLs that Kafka's tools have created, as text" },
   tokens: arrayOf(object(TOKEN, ['until'])),
 })
 const THE_USER = { 200: response('The user', USER) }

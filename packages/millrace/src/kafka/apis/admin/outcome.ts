@@ -16,7 +16,7 @@ const CODES: Partial<Record<ControllerError['code'], Code>> = {
 }
 
 /** Kafka's limit on the changes of one request. The outcome of an item can be a thousand times as large as the item. */
-const ITEMS_MAX = 10_000
+export const ITEMS_MAX = 10_000
 
 export interface Outcome {
   readonly errorCode: Code

@@ -22,7 +22,7 @@ export const TOPIC_APIS: Handlers = {
     const defaults = defaultsOf(call)
     const outcomes = await outcomesOf(call, topics, nameOf, async (asked) => {
       const { name } = asked
-      call.require('newTopic')
+      call.require('newTopic', name)
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
       const exists = new KafkaError(Code.TOPIC_ALREADY_EXISTS, `Topic '${name}' already exists.`)

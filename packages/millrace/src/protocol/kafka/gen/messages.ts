@@ -871,6 +871,50 @@ export type OffsetDeleteResponse = {
   }[]
 }
 
+export type DescribeUserScramCredentialsRequest = {
+  readonly users: readonly {
+    readonly name: string
+  }[] | null
+}
+
+export type DescribeUserScramCredentialsResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly results: readonly {
+    readonly user: string
+    readonly errorCode: number
+    readonly errorMessage: string | null
+    readonly credentialInfos: readonly {
+      readonly mechanism: number
+      readonly iterations: number
+    }[]
+  }[]
+}
+
+export type AlterUserScramCredentialsRequest = {
+  readonly deletions: readonly {
+    readonly name: string
+    readonly mechanism: number
+  }[]
+  readonly upsertions: readonly {
+    readonly name: string
+    readonly mechanism: number
+    readonly iterations: number
+    readonly salt: Buffer
+    readonly saltedPassword: Buffer
+  }[]
+}
+
+export type AlterUserScramCredentialsResponse = {
+  readonly throttleTimeMs: number
+  readonly results: readonly {
+    readonly user: string
+    readonly errorCode: number
+    readonly errorMessage: string | null
+  }[]
+}
+
 export type DescribeClusterRequest = {
   readonly includeClusterAuthorizedOperations: boolean
   readonly endpointType: number
@@ -1068,6 +1112,8 @@ export interface Apis {
   readonly IncrementalAlterConfigs: { readonly request: IncrementalAlterConfigsRequest; readonly response: IncrementalAlterConfigsResponse }
   readonly ListPartitionReassignments: { readonly request: ListPartitionReassignmentsRequest; readonly response: ListPartitionReassignmentsResponse }
   readonly OffsetDelete: { readonly request: OffsetDeleteRequest; readonly response: OffsetDeleteResponse }
+  readonly DescribeUserScramCredentials: { readonly request: DescribeUserScramCredentialsRequest; readonly response: DescribeUserScramCredentialsResponse }
+  readonly AlterUserScramCredentials: { readonly request: AlterUserScramCredentialsRequest; readonly response: AlterUserScramCredentialsResponse }
   readonly DescribeCluster: { readonly request: DescribeClusterRequest; readonly response: DescribeClusterResponse }
   readonly DescribeProducers: { readonly request: DescribeProducersRequest; readonly response: DescribeProducersResponse }
   readonly DescribeTransactions: { readonly request: DescribeTransactionsRequest; readonly response: DescribeTransactionsResponse }
@@ -1840,6 +1886,44 @@ OffsetDelete: { key: 47, versions: [0,0], flexibleFrom: Infinity, request: [
       { name: "partitionIndex", versions: [0,0], type: "int32" },
       { name: "errorCode", versions: [0,0], type: "int16" },
     ] },
+  ] },
+] },
+DescribeUserScramCredentials: { key: 50, versions: [0,0], flexibleFrom: 0, request: [
+  { name: "users", versions: [0,0], isArray: true, nullable: [0,0], type: [
+    { name: "name", versions: [0,0], type: "string" },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [0,0], type: "int32" },
+  { name: "errorCode", versions: [0,0], type: "int16" },
+  { name: "errorMessage", versions: [0,0], nullable: [0,0], type: "string" },
+  { name: "results", versions: [0,0], isArray: true, type: [
+    { name: "user", versions: [0,0], type: "string" },
+    { name: "errorCode", versions: [0,0], type: "int16" },
+    { name: "errorMessage", versions: [0,0], nullable: [0,0], type: "string" },
+    { name: "credentialInfos", versions: [0,0], isArray: true, type: [
+      { name: "mechanism", versions: [0,0], type: "int8" },
+      { name: "iterations", versions: [0,0], type: "int32" },
+    ] },
+  ] },
+] },
+AlterUserScramCredentials: { key: 51, versions: [0,0], flexibleFrom: 0, request: [
+  { name: "deletions", versions: [0,0], isArray: true, type: [
+    { name: "name", versions: [0,0], type: "string" },
+    { name: "mechanism", versions: [0,0], type: "int8" },
+  ] },
+  { name: "upsertions", versions: [0,0], isArray: true, type: [
+    { name: "name", versions: [0,0], type: "string" },
+    { name: "mechanism", versions: [0,0], type: "int8" },
+    { name: "iterations", versions: [0,0], type: "int32" },
+    { name: "salt", versions: [0,0], type: "bytes" },
+    { name: "saltedPassword", versions: [0,0], type: "bytes" },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [0,0], type: "int32" },
+  { name: "results", versions: [0,0], isArray: true, type: [
+    { name: "user", versions: [0,0], type: "string" },
+    { name: "errorCode", versions: [0,0], type: "int16" },
+    { name: "errorMessage", versions: [0,0], nullable: [0,0], type: "string" },
   ] },
 ] },
 DescribeCluster: { key: 60, versions: [0,1], flexibleFrom: 0, request: [
