@@ -22,6 +22,7 @@ import { SCHEMAS } from './schema-cases.ts'
 import { takeScreenshots } from './screenshots.ts'
 import { Tab } from './tab.ts'
 import { TENANTS } from './tenant-cases.ts'
+import { USERS } from './user-cases.ts'
 
 const CASE_MS_MAX = 240_000
 
@@ -31,7 +32,7 @@ const { values, positionals } = parseArgs({
 })
 const CASES = {
   ...SHORT,
-  ...(values.short !== true && { ...LONG, ...DATA, ...TENANTS, ...SCHEMAS, ...MIRRORS }),
+  ...(values.short !== true && { ...LONG, ...DATA, ...TENANTS, ...SCHEMAS, ...MIRRORS, ...USERS }),
 }
 
 async function runCases(browser: Browser, directory: string): Promise<void> {

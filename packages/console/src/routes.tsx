@@ -10,6 +10,7 @@ import { groupsPage } from './pages/groups/groups.tsx'
 import { schemasPage } from './pages/schemas/schemas.tsx'
 import { StreamPage } from './pages/stream/stream.tsx'
 import { tablesPage } from './pages/tables/tables.tsx'
+import { UsersPage } from './pages/users/users.tsx'
 import type { IconName } from './ui/index.ts'
 
 interface Section {
@@ -38,5 +39,6 @@ export const SECTIONS: readonly Section[] = [
   { path: 'schemas', label: 'Schemas', icon: 'schemas', page: schemasPage },
   { path: 'mirrors', label: 'Mirrors', icon: 'mirrors', page: () => <MirrorsPage /> },
   { path: 'tenants', label: 'Tenants', icon: 'tenants', page: () => <TenantsPage /> },
+  { path: 'users', label: 'Users', icon: 'users', page: ([name]) => <UsersPage name={name} /> },
   { path: 'cluster', label: 'Cluster', icon: 'cluster', page: () => <ClusterPage /> },
 ]

@@ -50,8 +50,10 @@ function Frame({ session, onLogOut }: { session: SessionInfo; onLogOut(): void }
   const path = usePath()
   const [first = '', ...rest] = path
   const section = SECTIONS.find((one) => one.path === first)
-  const seesAll = useMay('*').read
-  const offered = SECTIONS.filter((one) => one.path !== 'cluster' || seesAll)
+  const may = useMay('*')
+  const offered = SECTIONS.filter((one) => ({ cluster: may.read, users: may.update })[one.path] ?? true)
+  // Tokens and OIDC users have no page of their own.
+  const hasPage = session.user !== undefined && !/[:/]/.test(session.user)
   const main = useRef<HTMLElement>(null)
   const other = useTheme() === 'dark' ? 'light' : 'dark'
   const route = path.join('/')
@@ -83,7 +85,13 @@ function Frame({ session, onLogOut }: { session: SessionInfo; onLogOut(): void }
           ))}
         </nav>
         <div className="account">
-          <span title={`Millrace ${session.version}`}>{session.user ?? `Version ${session.version}`}</span>
+          <span title={`Millrace ${session.version}`}>
+            {hasPage ? (
+              <a href={`#/users/${encodeURIComponent(session.user!)}`}>{session.user}</a>
+            ) : (
+              (session.user ?? `Version ${session.version}`)
+            )}
+          </span>
           <Button kind="quiet" title={`Use the ${other} theme`} onClick={() => setTheme(other)}>
             <Icon name={other} />
           </Button>

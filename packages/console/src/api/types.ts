@@ -13,6 +13,14 @@ export type * from '../../../millrace/src/protocol/admin/resource-views.ts'
 export type * from '../../../millrace/src/protocol/admin/sets.ts'
 export type * from '../../../millrace/src/protocol/admin/stream-history.ts'
 export type * from '../../../millrace/src/protocol/admin/tenants.ts'
+export type {
+  Grant,
+  NewPassword,
+  NewToken,
+  NewUser,
+  TokenInfo,
+  UserInfo,
+} from '../../../millrace/src/protocol/admin/users.ts'
 
 /** One page of a list. Pass `next` as `after`. */
 export interface Listed<T> {

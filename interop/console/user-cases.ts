@@ -1,0 +1,71 @@
+/** The case of the Users page. */
+import { deepStrictEqual, equal } from 'node:assert/strict'
+import type { Scene } from './cases.ts'
+
+export const USERS: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
+  async 'users: an administrator manages a user, a token and a group, and the user changes the password'({
+    tab,
+  }) {
+    tab.expected = /status of 40[19]/
+    await tab.go('users')
+    await tab.logIn('ada')
+    await tab.click('Add OIDC group')
+    await tab.fill({ Group: 'analysts', Resource: 'shop' })
+    await tab.submit('Grant')
+    await tab.see('@analysts')
+    await tab.audit('users')
+
+    await tab.click('Add user')
+    await tab.fill({ Name: 'cy@example.org', Password: 'the first password' })
+    await tab.submit('Add')
+    await tab.see('No grants')
+    await tab.click('Add grant')
+    await tab.fill({ Resource: 'shop/orders' })
+    await tab.submit('Grant')
+    await tab.click('Add token')
+    await tab.fill({ Name: 'export', 'Expires after': '30' })
+    await tab.audit('add-token')
+    await tab.click('Add')
+    await tab.see('Copy the token now')
+    const secret = await tab.page.evaluate<string>('document.querySelector("dialog input[readonly]").value')
+    await tab.submit('Done')
+    await tab.see(/^export$/)
+    await tab.audit('user')
+
+    const url = new URL('api/streams/shop/orders', tab.page.url())
+    const status = async () => (await fetch(url, { headers: { authorization: `Bearer ${secret}` } })).status
+    equal(await status(), 200)
+    await tab.click('Revoke')
+    await tab.submit('Revoke')
+    equal(await status(), 403)
+    await tab.click('Delete')
+    await tab.submit('Delete')
+    equal(await status(), 401)
+
+    await tab.click('Log out')
+    await tab.logIn('cy@example.org', 'the first password')
+    await tab.click('cy@example.org', 'link')
+    await tab.see('No tokens')
+    deepStrictEqual(await tab.page.locator('main button').allInnerTexts(), ['Set password'])
+    await tab.click('Set password')
+    await tab.fill({
+      Current: 'the first password',
+      New: 'the second password',
+      Repeat: 'the second password',
+    })
+    await tab.submit('Set')
+    await tab.see('Your session has ended')
+    await tab.logIn('cy@example.org', 'the second password')
+    await tab.click('Log out')
+
+    await tab.logIn('ada')
+    await tab.go('users/cy%40example.org')
+    await tab.click('Remove')
+    await tab.fill({ Type: 'cy@example.org' })
+    await tab.submit('Remove')
+    await tab.click('ada', 'link')
+    await tab.click('Revoke')
+    await tab.click('Revoke')
+    await tab.see(/last administrator/)
+  },
+}
