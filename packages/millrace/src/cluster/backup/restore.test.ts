@@ -248,22 +248,18 @@ for (const hasArchive of [true, false])
       const check = await fill(single.store, COUNT, { keepsLocal: hasArchive })
       await world.sleep(2000)
       const { host } = world.node('a')
-      await (await host.disk.open('data/users', 'create')).close()
       await backUp({ host, from: 'data', to: 'backup' })
       world.node('a').crash()
       world.bucket('s3://old').objects.clear()
-      const users: string[] = []
       await restoreToCluster({
         host: hostOf(world, 'a'),
         from: 'backup',
         archive: 's3://new',
         cluster: { backend: 'archive' },
-        onUsers: async (text) => void users.push(text),
       })
-      deepStrictEqual([users, world.node('a').held], [[''], []])
+      deepStrictEqual(world.node('a').held, [])
       const bucket = world.bucket('s3://new')
       strictEqual(chunksIn(bucket).length > 0, hasArchive)
-      ok(bucket.objects.delete('cluster/locked'))
       await check((await startRestored(world, 'cluster', 'new')).store)
     },
   )

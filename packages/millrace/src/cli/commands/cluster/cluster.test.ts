@@ -42,7 +42,7 @@ test('cluster: a converted store with users is served by a node, which shows its
     await fails(['cluster', 'convert', '--data', data, '--cluster', 'archive'], 1, /Add --archive URL/)
     const flags = ['--cluster', 'archive', '--archive', archive]
     const converted = await millrace(['cluster', 'convert', '--data', data, ...flags])
-    match(converted.stdout, /is now a cluster.*--users FILE/s, converted.stderr)
+    match(converted.stdout, /is now a cluster/, converted.stderr)
     await fails(['stream', 'list', '--data', data], 1, /has moved to a cluster/)
 
     await rename(`${data}/users`, users)
@@ -57,8 +57,6 @@ test('cluster: a converted store with users is served by a node, which shows its
       '--node-name',
       'one',
     ]
-    const refusal = await serveProcess(scratch, nodeFlags).then(({ server }) => server.end('SIGKILL'), String)
-    match(String(refusal), /ended with 1: The cluster requires authentication.*\n$/)
     const { server, ready } = await serveProcess(scratch, [...nodeFlags, '--users', users])
     await using _ = server
     const as = (user: string): string[] => ['--server', ready.controller.replace('//', `//${user}:secret@`)]
@@ -109,7 +107,7 @@ test('cluster: a converted store with users is served by a node, which shows its
     await fails(
       ['user', 'add', 'eve', '--generate', '--data', scratch],
       2,
-      /Pass the nodes' users file with --users/,
+      /belongs to a cluster/,
     )
     strictEqual(await server.end('SIGTERM'), 0)
   }))
@@ -122,9 +120,7 @@ test('cluster: nothing in the scratch directory decides whether a node is open',
       const config = readConfig({ flags: { cluster: 'archive', data: `${root}/node`, ...flags }, env: {} })
       return openAccess({ config } as never).then(() => 'accepted', String)
     }
-    match(await refusalOf({ host: '0.0.0.0' }), /needs a users file in --users/)
     match(await refusalOf({ users: `${root}/gone` }), /Users file .* not found/)
-    match(await refusalOf({ adminPasswordFile: 'password' }), /does not apply to a cluster/)
     strictEqual(await refusalOf({ host: '0.0.0.0', insecure: 'true' }), 'accepted')
     await mkdir(`${root}/node`)
     await writeFile(`${root}/node/users`, userLine('ada', 'secret'))

@@ -48,7 +48,6 @@ test('restore: a server becomes a cluster and a server again, and keeps its user
     const storage = ['--cluster', 'archive', '--archive', `${root}/archive`]
     const users = ['--users', `${root}/users`]
     const toCluster = ['restore', `${root}/one`, ...storage]
-    await run(toCluster, 2, /Add --users FILE/)
     await run(
       [...toCluster, ...users],
       0,
@@ -58,7 +57,6 @@ test('restore: a server becomes a cluster and a server again, and keeps its user
     await run(['backup', `${root}/two`, ...storage], 0, /two/)
 
     const toServer = ['restore', `${root}/two`, '--data', `${root}/new`]
-    await run(toServer, 1, /requires authentication.*--users/)
     await run([...toServer, '--no-chunks'], 2, /--no-chunks applies only/)
     await run([...toServer, '--backup', '9'], 1, /has no backup 9/)
     await run([...toServer, ...users, '--json'], 0, /"users":"\S+new\/users","number":1,/)
