@@ -145,7 +145,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The node {{ $labels.instance }} has other users than its peers. Run "millrace cluster status", and copy one users file to all nodes.
+          summary: The node {{ $labels.instance }} has other users than its peers. Run "millrace cluster status", and give all nodes the same --static-users.
 
   # Only the controller's node reports mirrors. Without the instance, an alert continues when the controller moves.
   - name: millrace-mirrors

@@ -9,6 +9,7 @@ import { LIMIT_MS } from '../packages/millrace/src/testing/archive/archive-check
 import { bursts } from '../packages/millrace/src/testing/volumes/bursts.ts'
 import { playClustered } from '../packages/millrace/src/testing/cluster/clustered.ts'
 import { playLoss } from '../packages/millrace/src/testing/cluster/losses.ts'
+import { playStoredUsers } from '../packages/millrace/src/testing/cluster/stored-users.ts'
 import { playCuts } from '../packages/millrace/src/testing/cluster/cuts.ts'
 import { COMBINED, playCombined } from '../packages/millrace/src/testing/combined/scenario.ts'
 import { containers } from '../packages/millrace/src/testing/product/containers.ts'
@@ -46,6 +47,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   containers,
   cuts: playCuts,
   losses: playLoss,
+  users: playStoredUsers,
   copies,
   crashes,
   corruption: async (world) => (await corruption(world)).events,

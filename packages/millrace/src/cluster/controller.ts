@@ -184,6 +184,8 @@ export class ClusterController {
     | 'dialBack'
     | 'health'
     | 'rewrite'
+    | 'users'
+    | 'applyUsers'
     | 'chunks'
     | 'arrivals'
     | 'broker'

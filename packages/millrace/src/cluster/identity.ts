@@ -25,6 +25,8 @@ export const RESTORING_NAME = 'cluster/restoring'
 export const SPARES = 'cluster/spares/'
 /** The name in the certificates of the peer port. */
 export const PEER_NAME = 'peer.millrace'
+export const NO_LOGINS =
+  'The cluster requires authentication, but this node has none. Start it with `millrace serve`, which uses the stored users'
 const SAVES_MAX = 16
 
 export interface ClusterIdentity {
@@ -126,10 +128,11 @@ export async function lockCluster(objects: Objects): Promise<void> {
 }
 
 /** A single node without authentication would open the cluster to everybody. */
-export async function refuseIfLocked(objects: Objects): Promise<void> {
+export async function refuseIfLocked(objects: Objects, { users }: Roster): Promise<void> {
+  if (users !== undefined) throw new ClusterError(NO_LOGINS)
   if ((await objects.read(LOCKED_NAME)) !== undefined)
     throw new ClusterError(
-      `The cluster requires authentication, but this node has none. Give it the users file of the cluster with --users. To turn authentication off, delete the object ${LOCKED_NAME} in ${objects.store.url}`,
+      `The cluster requires authentication, but this node has none. Give it the --static-users or the OIDC settings of the other nodes, or create the user admin with --admin-password-file. To turn authentication off, delete the object ${LOCKED_NAME} in ${objects.store.url}`,
     )
 }
 

@@ -25,7 +25,7 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
-import { IDENTITY_NAME, lockCluster } from './identity.ts'
+import { IDENTITY_NAME, lockCluster, NO_LOGINS } from './identity.ts'
 import { Holds } from './maintenance/hold.ts'
 import { copyOfRunningError, isProofOfCopy, withLocation } from './copies/original.ts'
 import { runObjectCollector } from './copies/run-objects.ts'
@@ -48,13 +48,16 @@ import {
 import { SpareKeeper } from './repair/spares.ts'
 import { Routes } from './routes.ts'
 import { statusOf, Vitals } from './status.ts'
+import type { NodeUsers } from './users/node-users.ts'
+
+export { NodeUsers } from './users/node-users.ts'
 
 /** A bookie may forget a fence after a minute, so a node gives up well before. */
 const SILENT_MS_MAX = 30_000
 const CLOCK_MS_MAX = 30_000
 /** Heartbeats spread the roster. Polling finds one whose proposer died before it could. */
 const POLL_MS = 2000
-/** The time that an operator has to copy a users file to all nodes. */
+/** The time that an operator has to copy a file of static users to all nodes. */
 const USERS_DIFFER_MS = 10_000
 /** Longer than a fail-over of the controller takes. */
 const NO_CONTROLLER_MS = 15_000
@@ -102,6 +105,7 @@ export class ClusterNode {
   readonly store: SegmentStore
   readonly routes: Routes
   readonly peers: Peers
+  readonly users: NodeUsers
   /** Counts since the start. */
   readonly counts = { rejoins: 0, adopted: 0, released: 0 }
   /** The nodes whose users have differed from this node's for a while. */
@@ -180,6 +184,8 @@ export class ClusterNode {
       self: () => this.self,
       silentMs: () => log.progress?.silentMs ?? Infinity,
     })
+    this.users = options.users
+    this.users.peers = this.peers
     this.routes = new Routes({ host, rosters, peers: this.peers, closing, isIsolated: () => this.isIsolated })
     this.#spares = new SpareKeeper({
       objects: opened.objects,
@@ -359,7 +365,7 @@ export class ClusterNode {
       onQuarantined: (id, error) => this.#options.onBroken?.(id, error),
     })
     this.#started = { services, controller, containers }
-    Object.assign(this.#calls, controller.calls, holds.calls, this.#ownCalls)
+    Object.assign(this.#calls, controller.calls, holds.calls, this.users.calls, this.#ownCalls)
   }
 
   /** Resolves once this node has its share of the containers, or after a few seconds. Rejects with `ClusterError`. */
@@ -555,6 +561,8 @@ export class ClusterNode {
           checkRoster(next)
           return admitted(withLocation(next, objects.store, runObject.name), member, kafkaAddress())
         })
+        // A change that was made before the admission has not been sent to this node.
+        await this.users.refresh()
         return tenure
       } catch (error) {
         const mayPass =
@@ -621,6 +629,7 @@ export class ClusterNode {
   #onRoster(roster: Roster, before: Roster): void {
     const { onEvent } = this.#options
     const { self } = this
+    if (roster.users !== before.users && this.#options.logins === undefined) return this.#fail(NO_LOGINS)
     const wasMember = before.members.some(({ run }) => run === this.#tenure?.run.name)
     if (wasMember && self === undefined) this.#stopServing(new Error('Another node has evicted this one'))
     this.#started?.containers.follow(this.#tenure?.ended.signal.aborted === false ? self?.id : undefined)
@@ -687,20 +696,21 @@ export class ClusterNode {
   /** Even leaving would fence a journal and change the roster, which are now those of the other cluster. */
   #onReplaced(): void {
     const { url } = this.#opened.objects.store
-    this.interrupt()
-    this.#options.onFailure?.(
-      new LogError(
-        'fenced',
-        `${url} has a new identity: a cluster was founded, restored or repaired there while this node ran. Restart the node to join that cluster`,
-      ),
+    this.#fail(
+      `${url} has a new identity: a cluster was founded, restored or repaired there while this node ran. Restart the node to join that cluster`,
     )
+  }
+
+  #fail(reason: string): void {
+    this.interrupt()
+    this.#options.onFailure?.(new LogError('fenced', reason))
   }
 
   #compareUsers(): void {
     const nowMs = this.#host.clock.monotonicMs()
     const { users } = this.#started!.services.state()
     const differing = this.peers.all.flatMap(({ member, state }) =>
-      (state?.users ?? users) === users ? [] : [member.name],
+      state?.usersNumber !== this.users.number || (state.users ?? users) === users ? [] : [member.name],
     )
     if (differing.length === 0) this.#usersAgreedMs = nowMs
     else if (nowMs - this.#usersAgreedMs < USERS_DIFFER_MS) return
@@ -735,7 +745,7 @@ export class ClusterNode {
 
     health: async () => ({
       ...this.#vitals.health(this.store, this.peers.all, this.dependencies(), this.#options.tasks.failing()),
-      damaged: [...this.#spares.lost, ...this.#vitals.damaged],
+      damaged: [...this.#spares.lost, ...this.users.damaged, ...this.#vitals.damaged],
     }),
 
     chunks: async ({ segment, after }) => {
@@ -771,6 +781,7 @@ export class ClusterNode {
     )
     const own = {
       version: this.roster.version,
+      usersNumber: this.users.number,
       wallMs: this.#host.clock.now(),
       journal: this.#opened.log.progress,
       failure: this.#opened.selfCheck.failure,

@@ -48,6 +48,7 @@ import { ClusterError, type ClusterEvent, type ClusterOptions } from './options.
 import type { Roster } from './roster.ts'
 import { Rosters } from './rosters.ts'
 import { SelfCheck } from './self-check.ts'
+import type { NodeUsers } from './users/node-users.ts'
 
 const SCRATCH_BYTES_MAX = 8 * 1024 ** 3
 /** Writers wait for the journal, so it must notice the end of an outage soon. */
@@ -60,6 +61,17 @@ export interface NodeOptions extends SegmentStoreOptions {
   readonly tasks: Tasks
   /** Called after `onHeld`. */
   readonly hasAuthentication: () => boolean
+  readonly users: NodeUsers
+  /** Undefined if the server cannot authenticate anybody. */
+  readonly logins:
+    | {
+        /** See `LoginSource`. */
+        readonly initialUsers?: (() => Promise<string>) | undefined
+        readonly isRequired?: boolean | undefined
+        /** Makes the server open `users`, if it has not yet. Never rejects. */
+        load(): Promise<void>
+      }
+    | undefined
   readonly onEvent: (event: ClusterEvent) => void
 }
 
@@ -92,7 +104,7 @@ export interface OpenedNode {
 
 /** Rejects with `ClusterError`, `ObjectStoreError` or `DiskError`, with a message for the operator. */
 export async function openNode(options: NodeOptions): Promise<OpenedNode> {
-  const { host, directory, cluster, onEvent } = options
+  const { host, directory, cluster, users, logins, onEvent } = options
   const { url, localBytesMax } = options.archive ?? {}
   const formatMax = Math.min(cluster.formatMax ?? Infinity, cluster.formatNewest ?? VERSION)
   if (formatMax < VERSION_MIN)
@@ -144,6 +156,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     let roster = await backend.membership.read()
     const format = (roster ?? known)?.format ?? formatMax
     if (format < VERSION_MIN) throw new ClusterError(tooOld(`The cluster of ${bucket.url}`, format))
+    // Before the founding, so that a refused start leaves the archive empty.
+    if ((known ?? roster) === undefined && logins?.initialUsers === undefined) refuseOpenNode(options)
     const wanted = { backend: kind, format: formatMax, containers: options.containers } as const
     const founded = (known ?? roster) === undefined ? await found(host, first, wanted) : undefined
     const identity = known ?? founded?.identity ?? (await readIdentity(first))
@@ -175,10 +189,20 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       await refuseCopy({ host, kind, objects: first, backend, identity, runObject }, roster)
     const lost = roster && (await lostRoster({ objects, backend, checkpoints }, roster))
     if (lost !== undefined) throw lost
-    await (options.hasAuthentication() ? lockCluster(first) : refuseIfLocked(first))
     if (roster === undefined) await markArchive(first, identity.store)
     if (founded?.isFounder === true) onEvent({ kind: 'founded', archive: bucket.url })
     const rosters = new Rosters(backend.membership, roster ?? noRoster(identity))
+    const takenOverAt = roster?.takenOverAt
+    const tasks = options.tasks.child({ signal: closing.signal })
+    await users.start(
+      { host, objects, rosters, takenOverAt, tasks, loadLogins: logins?.load },
+      logins?.initialUsers,
+    )
+    if (options.hasAuthentication() || users.areInUse) await lockCluster(first)
+    else {
+      await refuseIfLocked(first, rosters.current)
+      refuseOpenNode(options)
+    }
 
     const opened: { store?: SegmentStore } = {}
     const { newContainer, ...shared } = sharedByContainers(options, {
@@ -245,7 +269,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     return {
       identity,
       runObject,
-      takenOverAt: roster?.takenOverAt,
+      takenOverAt,
       formatMax,
       backend,
       rosters,
@@ -266,6 +290,13 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     await lock.release()
     throw error
   }
+}
+
+function refuseOpenNode({ logins, hasAuthentication }: NodeOptions): void {
+  if (logins?.isRequired === true && !hasAuthentication())
+    throw new ClusterError(
+      'This node is reachable from the network, but its cluster has no users. Pass --admin-password-file FILE to create the user admin, or a users file with --static-users. To run without authentication, pass --insecure',
+    )
 }
 
 function checkIdentity(

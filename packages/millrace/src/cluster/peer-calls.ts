@@ -11,6 +11,7 @@ import type { JournalProgress } from '../segment-store/shared-log/shared-log.ts'
 import type { CutCalls } from './maintenance/hold.ts'
 import type { Destination } from './peer-port.ts'
 import type { Roster } from './roster.ts'
+import type { UsersVersion } from './users/versions.ts'
 
 export interface PeerCalls extends CutCalls {
   /** Each side sends its roster if the other has an older one. */
@@ -27,6 +28,10 @@ export interface PeerCalls extends CutCalls {
   ): Promise<{ problem?: string; isRefused?: boolean; time?: { record: string; lastMs: number } }>
   /** For `millrace repair`. See `Containers.rewrite`. */
   rewrite(request: { container: number; file: number | undefined }): Promise<{ isBegun: boolean }>
+  /** The latest stored users that the node has. */
+  users(request: object): Promise<{ rosterVersion: number; users?: UsersVersion | undefined }>
+  /** `users` must be committed. The reply says that they, or later ones, are in effect. */
+  applyUsers(request: { roster: Roster; users: UsersVersion }): Promise<object>
   /** For `millrace cluster status`. */
   health(request: object): Promise<NodeHealth>
   /** The node's share of `GET /api/activity`. */
@@ -93,6 +98,8 @@ export interface ServerState {
 export interface NodeState extends ServerState {
   /** Of its roster. */
   readonly version: number
+  /** See `NodeUsers.number`. Only nodes that agree in it can compare their `users`. */
+  readonly usersNumber: number
   readonly wallMs: number
   /** See `SharedLog.progress`. */
   readonly journal: JournalProgress | undefined

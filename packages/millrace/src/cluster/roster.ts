@@ -83,6 +83,8 @@ export interface Roster {
   readonly owners: readonly Owner[]
   /** Fenced journals, for as long as an adoption may replay them. */
   readonly ended: readonly Ended[]
+  /** The name of the object with the stored users. Absent until there are any, and present from then on. */
+  readonly users?: string
   /** The last complete backup has all that was acknowledged before this time. */
   readonly backedUpMs?: number
   /** By container: the checkpoint of its last adoption or release. Rule R1: if the newest has an earlier term, one is lost. */
@@ -95,6 +97,11 @@ export function memberOf({ members }: Roster, id: MemberId | undefined): Member 
   return members.find((member) => member.id === id)
 }
 
+/** Versions of the users are numbered from 1, in the names of their objects. 0 stands for none. */
+export function numberOfUsers(name: string | undefined): number {
+  return Number(/\/(\d{10})-/.exec(name ?? '')?.[1] ?? 0)
+}
+
 /** Applies one of the changes below. Fencing relies on the terms, so a roster with a wrong one must never be proposed. */
 export function nextRoster(roster: Roster, update: (next: Roster) => Roster | undefined): Roster | undefined {
   const version = roster.version + 1
@@ -104,6 +111,10 @@ export function nextRoster(roster: Roster, update: (next: Roster) => Roster | un
   assert(
     next.format >= roster.format && next.lastMember >= roster.lastMember,
     'Formats and member ids never fall',
+  )
+  assert(
+    next.users === roster.users || numberOfUsers(next.users) === numberOfUsers(roster.users) + 1,
+    'Only their next version replaces the users',
   )
   for (const [container, before] of roster.owners.entries()) {
     const { member, term } = next.owners[container]!

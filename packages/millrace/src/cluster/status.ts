@@ -18,7 +18,7 @@ import type { Dependency } from './open.ts'
 import type { ClusterEvent } from './options.ts'
 import type { NodeState } from './peer-calls.ts'
 import type { Peer } from './peers.ts'
-import { CONTROLLER_CONTAINER, type Member, memberOf, type Roster } from './roster.ts'
+import { CONTROLLER_CONTAINER, type Member, memberOf, numberOfUsers, type Roster } from './roster.ts'
 
 const ANSWER_MS_MAX = 2000
 const LOAD_MS = 10_000
@@ -171,7 +171,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
     nodes: nodes.toSorted((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
     problems: [
       ...problemsOfPartition(parts),
-      ...problemsOfCluster(parts, nodes),
+      ...problemsOfCluster(parts),
       ...problemsOfBrokers(roster),
       ...nodes.flatMap((node, nth) => [...problemsOf(node, parts, members[nth]!.last)]),
     ],
@@ -189,18 +189,19 @@ function* problemsOfPartition({ roster, members, seenBy, isIsolated }: StatusPar
   else if (names !== '') yield `A partition makes ${names} leave the cluster. ${remedy}`
 }
 
-function* problemsOfCluster(
-  { roster, members, isMember, seenBy }: StatusParts,
-  nodes: readonly NodeStatus[],
-): Generator<string> {
+function* problemsOfCluster({ roster, members, isMember, seenBy }: StatusParts): Generator<string> {
   if (!isMember) yield `${seenBy} is not a member at the moment, so its view may be out of date`
   const ownerless = roster.owners.filter(({ member }) => memberOf(roster, member) === undefined)
   if (ownerless.length > 0) yield `No node serves ${ownerless.length} of the containers`
-  const known = nodes.filter(({ users }) => users !== undefined)
-  const groups = [...Map.groupBy(known, ({ users }) => users)].map(
+  // A heartbeat may be older than the last change. A node that cannot load the stored users has a failing task.
+  const known = members.filter(
+    ({ last }) => last?.users !== undefined && last.usersNumber === numberOfUsers(roster.users),
+  )
+  const groups = [...Map.groupBy(known, ({ last }) => last!.users)].map(
     ([users, some]) => `${users} on ${some.map(({ name }) => name).join(', ')}`,
   )
-  if (groups.length > 1) yield `The users differ: ${groups.join('; ')}. Copy one users file to all nodes`
+  if (groups.length > 1)
+    yield `The users differ: ${groups.join('; ')}. Give all nodes the same --static-users`
   const stated = members.filter(({ last }) => last?.settings !== undefined)
   for (const setting of Object.keys(stated[0]?.last!.settings ?? {})) {
     // A node of an earlier release does not know a new setting.

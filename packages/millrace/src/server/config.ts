@@ -591,7 +591,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_ADMIN_PASSWORD_FILE',
     key: 'adminPasswordFile',
     argument: 'FILE',
-    help: 'password for the user admin, created at the first start; by default one is generated and printed',
+    help: 'create the user admin with this password, if the store has never had users',
     fallback: undefined,
     parse: parseText,
   },

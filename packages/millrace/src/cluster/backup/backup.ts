@@ -12,6 +12,7 @@ import { openStorage, readCluster, type Storage, type StorageOptions } from '../
 import { ClusterError } from '../options.ts'
 import { backedUp } from '../roster.ts'
 import { Rosters } from '../rosters.ts'
+import { readUsers } from '../users/tool.ts'
 import { copyLog } from './copy-log.ts'
 import { Destination } from './destination.ts'
 import { bytesOf, type Manifest } from './manifest.ts'
@@ -114,6 +115,8 @@ async function copy(storage: Storage, destination: Destination, onProgress: OnPr
     const { cut, objects, journals, signal } = source
     try {
       destination.refuseTruncated(cut)
+      // The roster of the cut was read before its time, and may lack the last change.
+      const users = await readUsers(storage, (await storage.backend.membership.read())!)
       const copied = await copyLog(source, destination, onProgress).catch(async (error: unknown) => {
         if (!isDamage(error) || !(await source.isOutdated())) throw error
       })
@@ -133,6 +136,7 @@ async function copy(storage: Storage, destination: Destination, onProgress: OnPr
         archive: objects.store.url,
         cut,
         pace: journals.pace,
+        users,
         ...copied,
       })
     } finally {

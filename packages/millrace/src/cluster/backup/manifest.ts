@@ -10,6 +10,7 @@ import { type FileNumber, LogError } from '../../segment-store/log/durable-log.t
 import type { Pace } from '../../segment-store/shared-log/backend.ts'
 import { fileName } from '../../segment-store/shared-log/names.ts'
 import type { Cut } from '../maintenance/contents.ts'
+import type { UsersVersion } from '../users/versions.ts'
 
 export const MANIFESTS = 'backups/'
 /** An empty object here says that a backup was completed. It tells a lost manifest from an interrupted run. */
@@ -28,6 +29,8 @@ export interface Manifest {
   readonly archive: string
   readonly cut: Cut
   readonly pace: Pace
+  /** The stored users, as of the cut or a moment later. */
+  readonly users?: UsersVersion | undefined
   /** The checkpoints, and `cluster/locked`. */
   readonly objects: readonly ListedObject[]
   /** The journal files that are replayed, or have bytes that no chunk has. */

@@ -40,7 +40,7 @@ export interface Restorable {
   readonly containers: number
   readonly format: number
   readonly hasAuthentication: boolean
-  /** The text of the users file. A cluster stores none. */
+  /** The text of the stored users. */
   readonly users?: string | undefined
   readonly log: ExportSource
   /** Undefined if the store had no archive. */
@@ -71,7 +71,9 @@ async function ofCluster<T>(choice: BackupChoice, use: (backup: Restorable) => P
       containers: cut.identity.containers,
       format,
       // The manifest decides, because losing an object must not turn authentication off.
-      hasAuthentication: manifest.objects.some(({ name }) => name === LOCKED_NAME),
+      users: manifest.users?.text,
+      hasAuthentication:
+        manifest.users !== undefined || manifest.objects.some(({ name }) => name === LOCKED_NAME),
       archive: { objects, chunks: manifest.chunks },
       log: {
         ...journalBlocks(backup.journals),

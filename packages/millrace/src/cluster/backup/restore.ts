@@ -21,17 +21,17 @@ export interface RestoreOptions extends BackupChoice {
   readonly onProgress?: OnProgress | undefined
 }
 
-export interface ClusterRestoreOptions extends RestoreOptions, StorageOptions {
-  /** Gets the text of the users file in a single server's backup, before anything is written. */
-  readonly onUsers?: (text: string) => Promise<void>
-}
+export type ClusterRestoreOptions = RestoreOptions & StorageOptions
 
 export interface ServerRestoreOptions extends RestoreOptions {
   /** A new or empty data directory. */
   readonly to: string
   /** The URL of an empty archive. Required if the backup has chunks. */
   readonly archive?: string | undefined
-  /** The text of the server's users file. Required if the cluster had authentication, unless `isInsecure` is set. */
+  /**
+   * The text of the server's users file, if the backup has no users. It is then required if the cluster had authentication,
+   * unless `isInsecure` is set.
+   */
   readonly users?: string | undefined
   readonly isInsecure?: boolean | undefined
 }
@@ -44,6 +44,8 @@ export interface Restored {
   readonly bytes: number
   /** Whether the new store requires authentication. */
   readonly hasAuthentication: boolean
+  /** Whether the backup had stored users, which the new store has now. */
+  readonly hasUsers: boolean
 }
 
 /**
@@ -57,13 +59,12 @@ export interface Restored {
 export function restoreToCluster(options: ClusterRestoreOptions): Promise<Restored> {
   return withRestorable(options, async (backup) => {
     const { number, atMs, users, hasAuthentication } = backup
-    if (users !== undefined) await options.onUsers?.(users)
     const storage = await openStorage(options)
     try {
       const bytes = await restoreIntoCluster({ ...storage, url: options.cluster.backend }, backup, (sink) =>
         copy(options, backup, storage.objects, sink),
       )
-      return { number, atMs, bytes, hasAuthentication }
+      return { number, atMs, bytes, hasAuthentication, hasUsers: users !== undefined }
     } finally {
       await storage.close()
     }
@@ -75,17 +76,17 @@ export function restoreToCluster(options: ClusterRestoreOptions): Promise<Restor
  * target is not empty, and with `ClusterError` if `archive` or `users` is missing.
  */
 export function restoreToServer(options: ServerRestoreOptions): Promise<Restored> {
-  const { host, from, to, users } = options
+  const { host, from, to } = options
   const target = { disk: host.disk, directory: to }
   return withRestorable(options, async (backup) => {
-    const { number, atMs, containers, format: version } = backup
+    const { number, atMs, containers, format: version, users = options.users } = backup
     if (options.archive === undefined && (backup.archive?.chunks.length ?? 0) > 0)
       throw new ClusterError(
         `The backup in ${from} has chunks, so the new store needs an archive. Add --archive with an empty prefix or directory`,
       )
     if (backup.hasAuthentication && users === undefined && options.isInsecure !== true)
       throw new ClusterError(
-        `The backup in ${from} is of a cluster that requires authentication, but it has no users. Pass the cluster's users file with --users. To restore a store without users, pass --insecure`,
+        `The backup in ${from} is of a cluster that requires authentication, but it has no users. Pass the nodes' static users with --users. To restore a store without users, pass --insecure`,
       )
     return restoreInto({ ...options, original: backup }, async (objects) => {
       const storeId = host.random.bytes(16)
@@ -93,7 +94,13 @@ export function restoreToServer(options: ServerRestoreOptions): Promise<Restored
       if (users !== undefined) await restoreUsers(host.disk, to, users)
       await markBegun(target)
       await writeIdentity(target, { storeId, containers, version })
-      return { number, atMs, bytes, hasAuthentication: users !== undefined }
+      return {
+        number,
+        atMs,
+        bytes,
+        hasAuthentication: users !== undefined,
+        hasUsers: backup.users !== undefined,
+      }
     })
   })
 }

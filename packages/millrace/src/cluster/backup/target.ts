@@ -15,6 +15,7 @@ import { createIdentity, firstRoster, lockCluster, RESTORING_NAME } from '../ide
 import type { Storage } from '../maintenance/storage.ts'
 import { ClusterError } from '../options.ts'
 import type { Roster } from '../roster.ts'
+import { createVersion, firstVersion, markCommitted } from '../users/versions.ts'
 import type { Restorable } from './restorable.ts'
 
 interface Target extends Storage {
@@ -49,11 +50,21 @@ export async function restoreIntoCluster<T>(
   })
   await markArchive(objects, store)
   await checkStorage(objects, host.random)
+  const users = backup.users === undefined ? undefined : firstVersion(backup.users, instance)
   // The new files must not have the numbers of the backup's.
-  const member = await reserveMember(target, { ...first, instance, lastMember: lastMember + 1 })
+  const member = await reserveMember(target, {
+    ...first,
+    instance,
+    lastMember: lastMember + 1,
+    ...(users && { users: users.name }),
+  })
   // The URL may be that of the server's lost archive.
   if (backup.kind === 'server') await endRosters(objects, term + 1)
   if (backup.hasAuthentication) await lockCluster(objects)
+  if (users !== undefined) {
+    await createVersion(objects, users)
+    await markCommitted(objects, users.name)
+  }
   const result = await fill(journalSink({ host, format, journals, member, checkpoints, number: member }))
   // BookKeeper keeps the last file of a journal that is not fenced.
   for (let one = lastMember + 1; one <= member; one++) await journals.fence(one)

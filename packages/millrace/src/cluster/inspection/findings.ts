@@ -12,6 +12,7 @@ export interface Damage {
     | 'identity'
     | 'store'
     | 'roster'
+    | 'users'
     | 'checkpoint'
     | 'record'
     | 'envelope'

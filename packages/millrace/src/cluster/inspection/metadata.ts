@@ -1,4 +1,4 @@
-/** Checks the objects that describe a cluster as a whole: its identity, `store`, the rosters, and the ends of journals. */
+/** Checks the objects that describe a cluster as a whole: its identity, `store`, the rosters, the users, and the ends of journals. */
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
 import { markOf, STORE_NAME } from '../../segment-store/archive/ownership.ts'
@@ -11,6 +11,7 @@ import { lostRoster } from '../lost-roster.ts'
 import { readCluster, type Storage } from '../maintenance/storage.ts'
 import { ClusterError } from '../options.ts'
 import type { Roster } from '../roster.ts'
+import { readUsers } from '../users/tool.ts'
 import { damaged, damageOf, type Findings } from './findings.ts'
 
 const READS_MAX = 32
@@ -53,6 +54,8 @@ export async function checkMetadata(storage: Storage, findings: Findings): Promi
     )
 
   let newest: Roster | undefined
+  /** Undefined if a later roster is lost. */
+  let current: Roster | undefined
   try {
     newest = await backend.membership.read()
     // Wrong options and unknown formats are no damage.
@@ -60,7 +63,8 @@ export async function checkMetadata(storage: Storage, findings: Findings): Promi
       await readCluster(storage)
     const lost = newest && (await lostRoster(storage, newest))
     if (lost !== undefined) throw lost
-    if (newest === undefined) {
+    if (newest !== undefined) current = newest
+    else {
       const object = ROSTERS.slice(0, -1)
       findings.add({
         object,
@@ -75,6 +79,11 @@ export async function checkMetadata(storage: Storage, findings: Findings): Promi
   }
   const isIntact = findings.damage.size === 0
   const roster = newest ?? (await backend.membership.lastIntact()).roster
+  if (current !== undefined)
+    await readUsers(storage, current).catch((error: unknown) => {
+      if (!isDamage(error)) throw error
+      findings.add(damageOf('users', error))
+    })
   if (kind === 'archive') await checkHistory(storage, findings)
 
   const store = (identity ?? roster)?.store ?? /"store":"([\da-f]{16})"/.exec(String(mark))?.[1]

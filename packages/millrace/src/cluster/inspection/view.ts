@@ -14,6 +14,7 @@ import { type CutSource, dropArchived, type ReadContainer, readContainers } from
 import { takeCut } from '../maintenance/cut.ts'
 import { openStorage, readCluster, type StorageOptions } from '../maintenance/storage.ts'
 import type { Roster } from '../roster.ts'
+import { clusterUsers } from '../users/tool.ts'
 import { sizesOfCheckpoints } from './check-log.ts'
 import { JournalFile, recordsOf, replayedFiles } from './journal-file.ts'
 import type { VerifyBackupsOptions } from './verify-backups.ts'
@@ -36,6 +37,14 @@ export async function readRoster(options: ClusterSource): Promise<Roster> {
   } finally {
     await storage.close()
   }
+}
+
+/** The text of the stored users, if there are any. */
+export async function readStoredUsers(options: ClusterSource): Promise<string | undefined> {
+  if (!('url' in options)) return clusterUsers(options).read()
+  const backup = await openBackup(options.host, options.url, options)
+  backup.close()
+  return backup.manifest.users?.text
 }
 
 /** Resolves with the messages about the damage that `use` came across. Rejects as `takeCut` or `openBackup` does. */

@@ -6,11 +6,10 @@
 import { anyOf, pause, sleep, withDeadline } from '../../base/concurrency/waiting.ts'
 import { showAddress } from '../../base/host.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { LogError } from '../../segment-store/log/durable-log.ts'
-import { rosterName } from '../../segment-store/shared-log/names.ts'
 import type { Ended } from '../../segment-store/shared-log/replay.ts'
 import { copyOfRunningError, isProofOfCopy } from '../copies/original.ts'
 import type { ClusterIdentity } from '../identity.ts'
+import { requireStoredRoster } from '../lost-roster.ts'
 import type { Member, Roster } from '../roster.ts'
 import type { Cut, CutSource } from './contents.ts'
 import { type CutCalls, type Held, PAUSE_MS } from './hold.ts'
@@ -84,7 +83,10 @@ async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'ident
   const before = (await backend.membership.read())!
   const owners = before.members.filter(({ id }) => before.owners.some(({ member }) => member === id))
   const replies = await nodes.hold(before.members)
-  await requireNewest(storage, replies)
+  await requireStoredRoster(
+    storage,
+    Math.max(0, ...replies.map((reply) => (reply instanceof Error ? 0 : reply.version))),
+  )
   const isRunning = replies.some((reply) => !(reply instanceof Error))
   let problem: string | undefined
   for (const owner of owners) {
@@ -113,18 +115,6 @@ async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'ident
 function ownershipOf({ owners, saved }: Roster, container: number): string {
   const { member, term } = owners[container]!
   return `${member} ${term} ${saved?.[container]?.term ?? 0}`
-}
-
-/** A roster that has changed no owner leaves no trace in other objects, so only the nodes can tell that it is lost. */
-async function requireNewest({ backend, objects }: Storage, replies: Replies<'hold'>): Promise<void> {
-  const known = Math.max(0, ...replies.map((reply) => (reply instanceof Error ? 0 : reply.version)))
-  if (known <= (await backend.membership.read())!.version) return
-  const path = rosterName(known)
-  throw new LogError(
-    'not-found',
-    `The roster ${path} of ${objects.store.url} is missing, but a node uses it. Run \`millrace repair\``,
-    { path },
-  )
 }
 
 async function isAnyAlive({ host, backend }: Storage, members: readonly Member[]): Promise<boolean> {

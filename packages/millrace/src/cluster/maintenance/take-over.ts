@@ -10,12 +10,14 @@ import { STORE_NAME } from '../../segment-store/archive/ownership.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
 import { chunksOf } from '../../segment-store/backup/chunks.ts'
 import { VERSION } from '../../segment-store/identity.ts'
+import { isDamage } from '../../segment-store/shared-log/record.ts'
 import type { Ended } from '../../segment-store/shared-log/replay.ts'
 import { findRunningMember, isListed, type OriginalParts } from '../copies/original.ts'
 import { RunObject } from '../copies/run-objects.ts'
 import type { ClusterIdentity } from '../identity.ts'
 import { ClusterError } from '../options.ts'
 import { evicted, type Member, nextRoster, type Roster } from '../roster.ts'
+import { readUsers } from '../users/tool.ts'
 import { readContainers } from './contents.ts'
 import { identityIfIntact } from './peers.ts'
 import { readCluster, type Storage } from './storage.ts'
@@ -132,6 +134,9 @@ async function requireComplete(storage: Storage, identity: ClusterIdentity, rost
       { cause },
     )
   if ((await objects.read(STORE_NAME)) === undefined) throw incomplete(STORE_NAME)
+  await readUsers(storage, roster).catch((error: unknown) => {
+    throw isDamage(error) ? incomplete(error.path!, error) : error
+  })
   const listed = await storage.checkpoints.list()
   const checkpoints = roster.owners.map((_, id) => listed.get(id)?.at(-1))
   const cut = { identity, roster, checkpoints, ended: roster.ended, atMs: host.clock.now() }

@@ -1,15 +1,17 @@
-/** Puts back the chunks, checkpoints and journal records that any backup in a destination has. Nodes may run meanwhile. */
+/** Puts back the users, chunks, checkpoints and journal records that any backup in a destination has. Nodes may run meanwhile. */
 import { parseChunkName } from '../../segment-store/archive/chunk-format.ts'
 import { putBackChunks, type PutBackListeners } from '../../segment-store/backup/chunks.ts'
 import { VERSION } from '../../segment-store/identity.ts'
 import { memberOfFile } from '../../segment-store/shared-log/backend.ts'
 import { type CheckpointId, checkpointName, Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
 import { fileName, fileOf, truncationError } from '../../segment-store/shared-log/names.ts'
+import type { OpenedBackup } from '../backup/open.ts'
 import { type Damage, damageOf } from '../inspection/findings.ts'
 import { type CutSource, readContainers, truncatedSince } from '../maintenance/contents.ts'
 import { takeCut } from '../maintenance/cut.ts'
 import { readCluster, type Storage } from '../maintenance/storage.ts'
 import { ClusterError } from '../options.ts'
+import { putBackUsers } from '../users/tool.ts'
 import { putBackRecords } from './records.ts'
 
 interface PutBack {
@@ -22,7 +24,7 @@ interface PutBack {
 /** Rejects with `ClusterError` for the backup of another store. */
 export async function putBack(
   storage: Storage,
-  backup: CutSource,
+  backup: OpenedBackup,
   damage: readonly Damage[],
   { onProgress, onPartial }: PutBackListeners,
 ): Promise<PutBack> {
@@ -41,6 +43,12 @@ export async function putBack(
     { from: backup.objects, to: storage.objects, store: identity.store, onProgress, onPartial },
     chunks,
   )
+  // Only the very version that is lost, because an earlier one has users that were revoked since.
+  const { users } = backup.manifest
+  if (users !== undefined && damage.some(({ object }) => object === users.name)) {
+    await putBackUsers(storage, users)
+    done.push(users.name)
+  }
   if (!isOwn) return { done, truncated: [] }
   const live = await takeCut(storage)
   try {

@@ -13,7 +13,8 @@ import { lostRoster } from '../lost-roster.ts'
 import { identityIfIntact, requireOriginal } from '../maintenance/peers.ts'
 import type { Storage } from '../maintenance/storage.ts'
 import { ClusterError } from '../options.ts'
-import { evicted, memberOf, NOBODY, type Roster } from '../roster.ts'
+import { evicted, memberOf, NOBODY, numberOfUsers, type Roster } from '../roster.ts'
+import { lastCommitted } from '../users/versions.ts'
 import { readSpare } from './spares.ts'
 
 /** Without any roster, the versions and members that left no object are unknown. They are far fewer than this. */
@@ -111,6 +112,8 @@ export async function rebuildRoster(storage: Storage): Promise<void> {
     if (end === 'alive') throw runningError(roster, member)
     roster = evicted(roster, { member, end }) ?? { ...roster, ended: [...roster.ended, { member, end }] }
   }
+  const users = await lastCommitted(objects)
+  if (numberOfUsers(users) > numberOfUsers(roster.users)) roster = { ...roster, users: users! }
   // Each lost roster may have admitted a member that has no file.
   const margin = intact.roster === undefined ? MARGIN : Math.min(used - roster.version, MARGIN)
   const lastMember = Math.max(roster.lastMember, ...writers) + margin

@@ -6,6 +6,7 @@ import { openBackup, type OpenedBackup } from '../backup/open.ts'
 import type { Damage, Report } from '../inspection/findings.ts'
 import { verifyCluster } from '../inspection/verify.ts'
 import { openStorage, type Storage, type StorageOptions } from '../maintenance/storage.ts'
+import { rebuildUsers } from '../users/tool.ts'
 import { putBack } from './put-back.ts'
 import { putBackSpare, rebuildIdentity, rebuildRoster, rebuildStore } from './rebuild.ts'
 import { finishStaged, listStaged, rebuildEnvelope } from './records.ts'
@@ -107,6 +108,7 @@ async function scan(options: StorageOptions & RepairOptions, storage: Storage): 
 async function rebuild(storage: Storage, damage: Damage): Promise<boolean> {
   const { kind, object } = damage
   if (kind === 'checkpoint' || kind === 'record') return rewriteByOwners(storage, damage)
+  if (kind === 'users') return rebuildUsers(storage, object)
   if (kind === 'envelope') return rebuildEnvelope(storage, positionOf(object)!)
   if (kind === 'identity') await rebuildIdentity(storage)
   else if (kind === 'store') await rebuildStore(storage)

@@ -3,7 +3,7 @@ import { budgetOf } from '../../admission/budget.ts'
 import type { Host } from '../../base/host.ts'
 import { Locations } from '../../client/wire/locations.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
-import type { ClusterNode } from '../../cluster/node.ts'
+import type { ClusterNode, NodeUsers } from '../../cluster/node.ts'
 import type { Controller } from '../../controller/controller.ts'
 import { ReaderWatch } from '../../controller/group/reader-watch.ts'
 import { GroupReplicas } from '../../controller/group/replicas.ts'
@@ -50,21 +50,26 @@ export interface ServedStore extends OpenStore {
 export async function openStore(context: Context): Promise<OpenStore> {
   const { options, host, shutdown, tasks, onEvent } = context
   let ports: Ports = {}
-  const storeOptions = storeOptionsOf({ ...options, host, onEvent }, async () => {
-    ports = await openPorts(context)
-  })
+  const storeOptions = (users?: NodeUsers): SegmentStoreOptions =>
+    storeOptionsOf({ ...options, host, onEvent }, async () => {
+      ports = await openPorts(context, users)
+    })
   if (options.cluster === undefined) {
-    const store = await openSegmentStore({ ...storeOptions, tasks })
+    const store = await openSegmentStore({ ...storeOptions(), tasks })
     shutdown.add('parts', () => store.close())
     for (const { id, failure } of store.containers)
       if (failure !== undefined) onEvent({ kind: 'container-shut', container: id, error: failure })
     return { ...ports, store, node: undefined }
   }
-  const { ClusterNode } = await import('../../cluster/node.ts')
+  const { ClusterNode, NodeUsers } = await import('../../cluster/node.ts')
+  const users = new NodeUsers()
+  const logins = options.listen?.logins
   const node = await ClusterNode.open({
-    ...storeOptions,
+    ...storeOptions(users),
     tasks,
     cluster: options.cluster,
+    users,
+    logins: logins && { ...logins, load: () => ports.access!.loadIfWanted() },
     hasAuthentication: () => ports.access?.requiresLogin() ?? false,
     onEvent: (event) => onEvent({ kind: 'cluster', event }),
   })
@@ -114,7 +119,7 @@ export async function serveStore(
   return { ...opened, segmentServer, insideHost, segments, validator, groupReplicas, readers }
 }
 
-async function openPorts(context: Context): Promise<Ports> {
+async function openPorts(context: Context, clusterUsers: NodeUsers | undefined): Promise<Ports> {
   const { options, host, admission, streamTokens, shutdown, onEvent, onBroken, onFailure } = context
   const { listen, data } = options
   const ports: Ports = {}
@@ -126,6 +131,7 @@ async function openPorts(context: Context): Promise<Ports> {
     ports.access = await AccessControl.open({
       host,
       logins: listen.logins,
+      clusterUsers,
       streamTokens,
       onAudit: (event) => onEvent({ kind: 'audit', event }),
       listeners: () => ports.listeners,

@@ -3,4 +3,9 @@ export { isClusterBackup, listBackups } from '../../cluster/backup/open.ts'
 export type { Damage, Report } from '../../cluster/inspection/findings.ts'
 export { verifyCluster } from '../../cluster/inspection/verify.ts'
 export { verifyBackups } from '../../cluster/inspection/verify-backups.ts'
-export { type ClusterSource, inspectCluster, readRoster } from '../../cluster/inspection/view.ts'
+export {
+  type ClusterSource,
+  inspectCluster,
+  readRoster,
+  readStoredUsers,
+} from '../../cluster/inspection/view.ts'

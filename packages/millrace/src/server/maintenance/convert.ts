@@ -4,6 +4,8 @@
  * The file `moved` is the commit point. Before it exists, the directory is still a complete store, and a new attempt starts
  * over under new names. Afterwards the directory is refused, and only idempotent steps remain.
  */
+import { parseUsers } from '../../access/users.ts'
+import { FileUserStorage } from '../../access/users/file-storage.ts'
 import type { Host } from '../../base/host.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { Tasks } from '../../base/concurrency/tasks.ts'
@@ -18,6 +20,7 @@ import { openStorage } from '../../cluster/maintenance/storage.ts'
 import { kindOf } from '../../cluster/open.ts'
 import { ClusterError, type ClusterOptions } from '../../cluster/options.ts'
 import type { Roster } from '../../cluster/roster.ts'
+import { createVersion, firstVersion, markCommitted } from '../../cluster/users/versions.ts'
 import { readArchiveFile, readOwnArchiveFile } from '../../segment-store/archive/archive-file.ts'
 import { padded } from '../../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
@@ -49,7 +52,9 @@ export interface ConvertOptions {
   /** Default: the archive that the store has. */
   readonly archive?: string | undefined
   readonly cluster: Pick<ClusterOptions, 'backend' | 'quorum' | 'tls'>
-  /** The server had authentication from outside its directory: another users file, or an OIDC provider. */
+  /** The path of the users file that the cluster stores. Default: the one in the directory, if it exists. */
+  readonly users?: string | undefined
+  /** The server had static users or an OIDC provider. */
   readonly hasAuthentication?: boolean | undefined
   readonly signal?: AbortSignal | undefined
   /** `archive` uploads the events that are not archived yet. `journal` copies the bytes that cannot be archived. */
@@ -74,6 +79,8 @@ interface Moved {
   readonly instance: string
   /** Wrote the journal. */
   readonly member: MemberId
+  /** See `Roster.users`. */
+  readonly users?: string | undefined
   readonly hasAuthentication: boolean
 }
 
@@ -121,6 +128,8 @@ async function move(parts: Parts): Promise<Moved> {
   const { host, directory, archive, cluster, objects, backend } = parts
   const target = { disk: host.disk, directory }
   if ((await backend.membership.read()) !== undefined) throw takenError(parts)
+  // Fails before the long steps. The users can still change until the directory is locked.
+  await readUsers(parts)
   await archiveAll(parts)
   const lock = await host.disk.lock(directory, HOLDER)
   try {
@@ -150,6 +159,9 @@ async function move(parts: Parts): Promise<Moved> {
     const written = new Set((await backend.journals.list()).map(memberOfFile))
     for (const one of written) if (one <= member) await backend.journals.fence(one)
     const { containers, version: format } = identity
+    const text = await readUsers(parts)
+    const users = text === undefined ? undefined : firstVersion(text, host.random.bytes(8).toString('hex'))
+    if (users !== undefined) await createVersion(objects, users)
     const moved: Moved = {
       archive,
       cluster: cluster.backend,
@@ -157,14 +169,22 @@ async function move(parts: Parts): Promise<Moved> {
       identity: { store, containers, backend: kindOf(cluster), format, firstVersion: term + 2 },
       instance: publicIdOf(identity),
       member,
-      hasAuthentication:
-        parts.hasAuthentication === true || (await host.disk.list(directory)).includes(USERS_NAME),
+      hasAuthentication: parts.hasAuthentication === true || users !== undefined,
+      users: users?.name,
     }
     await replaceFile(target, MOVED_NAME, [Buffer.from(`${JSON.stringify(moved)}\n`)])
     return moved
   } finally {
     await lock.release()
   }
+}
+
+async function readUsers({ host, directory, users }: Parts): Promise<string | undefined> {
+  const path = users ?? `${directory}/${USERS_NAME}`
+  const text = await new FileUserStorage(host, path).read()
+  if (text !== undefined) parseUsers(text, path)
+  else if (users !== undefined) throw new ClusterError(`Users file ${path} not found. Check --users`)
+  return text
 }
 
 /** Runs the store until its archive has all events that it can take. The archiver also finds old copies and lost chunks. */
@@ -208,7 +228,10 @@ async function archiveAll(parts: Parts): Promise<void> {
 }
 
 /** No node starts before the identity exists, so that comes last. */
-async function finish(parts: Parts, { identity, instance, member, hasAuthentication }: Moved): Promise<void> {
+async function finish(
+  parts: Parts,
+  { identity, instance, member, hasAuthentication, users }: Moved,
+): Promise<void> {
   const { host, directory, objects, backend } = parts
   // A killed attempt may have left the file `moved` undurable.
   await host.disk.syncDirectory(directory)
@@ -225,8 +248,10 @@ async function finish(parts: Parts, { identity, instance, member, hasAuthenticat
       ...firstRoster(host, identity, objects.store.url),
       instance,
       lastMember: member,
+      ...(users !== undefined && { users }),
     })
   if ((await backend.membership.read())?.store !== identity.store) throw takenError(parts)
+  if (users !== undefined) await markCommitted(objects, users)
   await createIdentity(objects, identity)
 }
 

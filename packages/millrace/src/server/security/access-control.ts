@@ -7,6 +7,8 @@ import type { AuditEvent, checkRight } from '../../access/guarded-calls.ts'
 import type { OpenLogins } from '../../access/identity.ts'
 import type { ScramKeys, ScramMechanism } from '../../access/scram.ts'
 import type { UserAdmin } from '../../access/users/admin.ts'
+import type { UserStorage } from '../../access/users/storage.ts'
+import type { NodeUsers } from '../../cluster/node.ts'
 import type { Connection, Host, Timer } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
@@ -32,7 +34,13 @@ export interface LoginSource {
   readonly file?: string
   /** Polled every second. `open` is called once it returns true. If absent, `open` is called at startup. */
   readonly isWanted?: (() => boolean) | undefined
+  /** On a node: returns the text of the first users, if its cluster has never stored any. */
+  readonly initialUsers?: (() => Promise<string>) | undefined
+  /** On a node: refuse to start without authentication. */
+  readonly isRequired?: boolean | undefined
   open(options: {
+    /** On a node: the cluster's stored users. `open` is also called as soon as there are any. */
+    readonly storage?: UserStorage | undefined
     /** Call with the principals whose permissions may have changed. See `DelegationTokens.revokeForPrincipal`. */
     readonly onChange: (names: readonly string[]) => void
     /** The server is already running, so an invalid users file must not stop it. */
@@ -45,6 +53,7 @@ export interface LoginSource {
 export interface AccessControlOptions {
   readonly host: Host
   readonly logins: LoginSource
+  readonly clusterUsers?: NodeUsers | undefined
   readonly streamTokens: StreamTokens
   readonly onAudit: (event: AuditEvent) => void
   /** Returns the listeners once they are open. */
@@ -115,7 +124,20 @@ export class AccessControl {
     }
   }
 
+  /** Clients give up when their credentials are rejected, so a node that cannot check them asks for a retry. */
   readonly identify: Identify = async (...call) => {
+    const [authorization, , peer] = call
+    if (this.#options.clusterUsers?.areKnown !== false || (authorization ?? peer) === undefined)
+      return this.#identify(...call)
+    const identity = await this.#identify(...call).catch(() => undefined)
+    if (identity !== undefined) return identity
+    throw new ControllerError(
+      'unavailable',
+      "This node has not loaded the cluster's users. If that lasts, see the node's log",
+    )
+  }
+
+  readonly #identify: Identify = async (...call) => {
     if (this.#loaded === undefined && this.#isRefusingAll) {
       await this.#loading?.catch(() => undefined)
       if (this.#loaded === undefined)
@@ -225,7 +247,7 @@ export class AccessControl {
    */
   readonly identifyNeighbour: Identify = async (authorization) => {
     if (authorization === undefined) return undefined
-    await this.#loadIfWanted()
+    await this.loadIfWanted()
     await this.#loaded?.logins.refresh()
     return undefined
   }
@@ -300,9 +322,11 @@ export class AccessControl {
     this.#loaded?.logins.close()
   }
 
-  async #loadIfWanted(): Promise<void> {
+  /** Never rejects. After a failure all clients are refused, until a retry succeeds. */
+  async loadIfWanted(): Promise<void> {
     if (this.#loaded !== undefined) return
-    this.#isRefusingAll ||= this.#options.logins.isWanted?.() === true
+    this.#isRefusingAll ||=
+      this.#options.clusterUsers?.exist === true || this.#options.logins.isWanted?.() === true
     if (!this.#isRefusingAll) return
     try {
       await (this.#loading ??= this.#load({ isLate: true }).finally(() => (this.#loading = undefined)))
@@ -318,7 +342,11 @@ export class AccessControl {
     const { host, logins: source, onAudit } = this.#options
     const { DelegationTokens } = await import('../../access/delegation-tokens.ts')
     const { admitCallers, checkRight, guardCalls } = await import('../../access/guarded-calls.ts')
-    const logins = await source.open({ onChange: (names) => this.#renew(names), isLate })
+    const logins = await source.open({
+      onChange: (names) => this.#renew(names),
+      isLate,
+      storage: this.#options.clusterUsers,
+    })
     if (this.#closed) return logins.close()
     const tokens = new DelegationTokens(host, () => logins.isAuthEnabled)
     this.#loaded = {
@@ -358,7 +386,7 @@ export class AccessControl {
     this.#recentChanges.clear()
     if (this.#segmentServer === undefined) return
     if (this.#tokens.areNeeded) this.#segmentServer.checkTokens(changed)
-    void this.#loadIfWanted()
+    void this.loadIfWanted()
     this.#timer = this.#options.host.clock.setTimer(CHECK_MS, () => this.#check(), { weak: true })
   }
 }

@@ -61,6 +61,8 @@ export class BucketMonitor {
 
   #onRemoved(name: string, position: Position | undefined, content: Buffer): void {
     if (name.startsWith('streams/')) return
+    if (name.startsWith('cluster/users/'))
+      return ok(!name.startsWith(this.roster!.users!), `U3: the current ${name} was removed`)
     if (position === undefined) {
       const container = CHECKPOINT.exec(name)?.[1]
       ok(container !== undefined, `${name} was removed`)

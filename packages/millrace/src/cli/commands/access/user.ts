@@ -19,7 +19,8 @@ import { addUsersVerb, type UsersOptions, type UsersTarget, withUsers } from './
 
 const HELP = `
 With --server, an administrator manages the users of a running server or cluster, and any user can change their own password.
-With --data or --users, the command edits a file, and needs no login.
+With --data or --users, the command edits a file, and needs no login. With --cluster and --archive, it edits the users in a
+cluster's storage, whether or not nodes run.
 
 A server requires authentication as soon as it has a user. Changes take effect within seconds, without a restart.
 To keep running clients connected, prepare the users in another file with --users, give the clients their credentials,
@@ -59,7 +60,7 @@ export function actionOf<Options extends UsersOptions, Args extends unknown[]>(
 ): (...given: unknown[]) => Promise<void> {
   return (...given) => {
     const options = given.at(-2) as Options
-    return withUsers(options, (target) =>
+    return withUsers(terminal, options, (target) =>
       verb({ terminal, options, target }, ...(given.slice(0, -2) as Args)),
     )
   }

@@ -1,8 +1,6 @@
 /** Reads and atomically updates the users file, even while a server uses it. */
 import { readFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
-import type { Users } from '../../../access/users.ts'
-import { editUsers } from '../../../access/users/changes.ts'
 import { FileUserStorage } from '../../../access/users/file-storage.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { textOfFile } from '../../../base/parsing/text.ts'
@@ -24,14 +22,6 @@ export function usersFile({ data, users }: Paths): Pick<FileUserStorage, 'name' 
     read: () => file.read(),
     update: (edit) => file.update(edit).then(() => tellServer(data)),
   }
-}
-
-/** `change` returns the new text of the file, and may be called twice. If it throws, nothing is changed. */
-export async function changeUsers(
-  paths: Paths,
-  change: (users: Users, text: string) => string,
-): Promise<void> {
-  await editUsers(usersFile(paths), (text, users) => change(users, text))
 }
 
 /** Rejects if the file does not exist. */

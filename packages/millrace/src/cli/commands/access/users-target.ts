@@ -1,4 +1,4 @@
-/** Decides whose users `millrace user` and `millrace token` manage: those of a running server, or of a file. */
+/** Decides whose users `millrace user` and `millrace token` manage: those of a running server, a cluster's storage, or a file. */
 import { existsSync } from 'node:fs'
 import { Command, Option } from 'commander'
 import { parseUsers } from '../../../access/users.ts'
@@ -12,12 +12,17 @@ import { refuseIfUnusable } from '../../../server/directory/cluster-directory.ts
 import { usersOption } from '../../data-option.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'
+import type { Terminal } from '../../terminal.ts'
+import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } from '../recovery/storage.ts'
 import { readUsersFile, usersFile } from './users-file.ts'
 
-/** `data` is undefined if the command goes to a server. */
+/** `data` is undefined if the command goes to a server or to `storage`. */
 export interface UsersOptions extends ServerOption {
   readonly users?: string
   readonly staticUsers?: string
+  readonly storage?: NamedStorage
+  /** Of `user import`. */
+  readonly replace?: boolean
   readonly json?: boolean
 }
 
@@ -45,7 +50,7 @@ export function addUsersVerb(
   optionOf('--server').defaultValueDescription = 'edit the users file'
   optionOf('--data').description =
     `edit the users file in this data directory (default: ${fallback}, env: ${env})`
-  return verb
+  return addStorageOptions(verb)
     .addOption(usersOption())
     .addOption(
       new Option(
@@ -59,29 +64,50 @@ export function addUsersVerb(
 /** Flags win over variables, and among the variables those that name files win over `MILLRACE_SERVER`. */
 function chooseTarget(verb: Command): void {
   const { env } = process
-  const { data, users, staticUsers } = verb.opts<UsersOptions>()
+  const flags = verb.opts<UsersOptions & StorageFlags>()
+  const { data, users, staticUsers } = flags
   const isFlag = (key: string): boolean => verb.getOptionValueSource(key) === 'cli'
   if (isFlag('server')) {
-    const idle = (['data', 'users', 'staticUsers'] as const).find(isFlag)
+    const idle = (['data', 'users', 'staticUsers', 'cluster', 'archive'] as const).find(isFlag)
     if (idle === undefined) return
     throw new CommandError(
       Exit.usage,
       `${SETTINGS[idle].flag} has no effect with --server. Remove one of them`,
     )
   }
-  const [file, directory] = [env['MILLRACE_CONFIG'], data ?? env[SETTINGS.data.env]]
-  if (env['MILLRACE_SERVER'] && !(directory || users || file)) return
+  const [file, directory] = [flags.config ?? env['MILLRACE_CONFIG'], data ?? env[SETTINGS.data.env]]
+  const namesStorage = isFlag('cluster') || isFlag('archive')
+  if (env['MILLRACE_SERVER'] && !(directory || users || file || namesStorage)) return
   const config = file ? readConfig({ flags: { data }, env, file }) : undefined
+  const mayBeCluster = namesStorage || (!isFlag('users') && (config?.cluster ?? env[SETTINGS.cluster.env]))
+  const storage = mayBeCluster ? storageOf(flags) : undefined
+  if (storage !== undefined) {
+    verb.setOptionValue('storage', storage)
+    // As for a node, the users file has the static users.
+    verb.setOptionValue('staticUsers', staticUsers || users || config?.staticUsers || config?.users)
+    return
+  }
   verb.setOptionValue('data', config?.data ?? (directory || SETTINGS.data.fallback))
   verb.setOptionValue('users', users || config?.users)
   verb.setOptionValue('staticUsers', staticUsers || config?.staticUsers)
 }
 
 export async function withUsers<T>(
+  terminal: Terminal,
   options: UsersOptions,
   run: (target: UsersTarget) => Promise<T>,
 ): Promise<T> {
   const { data, users } = options
+  if (options.storage !== undefined) {
+    const { clusterUsers } = await import('../../../server/maintenance/cluster-users.ts')
+    const stored = clusterUsers({
+      ...options.storage,
+      host: nodeHost(),
+      replacesLost: options.replace,
+      onWarning: (message) => terminal.note(message),
+    })
+    return run(await targetOf(stored, options))
+  }
   if (data === undefined)
     return withController(options, (controller) =>
       run({
@@ -122,7 +148,7 @@ async function targetOf(
 async function refuseIfMeantForCluster(data: string): Promise<void> {
   await refuseIfUnusable(data).catch((cause: unknown) => {
     if (codeOf(cause) === 'unknown-version') throw cause
-    const message = `${data} belongs to a cluster, whose users are not in a data directory. Pass a node's address with --server, or the nodes' users file with --users`
+    const message = `${data} belongs to a cluster, whose users are not in a data directory. Pass a node's address with --server, or the cluster's --cluster and --archive`
     throw new CommandError(Exit.usage, message, { cause })
   })
 }

@@ -1,5 +1,5 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
-import { mkdir, rename, writeFile } from 'node:fs/promises'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { open } from '../../../index.ts'
@@ -24,12 +24,7 @@ test(
 
 test('cluster: a converted store with users is served by a node, which shows its status only to those who may see it', () =>
   inDirectory(async (root) => {
-    const [data, scratch, users, archive] = [
-      `${root}/old`,
-      `${root}/node`,
-      `${root}/users`,
-      `${root}/archive`,
-    ]
+    const [data, scratch, archive] = [`${root}/old`, `${root}/node`, `${root}/archive`]
     {
       await using store = await open(data)
       await store.stream('shop/orders', { key: null }).write('tea')
@@ -42,10 +37,10 @@ test('cluster: a converted store with users is served by a node, which shows its
     await fails(['cluster', 'convert', '--data', data, '--cluster', 'archive'], 1, /Add --archive URL/)
     const flags = ['--cluster', 'archive', '--archive', archive]
     const converted = await millrace(['cluster', 'convert', '--data', data, ...flags])
-    match(converted.stdout, /is now a cluster/, converted.stderr)
+    match(converted.stdout, /is now a cluster.*now stores the users/s, converted.stderr)
     await fails(['stream', 'list', '--data', data], 1, /has moved to a cluster/)
 
-    await rename(`${data}/users`, users)
+    await rm(`${data}/users`)
     const nodeFlags = [
       ...flags,
       '--peer-port',
@@ -57,7 +52,7 @@ test('cluster: a converted store with users is served by a node, which shows its
       '--node-name',
       'one',
     ]
-    const { server, ready } = await serveProcess(scratch, [...nodeFlags, '--users', users])
+    const { server, ready } = await serveProcess(scratch, nodeFlags)
     await using _ = server
     const as = (user: string): string[] => ['--server', ready.controller.replace('//', `//${user}:secret@`)]
     match((await millrace(['read', 'shop/orders', ...as('ada')])).stdout, /tea/)
@@ -107,7 +102,7 @@ test('cluster: a converted store with users is served by a node, which shows its
     await fails(
       ['user', 'add', 'eve', '--generate', '--data', scratch],
       2,
-      /belongs to a cluster/,
+      /belongs to a cluster.*--server.*--cluster and --archive/,
     )
     strictEqual(await server.end('SIGTERM'), 0)
   }))
@@ -125,4 +120,45 @@ test('cluster: nothing in the scratch directory decides whether a node is open',
     await mkdir(`${root}/node`)
     await writeFile(`${root}/node/users`, userLine('ada', 'secret'))
     match(await refusalOf({}), /is in the scratch space of this node/)
+  }))
+
+test('cluster: a public node needs users, and commands on the storage change them with or without nodes', () =>
+  inDirectory(async (root) => {
+    const storage = ['--cluster', 'archive', '--archive', `${root}/archive`]
+    const flags = [...storage, '--peer-port', '0', '--containers', '2']
+    const ports = ['--controller-port', '0', '--segment-store-port', '0']
+    await fails(
+      ['serve', '--data', `${root}/node`, '--host', '0.0.0.0', ...flags, ...ports],
+      1,
+      /its cluster has no users/,
+    )
+    const succeeds = async (args: string[], input?: string): Promise<string> => {
+      const { status, stdout, stderr } = await millrace(args, { input })
+      strictEqual(status, 0, stderr)
+      return stdout
+    }
+
+    await writeFile(`${root}/password`, 'first-secret\n')
+    const { server, ready } = await serveProcess(`${root}/node`, [
+      ...flags,
+      '--admin-password-file',
+      `${root}/password`,
+    ])
+    await using _ = server
+    const as = (password: string): string[] => [
+      '--server',
+      ready.controller.replace('//', `//admin:${password}@`),
+    ]
+    await succeeds(['user', 'add', 'till', '--certificate', ...as('first-secret')])
+    await succeeds(['user', 'password', 'admin', '--password-stdin', ...storage], 'second-secret')
+    await fails(['user', 'list', ...as('first-secret')], 1, /Invalid user name/)
+    match(await succeeds(['user', 'list', ...as('second-secret')]), /till/)
+    strictEqual(await server.end('SIGTERM'), 0)
+
+    await writeFile(`${root}/saved`, await succeeds(['inspect', 'users', ...storage]))
+    await rm(`${root}/archive/cluster/users`, { recursive: true })
+    await fails(['user', 'remove', 'till', ...storage], 1, /cluster's users, is missing/)
+    match((await millrace(['repair', ...storage])).stdout, /user import FILE --replace --cluster archive/)
+    await succeeds(['user', 'import', `${root}/saved`, '--replace', ...storage])
+    match(await succeeds(['user', 'list', ...storage]), /admin.*till/s)
   }))

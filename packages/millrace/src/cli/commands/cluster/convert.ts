@@ -23,6 +23,7 @@ const KEYS = [
   'archive',
   'cluster',
   'users',
+  'staticUsers',
   'bookkeeperQuorum',
   'bookkeeperTlsCa',
   'bookkeeperTlsCert',
@@ -63,17 +64,21 @@ export function convertCommand(terminal: Terminal): Command {
           directory: data,
           archive,
           cluster,
-          hasAuthentication: (config.users ?? config.oidcIssuer) !== undefined,
+          users: config.users,
+          hasAuthentication: (config.staticUsers ?? config.oidcIssuer) !== undefined,
           onProgress: (step, ...bytes) => watched.onProgress(STEPS[step], ...bytes),
         }),
       )
       const users = config.users ?? (existsSync(join(data, 'users')) ? join(data, 'users') : undefined)
       const lines = [
         `The store in ${data} is now a cluster. Start each node with an empty data directory:`,
-        `  millrace serve --cluster ${cluster.backend} --archive ${converted.archive} --data DIR${users === undefined ? '' : ' --users FILE'}`,
+        `  millrace serve --cluster ${cluster.backend} --archive ${converted.archive} --data DIR${config.staticUsers === undefined ? '' : ' --static-users FILE'}`,
         ...(users === undefined
           ? []
-          : [`Copy ${users} to FILE on every node. A node without users is refused.`]),
+          : [
+              `The cluster now stores the users of ${users}. Start the nodes without --users, which would make them read-only.`,
+            ]),
+        ...(config.staticUsers === undefined ? [] : [`Copy ${config.staticUsers} to FILE on every node.`]),
         `Delete ${data} when the cluster runs.`,
       ]
       await terminal.result(options, { data, cluster: cluster.backend, ...converted }, lines.join('\n'))

@@ -74,6 +74,17 @@ export function inspectCommand(terminal: Terminal): Command {
 
   addSourceOptions(
     parent
+      .command('users')
+      .description(
+        "print the users of a cluster or its backup, with their hashes, as a file for 'user import'",
+      ),
+  ).action(async (options: SourceOptions) => {
+    const text = await usersOf(terminal, options)
+    await terminal.result(options, { text }, text.trimEnd())
+  })
+
+  addSourceOptions(
+    parent
       .command('backups')
       .description('list the backups in a directory or at a URL')
       .argument('[backups]', 'the same as --data'),
@@ -175,6 +186,21 @@ export function inspectCommand(terminal: Terminal): Command {
     },
   )
   return parent
+}
+
+async function usersOf(terminal: Terminal, options: SourceOptions): Promise<string> {
+  const text = await reading(terminal, options, {
+    single: () =>
+      Promise.reject(
+        new CommandError(
+          Exit.usage,
+          'A single server keeps its users in a file. For a cluster, pass --cluster and --archive',
+        ),
+      ),
+    cluster: (source, { readStoredUsers }) => readStoredUsers(source),
+  })
+  if (text === undefined) throw new CommandError(Exit.notFound, 'The cluster has no stored users')
+  return text
 }
 
 async function rosterOf(terminal: Terminal, options: SourceOptions): Promise<Row> {

@@ -208,7 +208,8 @@ function resultOf({
     dataLost:
       lost.length > 0 ||
       damage.some(
-        ({ kind, containers, backups }) => kind === 'manifest' || (containers ?? backups) !== undefined,
+        ({ kind, containers, backups }) =>
+          kind === 'manifest' || kind === 'users' || (containers ?? backups) !== undefined,
       ),
     files,
     bytes,

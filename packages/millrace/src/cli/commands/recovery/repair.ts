@@ -197,6 +197,7 @@ function costOf({ kind, containers = [], lost = [] }: Damage): string {
     ...(ranges.length > 5 ? [`${ranges.length - 5} more ranges`] : []),
   ].join(', ')
   if (kind === 'identity' || kind === 'roster') return 'no data, but no node can start'
+  if (kind === 'users') return 'no events, but the stored users cannot log in once all nodes have stopped'
   if (kind === 'store') return 'no data, but the archive cannot be used'
   if (kind === 'envelope' || kind === 'end') return 'no data'
   if (kind === 'chunk') return shown || 'no data while the log still has its events'
@@ -225,10 +226,20 @@ function remediesOf(damage: Damage, options: Options): Remedy[] {
   if (kind === 'store' || kind === 'envelope' || kind === 'end') return [{ command: rebuild }]
   const remedies: Remedy[] = []
   if (isCluster && kind !== 'chunk' && options.rebuild === undefined && options.from === undefined)
-    remedies.push({ when: 'if the node that wrote it still runs', command: rebuild })
+    remedies.push({
+      when: `if ${kind === 'users' ? 'a node that has read' : 'the node that wrote'} it still runs`,
+      command: rebuild,
+    })
   if ((isCluster || kind === 'chunk') && options.from === undefined)
     remedies.push({ when: 'if a backup has it', command: `${repair} --from BACKUP` })
   remedies.push({ when: 'after putting back an intact copy yourself', command: repair })
+  if (kind === 'users') {
+    const command = ['millrace user import FILE --replace', ...flagsOf(options, isCluster)].join(' ')
+    return [
+      ...remedies,
+      { when: "to replace all stored users (see 'millrace inspect users --help')", command },
+    ]
+  }
   const streams = isCluster ? streamsThatNeed(damage) : []
   const forEach = (command: (stream: string) => string): string =>
     streams.map(quoted).map(command).join(' && ')

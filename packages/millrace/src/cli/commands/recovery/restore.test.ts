@@ -46,20 +46,21 @@ test('restore: a server becomes a cluster and a server again, and keeps its user
     await run(['backup', `${root}/one`, '--data', `${root}/old`], 0, /Backed up/)
 
     const storage = ['--cluster', 'archive', '--archive', `${root}/archive`]
-    const users = ['--users', `${root}/users`]
     const toCluster = ['restore', `${root}/one`, ...storage]
     await run(
-      [...toCluster, ...users],
+      toCluster,
       0,
-      /^ {2}millrace serve --cluster archive --archive \S+ --data DIR --users \S+users$/m,
+      /removed since the backup are back.*^ {2}millrace serve --cluster archive --archive \S+ --data DIR$/ms,
     )
-    await run([...toCluster, ...users], 1, /is not empty/)
+    await run(toCluster, 1, /is not empty/)
     await run(['backup', `${root}/two`, ...storage], 0, /two/)
+
+    await run(['inspect', 'users', '--data', `${root}/two`], 0, /^ada:\$scrypt/)
 
     const toServer = ['restore', `${root}/two`, '--data', `${root}/new`]
     await run([...toServer, '--no-chunks'], 2, /--no-chunks applies only/)
     await run([...toServer, '--backup', '9'], 1, /has no backup 9/)
-    await run([...toServer, ...users, '--json'], 0, /"users":"\S+new\/users","number":1,/)
+    await run([...toServer, '--json'], 0, /"users":"\S+new\/users","number":1,/)
     strictEqual(await readFile(`${root}/new/users`, 'utf8'), text)
     await run(['read', 'shop/orders', '--data', `${root}/new`], 0, /tea/)
   }))

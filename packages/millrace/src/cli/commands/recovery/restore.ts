@@ -25,7 +25,7 @@ interface Options extends StorageFlags {
   readonly json?: boolean
 }
 
-interface Outcome extends Omit<Restored, 'hasAuthentication'> {
+interface Outcome extends Omit<Restored, 'hasAuthentication' | 'hasUsers'> {
   /** For `--json`. */
   readonly fields: object
   /** What the operator does next. */
@@ -40,8 +40,8 @@ Without --data, the directory and the archive can come from --config or the envi
 The restored store has a new identity, so clients treat it as a different store, and both can run at once. On the
 original's BookKeeper, give it its own name with ?cluster=NAME.
 
-A single server's backup has its users, and a cluster's has none. When the kind changes, --users names the cluster's users
-file: a restored server gets a copy of it, and a server's users are written to it if it does not exist.
+The backup's users, grants and tokens are restored, even those that were revoked since. No backup has static users. If a
+cluster had no others, a single server gets a copy of the file in --users.
 
 With --no-chunks, or for a backup without chunks and no --archive, a single server keeps the original's archive. It only
 reads that, until you start it with \`millrace serve --take-over\`.
@@ -52,7 +52,9 @@ Examples:
   millrace restore s3://backups/shop --backup 6 --cluster 'zk://zk1:2181/ledgers?cluster=two' --archive s3://bucket/two`
 
 const UNLOCKED =
-  'The backup has no users, so nodes on localhost require no authentication. To require it, start every node with --users FILE.'
+  'The backup has no users, so nodes on localhost require no authentication. To require it, start a node with --admin-password-file FILE.'
+const USERS_BACK =
+  'Any that were removed since the backup are back, as are their old passwords, grants and tokens. Static users are not restored.'
 /** A single server does not store that it uses OIDC, so its backup cannot tell. */
 const NO_OIDC = 'If the original used OIDC instead, start with its --oidc-* flags.'
 
@@ -61,7 +63,7 @@ export function restoreCommand(terminal: Terminal): Command {
   return addStorageOptions(addDataOption(command, 'new or empty directory for a single server'))
     .argument('<backups>', 'where the backups are: a directory or s3://BUCKET/PREFIX')
     .option('--backup <number>', 'which backup to restore (default: the newest)', parsePositiveInteger)
-    .addOption(new Option('--users <file>', "the cluster's users file").env(SETTINGS.users.env))
+    .addOption(new Option('--users <file>', "the nodes' file of static users").env(SETTINGS.users.env))
     .option('--insecure', 'restore a cluster with authentication to a server without users')
     .addOption(
       new Option('--no-chunks', "copy no chunks, and keep using the original server's archive").conflicts(
@@ -114,12 +116,12 @@ async function toCluster(common: RestoreOptions, options: Options, storage: Name
   const { restoreToCluster } = await import('../../../server/maintenance/restore.ts')
   const { archive } = storage
   const { backend } = storage.cluster
-  let access =
-    "The cluster requires authentication, but the backup has no users. Give every node the original's users file or OIDC settings."
-  const onUsers = async (text: string): Promise<void> => void (access = await saveUsers(text, options))
-  const restored = await restoreToCluster({ ...common, ...storage, onUsers })
-  const { hasAuthentication } = restored
-  const file = options.users ?? (hasAuthentication ? 'FILE' : undefined)
+  const restored = await restoreToCluster({ ...common, ...storage })
+  const { hasAuthentication, hasUsers } = restored
+  const access = hasUsers
+    ? `Authentication is on, with the backup's users. ${USERS_BACK}`
+    : "The cluster requires authentication, but the backup has no users. Give every node the original's static users or OIDC settings."
+  const file = options.users ?? (hasAuthentication && !hasUsers ? 'FILE' : undefined)
   const users = file === undefined ? '' : ` --users ${quoted(file)}`
   const lines = [
     hasAuthentication ? access : `${UNLOCKED}\n${NO_OIDC}`,
@@ -127,21 +129,7 @@ async function toCluster(common: RestoreOptions, options: Options, storage: Name
     `  millrace serve --cluster ${quoted(backend)} --archive ${quoted(archive)} --data DIR${users}`,
     'Then restart the clients, add any sites again, and back up to a new destination.',
   ]
-  return { ...restored, fields: { cluster: backend, archive, hasAuthentication }, lines }
-}
-
-/** Resolves with what the operator must know about the file. */
-async function saveUsers(text: string, { data, users }: Options): Promise<string> {
-  if (users === undefined)
-    throw new CommandError(
-      Exit.usage,
-      'The backup has users, which a cluster keeps in a file. Add --users FILE to have them written there',
-    )
-  const { changeUsers } = await import('../access/users-file.ts')
-  if (!existsSync(users)) await changeUsers({ data, users }, () => text)
-  else if ((await readFile(users, 'utf8')) !== text)
-    return `The cluster requires authentication. ${users} already exists, so the backup's users were not written to it.`
-  return `The backup's users are in ${users}. Any that were removed since the backup are back. Copy the file to every node.`
+  return { ...restored, fields: { cluster: backend, archive, hasAuthentication, hasUsers }, lines }
 }
 
 async function clusterToServer(common: RestoreOptions, options: Options): Promise<Outcome> {
@@ -151,8 +139,13 @@ async function clusterToServer(common: RestoreOptions, options: Options): Promis
   const text = options.users === undefined ? undefined : await readUsers(options.users)
   const restored = await restoreToServer({ ...common, to: data, archive, users: text, isInsecure })
   const users = restored.hasAuthentication ? `${data}/users` : null
-  const access = users === null ? noUsers(data) : `Authentication is on, with the users in ${users}.`
-  return { ...restored, fields: { data, users, archive }, lines: [access, ...howToStart(data, archive)] }
+  const lines = [users === null ? noUsers(data) : `Authentication is on, with the users in ${users}.`]
+  if (restored.hasUsers) lines.push(USERS_BACK)
+  if (restored.hasUsers && options.users !== undefined)
+    lines.push(
+      `${options.users} was not copied. To keep its users, pass it to the server with --static-users.`,
+    )
+  return { ...restored, fields: { data, users, archive }, lines: [...lines, ...howToStart(data, archive)] }
 }
 
 async function readUsers(path: string): Promise<string> {
@@ -176,9 +169,7 @@ async function serverToServer(common: RestoreOptions, options: Options): Promise
   })
   const { users = null, archive, sharesArchive } = restored
   const access =
-    users === null
-      ? noUsers(data)
-      : `Authentication is on, with the users in ${users}. Any that were removed since the backup are back.`
+    users === null ? noUsers(data) : `Authentication is on, with the users in ${users}. ${USERS_BACK}`
   const next = sharesArchive
     ? [
         `The store reads older events from ${archive}, but archives nothing yet. To replace the original, stop that and run: millrace serve --data ${data} --take-over`,

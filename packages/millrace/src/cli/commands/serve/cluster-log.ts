@@ -62,7 +62,7 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
         : log.write(
             'warn',
             { nodes: event.differing },
-            `the users of this node differ from those of ${event.differing.join(', ')}. Copy one users file to all nodes`,
+            `the users of this node differ from those of ${event.differing.join(', ')}. Give all nodes the same --static-users`,
           )
     case 'dependency': {
       const { dependency, operation, error } = event

@@ -25,7 +25,7 @@ export interface ServedAccess {
 
 /**
  * A server on a loopback address needs no authentication until a user is added. Any other server creates an admin user
- * on its first start, unless `--insecure` is given.
+ * on its first start, unless `--insecure` is given. A node generates no password, because only one node's log would have it.
  */
 export async function openAccess(options: {
   readonly config: ServerConfig
@@ -35,37 +35,26 @@ export async function openAccess(options: {
   readonly server: Promise<Server>
 }): Promise<ServedAccess> {
   const { config, log } = options
-  const file = resolve(config.users ?? join(config.data, 'users'))
-  const { host, data, insecure } = config
-  if (config.cluster !== undefined) checkUsersOfNode(config, file)
+  const { host, data, insecure, adminPasswordFile } = config
+  const isNode = config.cluster !== undefined
+  const file = resolve((isNode ? undefined : config.users) ?? join(data, 'users'))
+  if (isNode) checkUsersOfNode(config, file)
   else await refuseIfUnusable(data)
-  const staticFile = config.staticUsers && resolve(config.staticUsers)
+  const statics = config.staticUsers ?? (isNode ? config.users : undefined)
+  const staticFile = statics && resolve(statics)
   if (staticFile !== undefined) checkStaticUsers(config, staticFile, file)
-  if (insecure && existsSync(file))
-    throw new ConfigError(`${file} has users, so --insecure has no effect. Remove the flag or the file`)
-  if (config.users !== undefined && !existsSync(file) && existsSync(join(data, 'store')))
-    throw new ConfigError(
-      `Users file ${file} not found. Create it with \`millrace user add NAME --users ${file}\``,
-    )
-  if (
-    !insecure &&
-    config.cluster === undefined &&
-    staticFile === undefined &&
-    lacksUsers({ host, users: file })
-  ) {
-    // Check the ports first: the password is shown only once, so a start that will fail must not create it.
-    for (const port of [config.controllerPort, config.segmentStorePort])
-      await (await nodeHost().network.listen({ host, port }, (connection) => connection.destroy())).close()
-    await addAdmin(file, options)
-  }
+  if (insecure && adminPasswordFile !== undefined)
+    throw new ConfigError('--insecure has no effect with --admin-password-file. Remove one of them')
+  if (!isNode) await prepareUsersFile(file, options)
   const onFailure = (error: Error): void =>
     log.write('error', { err: error }, 'cannot load the users; refusing all clients until that succeeds')
   let audit: AuditLog | undefined
-  const open: LoginSource['open'] = async (opening) => {
+  const open: LoginSource['open'] = async ({ storage, ...opening }) => {
     audit ??= await openAudit(options)
     const { openLogins } = await import('../../../access/logins.ts')
     const onEvent = (event: LoginEvent): void => {
-      if (event.kind === 'users-changed') log.write('info', { users: event.users }, 'users file reloaded')
+      if (event.kind === 'users-changed')
+        log.write('info', { users: event.users }, isNode ? 'users changed' : 'users file reloaded')
       if (event.kind === 'users-failed')
         log.write('error', { err: event.error }, 'cannot reload the users file; keeping the previous users')
       if (event.kind !== 'refused') return
@@ -74,15 +63,36 @@ export async function openAccess(options: {
       audit?.add({ who, from, call: 'login', resource, outcome: 'refused' })
     }
     const provider = await openProvider(config, log)
-    return openLogins({ host: nodeHost(), file, staticFile, provider, onEvent, ...opening })
+    return openLogins({ host: nodeHost(), file: storage ?? file, staticFile, provider, onEvent, ...opening })
   }
   const isWanted = (): boolean =>
-    (staticFile ?? config.oidcIssuer ?? config.auditLog) !== undefined || mayHaveUsers(file)
+    (staticFile ?? config.oidcIssuer ?? config.auditLog) !== undefined || (!isNode && mayHaveUsers(file))
+  const initialUsers =
+    adminPasswordFile === undefined ? undefined : () => adminLine(readPassword(adminPasswordFile))
   return {
-    logins: { file, isWanted, open, onFailure },
+    logins: { file, isWanted, open, onFailure, initialUsers, isRequired: !insecure && !isLoopback(host) },
     record: (event) => audit?.add(event),
     close: async () => audit?.close(),
   }
+}
+
+async function prepareUsersFile(file: string, options: Parameters<typeof addAdmin>[1]): Promise<void> {
+  const { config } = options
+  const { host, data, insecure, staticUsers, adminPasswordFile } = config
+  if (existsSync(file)) {
+    if (!insecure) return
+    throw new ConfigError(`${file} has users, so --insecure has no effect. Remove the flag or the file`)
+  }
+  if (config.users !== undefined && existsSync(join(data, 'store')))
+    throw new ConfigError(
+      `Users file ${file} not found. Create it with \`millrace user add NAME --users ${file}\``,
+    )
+  const isExposed = !insecure && staticUsers === undefined && lacksUsers({ host, users: file })
+  if (!isExposed && adminPasswordFile === undefined) return
+  // Check the ports first: the password is shown only once, so a start that will fail must not create it.
+  for (const port of [config.controllerPort, config.segmentStorePort])
+    await (await nodeHost().network.listen({ host, port }, (connection) => connection.destroy())).close()
+  await addAdmin(file, options)
 }
 
 function checkStaticUsers({ insecure }: ServerConfig, path: string, usersFile: string): void {
@@ -96,23 +106,13 @@ function checkStaticUsers({ insecure }: ServerConfig, path: string, usersFile: s
 }
 
 /** A node may lose its data directory at any time, so nothing in there may decide whether it is open. */
-function checkUsersOfNode(config: ServerConfig, file: string): void {
-  const { users, host, insecure, oidcIssuer } = config
-  const create = 'Create one with `millrace user add NAME --users FILE`, and copy it to every node'
-  if (config.adminPasswordFile !== undefined)
-    throw new ConfigError(
-      `--admin-password-file does not apply to a cluster, whose nodes share a users file. ${create}`,
-    )
-  if (users !== undefined && !existsSync(file))
-    throw new ConfigError(`Users file ${file} not found. ${create}`)
+function checkUsersOfNode({ users, staticUsers, data }: ServerConfig, file: string): void {
+  if (users !== undefined && staticUsers !== undefined && resolve(users) !== resolve(staticUsers))
+    throw new ConfigError('On a node, --users is another name for --static-users. Pass only one of them')
   // The directory of a single server gets a better message when the node opens it.
-  if (users === undefined && existsSync(file) && !holdsStore(readdirSync(config.data)))
+  if (existsSync(file) && !holdsStore(readdirSync(data)))
     throw new ConfigError(
-      `${file} is in the scratch space of this node. Move it elsewhere, and pass it with --users`,
-    )
-  if ((users ?? oidcIssuer) === undefined && !insecure && !isLoopback(host))
-    throw new ConfigError(
-      `A node that listens on ${host} needs a users file in --users. ${create}. To run without authentication, pass --insecure`,
+      `${file} is in the scratch space of this node. Move it elsewhere. Then pass it with --static-users, or store its users with \`millrace user import\``,
     )
 }
 
@@ -199,22 +199,24 @@ async function addAdmin(
 ): Promise<void> {
   const given = config.adminPasswordFile === undefined ? undefined : readPassword(config.adminPasswordFile)
   const password = given ?? nodeRandom.bytes(15).toString('base64url')
-  const [{ changeUsers }, { hashPassword, parsePasswordHash }, { withEntry }, { FULL_ACCESS }] =
-    await Promise.all([
-      import('../access/users-file.ts'),
-      import('../../../access/password-hash.ts'),
-      import('../../../access/users.ts'),
-      import('../../../protocol/access/access-list.ts'),
-    ])
-  const hash = parsePasswordHash(await hashPassword(password, nodeRandom))!
-  await changeUsers({ data: config.data, users: file }, (_, text) =>
-    withEntry(text, { name: ADMIN, password: hash, access: FULL_ACCESS }),
-  )
+  const [{ usersFile }, line] = await Promise.all([import('../access/users-file.ts'), adminLine(password)])
+  const { withEntriesOf } = await import('../../../access/users.ts')
+  await usersFile({ data: config.data, users: file }).update((text) => withEntriesOf(text, line))
   if (given !== undefined) return
   if (json) return terminal.json({ event: 'admin-added', user: ADMIN, password })
   terminal.note(
     `This server is reachable from the network, so it requires authentication. Created user ${ADMIN} with password ${password} (shown only once). Add more users with \`millrace user add\`.`,
   )
+}
+
+async function adminLine(password: string): Promise<string> {
+  const [{ hashPassword, parsePasswordHash }, { withEntry }, { FULL_ACCESS }] = await Promise.all([
+    import('../../../access/password-hash.ts'),
+    import('../../../access/users.ts'),
+    import('../../../protocol/access/access-list.ts'),
+  ])
+  const hash = parsePasswordHash(await hashPassword(password, nodeRandom))!
+  return withEntry('', { name: ADMIN, password: hash, access: FULL_ACCESS })
 }
 
 function readPassword(path: string): string {
