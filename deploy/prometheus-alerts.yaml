@@ -177,18 +177,11 @@ groups:
         annotations:
           summary: The reader group {{ $labels.scope }}/{{ $labels.group }} is {{ $value | humanizeDuration }} behind. Check its readers or add more. Delete the group if it is abandoned.
       - alert: MillraceKafkaGroupLagging
-        # Kafka's groups have no lag in time. A lag above what the topic got in 5 minutes is older than that.
-        # The stream's counter includes other protocols and mirrors. Kafka's includes topics without events.
-        expr: >-
-          max without (instance) (millrace_kafka_group_lag_records) > ignoring (group) group_left
-          max without (stream) (
-            sum without (instance) (increase(millrace_kafka_written_records_total[5m]))
-            or label_replace(sum without (instance) (increase(millrace_stream_written_events_total[5m])), "topic", "$1", "stream", "(.+)")
-          )
+        expr: max without (instance) (millrace_kafka_group_lag_seconds) > 300
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The Kafka group {{ $labels.group }} is {{ $value | humanize }} records behind on {{ $labels.scope }}/{{ $labels.topic }}. Check its consumers or add more. Delete the group if it is abandoned.
+          summary: The Kafka group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.scope }}/{{ $labels.topic }}. Check its consumers or add more. Delete the group if it is abandoned.
       - alert: MillraceQuotaExceeded
         expr: max without (instance) (millrace_scope_used / millrace_scope_quota) > 1
         for: 5m

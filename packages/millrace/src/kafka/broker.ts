@@ -11,6 +11,7 @@ import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import { Aliases, type SwitchCalls } from './aliases.ts'
 import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'
+import { Lags } from './groups/lags.ts'
 import type { MemberDescription } from './groups/membership.ts'
 import type { Commit } from './groups/offsets.ts'
 import { Subscriptions } from './groups/subscriptions.ts'
@@ -43,9 +44,11 @@ const CLEAN_GROUPS_MS = 10 * 60_000
 const END_OFFSETS = { waitMs: 2000, concurrency: 64 }
 
 export interface GroupOffset extends Pick<Commit, 'topic' | 'partition' | 'offset' | 'metadata'> {
-  /** The offset of the partition's next record. Undefined, like `lag`, if its leader has not answered in time or it has no offsets yet. */
+  /** The offset of the partition's next record. Undefined, like the lags, if its leader has not answered in time or it has no offsets yet. */
   readonly endOffset: number | undefined
   readonly lag: number | undefined
+  /** See `Lags`. */
+  readonly lagMs: number | undefined
 }
 
 export interface GroupDescription extends GroupSummary {
@@ -61,6 +64,8 @@ interface GroupName {
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
 export interface BrokerCalls extends RecordCalls, SwitchCalls, MirrorCalls, LeaderCalls {
+  /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
+  endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
   /** See `TransactionCoordinator.join`. */
   joinTransaction(
     request: Transactional &
@@ -99,6 +104,7 @@ export class Broker {
   wideRequest: Changes | undefined
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
+  readonly #lags = new Lags()
 
   constructor(env: BrokerEnv) {
     const { host, store, tasks } = env
@@ -210,9 +216,13 @@ export class Broker {
       ordered,
       END_OFFSETS.concurrency,
       async ({ topic, partition, offset, metadata }) => {
-        const end = await this.callLeader('endOffset', { scope, topic, partition, ifFixed: true }).catch(
-          () => undefined,
-        )
+        const end = await this.callLeader('endOffset', {
+          scope,
+          topic,
+          partition,
+          ifFixed: true,
+          unreadFrom: offset,
+        }).catch(() => undefined)
         return {
           topic,
           partition,
@@ -220,6 +230,7 @@ export class Broker {
           metadata,
           endOffset: end?.offset,
           lag: end && Math.max(0, end.offset - offset),
+          lagMs: end?.lagMs,
         }
       },
     )
@@ -273,7 +284,7 @@ export class Broker {
       return {}
     },
 
-    endOffset: (name) =>
+    endOffset: ({ unreadFrom, ...name }) =>
       withTimeout(
         this.env.host.clock,
         { ms: END_OFFSETS.waitMs, code: Code.OFFSET_NOT_AVAILABLE },
@@ -281,7 +292,12 @@ export class Broker {
           const view = await this.aliases.open(name, signal)
           await view.partition.follower.catchUp('all', signal)
           await view.partition.log.durable()
-          return { offset: view.end }
+          const { end: offset, first, shift, earlier } = view
+          if (unreadFrom === undefined) return { offset }
+          const own = await this.#lags.ageFrom(view.partition.log, Math.max(unreadFrom, first) - shift)
+          if (earlier === undefined || unreadFrom >= first) return { offset, lagMs: own }
+          const before = await this.callLeader('endOffset', { ...earlier, unreadFrom }, signal)
+          return { offset, lagMs: Math.max(own, before?.lagMs ?? 0) }
         },
       ),
 

@@ -8,6 +8,9 @@ import type { TopicTraffic } from './traffic.ts'
 
 type Series<T> = readonly (readonly [labels: readonly string[], value: T])[]
 
+/** The sum of the partitions' unread offsets, and the highest of their lags in time. */
+type Lag = Readonly<Record<'records' | 'ms', number>>
+
 export interface KafkaFigures {
   readonly connections: number
   /** By API. */
@@ -19,7 +22,7 @@ export interface KafkaFigures {
   /** By scope and group, for the groups that this node coordinates. */
   readonly members: Series<number>
   /** By scope, topic and group. */
-  readonly lags: Series<number>
+  readonly lags: Series<Lag>
 }
 
 /** The longest that a collection spends on the lag of groups. */
@@ -43,7 +46,7 @@ export async function figuresOf(broker: Broker): Promise<KafkaFigures> {
 export async function groupFigures(broker: Broker): Promise<Pick<KafkaFigures, 'members' | 'lags'>> {
   // Groups with members come first, because the time may not suffice for all.
   const groups = broker.localGroups().toSorted((a, b) => b.memberCount - a.memberCount)
-  const lags: [string[], number][] = []
+  const lags: [string[], Lag][] = []
   await withTimeout(broker.env.host.clock, { ms: LAGS_MS, code: Code.REQUEST_TIMED_OUT }, (signal) =>
     mapInParallel(groups, GROUPS_AT_ONCE, async ({ scope, id }) => {
       if (signal.aborted) return
@@ -51,7 +54,13 @@ export async function groupFigures(broker: Broker): Promise<Pick<KafkaFigures, '
       const { offsets = [] } = (await broker.describeGroup(scope, id).catch(() => undefined)) ?? {}
       for (const [topic, some] of Map.groupBy(offsets, (one) => one.topic))
         if (!signal.aborted && some.every(({ lag }) => lag !== undefined))
-          lags.push([[scope, topic, id], some.reduce((sum, { lag }) => sum + lag!, 0)])
+          lags.push([
+            [scope, topic, id],
+            {
+              records: some.reduce((sum, { lag }) => sum + lag!, 0),
+              ms: some.reduce((max, { lagMs = 0 }) => Math.max(max, lagMs), 0),
+            },
+          ])
     }),
   ).catch(() => undefined)
   return { members: groups.map(({ scope, id, memberCount }) => [[scope, id], memberCount]), lags }

@@ -194,7 +194,14 @@ class Service implements TopicService {
       })),
       offsets: found.offsets
         .filter(isVisible)
-        .map(({ topic, partition, offset, endOffset: end, lag }) => ({ topic, partition, offset, end, lag })),
+        .map(({ topic, partition, offset, endOffset: end, lag, lagMs }) => ({
+          topic,
+          partition,
+          offset,
+          end,
+          lag,
+          lagMs,
+        })),
     }
   }
 

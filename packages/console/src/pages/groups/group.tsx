@@ -107,6 +107,13 @@ export function GroupPage({ type, name }: Group) {
                   value={format.count(group.offsets.reduce((sum, { lag = 0 }) => sum + lag, 0))}
                   note="records"
                 />
+                <Stat
+                  label="Behind by"
+                  value={format.duration(
+                    group.offsets.reduce((max, { lagMs = 0 }) => Math.max(max, lagMs), 0),
+                  )}
+                  note="oldest unread record"
+                />
                 <Stat label="Members" value={group.members.length} note={`${group.type} protocol`} />
                 <Stat label="State" value={group.state} />
                 {reads}
@@ -232,6 +239,7 @@ const PARTITION_COLUMNS: readonly Column<PartitionRow>[] = [
   { label: 'Partition', cell: ({ topic, partition }) => (topic ? `${topic}-${partition}` : 'None') },
   { label: 'Committed', numeric: true, wide: true, cell: ({ offset }) => format.count(offset) },
   { label: 'End', numeric: true, wide: true, cell: ({ end }) => format.count(end) },
+  { label: 'Behind by', numeric: true, wide: true, cell: ({ lagMs }) => format.duration(lagMs) },
   { label: 'Lag', numeric: true, cell: ({ lag }) => format.count(lag) },
 ]
 

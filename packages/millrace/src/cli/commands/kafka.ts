@@ -5,9 +5,10 @@ import type { KafkaReset } from '../../protocol/admin/resource-views.ts'
 import type { From, GroupInfo, GroupName, TopicInfo } from '../../protocol/kafka/service.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { DEFAULT_SCOPE } from '../names.ts'
-import { showCount, showNumber, showTable } from '../show.ts'
+import { showAbout, showCount, showNumber, showTable } from '../show.ts'
 
 const known = (value: number | undefined): string => (value === undefined ? '-' : showNumber(value))
+const showBehind = (ms: number): string => (ms === 0 ? '0 seconds' : showAbout(ms))
 
 /** A group's id may have any character, so only the first slash ends the scope. */
 export function parseGroupName(text: string): GroupName {
@@ -40,14 +41,17 @@ export function showGroup({ group, type, state, members, offsets }: GroupInfo): 
   )
   const total = offsets.reduce((sum, { lag = 0 }) => sum + lag, 0)
   const isPartial = offsets.some(({ lag }) => lag === undefined)
+  const behindMs = offsets.reduce((max, { lagMs = 0 }) => Math.max(max, lagMs), 0)
   const facts = [
     ['type', `Kafka group, ${type} protocol`],
     ['state', state],
     ['lag', `${isPartial ? 'at least ' : ''}${showCount(total, 'offset')}`],
+    ['behind', isPartial && behindMs === 0 ? '-' : showBehind(behindMs)],
   ]
-  const offsetRows = offsets.map(({ topic, partition, offset, end, lag }) => [
+  const offsetRows = offsets.map(({ topic, partition, offset, end, lag, lagMs }) => [
     topic,
     ...[partition, offset, end, lag].map(known),
+    lagMs === undefined ? '-' : showBehind(lagMs),
     owners.get(`${topic}/${partition}`) ?? '-',
   ])
   const memberRows = members.map(({ id, clientId, host, assignment }) => [
@@ -61,7 +65,7 @@ export function showGroup({ group, type, state, members, offsets }: GroupInfo): 
   return [
     group,
     showTable(facts, { indent: '  ' }),
-    ...table(['TOPIC', 'PARTITION', 'OFFSET', 'END', 'LAG', 'MEMBER'], offsetRows, [1, 2, 3, 4]),
+    ...table(['TOPIC', 'PARTITION', 'OFFSET', 'END', 'LAG', 'BEHIND', 'MEMBER'], offsetRows, [1, 2, 3, 4, 5]),
     ...table(['MEMBER', 'CLIENT', 'HOST', 'PARTITIONS'], memberRows),
   ].join('\n')
 }

@@ -44,8 +44,8 @@ test('groups in a cluster: any node describes a group, and its member outlives t
         [[groupId, 'Stable']],
       )
       deepStrictEqual(
-        (await broker.describeGroup('default', groupId)).offsets.map(({ lag }) => lag),
-        [2],
+        (await broker.describeGroup('default', groupId)).offsets.map(({ lag, lagMs }) => [lag, lagMs! > 0]),
+        [[2, true]],
       )
     }
     for (const node of [host, other]) await check(node)

@@ -52,8 +52,11 @@ test(
     strictEqual(await commit(broker, 1), Code.NONE)
     await broker.restart()
     const own = await broker.server.broker()
-    deepStrictEqual((await own.describeGroup('default', 'g')).offsets, [
-      { topic: 't', partition: 0, offset: 1, metadata: '', endOffset: 3, lag: 2 },
+    const { offsets } = await own.describeGroup('default', 'g')
+    const { lagMs = 0 } = offsets[0]!
+    strictEqual(Math.sign(lagMs), 1)
+    deepStrictEqual(offsets, [
+      { topic: 't', partition: 0, offset: 1, metadata: '', endOffset: 3, lag: 2, lagMs },
     ])
     await broker.client.request('DeleteTopics', 5, { topicNames: ['t'], timeoutMs: 10_000 })
     await broker.createTopic('t')

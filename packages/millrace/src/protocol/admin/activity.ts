@@ -140,7 +140,7 @@ export interface GroupActivity {
   readonly job?: true
   /** Unread events. */
   readonly lag: number
-  /** The age of the oldest unread event. Null for a group of Kafka that has unread events. */
+  /** The age of the oldest unread event. Null if it is unknown. */
   readonly lagMs: number | null
   /** Up to 30 values of `lag`, like `StreamActivity.recent`. */
   readonly recent: readonly number[]

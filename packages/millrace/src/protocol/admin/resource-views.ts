@@ -102,6 +102,8 @@ export interface GroupOffset {
   readonly end?: number | undefined
   /** `end - offset`, as Kafka's tools count it. */
   readonly lag?: number | undefined
+  /** How long ago the oldest unread record arrived, or 0. Markers and aborted records don't count. */
+  readonly lagMs?: number | undefined
 }
 
 export interface GroupInfo {

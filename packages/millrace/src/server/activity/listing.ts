@@ -109,7 +109,7 @@ export class Listing {
       (row) =>
         maySee(row.resource, row.type === 'kafka' ? row.name.slice(row.name.indexOf('/') + 1) : undefined) &&
         row.streams.every(maySeeStream),
-      (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))),
+      (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? 0)),
     )
 
     const filter = folded(query.filter ?? '')
@@ -134,7 +134,7 @@ export class Listing {
     return {
       problems: [
         this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
-        groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#behindMs(row)) ?? []),
+        groups.flatMap((row): Problem[] | Problem => problemOfGroup(row) ?? []),
       ].flatMap((some) => some.slice(0, PROBLEMS_MAX)),
       streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },
       groups: {
@@ -144,16 +144,6 @@ export class Listing {
           .map((row) => ({ ...row, resource: undefined, streams: row.streams.filter(maySeeStream) })),
       },
     }
-  }
-
-  /** Kafka's offsets have no time, so this is how long the streams take to get as many events. */
-  #behindMs({ lag, lagMs, streams }: GroupRow): number {
-    if (lagMs !== null) return lagMs
-    const rate = streams.reduce(
-      (sum, name) => sum + Math.max(0, ...(this.#streams.get(name)?.recent ?? [])),
-      0,
-    )
-    return rate === 0 ? 0 : (1000 * lag) / rate
   }
 
   /** The visible rows, the highest rank first, and then by name. */

@@ -213,7 +213,7 @@ export class OwnActivity {
       const name = `${scope}/${id}`
       const topics = lagsOf.get(name) ?? []
       const streams = topics.map(([[, topic]]) => `${scope}/${streamOfTopic(topic!)}`)
-      const lag = topics.reduce((sum, [, records]) => sum + records, 0)
+      const lag = topics.reduce((sum, [, { records }]) => sum + records, 0)
       return {
         type: 'kafka',
         name,
@@ -221,7 +221,7 @@ export class OwnActivity {
         streams,
         readers,
         lag,
-        lagMs: lag === 0 ? 0 : null,
+        lagMs: topics.reduce((max, [, { ms }]) => Math.max(max, ms), 0),
       }
     })
   }

@@ -89,14 +89,10 @@ export function problemOfCluster(text: string): Problem {
   return make('cluster', `${summary}.`, `${remedy}.`)
 }
 
-/** `behindMs` is the group's lag in time, or an estimate of it. */
-export function problemOfGroup(
-  { type, name, readers, job, lag, lagMs }: GroupActivity,
-  behindMs: number,
-): Problem | undefined {
+export function problemOfGroup({ type, name, readers, job, lag, lagMs }: GroupActivity): Problem | undefined {
   const isAbandoned = readers === 0 && job !== true
-  if (lag === 0 || behindMs <= (isAbandoned ? 1 : 5) * MINUTE_MS) return undefined
-  const behind = `is ${lagMs === null ? `${lag.toLocaleString('en')} events` : showSpan(lagMs)} behind`
+  if (lag === 0 || lagMs === null || lagMs <= (isAbandoned ? 1 : 5) * MINUTE_MS) return undefined
+  const behind = `is ${showSpan(lagMs)} behind`
   const problem = isAbandoned
     ? warning(
         'group-without-readers',

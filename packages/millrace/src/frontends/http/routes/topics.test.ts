@@ -140,9 +140,20 @@ test("http topics: a Kafka group's offsets and lag are in the API and the metric
     items: [{ group: 'default/eu/billing_1' }],
   })
   const { state, offsets } = await answer<GroupInfo>(call(group))
-  deepStrictEqual([state, offsets], ['Empty', [{ topic: 'orders', partition: 0, offset: 1, end: 3, lag: 2 }]])
+  const { lagMs } = offsets[0]!
+  ok(Number.isInteger(lagMs))
+  deepStrictEqual(
+    [state, offsets],
+    ['Empty', [{ topic: 'orders', partition: 0, offset: 1, end: 3, lag: 2, lagMs }]],
+  )
   const lag = 'millrace_kafka_group_lag_records{scope="default",topic="orders",group="eu/billing_1"} 2\n'
-  ok((await (await call('/metrics')).text()).includes(lag))
+  const metrics = await (await call('/metrics')).text()
+  ok(metrics.includes(lag))
+  ok(
+    metrics.includes(
+      'millrace_kafka_group_lag_seconds{scope="default",topic="orders",group="eu/billing_1"} ',
+    ),
+  )
   await answer(call(group, { method: 'DELETE' }))
   await refusal(call(group), 404)
   await refusal(call(group, { method: 'DELETE' }), 404)

@@ -284,7 +284,7 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
     {
       operationId: 'describeKafkaGroup',
       summary: 'Get the members, offsets and lag of a Kafka group',
-      response: ok('A partition whose leader does not answer has no `end` and no `lag`', {
+      response: ok('A partition whose leader does not answer has no `end`, `lag` or `lagMs`', {
         group: TEXT,
         type: { enum: ['classic', 'consumer'] },
         state: TEXT,
@@ -301,10 +301,17 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
           ),
         ),
         offsets: arrayOf(
-          object({ topic: TEXT, partition: COUNT, offset: { type: 'integer' }, end: COUNT, lag: COUNT }, [
-            'end',
-            'lag',
-          ]),
+          object(
+            {
+              topic: TEXT,
+              partition: COUNT,
+              offset: { type: 'integer' },
+              end: COUNT,
+              lag: COUNT,
+              lagMs: { ...COUNT, description: 'The age of the oldest unread record' },
+            },
+            ['end', 'lag', 'lagMs'],
+          ),
         ),
       }),
     },
