@@ -12,6 +12,8 @@ import { type Call, type Handlers, Pipelined, type Reply } from './call.ts'
 const WAIT_MS = { min: 1000, max: 30_000 }
 /** The first version that adds its partitions to the transaction itself (KIP-890). */
 const JOINS_FROM = 12
+/** The batches of a request share this, because a bad record's error is much larger than the record. */
+const NAMED_RECORDS_MAX = 10_000
 /** After these, a producer sends the same batch again. */
 const RETRIED: ReadonlySet<Code> = new Set([
   Code.CORRUPT_MESSAGE,
@@ -40,10 +42,12 @@ export const PRODUCE_APIS: Handlers = {
     const timer = host.clock.setTimer(ms, () =>
       over.abort(new KafkaError(Code.REQUEST_TIMED_OUT, `The partition was not ready within ${ms} ms`)),
     )
+    const batches = topicData.reduce((sum, { partitionData }) => sum + partitionData.length, 0)
+    const namedMax = Math.ceil(NAMED_RECORDS_MAX / batches)
     const outcomes = await Promise.all(
       topicData.flatMap(({ name, partitionData }) =>
         partitionData.map(({ index, records }) =>
-          append(call, request, { name, index, batch: records ?? NO_BYTES }, over.signal),
+          append(call, request, { name, index, batch: records ?? NO_BYTES, namedMax }, over.signal),
         ),
       ),
     )
@@ -73,7 +77,7 @@ export const PRODUCE_APIS: Handlers = {
 async function append(
   call: Call,
   { acks, transactionalId }: RequestOf<'Produce'>,
-  { name: topic, index, batch }: { name: string; index: number; batch: Buffer },
+  { name: topic, index, batch, namedMax }: { name: string; index: number; batch: Buffer; namedMax: number },
   signal: AbortSignal,
 ): Promise<Outcome> {
   const { broker, scope, session } = call
@@ -99,6 +103,7 @@ async function append(
       const options = {
         signal,
         name: topic,
+        namedMax,
         onLimited: () => call.charges.limited(),
         join: transactionalId === null ? undefined : join,
       }

@@ -1,4 +1,6 @@
 /** The configs of a topic that take effect in its partitions, with Kafka's defaults. */
+import { Records, type SplitBatch } from '../../protocol/kafka/batch.ts'
+import { type BadRecord, badRecords, Code } from '../../protocol/kafka/errors.ts'
 import { isCompacted, isDeleting, type Topic } from '../../protocol/kafka/topics.ts'
 
 export const DEFAULT_CONFIGS = {
@@ -63,4 +65,30 @@ export function limitsOf({ configs }: Pick<Topic, 'configs'>): Limits {
     isDeleting: isDeleting(all),
     compaction: isCompacted(all) ? compaction : undefined,
   }
+}
+
+/** Throws `InvalidRecordsError` with up to `namedMax` records. Only a refused batch is read again. */
+export function checkKeysAndTimes(
+  { compaction, timestampMs, usesAppendTime }: Limits,
+  batch: Buffer,
+  measured: Pick<SplitBatch, 'minTimestamp' | 'maxTimestamp' | 'hasNullKey'>,
+  { nowMs, namedMax }: { readonly nowMs: number; readonly namedMax: number },
+): void {
+  const { before, after } = timestampMs
+  const lacksKey = measured.hasNullKey && compaction !== undefined
+  const hasBadTime =
+    !usesAppendTime && (measured.maxTimestamp - nowMs > after || nowMs - measured.minTimestamp > before)
+  if (!lacksKey && !hasBadTime) return
+  const bad: BadRecord[] = []
+  for (const records = new Records(batch); bad.length < namedMax && records.next(); ) {
+    const { offsetDelta: index, timestamp, keyLength } = records
+    if (hasBadTime && timestamp - nowMs > after)
+      bad.push([index, `has a timestamp more than ${after} ms ahead (message.timestamp.after.max.ms)`])
+    else if (hasBadTime && timestamp !== -1 && nowMs - timestamp > before)
+      bad.push([index, `has a timestamp more than ${before} ms old (message.timestamp.before.max.ms)`])
+    else if (lacksKey && keyLength < 0)
+      bad.push([index, 'has no key. The topic is compacted, so every record needs a key'])
+  }
+  // As in Kafka, a timestamp decides the code of a batch with both problems.
+  throw badRecords(bad, hasBadTime ? Code.INVALID_TIMESTAMP : Code.INVALID_RECORD)
 }

@@ -30,6 +30,7 @@ import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from '../cleaner/cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, growthOf, Kind, NO_BYTES, referenceTo } from './entries.ts'
 import { Follower } from './follower.ts'
+import { checkKeysAndTimes } from './limits.ts'
 import type { NewEntry, OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
 import { checkRecords } from './validation.ts'
@@ -53,6 +54,8 @@ export interface AppendOptions {
   readonly signal: AbortSignal
   /** The topic or alias that the producer has named. */
   readonly name?: string | undefined
+  /** How many bad keys and timestamps a refusal names at most. Default: 1. */
+  readonly namedMax?: number
   /** Called before the batch waits for a rate limit. */
   readonly onLimited?: (() => void) | undefined
   /** Makes the partition part of the producer's transaction, and resolves with the transaction's number. */
@@ -151,7 +154,7 @@ export class Partition {
           "The batch is not part of the producer's open transaction",
         )
       this.#requireQuota(header)
-      const appended = this.#append(batch, header, number)
+      const appended = this.#append(batch, header, number, options.namedMax)
       if (producerId >= 0) this.#namesUsed.set(log.state.producers.get(producerId)!, name)
       this.traffic.written(header.count, batch.length)
       return appended
@@ -334,7 +337,7 @@ export class Partition {
     await sleep(log.env.host.clock, 20 * POLL_MS, signal)
   }
 
-  #append(batch: Buffer, header: BatchHeader, mark: number): Appended {
+  #append(batch: Buffer, header: BatchHeader, mark: number, namedMax = 1): Appended {
     const { log } = this
     const { state, limits, env } = log
     const isNew = header.producerId >= 0 && !state.producers.has(header.producerId)
@@ -349,16 +352,9 @@ export class Partition {
     setBaseOffset(batch, state.end)
     if (limits.usesAppendTime) setAppendTime(batch, appendTime)
     const split = this.#eventsOf(batch)
-    const { minTimestamp, maxTimestamp: timestamp } = split
+    const { maxTimestamp: timestamp } = split
     const { skeleton, events } = 'events' in split ? split : { skeleton: undefined, events: NO_BYTES }
-    if (split.hasNullKey && limits.compaction !== undefined)
-      throw new KafkaError(Code.INVALID_RECORD, `${log.topic.name} is compacted, so every record needs a key`)
-    const { before, after } = limits.timestampMs
-    if (!limits.usesAppendTime && (timestamp - nowMs > after || nowMs - minTimestamp > before))
-      throw new KafkaError(
-        Code.INVALID_TIMESTAMP,
-        `A timestamp is more than ${before} ms old or ${after} ms ahead`,
-      )
+    checkKeysAndTimes(limits, batch, split, { nowMs, namedMax })
 
     // `retention.bytes` counts both copies, where a stream has two.
     const entry = { count: header.count, bytes: batch.length + events.length, timestamp, mark, body: batch }

@@ -9,7 +9,7 @@ import {
   writeEnvelopeHead,
 } from '../segment/envelope.ts'
 import { copy, Records, type SplitBatch } from './batch.ts'
-import { Code, KafkaError } from './errors.ts'
+import { type BadRecord, badRecords } from './errors.ts'
 
 /** A tombstone's value for Pravega's readers. An empty event at the tail would stall Java's for 30 seconds. */
 const TOMBSTONE = Buffer.from('null')
@@ -38,16 +38,18 @@ export function eventBytesOfEnvelope(data: Buffer, start: number, end: number): 
 export function measureBatch(batch: Buffer): MeasuredBatch {
   const records = new Records(batch)
   let [eventBytes, eventCount] = [0, 0]
+  const tooLarge: BadRecord[] = []
   while (records.next()) {
     records.check(eventCount++)
     // No native writer could write such a record again. After MESSAGE_TOO_LARGE, Java's producer would split the batch and retry.
     if (records.metadataBytes > METADATA_BYTES_MAX)
-      throw new KafkaError(
-        Code.INVALID_RECORD,
-        `A record has ${records.metadataBytes} bytes of key and headers, but the limit is ${METADATA_BYTES_MAX}. Move the data into its value`,
-      )
+      tooLarge.push([
+        eventCount - 1,
+        `has ${records.metadataBytes} bytes of key and headers, but the limit is ${METADATA_BYTES_MAX}. Move the data into its value`,
+      ])
     eventBytes += eventBytesOf(records.valueLength)
   }
+  if (tooLarge.length > 0) throw badRecords(tooLarge)
   const { minTimestamp, maxTimestamp, hasNullKey } = records
   return { eventBytes, eventCount, minTimestamp, maxTimestamp, hasNullKey }
 }

@@ -6,7 +6,7 @@ import { gzipSync } from 'node:zlib'
 import { createCRC32, type IHasher } from 'hash-wasm'
 import { EVENT_HEADER_BYTES } from '../limits.ts'
 import { decompress } from './compression.ts'
-import { Code, KafkaError } from './errors.ts'
+import { badRecords, Code, KafkaError } from './errors.ts'
 
 export const BATCH_HEADER_BYTES = 61
 /** Pravega's readers accept no larger event, unless it was written in parts. */
@@ -387,14 +387,18 @@ export class Records {
     if (count < 0 || this.#at !== end || end > this.input.length)
       throw invalid('The length of a record is wrong')
     if (!Number.isSafeInteger(timestamp))
-      throw new KafkaError(Code.INVALID_TIMESTAMP, `The timestamp ${timestamp} is out of range`)
+      throw badRecords(
+        [[this.count - this.#left - 1, `has the timestamp ${timestamp}, which is out of range`]],
+        Code.INVALID_TIMESTAMP,
+      )
     return true
   }
 
   /** Checks the current record, which is the `nth` that a producer has sent. */
   check(nth: number): void {
     const { timestamp } = this
-    if (this.offsetDelta !== nth) throw invalid('The offsets of a batch must count its records from 0')
+    if (this.offsetDelta !== nth)
+      throw badRecords([[nth, 'has a wrong offset. The offsets of a batch must count its records from 0']])
     if (this.valueLength > VALUE_BYTES_MAX)
       throw new KafkaError(Code.MESSAGE_TOO_LARGE, `A value has more than ${VALUE_BYTES_MAX} bytes`)
     if (this.elements > ELEMENTS_MAX)

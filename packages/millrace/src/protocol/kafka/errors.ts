@@ -88,14 +88,31 @@ export class KafkaError extends Error {
   }
 }
 
-/** Some records of a batch do not fit the topic's schema (KIP-467). */
+/** Some records of a batch are the reason for its refusal (KIP-467). */
 export class InvalidRecordsError extends KafkaError {
   readonly recordErrors: readonly { batchIndex: number; batchIndexErrorMessage: string }[]
 
-  constructor(message: string, recordErrors: InvalidRecordsError['recordErrors']) {
-    super(Code.INVALID_RECORD, message)
+  constructor(
+    message: string,
+    recordErrors: InvalidRecordsError['recordErrors'],
+    code: Code = Code.INVALID_RECORD,
+  ) {
+    super(code, message)
     this.recordErrors = recordErrors
   }
+}
+
+/** A record's position in its batch, and a reason that continues "The record". */
+export type BadRecord = readonly [index: number, reason: string]
+
+/** The message has the first reason, because older clients and HTTP show nothing else. */
+export function badRecords(records: readonly BadRecord[], code?: Code): InvalidRecordsError {
+  const [index, first] = records[0]!
+  return new InvalidRecordsError(
+    `Record ${index} of the batch ${first}`,
+    records.map(([batchIndex, reason]) => ({ batchIndex, batchIndexErrorMessage: `The record ${reason}` })),
+    code,
+  )
 }
 
 export function isKafkaError(error: unknown, code: Code): error is KafkaError {
