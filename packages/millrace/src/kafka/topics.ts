@@ -82,6 +82,13 @@ export class Topics {
     return topic?.alias === undefined ? topic : undefined
   }
 
+  /** By id, the names that the scope's cached topics had. A name may belong to another topic by now. */
+  cachedNames(scope: string): Map<string, string> {
+    const names = new Map<string, string>()
+    for (const { topic } of this.#byName.values()) if (topic.scope === scope) names.set(topic.id, topic.name)
+    return names
+  }
+
   /**
    * Runs `ask`, which needs the controller. Resolves with `fallback` if the controller is slow or failing. Without a fallback, it
    * waits for a slow controller, and rejects with `unavailable` for a failing one. A single server always waits.

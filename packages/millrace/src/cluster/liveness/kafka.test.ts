@@ -214,3 +214,13 @@ scenario('an idle broker knows the partitions that were added before the failure
   scene.pause()
   strictEqual((await scene.metadata('idle'))[0]!.partitions.length, 2)
 })
+
+test('kafka without a controller: a cached topic is also found by its id', async () => {
+  await simulate(1, async (world) => {
+    const { client, metadata, pause } = await prepare(world)
+    const expected = await metadata('t')
+    pause()
+    const topics = [{ name: '', topicId: expected[0]!.topicId }]
+    deepStrictEqual((await client.request('Metadata', 12, { topics })).topics, expected)
+  })
+})

@@ -1,6 +1,6 @@
 /** The APIs by which clients find brokers, leaders and coordinators. */
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { NO_UUID } from '../../protocol/kafka/codec.ts'
+import { NO_UUID, type RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { isMoving, unknownTopic } from '../env.ts'
@@ -13,6 +13,7 @@ const COORDINATORS = ['groups', 'transactions'] as const
 /** One Metadata request creates at most so many topics. The client asks again for the others, as it always must in Kafka. */
 const CREATED_MAX = 100
 
+type AskedTopic = NonNullable<RequestOf<'Metadata'>['topics']>[number]
 type TopicReply = NonNullable<Reply<'Metadata'>['topics']>[number]
 
 export const METADATA_APIS: Handlers = {
@@ -20,9 +21,7 @@ export const METADATA_APIS: Handlers = {
     const { topics: asked, allowAutoTopicCreation } = request
     const { broker, scope, session } = call
     const isAll = asked === null || (asked.length === 0 && call.version === 0)
-    const names =
-      isAll || asked.some(({ name }) => name === null) ? undefined : asked.map(({ name }) => name!)
-    const { found, isFresh } = await lookUp(call, names)
+    const { found, isFresh } = await lookUp(call, isAll ? undefined : namesOf(call, asked))
     // This closes the connection. A listing cannot report a failure, and a stalled node may not know the leaders.
     if (!isFresh && (isAll || broker.env.store.isStalled)) throw noController()
     const visible = [...found.values()].filter(({ name }) => call.may('topic', name))
@@ -51,17 +50,20 @@ export const METADATA_APIS: Handlers = {
     })
     const topics = isAll ? visible.map(reply) : []
     const answered = new Set<string>()
-    for (const { name, topicId } of asked ?? [])
+    const byId = new Map(visible.map((topic) => [topic.id, topic]))
+    for (const one of asked ?? []) {
+      const name = nameIn(one)
       try {
-        const byId = topicId === NO_UUID ? undefined : visible.find(({ id }) => id === topicId)
-        if (name === null && byId === undefined)
+        const topic = name === null ? byId.get(one.topicId) : await describe(name)
+        if (topic === undefined)
           throw isFresh ? new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id') : noController()
-        const topic = byId ?? (await describe(name!))
         if (!answered.has(topic.id)) topics.push(reply(topic))
         answered.add(topic.id)
       } catch (error) {
-        topics.push({ name, topicId, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode })
+        // Kafka sends no name for an unknown id. Java 4.4's consumer then throws, and never updates its metadata again.
+        topics.push({ ...one, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode })
       }
+    }
     const brokers = call.brokers().map(({ id: nodeId, host, port }) => ({ nodeId, host, port }))
     return { ...clusterOf(call, request), brokers, topics }
   },
@@ -82,6 +84,20 @@ export const METADATA_APIS: Handlers = {
     }
     return call.version < 4 ? find(key) : { coordinators: coordinatorKeys.map(find) }
   },
+}
+
+/** Null if the client asks by id. Java's client sends an empty name with it, and others send none. */
+function nameIn({ name, topicId }: AskedTopic): string | null {
+  return topicId === NO_UUID ? name : null
+}
+
+/** Undefined if an id is not cached. The controller finds topics only by name, so that takes a listing. */
+function namesOf({ broker, scope }: Call, asked: readonly AskedTopic[]): string[] | undefined {
+  let cached: Map<string, string> | undefined
+  const names = asked.map(
+    (one) => nameIn(one) ?? (cached ??= broker.topics.cachedNames(scope)).get(one.topicId),
+  )
+  return names.every((name) => name !== undefined) ? names : undefined
 }
 
 /** Without `names`, it finds all topics. Unless the result is fresh, a topic that it lacks may still exist. */
