@@ -9,6 +9,8 @@ export interface DeploymentOptions {
   readonly archive?: string
   /** More options of `millrace serve`. */
   readonly args?: readonly string[]
+  /** Options that differ between nodes. A single server is node 0. */
+  readonly argsOf?: (node: number) => readonly string[]
   readonly env?: Readonly<Record<string, string>>
   /** Gives each process a Kafka port. */
   readonly kafka?: boolean
@@ -48,11 +50,13 @@ export function showLastOutput(deployment: Deployment): void {
 export async function deployServer({
   directory,
   archive,
-  args: more = [],
+  args: common = [],
+  argsOf = () => [],
   env = {},
   kafka = false,
 }: DeploymentOptions): Promise<Deployment> {
   const [controllerPort = 0, segmentStorePort = 0, kafkaPort] = await freePorts(3)
+  const more = [...common, ...argsOf(0)]
   const args = kafka ? [...more, '--kafka-port', `${kafkaPort}`] : more
   const data = join(directory, 'data')
   const server = new ServerProcess({
@@ -80,6 +84,7 @@ async function deployCluster(options: DeploymentOptions, servers: Storage): Prom
     directory,
     // Clients have left when a case stops its nodes.
     args: [...settings.args, '--drain-time', '0s', ...args],
+    argsOf: options.argsOf,
     env: { ...settings.env, ...env },
     kafka,
   })

@@ -19,6 +19,8 @@ export interface ClusterOptions {
   readonly directory: string
   /** Options of `millrace serve`, among them `--cluster` and `--archive`. */
   readonly args: readonly string[]
+  /** More options for the node with this index. */
+  readonly argsOf?: ((node: number) => readonly string[]) | undefined
   readonly env?: Readonly<Record<string, string>> | undefined
   /** Gives each node a Kafka port. */
   readonly kafka?: boolean
@@ -40,6 +42,7 @@ export class Node {
   }
   server!: ServerProcess
   data!: string
+  readonly #ownArgs: readonly string[]
   readonly #options: ClusterOptions
   readonly #launcher: readonly string[] | undefined
 
@@ -52,6 +55,7 @@ export class Node {
     this.host = options.machines?.[index]?.host ?? '127.0.0.1'
     this.ports = { controller, store, peer, kafka }
     this.#options = options
+    this.#ownArgs = options.argsOf?.(index) ?? []
     this.#launcher = options.machines?.[index]?.launcher
   }
 
@@ -67,7 +71,7 @@ export class Node {
       controllerPort: this.ports.controller,
       segmentStorePort: this.ports.store,
       launcher: this.#launcher,
-      args: [...own, ...args],
+      args: [...own, ...this.#ownArgs, ...args],
       env,
       onLog: (line) => onLog?.(`${this.name} ${line}`),
     })

@@ -33,6 +33,8 @@ export interface ConsumerOptions {
   readonly protocol?: 'classic' | 'consumer'
   /** `group.instance.id`. Only Java. */
   readonly instance?: string
+  /** Subscribes to `topic` as a `SubscriptionPattern`. Only Java, with KIP-848. */
+  readonly isPattern?: boolean
   readonly uncommitted?: boolean
 }
 
@@ -60,6 +62,10 @@ interface Commands {
   grow: [{ topic: string; partitions: number }, unknown]
   describe: [{ topic: string }, { partitions: number; retention: string }]
   delete: [{ topic: string }, unknown]
+  /** Describes and deletes the topic by its id, and answers with the description's name. Only Java. */
+  deleteById: [{ topic: string }, string]
+  /** Like `flush`, but answers with each record's error, or an empty string. Only Java. */
+  outcomes: [Named, string[]]
   topics: [object, string[]]
   groups: [object, string[]]
   /** Runs a class of `org.apache.kafka.tools`, and answers with its stdout. Only Java. */

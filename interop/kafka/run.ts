@@ -14,6 +14,7 @@ import { aliasCases } from './aliases.ts'
 import { clientCases } from './client-cases.ts'
 import { combinedCases } from './combined.ts'
 import { faultCases } from './faults.ts'
+import { listenerCases } from './listeners.ts'
 import { mirrorCases } from './mirrors.ts'
 import { mixedCases } from './mixed.ts'
 import { quotaCases } from './quotas.ts'
@@ -22,6 +23,7 @@ import { validationCases } from './validation.ts'
 import { securityCases } from './security.ts'
 import { tenantCases } from './tenants.ts'
 import { toolCases } from './tools.ts'
+import { topicIdCases } from './topic-ids.ts'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -34,6 +36,8 @@ const cases = [
   ...recordCases,
   ...tenantCases,
   ...securityCases,
+  ...listenerCases,
+  ...topicIdCases,
   ...faultCases,
   ...aliasCases,
   ...mirrorCases,

@@ -1,11 +1,11 @@
-/** Producers of a topic that validates its values. */
+/** Producers of a topic that refuses some records. */
 import assert from 'node:assert/strict'
 import { JAVA, KAFKAJS, Program } from './clients.ts'
 import { expectConsumed, type KafkaCase, numberedRecords, onServer, readStream, SCOPE } from './scene.ts'
 
 const topic = 'orders'
 
-export const validationCases: readonly KafkaCase[] = [KAFKAJS, JAVA].map((client) => ({
+const schemaCases: readonly KafkaCase[] = [KAFKAJS, JAVA].map((client) => ({
   name: `validate: ${client.name} gets INVALID_RECORD, and goes on`,
   run: () =>
     onServer({}, async ({ store, brokers }) => {
@@ -39,3 +39,31 @@ export const validationCases: readonly KafkaCase[] = [KAFKAJS, JAVA].map((client
       )
     }),
 }))
+
+export const validationCases: readonly KafkaCase[] = [
+  ...schemaCases,
+  {
+    name: 'validate: java learns which record of a batch is bad',
+    run: () =>
+      onServer({ [topic]: { partitions: 1, compact: true } }, async ({ brokers }) => {
+        await using java = await Program.start(JAVA, brokers, { 'linger.ms': 60_000 })
+        const [name, good] = ['producer', numberedRecords(1)(2)]
+        await java.call('producer', { name })
+        for (const [change, error] of [
+          [{ key: null }, /InvalidRecordException: The record has no key/],
+          [{ timestamp: Date.now() + 86_400_000 }, /InvalidTimestampException: The record has a timestamp/],
+        ] as const) {
+          await java.call('send', { name, topic, records: good.toSpliced(1, 0, { ...good[0]!, ...change }) })
+          const errors = await java.call('outcomes', { name })
+          assert.deepEqual(
+            errors.map((text) => error.test(text)),
+            [false, true, false],
+            errors.join('\n'),
+          )
+        }
+        await java.call('send', { name, topic, records: good })
+        assert.deepEqual(await java.call('outcomes', { name }), ['', ''])
+        await expectConsumed(java, { topic }, good)
+      }),
+  },
+]

@@ -15,6 +15,7 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.GroupListing;
@@ -25,10 +26,13 @@ import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.TopicCollection;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.WakeupException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -81,6 +85,20 @@ public final class KafkaPeer {
                     producer.sent.clear();
                 }
             }
+            case "outcomes" -> {
+                producer.client.flush();
+                List<String> errors = new ArrayList<>();
+                for (Future<RecordMetadata> sent : producer.sent) {
+                    try {
+                        sent.get();
+                        errors.add("");
+                    } catch (ExecutionException e) {
+                        errors.add(e.getCause().toString());
+                    }
+                }
+                producer.sent.clear();
+                return errors;
+            }
             case "begin" -> producer.client.beginTransaction();
             case "offset" -> {
                 try (KafkaConsumer<byte[], byte[]> consumer = consumer(given)) {
@@ -92,7 +110,7 @@ public final class KafkaPeer {
             case "abort" -> producer.client.abortTransaction();
             case "consumer" -> {
                 KafkaConsumer<byte[], byte[]> consumer = consumer(given);
-                consumers.put(name, new Consumer(consumer, new Thread(() -> consume(name, consumer, first, given.get("offset")))));
+                consumers.put(name, new Consumer(consumer, new Thread(() -> consume(name, consumer, first, given))));
                 consumers.get(name).thread.start();
             }
             case "close" -> {
@@ -124,6 +142,13 @@ public final class KafkaPeer {
                     "partitions", admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().size(),
                     "retention", admin.describeConfigs(List.of(resource)).all().get().get(resource).get("retention.ms").value());
             case "delete" -> admin.deleteTopics(List.of(topic)).all().get();
+            case "deleteById" -> {
+                Uuid id = admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).topicId();
+                TopicCollection ids = TopicCollection.ofTopicIds(List.of(id));
+                String described = admin.describeTopics(ids).allTopicIds().get().get(id).name();
+                admin.deleteTopics(ids).all().get();
+                yield described;
+            }
             case "topics" -> admin.listTopics().names().get();
             case "groups" -> admin.listGroups().all().get().stream().map(GroupListing::groupId).toList();
             default -> throw new IllegalArgumentException("no such command: " + command);
@@ -155,11 +180,13 @@ public final class KafkaPeer {
         return new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 
-    private static void consume(String name, KafkaConsumer<byte[], byte[]> consumer, TopicPartition first, JsonNode offset) {
+    private static void consume(String name, KafkaConsumer<byte[], byte[]> consumer, TopicPartition first, JsonNode given) {
         try (consumer) {
-            if (offset != null) {
+            if (given.has("offset")) {
                 consumer.assign(List.of(first));
-                consumer.seek(first, offset.asLong());
+                consumer.seek(first, given.get("offset").asLong());
+            } else if (given.path("isPattern").asBoolean()) {
+                consumer.subscribe(new SubscriptionPattern(first.topic()));
             } else {
                 consumer.subscribe(List.of(first.topic()), new ConsumerRebalanceListener() {
                     @Override
