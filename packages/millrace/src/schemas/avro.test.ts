@@ -25,7 +25,7 @@ const hex = (digits: string) => Buffer.from(digits, 'hex')
 test('avro: values of every type survive encoding, also through a reference', () => {
   const schema = avro(
     record('shop.Order', {
-      ids: { type: 'array', items: { type: 'long', logicalType: 'timestamp-nanos' } },
+      ids: { type: 'array', items: { type: 'long', logicalType: 'serial-number' } },
       tags: { type: 'map', values: ['null', 'string', 'long'] },
       either: ['int', 'long'],
       state: { type: 'enum', name: 'State', symbols: ['NEW', 'PAID'] },
