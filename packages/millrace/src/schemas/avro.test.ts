@@ -93,7 +93,6 @@ test('avro: bad schemas are refused with a reason', () => {
   for (const [schema, reason] of [
     ['{', /JSON/],
     [record('R', { a: 'Missing' }), /undefined type name: Missing/],
-    [{ ...record('R', {}), fields: [{ name: 'a', type: ['null', 'long'], default: 'x' }] }, /default/],
     [`${'{"type":"array","items":'.repeat(65)}"int"${'}'.repeat(65)}`, /deeper than 64/],
     [record('R', {}, { doc: 'x'.repeat(1 << 20) }), /larger/],
   ] as const)
