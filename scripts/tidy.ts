@@ -69,7 +69,6 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
     /^@grpc\/|^@bufbuild\//,
     /\/(grpc[a-z-]*|gen\/.*|schemas\/protobuf\/.*|schemas\/verdicts)\.(test\.)?(ts|js)$/,
   ],
-  [/^avsc$/, /\/schemas\/avro[a-z-]*\.ts$/],
   [/^hash-wasm$/, /\/kafka\//],
   [/^re2js$/, /\/(kafka|schemas\/json)\//],
   [/^ajv(\/|$)/, /\/(frontends\/http|schemas\/json|testing\/harness)\/|^bench\//],

@@ -25,6 +25,14 @@ export async function askAvro(file: string): Promise<boolean[]> {
   return verdicts
 }
 
+/** Apache Avro's spelling of the schema in each line of `file`, and a value of it in base64 or `-`. */
+export async function askAvroSamples(file: string): Promise<[spelling: string, value: string][]> {
+  const samples: [string, string][] = []
+  const onLine = (line: string) => void samples.push(line.split('\t') as [string, string])
+  await startJava('AvroSamples', [file], { project: PROJECT, onLine }).finish(RUN_MS_MAX)
+  return samples
+}
+
 export function buf(cwd: string, ...args: string[]): Buffer {
   const command = join(PROJECT, 'node_modules/.bin/buf')
   const { status, stdout, stderr } = spawnSync(command, args, {

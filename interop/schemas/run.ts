@@ -16,9 +16,10 @@ import { runMillrace, withDirectory } from '../server.ts'
 import { needSerializers, runSerializers } from './serializers.ts'
 
 const FORMATS = ['avro', 'json', 'protobuf']
-const TOPICS = FORMATS.flatMap((format) => [`${format}.prefix`, `${format}.header`])
-/** A header is not part of the event, and only JSON can be read without its schema. */
-const READABLE = [...FORMATS.map((format) => `${format}.prefix`), 'json.header']
+/** Those that end in `.topic` are topics. The others are plain streams. */
+const TOPICS = FORMATS.flatMap((format) => [`${format}.prefix`, `${format}.header`, `${format}.topic`])
+/** The events of a plain stream have no headers, and only JSON can be read without its schema. */
+const READABLE = TOPICS.filter((name) => !name.endsWith('.header') || name === 'json.header')
 const PASSWORD = 'a password for tests'
 
 /** Returns an API token of `reports`. */
@@ -56,11 +57,13 @@ await withDirectory(async (directory) => {
   const { uri, brokers } = deployment
   {
     await using store = await connect(uri, { credentials: { user: 'alice', password: PASSWORD } })
-    for (const topic of TOPICS)
-      await store.stream(`shop/${topic}`, { key: null }).create({ validate: 'full' })
+    for (const topic of [...TOPICS, 'moved.topic'])
+      await store
+        .stream(`shop/${topic}`, { key: null })
+        .create({ validate: 'full', ...(topic.endsWith('.topic') && { partitions: 1 }) })
   }
   const servers = deployment.servers()
-  for (const [index, name] of [...FORMATS, 'api'].entries()) {
+  for (const [index, name] of [...FORMATS, 'api', 'moved', 'google'].entries()) {
     const registry = `${servers[index % servers.length]!.server.http}/registry/shop`
     await runSerializers([name, registry, brokers], env)
     for (const stream of READABLE) if (stream.startsWith(name)) await expectOrders(uri, stream)

@@ -8,14 +8,14 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fromBinary, toBinary } from '@bufbuild/protobuf'
 import { FileDescriptorProtoSchema, FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt'
-import { parse as parseAvro } from '../../packages/millrace/src/schemas/avro.ts'
+import { parse as parseAvro } from '../../packages/millrace/src/schemas/avro/index.ts'
 import type { ParsedSchema } from '../../packages/millrace/src/schemas/format.ts'
 import { parse as parseProtobuf } from '../../packages/millrace/src/schemas/protobuf/index.ts'
 import { SAMPLES } from '../../packages/millrace/src/schemas/protobuf/samples.ts'
 import { SimRandom } from '../../packages/millrace/src/testing/sim/sim-random.ts'
 import { withDirectory } from '../server.ts'
 import { avroPair, type ProtobufChange, protobufChange } from './pairs.ts'
-import { askAvro, buf, needAvro, needBuf } from './references.ts'
+import { askAvro, askAvroSamples, buf, needAvro, needBuf } from './references.ts'
 
 const AVRO_PAIRS = 10_000
 const PROTOBUF_PAIRS = 3000
@@ -116,6 +116,41 @@ async function compareAvro(random: SimRandom, directory: string): Promise<void> 
   )
 }
 
+const UNUSUAL_AVRO = JSON.stringify({
+  type: 'record',
+  name: 'shop-db.Row',
+  namespace: 'ignored',
+  aliases: ['shop-db.B', 'A'],
+  fields: [
+    { name: 'a', type: { type: 'string', doc: 'dropped' }, default: null, order: 'ascending', aliases: [] },
+    { name: 'b', type: 'double', default: '1.50', order: 'DESCENDING', doc: null, tags: { z: 1, a: 2 } },
+    { name: 'c', type: 'Later' },
+    { name: 'd', type: { type: 'fixed', name: 'Later', namespace: 'shop-db', size: 2 } },
+    { name: 'e', type: { type: 'enum', name: 'Bare', namespace: '', symbols: ['A'], doc: '' } },
+    { name: 'f', type: 'Bare' },
+  ],
+})
+
+/** Apache Avro's spelling of a schema must be the same schema, and its values must encode to the same bytes. */
+async function compareAvroSamples(random: SimRandom, directory: string): Promise<void> {
+  const given = [UNUSUAL_AVRO, ...Array.from({ length: 1000 }, () => avroPair(random)[0])]
+  const texts = given.flatMap((text) => [text, avro(text).canonical])
+  const file = join(directory, 'schemas.txt')
+  writeFileSync(file, texts.join('\n'))
+  let values = 0
+  for (const [index, [spelling, value]] of (await askAvroSamples(file)).entries()) {
+    const schema = avro(texts[index]!)
+    assert.equal(avro(spelling).canonical, schema.canonical)
+    // A long value can exceed our limit on values that take no bytes.
+    if (value === '-' || value.length > 1000) continue
+    const encoded = schema.encode(schema.decode(Buffer.from(value, 'base64')))
+    assert.equal(Buffer.from(encoded).toString('base64'), value, spelling)
+    values++
+  }
+  assert.ok(values > given.length, `only ${values} values were compared`)
+  console.log(`ok   Avro: ${texts.length} spellings and ${values} values agree`)
+}
+
 function writeModule(directory: string, files: readonly (readonly [name: string, text: string])[]): string {
   mkdirSync(directory)
   for (const [name, text] of [['buf.yaml', BUF_YAML] as const, ...files])
@@ -189,6 +224,7 @@ await needAvro()
 await needBuf()
 await withDirectory(async (directory) => {
   await compareAvro(new SimRandom(seed), directory)
+  await compareAvroSamples(new SimRandom(seed), directory)
   compareDescriptors(new SimRandom(seed), directory)
   compareProtobuf(new SimRandom(seed), directory)
 })

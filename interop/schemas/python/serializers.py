@@ -1,8 +1,15 @@
 """`serializers.py CASE REGISTRY BROKERS`: Confluent's serializers and its client of the registry. run.ts prepares the server."""
+import base64
+import importlib
 import json
 import os
+import pkgutil
 import sys
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from urllib.request import Request, urlopen
 
+import google.type
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.schema_registry import (
     ConfigCompatibilityLevel,
@@ -21,6 +28,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, json_format, messag
 
 CASE, URL, BROKERS = sys.argv[1:]
 PASSWORD, TOKEN = os.environ['PASSWORD'], os.environ['TOKEN']
+IN_HEADER = {'schema.id.serializer': header_schema_id_serializer}
 
 
 def registry_as(user):
@@ -132,7 +140,7 @@ def evolve(name, format):
         same(producer.flush(60), 0)
         return errors[0]
 
-    for topic, conf in [(f'{name}.prefix', {}), (f'{name}.header', {'schema.id.serializer': header_schema_id_serializer})]:
+    for topic, conf in [(f'{name}.prefix', {}), (f'{name}.header', IN_HEADER), (f'{name}.topic', IN_HEADER)]:
         for version, order in enumerate(orders, 1):
             context = SerializationContext(topic, MessageField.VALUE, [])
             value = format.serializer(writing, version, dict(conf))(order, context)
@@ -205,7 +213,54 @@ def api():
     same(client.get_subjects(subject_prefix='api/', deleted=True), ['api/copy'])
 
 
+def call(url, body=None):
+    login = base64.b64encode(f'alice:{PASSWORD}'.encode()).decode()
+    return json.load(urlopen(Request(url, body, {'Authorization': f'Basic {login}', 'Content-Type': 'application/json'})))
+
+
+def moved():
+    """A serializer finds an imported schema by another spelling, and names it by its old GUID. HTTP shows the values."""
+    guid = '0b8f6c1e-5d0a-4f43-9c57-2a6e1d7b3f90'
+    row = {'type': 'record', 'name': 'shop-db.Row', 'fields': [
+        {'name': 'price', 'type': {'type': 'bytes', 'logicalType': 'decimal', 'precision': 9, 'scale': 2}},
+        {'name': 'day', 'type': {'type': 'int', 'logicalType': 'date'}},
+        {'name': 'at', 'type': {'type': 'long', 'logicalType': 'timestamp-micros'}},
+    ]}
+    registry_as('alice').update_mode('moved.topic-value', 'IMPORT')
+    version = {'id': 5000, 'version': 3, 'guid': guid, 'schema': json.dumps(row | {'name': 'Row', 'namespace': 'shop-db'})}
+    call(f'{URL}/subjects/moved.topic-value/versions', json.dumps(version).encode())
+
+    headers = []
+    serialize = AvroSerializer(registry_as('till'), json.dumps(row), conf=IN_HEADER | {'auto.register.schemas': False})
+    values = {'price': Decimal('-19.99'), 'day': date(2024, 2, 29), 'at': datetime(2024, 2, 29, 1, 2, 3, 4, timezone.utc)}
+    value = serialize(values, SerializationContext('moved.topic', MessageField.VALUE, headers))
+    same(headers[0][1].hex(), '01' + guid.replace('-', ''))
+    serialize = AvroSerializer(registry_as('till'), '"long"', conf=dict(IN_HEADER))
+    key = serialize(7, SerializationContext('moved.topic', MessageField.KEY, headers))
+    producer = Producer(kafka_as('till'))
+    producer.produce('moved.topic', value, key, headers=headers)
+    same(producer.flush(60), 0)
+    event = call(URL.replace('/registry/', '/api/streams/') + '/moved.topic/events?decode=true')
+    same(event['decoded'], {'schemaId': 5000, 'value': {'price': '-19.99', 'day': '2024-02-29', 'at': '2024-02-29T01:02:03.000004Z'}})
+    same(event['decodedKey']['value'], 7)
+
+
+def google_types():
+    """Every type in Google's own package can be used without a reference."""
+    names = [one.name for one in pkgutil.iter_modules(google.type.__path__) if one.name.endswith('_pb2')]
+    assert len(names) >= 17, names
+    files = [importlib.import_module(f'google.type.{name}').DESCRIPTOR for name in names]
+    types = [name for file in files for name in [*file.message_types_by_name, *file.enum_types_by_name]]
+    imports = ''.join(f'import "{file.name}";' for file in files)
+    fields = ''.join(f'google.type.{name} f{number} = {number};' for number, name in enumerate(types, 1))
+    registry_as('alice').register_schema('google', Schema(f'syntax = "proto3"; {imports} message All {{ {fields} }}', 'PROTOBUF'))
+
+
 if CASE == 'api':
     api()
+elif CASE == 'moved':
+    moved()
+elif CASE == 'google':
+    google_types()
 else:
     evolve(CASE, {'avro': Avro, 'json': Json, 'protobuf': Protobuf}[CASE]())

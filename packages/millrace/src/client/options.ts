@@ -27,8 +27,8 @@ export function hasPlainKey(options: { key?: unknown; ifTail?: unknown; idempote
 
 /** For handles that never run a codec's asynchronous steps. */
 export function checkSynchronous(what: string, codec: Codec<unknown> | undefined): void {
-  if (codec?.prepareEncode !== undefined || codec?.prepareDecode !== undefined)
-    throw invalidArgument(`${what} does not support codecs with prepareEncode or prepareDecode`)
+  if ((codec?.prepareEncode ?? codec?.prepareDecode ?? codec?.prefixHeader) !== undefined)
+    throw invalidArgument(`${what} does not support codecs with prefixHeader, prepareEncode or prepareDecode`)
 }
 
 export function checkWriteAll<T extends object>(

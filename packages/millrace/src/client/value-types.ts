@@ -46,6 +46,12 @@ export interface Codec<T> {
   /** The bytes are never modified, so the value can keep a view of them. An exception becomes a `decode` error. */
   decode(bytes: Uint8Array): T
   /**
+   * A header in which other writers put the first bytes of the encoding, such as a schema's id. `decode` and
+   * `prepareDecode` get its bytes followed by the value. Writes omit this header, because `encode` returns all bytes.
+   * Tables and `millrace/web` do not support it.
+   */
+  readonly prefixHeader?: string | undefined
+  /**
    * Runs once for each stream handle, before its first `encode`. Writes wait for it, and keep their order. If it fails,
    * they reject with `encode`, and the next write calls it again.
    */

@@ -5,6 +5,8 @@ import { EventWalker, type StoredEvents } from './read/event-walker.ts'
 import { isBytes } from './write/headers.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
+import { withPrefix } from '../protocol/schema-ids.ts'
+import { unpack } from '../protocol/segment/envelope.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'
 import type { Codec } from './value-types.ts'
 
@@ -20,6 +22,8 @@ export interface ValueForm<T> {
   encode(value: T): Encoded
   /** Decodes the value between two positions of a batch. Throws any error of JSON, codec or schema. */
   decode(data: Buffer, start: number, end: number): T
+  /** See `Codec.prefixHeader`. The caller of `decode` applies it, as `decodeEvent` does. */
+  readonly prefixHeader?: string | undefined
   /** Must be done before the first `encode`. */
   readonly preparation?: Preparation | undefined
   /** Must resolve before an event of the batch is decoded. */
@@ -100,7 +104,7 @@ export function streamForm<T>(
     const events: Buffer[] = []
     for (const walker = new EventWalker(batch); walker.next(); )
       if (walker.valueStart >= 0 && !walker.isTombstone)
-        events.push(batch.data.subarray(walker.valueStart, walker.end))
+        events.push(encodingOf(batch.data, walker, codec?.prefixHeader))
     try {
       await orAborted(Promise.resolve(codec?.prepareDecode?.(events, { stream, signal })), signal)
     } catch (cause) {
@@ -112,9 +116,27 @@ export function streamForm<T>(
   const preparesWrites = register !== undefined || codec?.prepareEncode !== undefined
   return {
     ...valueForm(stream, options),
+    prefixHeader: codec?.prefixHeader,
     preparation: preparesWrites ? new Preparation(prepareWrites) : undefined,
     prepareBatch: codec?.prepareDecode === undefined ? undefined : prepareBatch,
   }
+}
+
+/** Decodes the walker's current event, which must have a value. */
+export function decodeEvent<T>(form: ValueForm<T>, data: Buffer, walker: EventWalker): T {
+  if (form.prefixHeader === undefined) return form.decode(data, walker.valueStart, walker.end)
+  const bytes = encodingOf(data, walker, form.prefixHeader)
+  return form.decode(bytes, 0, bytes.length)
+}
+
+function encodingOf(
+  data: Buffer,
+  { start, valueStart, end }: EventWalker,
+  prefixHeader: string | undefined,
+): Buffer {
+  const value = data.subarray(valueStart, end)
+  if (prefixHeader === undefined || valueStart === start) return value
+  return withPrefix(value, unpack(data, start, valueStart).headers, prefixHeader)
 }
 
 function readBack<T>(stream: string, form: ValueForm<T>, bytes: Buffer): T {

@@ -17,6 +17,7 @@ const ADDED = [
   'arrivedAt',
   'bytes',
   'decoded',
+  'decodedKey',
   'schemaId',
   'compacted',
   'error',

@@ -94,6 +94,8 @@ export function workerEngine({ clock, processes }: EngineHost, limits: typeof LI
     }
   return {
     canonical: call('canonical'),
+    violations: call('violations'),
+    inlined: call('inlined'),
     problemsReading: call('problemsReading'),
     serialized: call('serialized'),
     toJson: call('toJson'),

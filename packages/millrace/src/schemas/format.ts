@@ -19,6 +19,10 @@ export class SchemaError extends Error implements SchemaProblem {
 export interface ParsedSchema {
   /** The text to store. Spellings of one schema that differ only in layout give the same text. */
   readonly canonical: string
+  /** Only for Avro: the rules of the specification that the schema breaks, although it is usable. */
+  readonly violations?: readonly string[]
+  /** Only for Avro: the canonical text, with the definitions of the imported types. */
+  inlined?(): string
   /** Why this schema cannot read every value of `writer`, which has the same type. Empty if it can. */
   problemsReading(writer: ParsedSchema, options: { readonly isLenient: boolean }): readonly SchemaProblem[]
   /** Undefined if the payload is exactly one value of this schema. */

@@ -2,7 +2,7 @@
 import type { Formats } from './format.ts'
 
 export const FORMATS: Formats = {
-  AVRO: () => import('./avro.ts'),
+  AVRO: () => import('./avro/index.ts'),
   JSON: () => import('./json/index.ts'),
   PROTOBUF: () => import('./protobuf/index.ts'),
 }

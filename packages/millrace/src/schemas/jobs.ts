@@ -27,6 +27,10 @@ export type DecodedPayload = { readonly json: string } | { readonly problem: Sch
 export interface SchemaEngine {
   /** Parses a schema, and returns the text to store. */
   canonical(schema: ResolvedSchema): Promise<string>
+  /** See `ParsedSchema.violations`. */
+  violations(schema: ResolvedSchema): Promise<readonly string[]>
+  /** An Avro schema with the definitions of its imported types. The text of any other schema. */
+  inlined(schema: ResolvedSchema): Promise<string>
   /** Why `reader` cannot read every value of `writer`. Empty if it can. */
   problemsReading(
     reader: ResolvedSchema,
@@ -68,6 +72,8 @@ export function inlineEngine(): SchemaEngine {
   }
   return {
     canonical: async (schema) => (await parsed(schema)).canonical,
+    violations: async (schema) => (await parsed(schema)).violations ?? [],
+    inlined: async (schema) => (await parsed(schema)).inlined?.() ?? schema.schema,
     async problemsReading(reader, writer, options) {
       if (reader.schemaType !== writer.schemaType)
         return [{ path: '', reason: `a ${reader.schemaType} schema cannot read ${writer.schemaType} values` }]

@@ -265,7 +265,10 @@ const SEGMENT: Column<Item> = {
   cell: ({ place }) => <span className="muted nowrap">{place}</span>,
 }
 const KEYS: readonly Column<Item>[] = [
-  { label: 'Key', cell: ({ key }) => <span className="mono clipped">{orNull(key)}</span> },
+  {
+    label: 'Key',
+    cell: ({ key, decodedKey }) => <span className="mono clipped">{decodedKey ?? orNull(key)}</span>,
+  },
   {
     label: 'Headers',
     wide: true,
@@ -342,7 +345,9 @@ function Detail({ stream, source, id, row, onClose }: DetailProps) {
                   'Arrived at about': timeOf(item.arrivedMs),
                   Partition: isRecord && item.place,
                   Offset: item.offset,
-                  Key: item.key !== null && <span className="mono">{summaryOf(item.key)}</span>,
+                  Key: item.key !== null && (
+                    <span className="mono">{item.decodedKey ?? summaryOf(item.key)}</span>
+                  ),
                   Headers:
                     item.headers.length > 0 &&
                     item.headers.slice(0, 100).map(({ name, value }, nth) => (

@@ -24,6 +24,8 @@ export interface Item {
   /** The whole value, if the server could decode it with a registered schema. */
   readonly decoded?: Decoded
   readonly key: Bytes | null
+  /** As JSON, if the key names a schema. */
+  readonly decodedKey?: string | undefined
   readonly headers: readonly { readonly name: string; readonly value: Bytes | null }[]
   readonly isTombstone: boolean
   /** Why the server could not unpack the event. */
@@ -84,6 +86,7 @@ interface EventJson {
     readonly headers?: readonly { readonly name: string; readonly value: string | null }[]
   }
   readonly decoded?: { readonly schemaId: number; readonly value: unknown }
+  readonly decodedKey?: { readonly value: unknown }
   readonly error?: Problem
 }
 
@@ -109,6 +112,7 @@ function contentOf(json: EventJson): Omit<Item, 'id' | 'place'> {
     bytes,
     size: json.bytes ?? bytes.length,
     decoded: decoded && { schemaId: decoded.schemaId, json: JSON.stringify(decoded.value) },
+    decodedKey: json.decodedKey && JSON.stringify(json.decodedKey.value),
     timeMs: msOf(json.time),
     key: raw?.key !== undefined ? fromBase64(raw.key) : key === undefined ? null : utf8(key),
     headers:

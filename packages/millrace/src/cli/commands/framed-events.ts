@@ -1,9 +1,12 @@
-/** Converts between JSON lines and events that begin with a schema's id. */
+/** Converts between JSON lines and events that name a schema. */
 import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { isMillraceError } from '../../client/errors.ts'
-import { framed, idOf, payloadOf, SchemaCache } from '../../client/registry/schema-cache.ts'
+import type { RawEvent } from '../../client/records.ts'
+import { SchemaCache } from '../../client/registry/schema-cache.ts'
 import { contextOf, type Store } from '../../client/store.ts'
 import { parseStreamName } from '../../client/metadata/stream-name.ts'
+import { SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
+import { framed, payloadOf, schemaNameOf } from '../../protocol/schema-ids.ts'
 import type { Terminal } from '../terminal.ts'
 
 export interface Decoded {
@@ -24,14 +27,21 @@ function cacheOf(store: Store, stream: string): SchemaCache {
   return new SchemaCache(contextOf(store).controller, parseStreamName(stream))
 }
 
+/** The event's value, after the schema's id if that is in a header. */
+export function framedValueOf({ value, raw }: RawEvent): Uint8Array | null {
+  const prefix = raw.headers.findLast(({ name }) => name === SCHEMA_ID_HEADER)?.value
+  return value && prefix ? Buffer.concat([prefix, value]) : value
+}
+
 /** Any binary event can look like a framed one, so an event that does not decode stays as it is. */
 export function jsonDecoder(terminal: Terminal, store: Store, stream: string): JsonDecoder {
   let cache: SchemaCache | undefined
   let hasRegistry = true
   let hasWarned = false
   function decoded(value: Uint8Array | null): Decoded | undefined {
-    const schemaId = value === null ? undefined : idOf(value)
-    const schema = schemaId === undefined ? undefined : cache?.get(schemaId)
+    const name = value === null ? undefined : schemaNameOf(value)
+    if (name === undefined) return undefined
+    const [schema, schemaId] = [cache?.get(name), cache?.idOf(name)]
     if (schema === undefined || schemaId === undefined) return undefined
     try {
       return { json: Buffer.from(JSON.stringify(schema.toJson(payloadOf(value!)))), schemaId }
@@ -45,7 +55,7 @@ export function jsonDecoder(terminal: Terminal, store: Store, stream: string): J
     }
   }
   const prepare: JsonDecoder['prepare'] = async (values, signal) => {
-    if (!hasRegistry || !values.some((value) => value !== null && idOf(value) !== undefined)) return
+    if (!hasRegistry || !values.some((value) => value !== null && schemaNameOf(value) !== undefined)) return
     try {
       cache ??= cacheOf(store, stream)
       await cache.fetch(

@@ -1,6 +1,7 @@
 /** Turns the input lines of `millrace write` into records. */
 import type { NewRecord } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
+import { SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
 import { InvalidRecordError, parseRecord } from '../../protocol/record-json.ts'
 import type { Header } from '../../protocol/segment/envelope.ts'
 import { CommandError, Exit } from '../exit.ts'
@@ -52,7 +53,9 @@ export async function lineParser(
 function encoded(record: NewRecord, encode: Encode | undefined, number: number): NewRecord {
   if (encode === undefined || record.value === null) return record
   try {
-    return { ...record, value: encode(record.value) as Buffer }
+    // The new value begins with its id, and readers would prefer one in a header.
+    const headers = record.headers.filter(({ key }) => key.toString() !== SCHEMA_ID_HEADER)
+    return { ...record, headers, value: encode(record.value) as Buffer }
   } catch (cause) {
     throw cannotEncode(number, cause)
   }

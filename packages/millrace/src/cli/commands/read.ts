@@ -9,7 +9,7 @@ import type { Store } from '../../client/store.ts'
 import { malformedMembers, metadataMembers } from '../../protocol/record-json.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withClientNotes } from '../client-notes.ts'
-import { type Decoded, type JsonDecoder, jsonDecoder } from './framed-events.ts'
+import { type Decoded, framedValueOf, type JsonDecoder, jsonDecoder } from './framed-events.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
 import { parseName } from '../names.ts'
 import { contentOf, handle } from './raw-events.ts'
@@ -111,7 +111,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   try {
     for await (const batch of reader.batches()) {
       const events = batch.length > left ? batch.slice(0, left) : batch
-      const values = events.map(({ value }) => value)
+      const values = decoder === undefined ? [] : events.map(framedValueOf)
       await decoder?.prepare(values, signal)
       const decoded = decoder === undefined ? [] : values.map(decoder.decoded)
       const step = options.json === true ? JSON_LINES_MAX : events.length

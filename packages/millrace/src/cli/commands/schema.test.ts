@@ -71,3 +71,17 @@ test(
     }),
   ),
 )
+
+test(
+  'schema command: an event with its id in a header is read, copied and edited',
+  withServer((run) =>
+    inDirectory(async (directory) => {
+      await run(['schema', 'add', 'shop/orders', saved(directory, 'a.avsc', avro('int'))])
+      const write = (input: string) => run(['write', 'shop/orders', '--records'], { input })
+      await write(JSON.stringify({ base64: 'Dg==', headers: { __value_schema_id: '\0\0\0\0\x01' } }))
+      const { stdout } = await run(['read', 'shop/orders', '--json'])
+      await write(stdout + stdout.replace('{"id":7}', '{"id":8}'))
+      strictEqual((await run(['read', 'shop/orders'])).stdout, '{"id":7}\n{"id":7}\n{"id":8}\n')
+    }),
+  ),
+)

@@ -20,6 +20,7 @@ import { type SegmentClaim, StreamProgress } from '../read/stream-progress.ts'
 import { isSegmentError, type SegmentCalls } from '../wire/segment-calls.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 import type { WantedKey } from './key.ts'
+import { decodeEvent } from '../values.ts'
 
 interface Search<T> {
   readonly connections: ConnectionParts
@@ -181,8 +182,7 @@ class BackwardCounter<T> {
     if (key === undefined) return true
     try {
       return (
-        key.matches(data, walker) ??
-        keyOfValue(form, form.values.decode(data, walker.valueStart, walker.end)) === key.text
+        key.matches(data, walker) ?? keyOfValue(form, decodeEvent(form.values, data, walker)) === key.text
       )
     } catch {
       // The reader reports an undecodable event when it reaches it.

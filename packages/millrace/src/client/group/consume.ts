@@ -92,15 +92,14 @@ export async function consume<T>(
   async function handle(event: Event<Undecoded>): Promise<Failure | undefined> {
     const { value: stored, headers, time, deleted, raw, pointer, ack } = event
     if (stored?.error !== undefined) return { error: stored.error, key: undefined }
+    const prefix = raw.headers.findLast(({ name }) => name === form.values.prefixHeader)?.value
     let backoff: Backoff | undefined
     for (let attempt = 1; ; attempt++) {
       let value: T
       try {
         // Each attempt decodes its own copy, because the handler may modify the value.
-        value =
-          stored === null
-            ? (null as T)
-            : form.values.decode(Buffer.from(stored.bytes), 0, stored.bytes.length)
+        const bytes = stored && Buffer.concat(prefix ? [prefix, stored.bytes] : [stored.bytes])
+        value = bytes === null ? (null as T) : form.values.decode(bytes, 0, bytes.length)
       } catch (error) {
         if (isUnusableSchema(error)) throw error
         return { error: decodeFailed(stream, pointer, error), key: undefined }

@@ -13,7 +13,7 @@ import { EventPointers } from '../../protocol/event-pointer.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import { decodeFailed, invalidArgument } from '../errors.ts'
 import { isUnusableSchema } from '../schema.ts'
-import type { ValueForm } from '../values.ts'
+import { decodeEvent, type ValueForm } from '../values.ts'
 import type { EventMetadata, EventOptions } from '../write/event-metadata.ts'
 import { EventWalker, type StoredEvents } from './event-walker.ts'
 import type { WantedKey } from '../find/key.ts'
@@ -158,7 +158,7 @@ export class EventCursor<T> {
     if (walker.isTombstone) return this.#tombstone(pointer)
     let value: T
     try {
-      value = this.#form.values.decode(this.data, valueStart, walker.end)
+      value = decodeEvent(this.#form.values, this.data, walker)
     } catch (error) {
       if (isUnusableSchema(error)) throw error
       throw decodeFailed(this.stream, pointer, error)

@@ -151,3 +151,33 @@ test(
     strictEqual((await store.stream('shop/dead', { key }).info()).events, 2)
   }),
 )
+
+test(
+  'registryCodec: every reader finds a schema in a header, and a forwarded event drops that header',
+  withStore(async (store) => {
+    const raw = store.stream('shop/orders', { key: null, codec: codecs.bytes })
+    await raw.create({ metadata: true })
+    const { id, guid } = await store.schemas('shop/orders').add(avro(ID))
+    for (const prefix of [Buffer.of(0, 0, 0, 0, id), Buffer.from(`01${guid.replaceAll('-', '')}`, 'hex')])
+      await raw.write(Buffer.of(14), { headers: { __value_schema_id: prefix } })
+    const orders = store.stream('shop/orders', {
+      key: (order) => String(order.id),
+      codec: registryCodec<{ id: number }>(),
+    })
+    deepStrictEqual(await valuesOf(orders.read({ ...TAIL, key: '7', last: 1 })), [{ id: 7 }])
+    const copies = store.stream('shop/copies', { key, codec: registryCodec(avro(ID)) })
+    await copies.create({ metadata: true })
+    await orders.group('copy').consume(
+      async (event) => {
+        await copies.write(event.value, { headers: event.raw.headers })
+        throw new Error('to the dead letters')
+      },
+      { ...TAIL, attempts: 1, deadLetter: 'shop/dead' },
+    )
+    for (const name of ['shop/orders', 'shop/copies', 'shop/dead'])
+      deepStrictEqual(await valuesOf(store.stream(name, { key, codec: registryCodec() }).read(TAIL)), [
+        { id: 7 },
+        { id: 7 },
+      ])
+  }),
+)

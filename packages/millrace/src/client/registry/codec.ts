@@ -2,11 +2,12 @@
 import { utf8Of, withoutByteOrderMark } from '../../base/parsing/text.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { StreamName } from '../../protocol/names.ts'
-import type { Schema } from '../../protocol/admin/schemas.ts'
+import { framed, payloadOf, schemaNameOf } from '../../protocol/schema-ids.ts'
+import { type Schema, SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Codec, FormOptions } from '../values.ts'
-import { framed, idOf, payloadOf, SchemaCache } from './schema-cache.ts'
+import { SchemaCache } from './schema-cache.ts'
 import { type SchemaSource, schemaOf, streamSubject } from './subject.ts'
 
 /** Options of {@link registryCodec}. They affect only writing. */
@@ -27,8 +28,8 @@ interface Settings {
  * A codec for Avro, Protobuf and JSON Schema, in the wire format of Confluent's serializers: a zero byte, the schema's
  * id, and the value. It uses the registry of the stream's scope through the stream's own store.
  *
- * It decodes each event with the schema that wrote it, and an event without an id as plain JSON. An id in a Kafka header
- * is not part of the event, so such Avro and Protobuf events are `decode` errors.
+ * It decodes each event with the schema that wrote it, and an event without an id as plain JSON. In a topic or a stream
+ * with metadata, the id or GUID can also be in the header `__value_schema_id`.
  *
  * It writes with the given schema, which it registers before the first write. Without one, it uses the stream's `schema`
  * if `register` is set, and otherwise the version that is the latest at the handle's first write. Writes reject with
@@ -88,6 +89,7 @@ export function withRegistry<T>(
   const { message } = settings
   let id = 0
   const bound: Codec<T> = {
+    prefixHeader: SCHEMA_ID_HEADER,
     async prepareEncode({ signal }) {
       id = await writerId()
       await cache.load(id, { signal })
@@ -100,7 +102,7 @@ export function withRegistry<T>(
 }
 
 function decode(cache: SchemaCache, event: Uint8Array): unknown {
-  const id = idOf(event)
+  const id = schemaNameOf(event)
   if (id !== undefined) {
     const schema = cache.get(id)
     if (schema === undefined)
@@ -112,7 +114,7 @@ function decode(cache: SchemaCache, event: Uint8Array): unknown {
     return JSON.parse(withoutByteOrderMark(utf8Of(bytes, 0, bytes.length)))
   } catch (cause) {
     const problem =
-      'it is not JSON, and does not begin with a schema id. An id in a Kafka header is not part of the event'
+      'it is not JSON, and names no schema. An id in a header needs a topic or a stream with metadata'
     throw new Error(problem, { cause })
   }
 }

@@ -129,8 +129,8 @@ export function writePart(target: Buffer, start: number, part: string | Uint8Arr
 }
 
 /** Undefined if there are none. Throws `invalid-argument`. */
-export function encodeHeaders(headers: EventHeaders): Buffer | undefined {
-  const pairs = pairsOf(headers)
+export function encodeHeaders(headers: EventHeaders, omitted?: string): Buffer | undefined {
+  const pairs = pairsOf(headers).filter(([name]) => name !== omitted)
   let bytes = 0
   for (const [name, value] of pairs) bytes += 8 + Buffer.byteLength(name) + Buffer.byteLength(value ?? '')
   if (bytes === 0) return undefined

@@ -198,7 +198,7 @@ export class EventPusher<T> {
     { key, timeMs, isTombstone }: Pick<FullMetadata, 'key' | 'timeMs' | 'isTombstone'>,
     { headers: given, time }: EventOptions = {},
   ): FullMetadata {
-    const headers = given === undefined ? undefined : encodeHeaders(given)
+    const headers = given === undefined ? undefined : encodeHeaders(given, this.#form.values.prefixHeader)
     const metadata = {
       key,
       headers,

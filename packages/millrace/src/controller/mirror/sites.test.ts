@@ -173,6 +173,20 @@ test('mirrors: schemas arrive with their ids before their events, and a conflict
     await sites.until(async () => (await read(us.store, 'shop/orders')).length === 3)
   }))
 
+test('mirrors: an imported schema keeps its GUID and metadata, and is found by another spelling', () =>
+  withSites({}, async (sites) => {
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    await write(eu.store, 'shop/orders', 'tea')
+    const subject = { scope: 'shop', subject: 'orders-value', schemaType: 'AVRO' } as const
+    const [guid, metadata] = ['abababab-abab-abab-abab-abababababab', '{"tags":{"a":["PII"]}}']
+    await eu.controller.updateSchemaSettings({ scope: 'shop', mode: 'IMPORT' })
+    await eu.controller.registerSchema({ ...subject, schema: '{"type":"int"}', id: 9, guid, metadata })
+    await us.store.mirror('shop/orders').create({ from: 'eu' })
+    await sites.until(async () => (await read(us.store, 'shop/orders')).length === 1)
+    strictEqual((await us.controller.getSchema({ scope: 'shop', guid })).metadata, metadata)
+    strictEqual((await us.controller.findSchema({ ...subject, schema: '"int"' })).id, 9)
+  }))
+
 test('active-active: three sites write through cut links and crashes, and each gets every event once', async () => {
   const names = ['eu', 'us', 'ap']
   for (let seed = 1; seed <= sized(1, 20); seed++)

@@ -8,7 +8,12 @@
 import type { Host } from '../../base/host.ts'
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
-import { ownerOfSubject, type SchemaSettings, type VersionInfo } from '../../protocol/controller/registry.ts'
+import {
+  type ImportDetails,
+  ownerOfSubject,
+  type SchemaSettings,
+  type VersionInfo,
+} from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Schema, SchemaReference } from '../../protocol/admin/schemas.ts'
@@ -34,7 +39,7 @@ export interface SubjectRecord {
   readonly settings: Partial<SchemaSettings>
 }
 
-export interface SchemaRecord extends Schema {
+export interface SchemaRecord extends Schema, ImportDetails {
   readonly guid: string
   /** Of the text and all its imports. */
   readonly bytes: number
@@ -63,7 +68,7 @@ export function refersTo(reference: SchemaReference, { subject, version }: Versi
 export class Catalog {
   head: HeadRecord = { highestId: 0, settings: {} }
   readonly subjects: Map<string, SubjectRecord> = new Map()
-  readonly schemas: Map<number, Omit<SchemaRecord, 'schema'>> = new Map()
+  readonly schemas: Map<number, Omit<SchemaRecord, 'schema' | 'metadata'>> = new Map()
   readonly #entryVersions = new Map<string, StoredRecord<AnyRecord>['version']>()
   readonly #open: ScopeTable
   readonly #records: Records<AnyRecord>
@@ -92,11 +97,17 @@ export class Catalog {
     })
   }
 
-  async schema(id: number): Promise<Schema> {
+  /** Equal schemas have the same fingerprint, whatever their ids, GUIDs and spellings. */
+  fingerprintOf(id: number): string | undefined {
+    const record = this.schemas.get(id)
+    return record?.fingerprint ?? record?.guid
+  }
+
+  async schema(id: number): Promise<Schema & ImportDetails> {
     const found = await this.#records.get({ table: this.#open.table, key: SCHEMA + id })
     if (found === undefined) throw registryError(40403, `Schema ${id} was deleted during the call`)
-    const { schemaType, schema, references } = found.record as SchemaRecord
-    return { schemaType, schema, references }
+    const { guid: _guid, bytes: _bytes, ...schema } = found.record as SchemaRecord
+    return schema
   }
 
   putHead(change: Partial<HeadRecord>): Promise<void> {
@@ -150,7 +161,7 @@ export class Catalog {
     if ('highestId' in record) this.head = record
     else if ('versions' in record) this.subjects.set(key.slice(SUBJECT.length), record)
     else {
-      const { schema: _, ...rest } = record
+      const { schema: _, metadata: _metadata, ...rest } = record
       this.schemas.set(Number(key.slice(SCHEMA.length)), rest)
     }
   }

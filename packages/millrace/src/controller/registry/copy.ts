@@ -48,12 +48,13 @@ function compare(catalog: Catalog, wanted: VersionInfo): 'present' | 'missing' |
 }
 
 function store(catalog: Catalog, details: SchemaDetails): Promise<void> {
-  const { subject, version, id, guid, schemaType, schema, references, imports } = details
+  const { subject, version, id, guid, schemaType, schema, references, imports, fingerprint, metadata } =
+    details
   const { isDeleted } = details as VersionInfo
   const bytes = [details, ...imports].reduce((sum, one) => sum + Buffer.byteLength(one.schema), 0)
   return catalog.grow(schema.length, async () => {
     if (catalog.schemas.get(id)?.guid !== guid)
-      await catalog.putSchema(id, { schemaType, schema, references, guid, bytes })
+      await catalog.putSchema(id, { schemaType, schema, references, guid, bytes, fingerprint, metadata })
     const others = catalog.subjects
       .get(keyOfSubject(subject))
       ?.versions.filter((one) => one.version !== version)

@@ -12,18 +12,19 @@ import { registryError } from '../../protocol/controller/rejection.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
-import { type ResolvedSchema, subjectOf } from '../../protocol/admin/schemas.ts'
+import { type ResolvedSchema, type SchemaVersion, subjectOf } from '../../protocol/admin/schemas.ts'
 import { engineOf, type SchemaEngine } from '../../schemas/engine.ts'
 import { SchemaError } from '../../schemas/format.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { type CatalogParts, Catalogs, keyOfSubject, type SchemaRecord } from './catalog.ts'
+import { importedRecord } from './imports.ts'
 import {
   changedSettings,
   checkId,
+  checkRecordSize,
   checkSubject,
   checkVersion,
   invalidSchema,
-  RECORD_BYTES_MAX,
   RESOLVED_BYTES_MAX,
   schemaOf,
   SUBJECT_BYTES_MAX,
@@ -62,16 +63,16 @@ export class Registry implements RegistryService {
     checkVersion(givenVersion)
     return this.#change(request, call, async (view) => {
       const { catalog } = view
-      const { record, resolved } = await this.#parse(view, request)
-      const { schemaType, schema, references, guid } = record
+      const { record: parsed, resolved } = await this.#parse(view, request, givenId !== undefined)
+      const record = givenId === undefined ? parsed : importedRecord(catalog, request, parsed)
       const versions = catalog.versions(subject)
       const isGiven = (given: number | undefined, value: number): boolean =>
         [undefined, -1, value].includes(given)
-      const same = versions.findLast(
-        (one) =>
-          isLive(one) && one.guid === guid && isGiven(givenId, one.id) && isGiven(givenVersion, one.version),
+      const candidates = versions.filter(
+        (one) => isLive(one) && isGiven(givenId, one.id) && isGiven(givenVersion, one.version),
       )
-      if (same !== undefined) return { ...same, schema, references }
+      const same = await this.#find(view, candidates, parsed)
+      if (same !== undefined) return withText(view, same)
 
       view.requireWritable(subject)
       const isImport = view.settings(subject).effective.mode === 'IMPORT'
@@ -81,14 +82,16 @@ export class Registry implements RegistryService {
           42205,
           `Subject '${subject}' takes an id and a version exactly in the mode IMPORT`,
         )
+      if (!isImport && request.metadata !== undefined)
+        throw registryError(422, "The registry takes 'metadata' only in the mode IMPORT")
+      if (!isImport) await this.#refuseViolations(view, subject, resolved)
       const version = isGiven(givenVersion, next) ? next : givenVersion!
       const id =
         givenId ??
-        [...catalog.schemas].find(([, one]) => one.guid === guid)?.[0] ??
+        [...catalog.schemas.keys()].find((one) => catalog.fingerprintOf(one) === parsed.guid) ??
         catalog.head.highestId + 1
-      const isStored = catalog.schemas.get(id)?.guid === guid
-      if (!isStored && catalog.versions().some((one) => one.id === id))
-        throw registryError(42205, `Id ${id} belongs to another schema`)
+      // An import replaces a schema that a crash has left without a version.
+      const isStored = isImport ? catalog.versions().some((one) => one.id === id) : catalog.schemas.has(id)
       if (versions.some((one) => one.version === version && one.id !== id))
         throw registryError(42205, `Version ${version} of subject '${subject}' has another schema`)
       if (Math.max(id, version) > INT32_MAX)
@@ -103,7 +106,7 @@ export class Registry implements RegistryService {
           `The schema is incompatible with subject '${subject}' (${compatibility}): ${some.join('; ')}`,
         )
       }
-      await catalog.grow(isStored ? 1 : schema.length, async () => {
+      await catalog.grow(isStored ? 1 : record.schema.length + (record.metadata?.length ?? 0), async () => {
         if (!isStored) await catalog.putSchema(id, record)
         const others = catalog.subjects
           .get(keyOfSubject(subject))
@@ -112,7 +115,7 @@ export class Registry implements RegistryService {
           versions: [...(others ?? []), { version, id }].sort((a, b) => a.version - b.version),
         })
       })
-      return { ...view.version(subject, version), schemaType, schema, references }
+      return withText(view, view.version(subject, version))
     })
   }
 
@@ -121,20 +124,21 @@ export class Registry implements RegistryService {
     const view = await this.#read(request, call)
     const { record, resolved } = await this.#parse(view, request)
     const live = view.catalog.versions(subject).filter(isLive)
+    const isRegistered = (await this.#find(view, live, record)) !== undefined
+    if (!isRegistered) await this.#refuseViolations(view, subject, resolved)
     if (version !== undefined && (version !== -1 || live.length > 0))
       return { problems: await this.#problems(view, subject, resolved, view.version(subject, version)) }
-    const isRegistered = live.some(({ guid }) => guid === record.guid)
     return { problems: isRegistered ? [] : await this.#problems(view, subject, resolved) }
   }
 
   async findSchema(request: Request<'findSchema'>, call?: CallContext): Response<'findSchema'> {
     const view = await this.#read(request, call)
     const versions = view.versionsOf(request.subject, request.deleted)
-    const { schema, references, guid } = (await this.#parse(view, request)).record
-    const found = versions.findLast((one) => one.guid === guid)
+    const { record } = await this.#parse(view, request, true)
+    const found = await this.#find(view, versions, record)
     if (found === undefined)
       throw registryError(40403, `Subject '${request.subject}' does not have this schema`)
-    return { ...found, schema, references }
+    return withText(view, found)
   }
 
   async getSchema(request: Request<'getSchema'>, call?: CallContext): Response<'getSchema'> {
@@ -159,8 +163,9 @@ export class Registry implements RegistryService {
     const usedBy = view.visible(all.filter((one) => one.id === found.id))
     const referrers = view.referrersOf(found).filter((one) => isLive(one) && view.sees(one.subject))
     const loaded = await view.load(found)
-    const schema =
-      request.serialized === true ? await orInvalid(this.#engine.serialized(loaded)) : loaded.schema
+    const format =
+      request.serialized === true ? 'serialized' : request.inlined === true ? 'inlined' : undefined
+    const schema = format === undefined ? loaded.schema : await orInvalid(this.#engine[format](loaded))
     return { ...loaded, schema, usedBy, referencedBy: [...new Set(referrers.map((one) => one.id))] }
   }
 
@@ -277,17 +282,17 @@ export class Registry implements RegistryService {
   async #parse(
     view: View,
     request: SchemaRequest,
+    mayReferToDeleted = false,
   ): Promise<{ record: SchemaRecord; resolved: ResolvedSchema }> {
     const given = schemaOf(request)
     const { schemaType } = given
-    const references = view.pin(given)
+    const references = view.pin(given, mayReferToDeleted)
     const { imports } = await view.resolve({ ...given, references })
     const importBytes = imports.reduce((sum, one) => sum + Buffer.byteLength(one.schema), 0)
     if (given.schema.length + importBytes > RESOLVED_BYTES_MAX)
       throw invalidSchema(`with its imports it exceeds ${RESOLVED_BYTES_MAX} bytes`)
     const schema = await orInvalid(this.#engine.canonical({ schemaType, schema: given.schema, imports }))
-    if (Buffer.byteLength(JSON.stringify([schema, references])) > RECORD_BYTES_MAX)
-      throw invalidSchema(`as a JSON string it exceeds ${RECORD_BYTES_MAX} bytes`)
+    checkRecordSize({ schemaType, schema, references })
     const targets = references.map((one) =>
       JSON.stringify([one.name, keyOfSubject(one.subject), one.version]),
     )
@@ -297,6 +302,35 @@ export class Registry implements RegistryService {
       record: { schemaType, schema, references, guid, bytes },
       resolved: { schemaType, schema, imports },
     }
+  }
+
+  /** The newest of `versions` that has this schema. */
+  async #find(
+    view: View,
+    versions: readonly VersionInfo[],
+    record: SchemaRecord,
+  ): Promise<VersionInfo | undefined> {
+    const { catalog } = view
+    const same = versions.findLast(({ id }) => catalog.fingerprintOf(id) === record.guid)
+    if (same !== undefined || record.schemaType !== 'AVRO' || record.references.length > 0) return same
+    // The schema of a generated class has the definitions of all its types, and no references.
+    for (const version of versions.filter(({ id }) => catalog.schemas.get(id)?.references.length).reverse())
+      if (
+        version.schemaType === 'AVRO' &&
+        (await orInvalid(this.#engine.inlined(await view.load(version)))) === record.schema
+      )
+        return version
+    return undefined
+  }
+
+  /** A new version may keep the violations of the latest one, so that an imported schema can evolve. */
+  async #refuseViolations(view: View, subject: string, schema: ResolvedSchema): Promise<void> {
+    const violations = await orInvalid(this.#engine.violations(schema))
+    if (violations.length === 0) return
+    const latest = view.catalog.versions(subject).findLast(isLive)
+    const inherited = new Set(latest && (await orInvalid(this.#engine.violations(await view.load(latest)))))
+    const added = violations.find((one) => !inherited.has(one))
+    if (added !== undefined) throw invalidSchema(`${added}. Only the mode IMPORT accepts that`)
   }
 
   /** Newest version first. Without `only`, the subject's level decides which versions count. */
@@ -324,6 +358,11 @@ export class Registry implements RegistryService {
     }
     return problems.slice(0, PROBLEMS_MAX)
   }
+}
+
+async function withText({ catalog }: View, version: VersionInfo): Promise<SchemaVersion> {
+  const { schema, references } = await catalog.schema(version.id)
+  return { ...version, schema, references }
 }
 
 function requireRoom({ catalog }: View, subject: string, bytes: number): void {

@@ -1,6 +1,7 @@
 /** Checks the requests of the registry, which are untyped JSON, and holds its limits. The error codes are Confluent's. */
 import {
   COMPATIBILITY_LEVELS,
+  type ImportDetails,
   REFERENCES_MAX,
   type SchemaRequest,
   type SchemaSettings,
@@ -18,7 +19,7 @@ export const SUBJECT_BYTES_MAX: number = 16 * 1024 * 1024
 /** A schema with its imports fits one gRPC response. */
 export const RESOLVED_BYTES_MAX: number = 1536 * 1024
 /** Of a schema and its references as JSON. The record must fit a table entry. */
-export const RECORD_BYTES_MAX = 1_000_000
+const RECORD_BYTES_MAX = 1_000_000
 
 const NAME = /^\P{Cc}{1,255}$/u
 
@@ -65,6 +66,11 @@ export function schemaOf({ schemaType, schema, references = [] }: SchemaRequest)
   if (!Array.isArray(references) || references.length > REFERENCES_MAX || !references.every(isReference))
     throw invalidSchema(`references must list up to ${REFERENCES_MAX} objects with name, subject and version`)
   return { schemaType, schema, references }
+}
+
+export function checkRecordSize({ schema, references, metadata }: Schema & ImportDetails): void {
+  if (Buffer.byteLength(JSON.stringify([schema + (metadata ?? ''), references])) > RECORD_BYTES_MAX)
+    throw invalidSchema(`as a JSON string it exceeds ${RECORD_BYTES_MAX} bytes`)
 }
 
 export function invalidSchema(reason: string): Error {

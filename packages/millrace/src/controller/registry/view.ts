@@ -85,11 +85,13 @@ export class View {
       .filter(({ id }) => catalog.schemas.get(id)!.references.some((one) => refersTo(one, target)))
   }
 
-  /** Checks the references of a new schema, and replaces -1 by the latest version. */
-  pin({ schemaType, references }: Schema): SchemaReference[] {
+  /** Checks the references of a new schema, and replaces -1 by the latest version. `deleted` allows soft-deleted ones. */
+  pin({ schemaType, references }: Schema, deleted: boolean): SchemaReference[] {
     return references.map(({ name, subject, version }) => {
-      const live = this.catalog.versions(subject).filter(isLive)
-      const target = this.visible(live.filter((one) => version === -1 || one.version === version)).at(-1)
+      const usable = this.catalog
+        .versions(subject)
+        .filter((one) => isLive(one) || (deleted && version !== -1))
+      const target = this.visible(usable.filter((one) => version === -1 || one.version === version)).at(-1)
       if (target?.schemaType !== schemaType)
         throw invalidSchema(
           `the reference '${name}' needs a ${schemaType} schema as version ${version} of '${subject}'`,

@@ -19,6 +19,7 @@ import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
 import { addRateLimits } from './rate-limits.ts'
 import { PolledReaders } from './readers/readers.ts'
+import { registryUrlOf } from './registry/urls.ts'
 import { addRightsHooks, type Router } from './rights.ts'
 import { activityRoutes } from './routes/activity.ts'
 import { aliasRoutes } from './routes/aliases.ts'
@@ -100,7 +101,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
   const app = fastify({
     routerOptions: { maxParamLength: PARAMETER_LENGTH_MAX },
     exposeHeadRoutes: false,
-    rewriteUrl: ({ url }) => withoutTrailingSlash(url!),
+    rewriteUrl: ({ url }) => registryUrlOf(withoutTrailingSlash(url!), options.kafkaScope ?? 'default'),
     frameworkErrors: (error, _request, reply) => void sendProblem(error, reply),
   })
   app.decorateRequest('caller').decorateRequest('session')

@@ -21,6 +21,8 @@ export interface HttpOptions {
   readonly nodes?: HttpNodes | undefined
   /** The first call loads the Kafka broker. */
   readonly topics: (caller: Caller) => Promise<TopicService>
+  /** Its schema registry is also served without `/registry/SCOPE`. Default: `default`. */
+  readonly kafkaScope?: string | undefined
   readonly address: Address
   /** Further ports on the same host. All ports serve the same. */
   readonly otherPorts?: readonly number[] | undefined

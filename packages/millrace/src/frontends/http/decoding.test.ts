@@ -122,3 +122,18 @@ test("http decoding: a record's schema is named by its prefix, or by a header", 
     [decoded, decoded, undefined],
   )
 })
+
+test('http decoding: keys are decoded, also those of tombstones', async (t) => {
+  const served = await serveHttp(t)
+  const { id } = await register(served, 'orders-key', { schemaType: 'AVRO', schema: '"int"' })
+  const orders = served.store.stream('shop/orders', { key: null })
+  await orders.create({ partitions: 1 })
+  await orders.write(1, { key: framed(id, 14) })
+  const topic = '/api/topics/shop/orders/partitions/0/records'
+  const tombstone = { key: '\x0e', deleted: true, headers: { __key_schema_id: framed(id).toString() } }
+  await answer(served.call(topic, { lines: [tombstone] }))
+  for (const path of [topic, '/api/streams/shop/orders/events']) {
+    const text = await (await served.call(`${path}?decode=true`)).text()
+    deepStrictEqual(text.match(/"decoded.*?\}/g), Array(2).fill(`"decodedKey":{"schemaId":${id},"value":7}`))
+  }
+})

@@ -20,7 +20,7 @@ import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
-import type { Decoder, Encoded } from './decoding.ts'
+import type { Decoded, Decoder, Encoded } from './decoding.ts'
 import { recordMembers } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
 import { positionsIn, showCuts } from '../../client/read/cuts.ts'
@@ -94,8 +94,8 @@ export class EventText {
   /** The batch that is being sliced, and its next event. */
   #batch: EventBatch | undefined
   #walker: EventWalker | undefined
-  /** The member `decoded` of each of the batch's next events, last first. */
-  #decoded: string[] = []
+  /** The result for each of the batch's next events, last first. */
+  #decoded: Decoded[] = []
   /** The memory of the read, the part of it in `#batch` and `#decoded`, and the response that is charged for it. */
   #heldBytes = 0
   #batchBytes = 0
@@ -175,7 +175,10 @@ export class EventText {
 
   #holdBatch(): void {
     const before = this.#batchBytes
-    this.#batchBytes = this.#decoded.reduce((sum, { length }) => sum + length, this.#batch?.data.length ?? 0)
+    this.#batchBytes = this.#decoded.reduce(
+      (sum, { members }) => sum + members.length,
+      this.#batch?.data.length ?? 0,
+    )
     this.#hold(this.#batchBytes - before)
   }
 
@@ -218,7 +221,7 @@ export class EventText {
     for (let isLast = false; !isLast; ) {
       const { offset, isTombstone } = walker
       const record = recordAt(data, walker)
-      const decoded = this.#decoded.pop() ?? ''
+      const decoded = this.#decoded.pop()
       end = walker.endOffset
       this.#scanned++
       this.#scannedBytes += EVENT_HEADER_BYTES + walker.end - walker.start
@@ -229,7 +232,7 @@ export class EventText {
       if ((isTombstone && skipsTombstones) || filter?.matches(record, decoded) === false) continue
       let content = recordMembers(record, this.range) + stream
       if (isTombstone && form === Form.compacted) content += ',"compacted":true'
-      if (decoded !== '' && record.value!.length <= eventBytesMax) content += decoded
+      if (decoded !== undefined && (record.value?.length ?? 0) <= eventBytesMax) content += decoded.members
       if (arrival !== undefined)
         content += `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset })}"${arrivedAt}`
       if (--this.#eventsLeft === 0 || text.length + content.length > SLICE_LENGTH) isLast = true

@@ -2,7 +2,7 @@
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
 import type { EventRecord } from '../../client/records.ts'
 import { parseJson } from './bodies.ts'
-import { jsonOfDecoded } from './decoding.ts'
+import type { Decoded } from './decoding.ts'
 import { type Schema, TEXT } from './openapi.ts'
 import { HttpError } from './problems.ts'
 
@@ -36,7 +36,7 @@ export const PROGRESS: Readonly<Record<string, Schema>> = {
 }
 
 /** `decoded` is the event's result of `Decoder.decode`. */
-type Condition = (record: EventRecord, decoded: string) => boolean
+type Condition = (record: EventRecord, decoded: Decoded | undefined) => boolean
 
 export interface Filter {
   readonly matches: Condition
@@ -84,8 +84,8 @@ function hasText(text: string): Condition {
   const isIn = (part: Buffer | string | null): boolean =>
     part?.toString().toLowerCase().includes(wanted) === true
   return ({ key, value, headers }, decoded) =>
-    isIn(jsonOfDecoded(decoded) ?? value) ||
-    isIn(key) ||
+    isIn(decoded?.value ?? value) ||
+    isIn(decoded?.key ?? key) ||
     headers.some((one) => isIn(one.key) || isIn(one.value))
 }
 
@@ -94,7 +94,7 @@ function hasField(text: string): Condition {
   if (given === undefined) throw new HttpError(400, 'match-field must be /POINTER=VALUE, such as /country=DE')
   const [fieldOf, wanted] = [fieldAt(pointer!), given.replace(/^"(.*)"$/s, '$1')]
   return ({ value }, decoded) => {
-    const json = jsonOfDecoded(decoded)
+    const json = decoded?.value
     return value !== null && fieldOf(json === undefined ? value : Buffer.from(json)) === wanted
   }
 }

@@ -49,6 +49,7 @@ export function subjectOf(stream: string): string {
 
 /** Confluent's serializers can put the schema's id into this header instead of before the value. */
 export const SCHEMA_ID_HEADER = '__value_schema_id'
+export const KEY_SCHEMA_ID_HEADER = '__key_schema_id'
 
 /** The events of one append or batch for a stream that validates. */
 export interface EventsToCheck {

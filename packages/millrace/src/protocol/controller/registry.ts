@@ -60,6 +60,23 @@ export interface SchemaRequest extends SubjectName {
   readonly references?: readonly SchemaReference[] | undefined
 }
 
+/** What a version keeps from another registry. All but `version` need the mode `IMPORT`. */
+export interface ImportedAs {
+  readonly id?: number | undefined
+  readonly version?: number | undefined
+  readonly guid?: string | undefined
+  /** Used if there is no `guid`, the id is new, and no other schema has this GUID. */
+  readonly defaultGuid?: string | undefined
+  /** Confluent's `metadata`, as the text of a JSON object. It is stored and returned, and has no effect. */
+  readonly metadata?: string | undefined
+}
+
+/** What only an imported schema has. */
+export interface ImportDetails extends Pick<ImportedAs, 'metadata'> {
+  /** The hash by which equal schemas are found. For any other schema, that is its GUID. */
+  readonly fingerprint?: string | undefined
+}
+
 /** A version without its text. `isDeleted` marks a soft deletion. */
 export interface VersionInfo extends Omit<SchemaVersion, 'schema' | 'references'> {
   readonly isDeleted?: true
@@ -77,10 +94,12 @@ export interface SchemaQuery {
   readonly deleted?: boolean | undefined
   /** Returns a Protobuf schema as a `FileDescriptorProto` in base64. */
   readonly serialized?: boolean | undefined
+  /** Returns an Avro schema with the definitions of its imported types. */
+  readonly inlined?: boolean | undefined
 }
 
 /** Found by id or guid, `subject` and `version` are those of one version that has the schema. */
-export interface SchemaDetails extends SchemaVersion, ResolvedSchema {
+export interface SchemaDetails extends SchemaVersion, ResolvedSchema, ImportDetails {
   /** The versions that have this schema. */
   readonly usedBy: readonly VersionInfo[]
   /** The ids of the schemas that refer to this version. */
@@ -110,7 +129,7 @@ type SettingsName = { readonly scope: string; readonly subject?: string | undefi
 /* biome-ignore format: one line an RPC */
 export interface RegistryService {
   /** Returns the existing version if the subject has the schema. `id` and `version` need the mode `IMPORT`. Rejects with `conflict` (409) if the schema is incompatible. */
-  registerSchema(request: SchemaRequest & { readonly id?: number | undefined; readonly version?: number | undefined }, call?: CallContext): Promise<SchemaVersion>
+  registerSchema(request: SchemaRequest & ImportedAs, call?: CallContext): Promise<SchemaVersion>
   /** Why `registerSchema` would find the schema incompatible. With `version`, compares it only with that one; -1 is the latest. */
   checkSchema(request: SchemaRequest & { readonly version?: number | undefined }, call?: CallContext): Promise<{ readonly problems: readonly VersionProblem[] }>
   /** The version of the subject that has this schema. */

@@ -83,6 +83,7 @@ export async function openHttp(
     monitoring,
     nodes: node && httpNodesOf(node),
     topics,
+    kafkaScope: listen.kafka?.scope,
   })
   shutdown.add('frontends', () => late.http?.close())
 }

@@ -122,6 +122,7 @@ const READ = {
             ...RECORD,
             compacted: { ...BOOLEAN, description: 'True for a tombstone of a compacted topic' },
             decoded: DECODED,
+            decodedKey: DECODED,
             stream: EVENT_STREAM,
             position: TEXT,
             progress: object(
@@ -208,7 +209,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
             'The bytes of the value. With `decode` or `Accept: application/json`, the whole record',
           content: {
             'application/octet-stream': { schema: {} },
-            'application/json': { schema: optional({ ...RECORD, decoded: DECODED }) },
+            'application/json': { schema: optional({ ...RECORD, decoded: DECODED, decodedKey: DECODED }) },
           },
         },
         204: { type: 'null', description: 'The event is a tombstone' },
@@ -225,10 +226,8 @@ export function eventRoutes(app: Router, context: RouteContext): void {
         const record = recordOf(event)
         const { decode = false } = request.query
         if (decode || request.headers.accept === 'application/json') {
-          const [decoded = ''] = decode
-            ? await new Decoder(context.backend, request).decode([record], signal)
-            : []
-          return asJson(reply, `{${recordMembers(record, { encoding: 'base64' })}${decoded}}`)
+          const [decoded] = decode ? await new Decoder(context.backend, request).decode([record], signal) : []
+          return asJson(reply, `{${recordMembers(record, { encoding: 'base64' })}${decoded?.members ?? ''}}`)
         }
         if (record.isMalformed === true)
           throw new HttpError(

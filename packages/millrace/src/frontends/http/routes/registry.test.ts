@@ -170,3 +170,63 @@ test("registry over HTTP: a subject has its stream's rights, and lends them to i
     'writer',
   )
 })
+
+test('registry over HTTP: an import keeps text, GUID and metadata, and its schemas can evolve', async (t) => {
+  const { expect } = await serveRegistry(t)
+  const note = { name: 'note', type: 'string', default: null }
+  const row = (...more: object[]) => record('shop-db.Row', [note, ...more])
+  const guid = 'abababab-abab-abab-abab-abababababab'
+  const optional = {
+    schema: '["null", "Money"]',
+    references: [{ name: 'Money', subject: 'money', version: 1 }],
+    metadata: { properties: { owner: 'sales' } },
+  }
+  const inlined = { schema: `["null",${MONEY.schema}]` }
+  await expect([
+    ['POST /subjects/rows/versions', 'error 42201', row()],
+    ['PUT /mode', {}, { mode: 'IMPORT' }],
+    ['POST /subjects/rows/versions', { id: 5, guid }, { ...row(), id: 5, guid, metadata: { tags: {} } }],
+    ['POST /subjects/money/versions', 'error 42205', { ...MONEY, id: 6, guid }],
+    ['POST /subjects/money/versions', 'error 42201', { ...MONEY, id: 6, guid: 'x' }],
+    ['POST /subjects/money/versions', 'error 422', { ...MONEY, id: 6, ruleSet: { domainRules: [{}] } }],
+    ['POST /subjects/money/versions', { id: 6 }, { ...MONEY, id: 6 }],
+    ['DELETE /subjects/money', [1]],
+    ['POST /subjects/optional/versions', { id: 7 }, { ...optional, id: 7, ruleSet: {} }],
+    ['PUT /mode', {}, { mode: 'READWRITE' }],
+    ['GET /schemas/guids/7f509fac-004f-1f49-38c5-2635d65d4b5e', { id: 7, ...optional }],
+    ['GET /schemas/ids/7?format=resolved', inlined],
+    ['POST /subjects/optional', { id: 7 }, optional],
+    ['POST /subjects/optional/versions', { id: 7, version: 1 }, inlined],
+    ['POST /subjects/copy/versions', 'error 422', { ...MONEY, metadata: optional.metadata }],
+    ['POST /subjects/copy/versions', { id: 6 }, MONEY],
+    ['POST /subjects/rows/versions', { id: 5, guid }, row()],
+    ['POST /subjects/rows/versions', 'error 42201', row({ ...note, name: 'b' })],
+    ['POST /subjects/rows/versions', { version: 2 }, row({ ...note, name: 'b', default: '' })],
+  ])
+})
+
+test('registry over HTTP: URLs can have extra slashes, name the default context, or lack the scope', async (t) => {
+  const { expect, call } = await serveRegistry(t)
+  await expect([
+    ['GET /', {}],
+    ['POST //subjects/a%2F%2Fb/versions/', { subject: 'a//b' }, MONEY],
+    ['GET /subjects/?subjectPrefix=:.:a//', ['a//b']],
+    ['POST /compatibility/subjects/a%2F%2Fb/versions/?verbose=true', { is_compatible: true }, MONEY],
+    ['GET /subjects/%3A.%3Aa%2F%2Fb/versions/LATEST', { id: 1 }],
+    ['GET /contexts/:.:/schemas/ids/1', { id: 1 }],
+    ['GET /contexts/.other/schemas/ids/1', 'error 404'],
+    ['DELETE /subjects/a%2F%2Fb/versions/', 'error 404'],
+  ])
+  await answer(call('/subjects/root/versions', { json: MONEY }))
+  for (const path of ['/subjects', '/registry/default/subjects'])
+    deepStrictEqual(await answer(call(path)), ['root'])
+})
+
+test("registry over HTTP: Google's common types need no references", async (t) => {
+  const { expect } = await serveRegistry(t)
+  const files =
+    'calendar_period color datetime expr fraction interval localized_text month phone_number postal_address quaternion'
+  const imports = files.split(' ').map((name) => `import "google/type/${name}.proto";`)
+  const schema = `syntax = "proto3"; ${imports.join('')} message A { google.type.TimeZone zone = 1; }`
+  await expect([['POST /subjects/a/versions', { id: 1 }, { schemaType: 'PROTOBUF', schema }]])
+})

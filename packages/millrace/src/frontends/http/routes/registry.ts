@@ -5,6 +5,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Route } from '../../../protocol/access/route-rights.ts'
 import {
+  type ImportDetails,
   REFERENCES_MAX,
   type SchemaDetails,
   type SchemaRequest,
@@ -19,6 +20,7 @@ import type { SchemaVersion } from '../../../protocol/admin/schemas.ts'
 import { readJson } from '../bodies.ts'
 import { DISCONNECTED, type RouteContext } from '../context.ts'
 import { HttpError, problemOf } from '../problems.ts'
+import { confluentGuidOf } from '../registry/guid.ts'
 import { addRoute, type Router } from '../rights.ts'
 
 const MEDIA_TYPE = 'application/vnd.schemaregistry.v1+json'
@@ -35,6 +37,8 @@ interface Call {
   readonly params: Readonly<Record<string, string | undefined>>
   readonly query: Readonly<Record<string, string | undefined>>
   readonly body: Readonly<Record<string, unknown>>
+  /** The body before `flatten`. Only texts made from it may go to the controller. */
+  readonly nested: Readonly<Record<string, unknown>>
 }
 
 type Handler = (call: Call) => Promise<unknown>
@@ -160,7 +164,14 @@ export function registryRoutes(app: Router, { backend }: RouteContext): void {
     addRoute(app, route.replace(' ', ' /registry/:scope') as Route, {
       ...options,
       async handler({ session: { controller }, params, query, body }, reply) {
-        const call = { controller, ...(params as object), params, query, body: flatten(body) } as Call
+        const call = {
+          controller,
+          ...(params as object),
+          params,
+          query,
+          body: flatten(body),
+          nested: body ?? {},
+        } as Call
         return send(reply, await handler(call))
       },
     })
@@ -200,7 +211,7 @@ function flatten(body: unknown): Call['body'] {
 
 function versionOf({ params: { version } }: Call): number | undefined {
   // The controller refuses 0 as invalid. NaN would not survive the way to another node.
-  return version === undefined ? undefined : version === 'latest' ? -1 : Number(version) || 0
+  return version === undefined ? undefined : version.toLowerCase() === 'latest' ? -1 : Number(version) || 0
 }
 
 function upperCase(value: unknown): unknown {
@@ -213,13 +224,21 @@ function refuseAll(fields: Readonly<Record<string, unknown>>): void {
   if (name !== undefined) throw new HttpError(422, `The registry does not support '${name.slice(0, 100)}'`)
 }
 
-function schemaOf({ scope, subject, body }: Call): SchemaRequest {
-  const { schemaType, schema, references, metadata, ruleSet } = body
-  refuseAll({ metadata, ruleSet })
+/** Clients and exports spell "none" as `{}`, or as an object of nulls and empty collections. */
+function isEmpty(value: unknown, depth = 2): boolean {
+  if (value === undefined || value === null) return true
+  return (
+    depth > 0 && typeof value === 'object' && Object.values(value).every((one) => isEmpty(one, depth - 1))
+  )
+}
+
+function schemaOf({ scope, subject, body, nested }: Call): SchemaRequest {
+  const { schemaType, schema, references, ruleSet } = body
+  if (!isEmpty(nested['ruleSet'])) refuseAll({ ruleSet })
   return {
     scope,
     subject,
-    schemaType: schemaType ?? 'AVRO',
+    schemaType: schemaType || 'AVRO',
     schema,
     references: references ?? [],
   } as SchemaRequest
@@ -234,7 +253,7 @@ function subjectsOf(versions: readonly VersionInfo[]): string[] {
   return [...new Set(versions.map(({ subject }) => subject))]
 }
 
-function showVersion(found: SchemaVersion & VersionInfo): object {
+function showVersion(found: SchemaVersion & VersionInfo & ImportDetails): object {
   const { subject, version, id, guid, schemaType, schema, references, isDeleted: deleted } = found
   return {
     subject,
@@ -243,6 +262,7 @@ function showVersion(found: SchemaVersion & VersionInfo): object {
     guid,
     schemaType,
     ...(references.length > 0 ? { references } : {}),
+    metadata: found.metadata && JSON.parse(found.metadata),
     schema,
     deleted,
   }
@@ -262,6 +282,7 @@ function getSchema(call: Call): Promise<SchemaDetails> {
     guid: params['guid']?.toLowerCase(),
     deleted: isSet(query['deleted']),
     serialized: query['format'] === 'serialized',
+    inlined: query['format'] === 'resolved',
   })
 }
 
@@ -278,8 +299,8 @@ async function usersOf(call: Call): Promise<VersionInfo[]> {
 async function listVersions({ controller, scope, subject, query }: Call): Promise<VersionInfo[]> {
   const deleted = isSet(query['deleted']) || isDeletedOnly(query)
   const { versions } = await controller.listSchemas({ scope, subject, deleted })
-  // `:*:` stands for all contexts.
-  const prefix = String(query['subjectPrefix'] ?? '').replace(/^:\*:/, '')
+  // `:*:` stands for all contexts, and `:.:` for the default one.
+  const prefix = String(query['subjectPrefix'] ?? '').replace(/^:[*.]:/, '')
   return versions.filter((one) => one.subject.startsWith(prefix))
 }
 
@@ -311,11 +332,22 @@ async function inScope<T>({ controller, scope }: Call, change: () => Promise<T>)
 }
 
 async function register(call: Call): Promise<SchemaVersion> {
-  const { controller, body } = call
+  const { controller, body, nested } = call
   // Java's client sends -1 and 0 for "none".
   const given = (value: unknown): number | undefined =>
     value === null || value === -1 || value === 0 ? undefined : (value as number | undefined)
-  const request = { ...schemaOf(call), id: given(body['id']), version: given(body['version']) }
+  const { guid } = body
+  const id = given(body['id'])
+  const request = {
+    ...schemaOf(call),
+    id,
+    version: given(body['version']),
+    metadata: isEmpty(nested['metadata']) ? undefined : JSON.stringify(nested['metadata']),
+    ...(id !== undefined && {
+      guid: typeof guid === 'string' && guid !== '' ? guid.toLowerCase() : undefined,
+      defaultGuid: confluentGuidOf(nested),
+    }),
+  }
   try {
     return await inScope(call, () => controller.registerSchema(request))
   } catch (error) {

@@ -2,7 +2,7 @@
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { From } from '../../../protocol/kafka/service.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
-import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
+import { type Decoded, DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import {
   acceptEvents,
   ENCODING,
@@ -195,8 +195,9 @@ export function topicRoutes(app: Router, context: RouteContext): void {
                 ...RECORD,
                 bytes: { ...COUNT, description: 'The size of a value that was cut' },
                 decoded: DECODED,
+                decodedKey: DECODED,
               },
-              [...Object.keys(RECORD), 'bytes', 'decoded'],
+              [...Object.keys(RECORD), 'bytes', 'decoded', 'decodedKey'],
             ),
           ),
           next: { ...COUNT, description: 'Pass it as `from` to continue' },
@@ -399,7 +400,7 @@ function takeRecords(
 
 function showRecords(
   records: readonly KafkaRecord[],
-  decoded: readonly string[],
+  decoded: readonly Decoded[],
   {
     limit,
     bytesMax,
@@ -410,8 +411,8 @@ function showRecords(
   const texts: string[] = []
   let scanned = 0
   for (let length = 0; scanned < records.length && texts.length < limit && length < bytesMax; scanned++) {
-    const [record, member = ''] = [records[scanned]!, decoded[scanned]]
-    if (filter?.matches(record, member) === false) continue
+    const [record, member = ''] = [records[scanned]!, decoded[scanned]?.members]
+    if (filter?.matches(record, decoded[scanned]) === false) continue
     const isCut = (record.value?.length ?? 0) > (shape.eventBytesMax ?? Infinity)
     texts.push(`{"offset":${record.offset},${recordMembers(record, shape)}${isCut ? '' : member}}`)
     length += texts.at(-1)!.length

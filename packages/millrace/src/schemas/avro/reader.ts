@@ -1,10 +1,7 @@
-/**
- * Decodes Avro's binary encoding. The decoder of `avsc` is not used on clients' bytes: it trusts the count of an array,
- * accepts an int of any size and any byte as a boolean, and does not say where a value is wrong.
- */
+/** Decodes Avro's binary encoding. It trusts no count or length, and says where a value is wrong. */
 import { Buffer, isUtf8 } from 'node:buffer'
-import type { Type, types } from 'avsc'
-import { pointerOf, SchemaError } from './format.ts'
+import { pointerOf, SchemaError } from '../format.ts'
+import { nameOf, type Type, type TypeOf } from './types.ts'
 
 /** Nulls and empty records take no bytes. A payload may have this many of them, and one more for each of its bytes. */
 const EMPTY_VALUES_MAX = 1024
@@ -16,7 +13,7 @@ export class AvroReader {
   #at = 0
   #emptyValuesLeft: number
 
-  /** With `isJson`, bytes become base64, and numbers that JSON cannot hold become strings. */
+  /** With `isJson`, bytes become base64. Logical types and numbers that JSON cannot hold become strings. */
   constructor(bytes: Buffer, isJson: boolean) {
     this.#bytes = bytes
     this.#isJson = isJson
@@ -31,55 +28,59 @@ export class AvroReader {
   }
 
   #read(type: Type): unknown {
-    switch (type.typeName) {
+    switch (type.kind) {
       case 'null':
         return null
       case 'boolean':
         return [false, true][this.#bytes[this.#take(1)]!] ?? this.#fail('is not a boolean')
       case 'int':
-        return this.#int()
-      case 'abstract:long':
-        return this.#number(this.#long())
+        return this.#number(type, this.#int())
+      case 'long':
+        return this.#number(type, this.#long())
       case 'float':
-        return this.#number(this.#bytes.readFloatLE(this.#take(4)))
+        return this.#number(type, this.#bytes.readFloatLE(this.#take(4)))
       case 'double':
-        return this.#number(this.#bytes.readDoubleLE(this.#take(8)))
+        return this.#number(type, this.#bytes.readDoubleLE(this.#take(8)))
       case 'string':
         return this.#string()
       case 'bytes':
-        return this.#binary(this.#int())
+        return this.#binary(type, this.#int())
       case 'fixed':
-        return this.#binary((type as types.FixedType).size)
+        return this.#binary(type, type.size)
       case 'enum':
-        return (type as types.EnumType).symbols[this.#int()] ?? this.#fail(`is not a symbol of ${type.name}`)
+        return type.symbols[this.#int()] ?? this.#fail(`is not a symbol of ${type.name}`)
       case 'array': {
         const items: unknown[] = []
-        this.#blocks(() => items.push(this.#member(items.length, (type as types.ArrayType).itemsType)))
+        this.#blocks(() => items.push(this.#member(items.length, type.items)))
         return items
       }
       case 'map': {
         const entries: [string, unknown][] = []
         this.#blocks(() => {
           const key = this.#string()
-          entries.push([key, this.#member(key, (type as types.MapType).valuesType as Type)])
+          entries.push([key, this.#member(key, type.items)])
         })
         return Object.fromEntries(entries)
       }
-      case 'union:unwrapped':
-      case 'union:wrapped': {
-        const branch = (type as types.WrappedUnionType).types[this.#int()]
-        const value = this.#read(branch ?? this.#fail('is not a branch of the union'))
-        return value === null || type.typeName === 'union:unwrapped'
-          ? value
-          : { [branch!.branchName!]: value }
-      }
-      default: {
+      case 'union':
+        return this.#union(type)
+      case 'record': {
         const record: Record<string, unknown> = {}
-        for (const field of (type as types.RecordType).fields)
-          record[field.name] = this.#member(field.name, field.type)
+        for (const field of type.fields) record[field.name] = this.#member(field.name, field.type)
         return record
       }
     }
+  }
+
+  #union({ branches, isWrapped }: TypeOf<'union'>): unknown {
+    const branch = branches[this.#int()] ?? this.#fail('is not a branch of the union')
+    const value = this.#read(branch)
+    // Another branch could take the text of a logical type for its own.
+    const isAmbiguous =
+      this.#isJson &&
+      branch.logical !== undefined &&
+      branches.some((other) => other !== branch && /string|bytes|fixed|long/.test(other.kind))
+    return value !== null && (isWrapped || isAmbiguous) ? { [nameOf(branch)]: value } : value
   }
 
   #member(key: string | number, type: Type): unknown {
@@ -123,8 +124,9 @@ export class AvroReader {
     return typeof value === 'number' && value === (value | 0) ? value : this.#fail('has more than 32 bits')
   }
 
-  #number(value: number | bigint): unknown {
-    return this.#isJson && !Number.isFinite(value) ? String(value) : value
+  #number({ logical }: Type, value: number | bigint): unknown {
+    if (!this.#isJson) return value
+    return logical?.show(value) ?? (Number.isFinite(value) ? value : String(value))
   }
 
   #string(): string {
@@ -134,9 +136,11 @@ export class AvroReader {
     return text
   }
 
-  #binary(size: number): unknown {
+  #binary({ logical }: Type, size: number): unknown {
     const bytes = this.#bytes.subarray(this.#take(size), this.#at)
-    return this.#isJson ? bytes.toString('base64') : Buffer.from(bytes)
+    if (!this.#isJson) return Buffer.from(bytes)
+    if (logical === undefined) return bytes.toString('base64')
+    return logical.show(bytes) ?? this.#fail('is too large to show')
   }
 
   /** Returns where the bytes start. */

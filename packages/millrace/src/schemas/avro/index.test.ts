@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { Buffer } from 'node:buffer'
 import { test } from 'node:test'
-import { parse } from './avro.ts'
+import { parse } from './index.ts'
 
 const text = (schema: unknown) => (typeof schema === 'string' ? schema : JSON.stringify(schema))
 const avro = (schema: unknown, ...imports: unknown[]) =>
@@ -93,6 +93,10 @@ test('avro: bad schemas are refused with a reason', () => {
   for (const [schema, reason] of [
     ['{', /JSON/],
     [record('R', { a: 'Missing' }), /undefined type name: Missing/],
+    [['int', { type: 'int' }], /duplicate branch/],
+    [record('R', { a: record('R', {}) }), /duplicate type name/],
+    [{ type: 'fixed', name: 'F', size: -1 }, /size/],
+    [{ type: 'enum', name: 'E', symbols: ['A'], default: 'B' }, /default/],
     [`${'{"type":"array","items":'.repeat(65)}"int"${'}'.repeat(65)}`, /deeper than 64/],
     [record('R', {}, { doc: 'x'.repeat(1 << 20) }), /larger/],
   ] as const)
@@ -111,4 +115,80 @@ test('avro: each incompatibility has a path and a reason', () => {
   ])
   const line = (type: string) => record('R', { a: ['null', record('Line', { n: type })] })
   assert.deepEqual(problems(line('int'), line('long')), ['Line.n: long cannot be read as int'])
+})
+
+test('avro: equivalent spellings have one canonical text, and different schemas do not', () => {
+  const size = { type: 'enum', name: 'Size', symbols: ['S'] }
+  const order = (a: unknown, b: unknown, more = {}) => record('shop.Order', { a, b }, more)
+  const { canonical } = avro(order(size, 'Size'))
+  for (const same of [
+    canonical,
+    order({ ...size, namespace: 'shop' }, 'shop.Size'),
+    order('Size', { ...size, name: 'shop.Size', namespace: 'ignored' }),
+    order(size, { type: 'Size' }, { name: 'Order', namespace: 'shop', aliases: [], doc: null }),
+  ])
+    assert.equal(avro(same).canonical, canonical)
+  for (const other of [{ doc: 'Shirts' }, { namespace: '' }, { default: 'S' }, { owner: 'sales' }])
+    assert.notEqual(avro(order({ ...size, ...other }, 'Size')).canonical, canonical)
+  assert.equal(avro({ type: 'string' }).canonical, '"string"')
+})
+
+test('avro: a schema with forbidden names and defaults is usable, and lists them', () => {
+  const schema = avro({
+    ...record('shop-db.Row', {}),
+    fields: [{ name: 'größe', type: ['null', 'long'], default: 'x' }],
+  })
+  assert.deepEqual(schema.violations, [
+    'invalid namespace: "shop-db"',
+    'invalid name: "größe"',
+    'the default of shop-db.Row.größe is not a valid [null, long]',
+  ])
+  assert.deepEqual(schema.decode(Buffer.from(schema.encode({ größe: 1 }))), { größe: 1 })
+  assert.throws(() => schema.encode({}), { path: '/größe', reason: 'is missing' })
+})
+
+test('avro: logical types are shown as values, which encode to the same bytes', () => {
+  const of = (type: string, logicalType: string, size?: number) => ({ type, logicalType, name: 'F', size })
+  const money = { ...of('bytes', 'decimal'), precision: 4, scale: 2 }
+  const [date, millis] = [of('int', 'date'), of('long', 'timestamp-millis')]
+  for (const [schema, digits, shown] of [
+    [money, '0407cf', '19.99'],
+    [money, '040080', '1.28'],
+    [money, '0280', '-1.28'],
+    [{ ...money, type: 'fixed', size: 3 }, 'ffffff', '-0.01'],
+    [{ ...money, scale: 5 }, '0201', 'AQ=='],
+    [['null', date], '0201', '1969-12-31'],
+    [[date, 'string'], '0000', { int: '1970-01-01' }],
+    [[date, 'string'], '0214313937302d30312d3031', '1970-01-01'],
+    [of('int', 'time-millis'), '02', '00:00:00.001'],
+    [of('long', 'time-micros'), '01', -1],
+    [of('long', 'timestamp-nanos'), '01', '1969-12-31T23:59:59.999999999Z'],
+    [of('long', 'local-timestamp-micros'), '02', '1970-01-01T00:00:00.000001'],
+    [millis, 'feffffffffffffffff01', '9223372036854775807'],
+    [of('fixed', 'uuid', 16), 'ab'.repeat(16), 'abababab-abab-abab-abab-abababababab'],
+    [of('fixed', 'duration', 12), '010000000200000003000000', 'P1M2DT0.003S'],
+  ] as const) {
+    assert.deepEqual(avro(schema).toJson(hex(digits)), shown)
+    assert.deepEqual(avro(schema).encode(shown), hex(digits))
+  }
+  assert.deepEqual(avro(millis).encode('1970-01-01T01:00:00+01:00'), hex('00'))
+  for (const [schema, wrong] of [
+    [money, '1.999'],
+    [money, '100'],
+    [money, 1.5],
+    [date, '2023-02-30'],
+    [millis, '2023-02-01T00:00:00'],
+  ])
+    assert.throws(() => avro(schema).encode(wrong), /is not a valid (decimal|date|timestamp)/)
+})
+
+test('avro: nested defaults cannot expand without limit', () => {
+  let field: object = { name: 'a', type: 'string', default: 'x'.repeat(500_000) }
+  for (const name of ['A', 'B'])
+    field = {
+      name,
+      type: { type: 'array', items: { type: 'record', name, fields: [field] } },
+      default: Array(10).fill({}),
+    }
+  assert.match(avro({ type: 'record', name: 'R', fields: [field] }).violations!.join(), /default of R.B/)
 })
