@@ -22,6 +22,7 @@ import {
 } from '../interop/kafka/clients.ts'
 import { needKubernetes } from '../interop/kubernetes/programs.ts'
 import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
+import { needNginx } from '../interop/nginx/nginx.ts'
 import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
 import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
@@ -52,6 +53,7 @@ export type PeerName =
   | 'linux'
   | 'minio'
   | 'nftables'
+  | 'nginx'
   | 'rclone'
   | 'pravega-java'
   | 'pravega-python'
@@ -85,6 +87,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   linux: { needs: 'apt-get on x86-64, for QEMU and a kernel', install: needLinux },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
+  nginx: { needs: 'apt-get or micromamba, or nginx on the PATH', install: needNginx },
   rclone: { needs: 'micromamba', install: needRclone },
   'pravega-java': { needs: 'JDK 11 or newer, Maven', install: needJava },
   'pravega-python': { needs: 'Python 3.7 to 3.11', install: needPython },

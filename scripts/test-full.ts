@@ -192,6 +192,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['chromium'],
     steps: [['interop/web/run.ts']],
   },
+  nginx: {
+    about: "the guide's nginx over three nodes, with curl and Chromium, through crashes and restarts",
+    peers: ['nginx', 'chromium'],
+    steps: [['interop/nginx/run.ts']],
+  },
   console: {
     about: 'every page and dialog of the console in Chromium, with axe-core',
     peers: ['chromium'],

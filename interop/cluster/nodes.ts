@@ -24,6 +24,8 @@ export interface ClusterOptions {
   readonly env?: Readonly<Record<string, string>> | undefined
   /** Gives each node a Kafka port. */
   readonly kafka?: boolean
+  /** Gives each node an HTTP port. */
+  readonly http?: boolean
   /** For each node, its IP address and the command that runs a program there. Default: loopback. */
   readonly machines?: readonly { readonly host: string; readonly launcher: readonly string[] }[]
   /** Called with each line of a node's log. */
@@ -39,6 +41,7 @@ export class Node {
     readonly store: number
     readonly peer: number
     readonly kafka: number
+    readonly http: number
   }
   server!: ServerProcess
   data!: string
@@ -49,11 +52,11 @@ export class Node {
   constructor(
     options: ClusterOptions,
     index: number,
-    [controller = 0, store = 0, peer = 0, kafka = 0]: number[],
+    [controller = 0, store = 0, peer = 0, kafka = 0, http = 0]: number[],
   ) {
     this.name = `node-${index + 1}`
     this.host = options.machines?.[index]?.host ?? '127.0.0.1'
-    this.ports = { controller, store, peer, kafka }
+    this.ports = { controller, store, peer, kafka, http }
     this.#options = options
     this.#ownArgs = options.argsOf?.(index) ?? []
     this.#launcher = options.machines?.[index]?.launcher
@@ -61,9 +64,10 @@ export class Node {
 
   /** Resolves with the URI of its controller port. */
   start(): Promise<string> {
-    const { directory, args, env, kafka, onLog } = this.#options
+    const { directory, args, env, kafka, http, onLog } = this.#options
     const own = ['--node-name', this.name, '--host', this.host, '--peer-port', `${this.ports.peer}`]
     if (kafka === true) own.push('--kafka-port', `${this.ports.kafka}`)
+    if (http === true) own.push('--http-port', `${this.ports.http}`)
     this.data = mkdtempSync(join(directory, `${this.name}-`))
     this.server = new ServerProcess({
       name: this.name,
@@ -85,9 +89,9 @@ export class Cluster implements AsyncDisposable {
   uri = ''
 
   static async start(options: ClusterOptions): Promise<Cluster> {
-    const ports = await freePorts(4 * NODES)
+    const ports = await freePorts(5 * NODES)
     const cluster = new Cluster(
-      Array.from({ length: NODES }, (_, n) => new Node(options, n, ports.slice(4 * n))),
+      Array.from({ length: NODES }, (_, n) => new Node(options, n, ports.slice(5 * n))),
     )
     try {
       await cluster.startAll()

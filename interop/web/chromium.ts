@@ -9,7 +9,11 @@ const NAMES = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'googl
 /** The parts of Playwright's types that the tests use. */
 export interface Browser {
   version(): string
-  newPage(options?: { viewport?: Viewport; deviceScaleFactor?: number }): Promise<Page>
+  newPage(options?: {
+    viewport?: Viewport
+    deviceScaleFactor?: number
+    httpCredentials?: { username: string; password: string }
+  }): Promise<Page>
   startTracing(page: Page, options: { categories: string[] }): Promise<void>
   stopTracing(): Promise<Buffer>
   close(): Promise<void>

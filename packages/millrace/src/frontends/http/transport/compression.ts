@@ -91,8 +91,8 @@ export function addCompression(app: FastifyInstance): void {
       TEXT_TYPE.test(String(reply.getHeader('content-type')))
     const gzip = isSuitable ? GzipEncoder.negotiate(reply) : undefined
     if (gzip === undefined) return done(null, payload)
-    gzip
-      .encode(typeof payload === 'string' ? Buffer.from(payload) : payload)
-      .then((encoded) => done(null, gzip.finish(encoded)), done)
+    const send = (encoded: Buffer): void => done(null, gzip.finish(encoded))
+    const fail = (error: Error): void => done(error)
+    gzip.encode(typeof payload === 'string' ? Buffer.from(payload) : payload).then(send, fail)
   })
 }
