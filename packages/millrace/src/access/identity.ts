@@ -1,11 +1,11 @@
 /** The interfaces of authentication. */
 import type { Address } from '../base/host.ts'
-import type { Identity } from '../protocol/access/identity.ts'
+import type { Identity, OidcUser } from '../protocol/access/identity.ts'
 import type { Identify } from '../protocol/controller/service.ts'
 import type { ScramKeys, ScramMechanism } from './scram.ts'
 import type { UserAdmin, UserAdminOptions } from './users/admin.ts'
 
-export type { Identity } from '../protocol/access/identity.ts'
+export type { Identity, OidcUser } from '../protocol/access/identity.ts'
 
 export interface Logins {
   /** False on a server without users, where every client has full access. */
@@ -58,16 +58,6 @@ export interface Refusal {
   readonly reason: 'wrong' | 'ended' | 'busy' | 'unreachable'
   /** Why an OIDC token was rejected. For the operator, not the client. */
   readonly detail?: string | undefined
-}
-
-export interface OidcUser {
-  /** Display name. Not necessarily unique. */
-  readonly name: string
-  /** The `sub` claim, which is unique and stable. */
-  readonly subject: string
-  readonly groups: readonly string[]
-  /** When the token expires, by the local wall clock. */
-  readonly untilMs: number
 }
 
 export interface TokenRejection {

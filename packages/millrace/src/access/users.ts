@@ -24,7 +24,7 @@ import {
   rightsOfUser,
 } from '../protocol/access/kafka-acls.ts'
 import { intersection, union } from '../protocol/access/resources.ts'
-import type { Identity, OidcUser } from './identity.ts'
+import type { Identity, OidcUser } from '../protocol/access/identity.ts'
 import { NO_LOGIN, type PasswordHash, parsePasswordHash } from './password-hash.ts'
 import { parseScramVerifier, scramPasswordHash, type ScramVerifier } from './scram.ts'
 import { parseTokenKey, showTokenKey, type TokenKey } from './tokens.ts'

@@ -70,6 +70,8 @@ export interface Measures {
   readonly startedMs: number
   /** Counts the credentials that were rejected since the start. */
   failedLogins(): number
+  /** The number of users, and of the changes to them since the start. */
+  userCounts(): { readonly users: number; readonly changes: number }
   /** The current TLS certificate, in PEM format. */
   certificate(): string | undefined
   /** The writers that are set up on a segment. */

@@ -70,6 +70,7 @@ function serverOf(
     failingTasks: () => tasks.failing(),
     startedMs,
     loopDelay,
+    userCounts: () => ({ users: access?.users().length ?? 0, changes: access?.userChanges ?? 0 }),
     failedLogins: () => access?.failedLogins ?? 0,
     certificate: () => options.listen?.tls?.().cert,
     writers: () => segmentServer.writers(),

@@ -39,6 +39,8 @@ export interface Edited {
 /** Every node parses the whole text after each change. This is enough for about 10,000 users. */
 const TEXT_BYTES_MAX = 4 * 1024 ** 2
 const PASSWORD_BYTES_MAX = 1000
+/** The stored form has four digits for the year. */
+const EXPIRY_MS_MAX = msOfDate('9999-12-31T23:59:59.999Z')
 /** OIDC groups are defined by the provider. Only their permissions are stored. */
 const GROUP = /^@[^:\p{C}]{1,200}$/u
 
@@ -186,7 +188,7 @@ function addToken(
   if (owner === undefined || !/^[\w.@/-]{1,300}$/.test(name) || /\/\.\.?$/.test(name))
     invalid(`Invalid token name '${name}'. Use USER/NAME, such as alice/billing`)
   const untilMs = until === undefined ? undefined : msOfDate(until)
-  if (untilMs !== undefined && !(/^\d{4}-/.test(until!) && untilMs > clock.now()))
+  if (untilMs !== undefined && !(untilMs > clock.now() && untilMs <= EXPIRY_MS_MAX))
     invalid(`Invalid expiry '${until}'. Use a time in the future, such as 2040-01-31T12:00:00Z`)
   const access = grants === undefined ? FULL_ACCESS : newAccess(name, grants)
   return (text, users) => {

@@ -1,5 +1,4 @@
 /** Keeps the users in a file, which a server and the command line may change at the same time. */
-import { dirname } from 'node:path'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { DiskError, type File, type Host } from '../../base/host.ts'
@@ -120,6 +119,12 @@ export class FileUserStorage implements UserStorage {
         : '. If the file is meant to be read-only, pass it with --static-users instead of --users'
     throw new ControllerError('failed-precondition', `Cannot use ${this.name}: ${error.message}${advice}`)
   }
+}
+
+/** An operator's path can also have the separators of Windows. */
+function dirname(path: string): string {
+  const end = Math.max(path.lastIndexOf('/'), path.startsWith('/') ? -1 : path.lastIndexOf('\\'))
+  return end < 0 ? '.' : path.slice(0, Math.max(end, 1))
 }
 
 /** The next version of the file doubles as the lock. */

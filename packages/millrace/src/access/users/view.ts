@@ -97,7 +97,7 @@ export function loginOf({ password, scram }: User): UserInfo['login'] {
 }
 
 /**
- * Whoever manages users can obtain every right, so they must have every right already. `update` on the root alone, or with a
+ * A caller who manages users can obtain every right, so they must have every right already. `update` on the root alone, or with a
  * denial, is not enough. A pattern matches itself, so it can stand for the resources that it covers.
  */
 export function isAdministrator(identity: Identity): boolean {

@@ -19,9 +19,7 @@ export interface Identity {
   /** The caller presented a token of `store.token()`. `name` and `account` are those of its issuer. */
   readonly isStreamToken?: boolean | undefined
   /** What an OIDC provider has said about the caller. */
-  readonly oidc?:
-    | { readonly name: string; readonly subject: string; readonly groups: readonly string[] }
-    | undefined
+  readonly oidc?: Omit<OidcUser, 'untilMs'> | undefined
   /** Explains, for error messages, why the caller has few or no permissions. */
   readonly hint?: string | undefined
   /** The patterns of the access lists and ACLs that `permissionOn` consults, for listings of rights. */
@@ -41,6 +39,16 @@ export interface Identity {
 export function permissionOnAnySpelling(identity: Identity, resource: string): Permission | undefined {
   // No ACL on a topic has a '?'.
   return identity.permissionOn(resource, parseResource(resource)?.name?.replaceAll('.', '?'))
+}
+
+export interface OidcUser {
+  /** Display name. Not necessarily unique. */
+  readonly name: string
+  /** The `sub` claim, which is unique and stable. */
+  readonly subject: string
+  readonly groups: readonly string[]
+  /** When the token expires, by the local wall clock. */
+  readonly untilMs: number
 }
 
 /** The stable key of the caller's principal. */

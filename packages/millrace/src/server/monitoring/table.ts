@@ -297,6 +297,8 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   ],
   Server: [
     gauge('build_info', BUILD, 'Always 1; the labels are the versions of Millrace and Node', () => 1),
+    gauge('users', SERVER, 'Stored and static users, without tokens and OIDC groups', (s) => s.server.userCounts().users),
+    counter('user_changes_total', SERVER, 'Changes of users, grants and tokens that have taken effect on this server', (s) => s.server.userCounts().changes),
     gauge('start_time_seconds', SERVER, 'When the server started, in Unix time', (s) => seconds(s.server.startedMs)),
     gauge('backup_last_success_timestamp_seconds', SERVER, 'The moment that the last complete backup captured, in Unix time; 0 if there is none', ({ server }) => seconds((server.node?.roster ?? server.store).backedUpMs ?? 0)),
     gauge('certificate_expiry_time_seconds', SERVER, 'When the TLS certificate expires, in Unix time; absent without TLS', (s) => seconds(s.certificateExpiresMs)),

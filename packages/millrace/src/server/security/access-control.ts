@@ -90,6 +90,8 @@ interface Loaded {
 export class AccessControl {
   /** Counts the credentials that were rejected. */
   failedLogins = 0
+  /** Counts the changes of users that have taken effect here. */
+  userChanges = 0
   readonly #options: AccessControlOptions
   readonly #tokens: TokenCheck
   /** Deduplicates audit lines between checks: a client can truncate a segment 100,000 times a second. */
@@ -362,6 +364,7 @@ export class AccessControl {
 
   /** Makes these principals fetch new delegation tokens, which succeeds only if they are still authorized. */
   #renew(names: readonly string[]): void {
+    if (names.length > 0) this.userChanges++
     for (const name of names) this.#loaded?.tokens.revokeForPrincipal(name)
     // Connections from before authentication was enabled belong to no principal, and could hold every connection slot.
     if (!this.#wasAuthEnabled && this.#tokens.areNeeded) this.#disconnectAll()

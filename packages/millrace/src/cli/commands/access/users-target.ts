@@ -89,7 +89,9 @@ function chooseTarget(verb: Command): void {
   }
   verb.setOptionValue('data', config?.data ?? (directory || SETTINGS.data.fallback))
   verb.setOptionValue('users', users || config?.users)
-  verb.setOptionValue('staticUsers', staticUsers || config?.staticUsers)
+  // A file that is named by a flag may be the static one, or a copy of it.
+  const isAlone = isFlag('users') && !isFlag('staticUsers')
+  verb.setOptionValue('staticUsers', isAlone ? undefined : staticUsers || config?.staticUsers)
 }
 
 export async function withUsers<T>(
@@ -127,7 +129,7 @@ export async function withUsers<T>(
   })
 }
 
-/** Whoever can write to the storage needs no login, and cannot be locked out. So no administrator has to remain. */
+/** An operator who can write to the storage needs no login, and cannot be locked out. So no administrator has to remain. */
 async function targetOf(
   storage: Pick<UserStorage, 'name' | 'update'> & { read(): Promise<string | undefined> },
   { staticUsers }: UsersOptions,

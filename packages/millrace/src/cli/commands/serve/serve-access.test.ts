@@ -253,3 +253,43 @@ test('backup: includes the users, wherever the server keeps them, and the restor
       /has no users, so a server on localhost requires no/,
     )
   }))
+
+test('serve: a static administrator manages users and tokens with --server', () =>
+  inDirectory((directory) =>
+    withLogins(directory, async () => {
+      const [data, statics, more] = [
+        join(directory, 'data'),
+        join(directory, 'static'),
+        join(directory, 'more'),
+      ]
+      match((await millrace(['serve', '--data', data, '--static-users', statics])).stderr, /static not found/)
+      await writeFile(statics, userLine('root', 'root', 'prn::*,READ_UPDATE'))
+      await writeFile(more, userLine('ann', 'ann'))
+      const { server, ready } = await serveProcess(data, [...OUTSIDE, '--static-users', statics])
+      await using _ = server
+      const run = async (args: string, status = 0, input = ''): Promise<string> => {
+        const outcome = await millrace([...args.split(' '), ...reach(ready.controller)], { input })
+        strictEqual(outcome.status, status, `${args}: ${outcome.stderr}`)
+        return status === 0 ? outcome.stdout : outcome.stderr
+      }
+      match(await run('user list', 1), /Authentication required/)
+      await run('login root --password-stdin', 0, 'root')
+      await run('user add ben --certificate')
+      await run('user grant ben read shop/orders shop/carts')
+      await run('user revoke ben shop/carts')
+      strictEqual(await run(`user import ${more}`), 'Imported 1 user, 0 tokens and 0 groups\n')
+      match(await run('token add ben/ci'), /^millrace_/)
+      match(await run('token list'), /ben\/ci +never +same as ben/)
+      match(await run('user list'), /ben +read shop\/orders\nann +read \*\nroot \(static\) +update \*/)
+      match(await run('user remove root', 1), /static users/)
+      await run('user remove nobody', 4)
+      await run(`user list --users ${more}`, 2)
+      strictEqual(await run('user remove ben'), 'Removed ben and 1 token\n')
+
+      await run('login ann --password-stdin', 0, 'ann')
+      await run('user password ann --generate')
+      // The saved login has the new password.
+      match(await run('user list', 1), /Permission denied: user "ann"/)
+      match(await readFile(join(data, 'users'), 'utf8'), /^ann:\$scrypt\$ln=14.*\n$/)
+    }),
+  ))
