@@ -68,6 +68,8 @@ export interface TokenFeed {
 
 /** A node that has had no feed for this long may have missed revocations, and accepts no token. */
 const FED_MS_MAX = 30_000
+/** The same limit for a principal whose change the node has seen itself. Feeds come once a second. */
+const FED_MS_MAX_AFTER_CHANGE = 2000
 
 export class DelegationTokens implements TokenCheck {
   /** Called after each revocation, so that a cluster can spread it. */
@@ -87,6 +89,8 @@ export class DelegationTokens implements TokenCheck {
   #revocations = 0
   /** Revocations by resource (including its contents) or by principal, oldest first. */
   readonly #revoked = new Map<string, { readonly upTo: number; readonly atMs: number }>()
+  /** The principals whose revocation the next feed should bring. */
+  readonly #changedSinceFeed = new Set<string>()
   /** Grows when another controller takes over, which ends all tokens. */
   #generation = 0
   /** Set while another node issues the tokens. */
@@ -133,6 +137,7 @@ export class DelegationTokens implements TokenCheck {
     if (known?.[0] !== version[0]) this.#reset()
     const atMs = this.#host.clock.monotonicMs()
     this.#fed = { version, aheadMs: nowMs - atMs, atMs }
+    this.#changedSinceFeed.clear()
     this.#keys = keys.map(({ secret, header }) => ({
       secret: Buffer.from(secret, 'base64'),
       header,
@@ -149,6 +154,7 @@ export class DelegationTokens implements TokenCheck {
   #reset(): void {
     this.#generation++
     this.#keys = []
+    this.#changedSinceFeed.clear()
     this.#revokedUpTo = 0
     this.#revoked.clear()
   }
@@ -282,6 +288,7 @@ export class DelegationTokens implements TokenCheck {
    * new one. `alice` also covers her API tokens, such as `alice/billing`, and `oidc` covers all OIDC users.
    */
   revokeForPrincipal(name: string): void {
+    if (this.#fed !== undefined) this.#changedSinceFeed.add(name)
     this.#revoke(`of ${name}`)
     this.onRevoked()
   }
@@ -332,8 +339,15 @@ export class DelegationTokens implements TokenCheck {
       if (knownRevocations !== this.#revocations)
         isRevoked ||= token.resources.some((resource) => this.#isRevoked({ ...token, resource }))
       knownRevocations = this.#revocations
-      return !isRevoked && this.#issuerMs() < token.endsAtMs
+      return !isRevoked && this.#issuerMs() < token.endsAtMs && !this.#missesRevocationOf(token.name)
     }
+  }
+
+  /** A partition keeps the feed from a node, but not the users. */
+  #missesRevocationOf(name: string): boolean {
+    const changed = this.#changedSinceFeed
+    if (changed.size === 0 || !(changed.has(name) || changed.has(parentOf(name)))) return false
+    return this.#host.clock.monotonicMs() - this.#fed!.atMs > FED_MS_MAX_AFTER_CHANGE
   }
 
   #isRevoked({ name, resource, seq }: { name: string; resource: string; seq: number }): boolean {

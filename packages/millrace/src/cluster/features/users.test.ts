@@ -159,6 +159,35 @@ test('cluster: users can be added node by node, and a stream token follows its i
   }, files.settingsOf)
 })
 
+test('cluster: removing a stored user revokes its delegation tokens within 3 s, also behind a partition', async () => {
+  for (const separated of ['', 'a', 'c'])
+    await withThreeNodes(
+      async (nodes) => {
+        const { world, cluster, connect } = nodes
+        await connect(ALICE).stream<number>('shop/orders', WIDE).write(0)
+        const [kept, revoked] = [await tokenOf(nodes, ALICE), await tokenOf(nodes, BOB)]
+        if (separated !== '')
+          world.network.partition(
+            [separated],
+            ['a', 'b', 'c'].filter((one) => one !== separated),
+          )
+        const changing = cluster.servers.get('b')!.node!.users.update(() => ALICE_LINES)
+        await world.sleep(3000)
+        deepStrictEqual([await acceptedBy(nodes, kept), await acceptedBy(nodes, revoked)], ['abc', ''])
+        await changing
+      },
+      (name, world) => ({
+        listen: {
+          logins: {
+            initialUsers: async () => `${ALICE_LINES}\n${BOB_LINES}`,
+            open: ({ storage, ...given }) =>
+              openLogins({ host: world.node(name).host, file: storage!, ...given }),
+          },
+        },
+      }),
+    )
+})
+
 test('cluster: a set grants nothing, and a reader fails on a member that it may not read', async () => {
   const rights = ['prn::/scope:shop/stream:eu-secret,NONE', 'prn::/scope:shop,READ_UPDATE']
   const [CAROL, CAROL_LINES] = userOf('carol', [...rights, 'prn::/scope:shop/*,READ_UPDATE'].join(';'))
