@@ -272,6 +272,8 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'recovery', name: 'restore, rate to a plain copy', bar: 0.5, better: 'more' },
   { part: 'recovery', name: 'restore, peak memory', bar: 512 },
   { part: 'recovery', name: 'second backup, copied to the first', bar: 5 },
+  { part: 'users', name: 'minio, slowest change of users', bar: 3000 },
+  { part: 'users', name: 'bookkeeper, slowest change of users', bar: 3000 },
   { part: 'watermarks', name: 'longest delay of a watermark, Java reader', bar: 15_000 },
   { part: 'watermarks', name: 'longest delay of a watermark, plain reader', bar: 15_000 },
   { part: 'watermarks', name: 'longest delay of a watermark, group reader', bar: 15_000 },

@@ -23,6 +23,7 @@ const PARTS = [
   'history',
   'cluster',
   'recovery',
+  'users',
   'watermarks',
   'groups',
   'scale-out',

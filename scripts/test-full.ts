@@ -98,6 +98,8 @@ const PARTS: Readonly<Record<string, Part>> = {
     steps: [
       ['interop/recovery/run.ts', 'minio'],
       ['interop/recovery/run.ts', 'bookkeeper'],
+      ['interop/cluster/run-users.ts', 'minio'],
+      ['interop/cluster/run-users.ts', 'bookkeeper'],
     ],
   },
   python: {

@@ -30,6 +30,7 @@ import { measureSegments } from './segments.ts'
 import { measureStart } from './start.ts'
 import { measureStreams } from './streams.ts'
 import { measureTransactions } from './transactions.ts'
+import { measureUsers } from './users.ts'
 import { measureVerify } from './verify.ts'
 import { measureWatermarks } from './watermarks.ts'
 
@@ -46,6 +47,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   history: measureHistory,
   cluster: measureCluster,
   recovery: measureRecovery,
+  users: measureUsers,
   watermarks: measureWatermarks,
   groups: measureGroups,
   'scale-out': measureScaleOut,

@@ -10,6 +10,8 @@ const FEATURES = {
   topics: [0.6],
   metadata: [0.5],
   cluster: [0.15],
+  /** The cluster stores users. */
+  users: [0.7, 'cluster'],
   archive: [0.3],
   scaling: [0.5],
   'retention by age': [0.6],

@@ -46,6 +46,7 @@ export interface Backup {
   readonly site: Site
   readonly directory: string
   readonly atMs: number
+  readonly users: Site['users']
   readonly copies: ReadonlyMap<Feed, Copy>
   readonly groups: ReadonlyMap<Group, Progress>
 }
@@ -78,6 +79,7 @@ export class Run {
       return new Site(world, name, {
         isCluster,
         hasArchive: this.has('archive'),
+        hasUsers: isCluster && this.has('users'),
         containers: random.between(2, 3),
       })
     })

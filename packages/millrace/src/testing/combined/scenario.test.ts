@@ -35,6 +35,8 @@ const EFFECTS = [
   'a mirror keeps more than its source',
   'a rejoin saves records',
   'a destroyed cluster is restored',
+  'a user is added',
+  'a user is removed',
   'crash during an action',
 ]
 

@@ -16,6 +16,7 @@ import { GROUPS, visit } from './actions/groups.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { PROTECTION } from './actions/protection.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
+import { changeUsers, checkUsers } from './actions/users.ts'
 import { WRITES } from './actions/writes.ts'
 import { checkCopy, checkEvents, checkExpiry } from './checks.ts'
 import type { Feed } from './model.ts'
@@ -76,6 +77,8 @@ async function start(run: Run): Promise<void> {
 }
 
 async function act(run: Run, random: SimRandom): Promise<void> {
+  // Users concern no feed, so they change between the actions.
+  if (run.has('users') && random.fork('users').chance(0.3)) await changeUsers(run, random.fork('user'))
   const feed = random.pick(run.feeds)
   // Each action draws for itself, so a new one changes only the steps that it wins.
   const chosen = Object.entries(ACTIONS)
@@ -103,6 +106,7 @@ async function finish(run: Run): Promise<void> {
     else for (const feed of run.feeds) await checkCopy(run, run.primary, feed)
   }
   run.note('finish')
+  await checkUsers(run)
   await checkAll()
   for (const group of run.groups) await visit(run, group, Infinity)
   await run.passTime(26 * HOUR_MS)

@@ -9,8 +9,12 @@ import '../../schemas/validator.ts'
 import '../../segment-store/archive/archive.ts'
 import '../../server/frontends.ts'
 import '../../server/kafka.ts'
+import { fail } from 'node:assert/strict'
 import type { Mirror } from '../../client/metadata/mirror.ts'
 import type { Stream } from '../../client/stream.ts'
+import type { UserStorage } from '../../access/users/storage.ts'
+import type { LoginSource } from '../../server/security/access-control.ts'
+import { loginsWith } from '../harness/users.ts'
 import { collect } from '../harness/values.ts'
 import type { Value } from '../kafka/history.ts'
 import { KAFKA_PORT } from '../kafka/router.ts'
@@ -29,19 +33,37 @@ export function scoped(name: string): string {
 export interface SiteOptions {
   readonly isCluster: boolean
   readonly hasArchive: boolean
+  readonly hasUsers: boolean
   readonly containers: number
 }
 
 export class Site extends SimSite {
   readonly isCluster: boolean
   readonly kafka: Kafka
+  /** The model of a cluster's stored users: their names, in order. */
+  users: readonly string[] = []
+  readonly #usersOf: WeakMap<UserStorage, string | undefined>
 
-  constructor(world: World, name: string, { isCluster, hasArchive, containers }: SiteOptions) {
-    const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } } }
+  constructor(world: World, name: string, { isCluster, hasArchive, hasUsers, containers }: SiteOptions) {
+    const usersOf = new WeakMap<UserStorage, string | undefined>()
+    const logins: LoginSource = {
+      async open({ storage }) {
+        const onChange = (text: string | undefined): void => void usersOf.set(storage!, text)
+        onChange(await storage!.open({ onChange, onFailure: fail }))
+        return { ...loginsWith(async () => undefined), isAuthEnabled: false }
+      },
+    }
+    const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } }, ...(hasUsers && { logins }) }
     const archive = { url: `s3://${name}`, chunkBytes: 16 * 1024 }
     super(world, name, { containers, listen, ...(hasArchive && { archive }) }, isCluster)
     this.isCluster = isCluster
+    this.#usersOf = usersOf
     this.kafka = new Kafka(world.node(`${name}-client`).host, this.machines)
+  }
+
+  /** The text that each running node has given its logins. */
+  get usersOfNodes(): (string | undefined)[] {
+    return this.servers.map(({ node }) => node && this.#usersOf.get(node.users))
   }
 
   stream(name: string): Stream<Value> {

@@ -108,6 +108,11 @@ export class SimSite {
     return this.#servers.get(this.#controllerMachine) ?? fail(`Site ${this.name} is down`)
   }
 
+  /** Those that are running. */
+  get servers(): Server[] {
+    return [...this.#servers.values()]
+  }
+
   /** Starts the servers that are not running. */
   async start(): Promise<void> {
     for (const machine of this.machines)
