@@ -51,5 +51,9 @@ async function call<T>(
   use: (controller: ControllerClient) => Promise<T>,
 ): Promise<T> {
   const controller = await connectController({ uri: `tcp://${host}:${ports.controller}` })
-  return use(withCredentials(controller, credentials)).finally(() => controller.close())
+  try {
+    return await use(withCredentials(controller, credentials))
+  } finally {
+    await controller.close()
+  }
 }

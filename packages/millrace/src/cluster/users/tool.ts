@@ -119,10 +119,13 @@ async function update(
 export async function rebuildUsers(storage: Storage, name: string): Promise<boolean> {
   const { identity, roster } = await readCluster(storage)
   const peers = await connectPeers(storage, identity)
-  const copies = await copiesOfNodes(storage, peers, roster).finally(() => peers.close())
-  const copy = copies.find((one) => one.name === name)
-  if (copy !== undefined) await putBackUsers(storage, copy)
-  return copy !== undefined
+  try {
+    const copy = (await copiesOfNodes(storage, peers, roster)).find((one) => one.name === name)
+    if (copy !== undefined) await putBackUsers(storage, copy)
+    return copy !== undefined
+  } finally {
+    await peers.close()
+  }
 }
 
 export async function putBackUsers({ objects }: Storage, version: UsersVersion): Promise<void> {

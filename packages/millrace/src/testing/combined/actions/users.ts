@@ -16,7 +16,8 @@ export async function changeUsers(run: Run, random: SimRandom): Promise<void> {
     isRemoval ? removing(name)(text) : adding(name)(removing(name)(text))
   await run.eventually(async () => {
     try {
-      return void (await random.pick(site.servers).node!.users.update(edit))
+      await random.pick(site.servers).node!.users.update(edit)
+      return undefined
     } catch (error) {
       if ((error as ControllerError).code !== 'unavailable') throw error
       return `stuck: ${String(error)}`
