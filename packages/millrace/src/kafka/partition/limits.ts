@@ -1,5 +1,5 @@
 /** The configs of a topic that take effect in its partitions, with Kafka's defaults. */
-import { Records, type SplitBatch } from '../../protocol/kafka/batch.ts'
+import { headerOf, Records, type SplitBatch } from '../../protocol/kafka/batch.ts'
 import { type BadRecord, badRecords, Code } from '../../protocol/kafka/errors.ts'
 import { isCompacted, isDeleting, type Topic } from '../../protocol/kafka/topics.ts'
 
@@ -8,6 +8,7 @@ export const DEFAULT_CONFIGS = {
   'confluent.value.schema.validation': 'false',
   'delete.retention.ms': '86400000',
   'max.compaction.lag.ms': '9223372036854775807',
+  'max.decompressed.message.bytes': '8388608',
   'max.message.bytes': '1048588',
   'message.timestamp.after.max.ms': '3600000',
   'message.timestamp.before.max.ms': '9223372036854775807',
@@ -27,6 +28,8 @@ export const BATCH_BYTES_MAX: number = 8 * 1024 * 1024
 
 export interface Limits {
   readonly batchBytesMax: number
+  /** Of a record in a compressed batch. */
+  readonly recordBytesMax: number
   readonly usesAppendTime: boolean
   readonly timestampMs: { readonly before: number; readonly after: number }
   /** Infinite without a limit. */
@@ -56,6 +59,8 @@ export function limitsOf({ configs }: Pick<Topic, 'configs'>): Limits {
   }
   return {
     batchBytesMax: Math.min(number('max.message.bytes'), BATCH_BYTES_MAX),
+    // The default stands for the limit on every value.
+    recordBytesMax: Number(configs['max.decompressed.message.bytes'] ?? Infinity),
     usesAppendTime: all['message.timestamp.type'] === 'LogAppendTime',
     timestampMs: {
       before: number('message.timestamp.before.max.ms'),
@@ -68,17 +73,18 @@ export function limitsOf({ configs }: Pick<Topic, 'configs'>): Limits {
 }
 
 /** Throws `InvalidRecordsError` with up to `namedMax` records. Only a refused batch is read again. */
-export function checkKeysAndTimes(
-  { compaction, timestampMs, usesAppendTime }: Limits,
+export function checkRecordLimits(
+  { compaction, recordBytesMax, timestampMs, usesAppendTime }: Limits,
   batch: Buffer,
-  measured: Pick<SplitBatch, 'minTimestamp' | 'maxTimestamp' | 'hasNullKey'>,
+  measured: Pick<SplitBatch, 'minTimestamp' | 'maxTimestamp' | 'hasNullKey' | 'maxRecordBytes'>,
   { nowMs, namedMax }: { readonly nowMs: number; readonly namedMax: number },
 ): void {
   const { before, after } = timestampMs
   const lacksKey = measured.hasNullKey && compaction !== undefined
   const hasBadTime =
     !usesAppendTime && (measured.maxTimestamp - nowMs > after || nowMs - measured.minTimestamp > before)
-  if (!lacksKey && !hasBadTime) return
+  const isTooLarge = measured.maxRecordBytes > recordBytesMax && headerOf(batch).isCompressed
+  if (!lacksKey && !hasBadTime && !isTooLarge) return
   const bad: BadRecord[] = []
   for (const records = new Records(batch); bad.length < namedMax && records.next(); ) {
     const { offsetDelta: index, timestamp, keyLength } = records
@@ -88,6 +94,8 @@ export function checkKeysAndTimes(
       bad.push([index, `has a timestamp more than ${before} ms old (message.timestamp.before.max.ms)`])
     else if (lacksKey && keyLength < 0)
       bad.push([index, 'has no key. The topic is compacted, so every record needs a key'])
+    else if (isTooLarge && records.recordBytes > recordBytesMax)
+      bad.push([index, `has more than ${recordBytesMax} bytes (max.decompressed.message.bytes)`])
   }
   // As in Kafka, a timestamp decides the code of a batch with both problems.
   throw badRecords(bad, hasBadTime ? Code.INVALID_TIMESTAMP : Code.INVALID_RECORD)

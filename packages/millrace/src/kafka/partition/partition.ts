@@ -30,7 +30,7 @@ import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from '../cleaner/cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, growthOf, Kind, NO_BYTES, referenceTo } from './entries.ts'
 import { Follower } from './follower.ts'
-import { checkKeysAndTimes } from './limits.ts'
+import { checkRecordLimits } from './limits.ts'
 import type { NewEntry, OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
 import { checkRecords } from './validation.ts'
@@ -354,7 +354,7 @@ export class Partition {
     const split = this.#eventsOf(batch)
     const { maxTimestamp: timestamp } = split
     const { skeleton, events } = 'events' in split ? split : { skeleton: undefined, events: NO_BYTES }
-    checkKeysAndTimes(limits, batch, split, { nowMs, namedMax })
+    checkRecordLimits(limits, batch, split, { nowMs, namedMax })
 
     // `retention.bytes` counts both copies, where a stream has two.
     const entry = { count: header.count, bytes: batch.length + events.length, timestamp, mark, body: batch }

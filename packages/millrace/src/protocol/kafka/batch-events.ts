@@ -22,7 +22,8 @@ export interface Growth {
   readonly eventCount: number
 }
 
-export type MeasuredBatch = Growth & Pick<SplitBatch, 'minTimestamp' | 'maxTimestamp' | 'hasNullKey'>
+export type MeasuredBatch = Growth &
+  Pick<SplitBatch, 'minTimestamp' | 'maxTimestamp' | 'hasNullKey' | 'maxRecordBytes'>
 
 /** The bytes that a record takes in its home. The length of a tombstone's value is -1. */
 export function eventBytesOf(valueLength: number): number {
@@ -50,8 +51,8 @@ export function measureBatch(batch: Buffer): MeasuredBatch {
     eventBytes += eventBytesOf(records.valueLength)
   }
   if (tooLarge.length > 0) throw badRecords(tooLarge)
-  const { minTimestamp, maxTimestamp, hasNullKey } = records
-  return { eventBytes, eventCount, minTimestamp, maxTimestamp, hasNullKey }
+  const { minTimestamp, maxTimestamp, hasNullKey, maxRecordBytes } = records
+  return { eventBytes, eventCount, minTimestamp, maxTimestamp, hasNullKey, maxRecordBytes }
 }
 
 export interface ComputedEvents {

@@ -117,6 +117,7 @@ export interface SplitBatch {
   readonly minTimestamp: number
   readonly maxTimestamp: number
   readonly hasNullKey: boolean
+  readonly maxRecordBytes: number
 }
 
 /** The store copies an append at once, so most batches can share these. */
@@ -154,6 +155,7 @@ export function splitBatch(batch: Buffer): SplitBatch {
     minTimestamp: records.minTimestamp,
     maxTimestamp: records.maxTimestamp,
     hasNullKey: records.hasNullKey,
+    maxRecordBytes: records.maxRecordBytes,
   }
 }
 
@@ -326,6 +328,7 @@ export class Records {
   readonly count: number
   timestamp = 0
   offsetDelta = 0
+  recordBytes = 0
   keyAt = 0
   keyLength = 0
   valueAt = 0
@@ -337,6 +340,7 @@ export class Records {
   minTimestamp: number = Infinity
   maxTimestamp = -1
   hasNullKey = false
+  maxRecordBytes = 0
   readonly #hasValues: boolean
   readonly #baseTimestamp: number
   readonly #appendTime: number | undefined
@@ -362,7 +366,7 @@ export class Records {
       if (this.#at === this.input.length) return false
       throw invalid('A batch has bytes after its last record')
     }
-    let end = this.#varint()
+    let end = (this.recordBytes = this.#varint())
     end += this.#at++
     const timestamp = this.#baseTimestamp + this.#varint()
     this.timestamp = this.#appendTime ?? timestamp
@@ -408,6 +412,7 @@ export class Records {
       )
     if (timestamp < this.minTimestamp && timestamp !== -1) this.minTimestamp = timestamp
     if (timestamp > this.maxTimestamp) this.maxTimestamp = timestamp
+    if (this.recordBytes > this.maxRecordBytes) this.maxRecordBytes = this.recordBytes
     this.hasNullKey ||= this.keyLength < 0
   }
 

@@ -1,7 +1,8 @@
 /** The configs that a topic may have, as in https://kafka.apache.org/documentation/#topicconfigs. */
+import { VALUE_BYTES_MAX } from '../../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import type { Topic } from '../../../protocol/kafka/topics.ts'
-import { DEFAULT_CONFIGS } from '../../partition/limits.ts'
+import { BATCH_BYTES_MAX, DEFAULT_CONFIGS } from '../../partition/limits.ts'
 
 export const ConfigType = { boolean: 1, string: 2, int: 3, long: 5, double: 6, list: 7 } as const
 export const ConfigSource = { topic: 1, staticBroker: 4, default: 5 } as const
@@ -35,6 +36,15 @@ function integer(type: Values['type'], min: bigint, max: bigint): Values {
   }
 }
 
+/** Lowers a limit to what the server can enforce. A refusal would keep MirrorMaker from creating the topic at all. */
+function capped(values: Values, max: number): Values {
+  const parse = (text: string): string | undefined => {
+    const value = values.parse(text)
+    return value === undefined ? undefined : String(Math.min(Number(value), max))
+  }
+  return { ...values, parse }
+}
+
 function oneOf(...words: string[]): Values {
   const parse = (text: string): string | undefined => words.find((word) => word === text)
   return { type: ConfigType.string, expected: `one of ${words.join(', ')}`, parse }
@@ -65,7 +75,8 @@ const EFFECTIVE: Record<keyof typeof DEFAULT_CONFIGS, [Values, synonym?: string]
   'confluent.value.schema.validation': [BOOLEAN],
   'delete.retention.ms': [long(0), 'log.cleaner.delete.retention.ms'],
   'max.compaction.lag.ms': [long(1), 'log.cleaner.max.compaction.lag.ms'],
-  'max.message.bytes': [int(0), 'message.max.bytes'],
+  'max.decompressed.message.bytes': [capped(int(1), VALUE_BYTES_MAX), 'max.decompressed.message.bytes'],
+  'max.message.bytes': [capped(int(0), BATCH_BYTES_MAX), 'message.max.bytes'],
   'message.timestamp.after.max.ms': [long(0), 'log.message.timestamp.after.max.ms'],
   'message.timestamp.before.max.ms': [long(0), 'log.message.timestamp.before.max.ms'],
   'message.timestamp.type': [oneOf('CreateTime', 'LogAppendTime'), 'log.message.timestamp.type'],
@@ -89,6 +100,7 @@ const INEFFECTIVE: Record<string, [fallback: string, Values, synonym?: string]> 
     'compression.type',
   ],
   'compression.zstd.level': ['3', int(-131_072, 22n), 'compression.zstd.level'],
+  'errors.deadletterqueue.group.enable': ['false', BOOLEAN],
   'file.delete.delay.ms': ['60000', long(0), 'log.segment.delete.delay.ms'],
   'flush.messages': [String(LONG_MAX), long(1), 'log.flush.interval.messages'],
   'flush.ms': [String(LONG_MAX), long(0), 'log.flush.interval.ms'],
@@ -99,6 +111,8 @@ const INEFFECTIVE: Record<string, [fallback: string, Values, synonym?: string]> 
   'local.retention.ms': ['-2', long(-2), 'log.local.retention.ms'],
   'min.insync.replicas': ['1', int(1), 'min.insync.replicas'],
   preallocate: ['false', BOOLEAN, 'log.preallocate'],
+  'remote.copy.lag.bytes': ['-1', long(-1), 'log.remote.copy.lag.bytes'],
+  'remote.copy.lag.ms': ['0', long(-1), 'log.remote.copy.lag.ms'],
   'remote.log.copy.disable': ['false', BOOLEAN],
   'remote.log.delete.on.disable': ['false', BOOLEAN],
   'remote.storage.enable': ['false', BOOLEAN],
@@ -106,6 +120,12 @@ const INEFFECTIVE: Record<string, [fallback: string, Values, synonym?: string]> 
   'segment.jitter.ms': ['0', long(0), 'log.roll.jitter.ms'],
   'unclean.leader.election.enable': ['false', BOOLEAN, 'unclean.leader.election.enable'],
 }
+
+/**
+ * Topics that come from Kafka 3 can have these, which concern only the old message formats. They are accepted and dropped.
+ * Kafka 4 would refuse them from a tool that copies our configs.
+ */
+const OBSOLETE = new Set(['message.downconversion.enable', 'message.format.version'])
 
 export const TOPIC_CONFIGS: ReadonlyMap<string, TopicConfig> = new Map([
   ...Object.entries(EFFECTIVE).map(
@@ -134,6 +154,7 @@ export function checkedConfigs(
 ): Topic['configs'] {
   const configs: Record<string, string> = {}
   for (const [name, text] of entries) {
+    if (OBSOLETE.has(name)) continue
     const { parse, expected } = topicConfig(name)
     const value = text === null || text.length > VALUE_LENGTH_MAX ? undefined : parse(text.trim())
     if (value === undefined)

@@ -1,6 +1,8 @@
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { Code } from '../../../protocol/kafka/errors.ts'
 import { streamConfig } from '../../../testing/harness/controller.ts'
+import { batchOf } from '../../../testing/kafka/batches.ts'
 import { type KafkaClient, succeeded } from '../../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../../testing/kafka/sim-broker.ts'
 import { ConfigSource } from './config-table.ts'
@@ -128,5 +130,75 @@ test(
     await Promise.all(clients.map((client, nth) => alter(client, 't', APPEND, name, items[nth])))
     const [value] = await described(broker.client, 't', name)
     deepStrictEqual(String(value).split(',').toSorted(), items)
+  }),
+)
+
+test(
+  'topic configs: a size limit above the maximum is accepted, and reported as it is enforced',
+  withBroker(
+    async ({ client }) => {
+      const [name, max] = ['max.message.bytes', 8 * 2 ** 20]
+      const topic = {
+        name: 't',
+        numPartitions: 1,
+        replicationFactor: 1,
+        configs: [{ name, value: '20971520' }],
+      }
+      const created = succeeded((await client.request('CreateTopics', 7, { topics: [topic] })).topics[0]!)
+      strictEqual(created.configs!.find((one) => one.name === name)!.value, String(max))
+      for (const limit of [name, 'max.decompressed.message.bytes']) {
+        await alter(client, 't', SET, limit, '2147483639')
+        deepStrictEqual(await described(client, 't', limit), [String(max), ConfigSource.topic])
+      }
+      const overhead = 74
+      const produce = async (bytes: number) =>
+        (await client.produce('t', [{ value: Buffer.alloc(bytes - overhead) }])).errorCode
+      deepStrictEqual([await produce(max), await produce(max + 1)], [Code.NONE, Code.MESSAGE_TOO_LARGE])
+    },
+    { memoryBytes: 16 * 2 ** 20 },
+  ),
+)
+
+test(
+  "topic configs: another release's configs do not fail the other changes of a request",
+  withBroker(async (broker) => {
+    const { client } = broker
+    await broker.createTopic('t')
+    const configs = [
+      { name: MS, configOperation: SET, value: '9223372036854775807' },
+      { name: 'message.format.version', configOperation: SET, value: '3.0-IV1' },
+      { name: 'of.a.later.release', configOperation: DELETE, value: null },
+      { name: 'constructor', configOperation: DELETE, value: null },
+    ]
+    const resources = [{ resourceType: 2, resourceName: 't', configs }]
+    succeeded((await client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
+    deepStrictEqual(await described(client, 't'), ['9223372036854775807', ConfigSource.topic])
+    for (const operation of [SET, APPEND])
+      await rejects(alter(client, 't', operation, 'of.a.later.release', '1'), { code: Code.INVALID_CONFIG })
+  }),
+)
+
+test(
+  "broker configs: log.retention.hours is not above the server's retention",
+  withBroker(
+    async ({ client }) =>
+      deepStrictEqual(await described(client, '1', 'log.retention.hours', 4), [
+        '1',
+        ConfigSource.staticBroker,
+      ]),
+    { retention: { ageMs: 110 * 60_000 } },
+  ),
+)
+
+test(
+  'topic configs: max.decompressed.message.bytes limits each record of a compressed batch',
+  withBroker(async (broker) => {
+    const { client } = broker
+    await broker.createTopic('t', 1, { 'max.decompressed.message.bytes': '1000' })
+    const [small, large] = ['x'.repeat(900), 'x'.repeat(1001)]
+    succeeded(await client.produce('t', [large]))
+    succeeded(await client.produce('t', batchOf([small, small], { gzip: true })))
+    const { errorCode, recordErrors } = await client.produce('t', batchOf([small, large], { gzip: true }))
+    deepStrictEqual([errorCode, recordErrors.map(({ batchIndex }) => batchIndex)], [Code.INVALID_RECORD, [1]])
   }),
 )

@@ -63,26 +63,27 @@ export const CONFIG_APIS: Handlers = {
       alter(call, resource, { validateOnly, replaces: false }, (present) => {
         const wanted = new Map<string, string | null>()
         for (const { name, configOperation, value } of resource.configs) {
-          const { type, default: fallback } = topicConfig(name)
-          const [items, given] = [itemsOf(present[name] ?? fallback), itemsOf(value ?? '')]
+          // As in Kafka, deleting an unknown config does nothing. MirrorMaker deletes every default of its source.
           if (configOperation === OPERATION.delete) wanted.set(name, null)
           else if (value === null) throw new KafkaError(Code.INVALID_REQUEST, `${name} needs a value`)
           else if (configOperation === OPERATION.set) wanted.set(name, value)
-          else if (type !== ConfigType.list)
-            throw new KafkaError(
-              Code.INVALID_CONFIG,
-              `${name} is not a list, so it can only be set or deleted`,
-            )
-          else if (configOperation === OPERATION.append) wanted.set(name, [...items, ...given].join(','))
-          else if (configOperation === OPERATION.subtract)
-            wanted.set(name, items.filter((item) => !given.includes(item)).join(','))
-          else throw new KafkaError(Code.INVALID_REQUEST, `There is no config operation ${configOperation}`)
+          else wanted.set(name, changedList(present, name, configOperation, value))
         }
         return wanted
       }),
     )
     return { responses }
   },
+}
+
+function changedList(present: Topic['configs'], name: string, operation: number, value: string): string {
+  const { type, default: fallback } = topicConfig(name)
+  if (type !== ConfigType.list)
+    throw new KafkaError(Code.INVALID_CONFIG, `${name} is not a list, so it can only be set or deleted`)
+  const [items, given] = [itemsOf(present[name] ?? fallback), itemsOf(value)]
+  if (operation === OPERATION.append) return [...items, ...given].join(',')
+  if (operation === OPERATION.subtract) return items.filter((item) => !given.includes(item)).join(',')
+  throw new KafkaError(Code.INVALID_REQUEST, `There is no config operation ${operation}`)
 }
 
 /** Resolves with the server's default of `retention.ms`. One request asks the controller at most once. */
@@ -119,6 +120,7 @@ function defaultOf(name: string, retentionMs: string | undefined): { value: stri
 function describeBrokerConfigs({ session }: Call, id: string, retentionMs: string): DescribedConfig[] {
   const { createsTopics, partitions } = session.settings
   const { boolean, int, long, string } = ConfigType
+  const retention = defaultOf(RETENTION_CONFIG, retentionMs)
   const rows: [name: string, value: string | number | boolean, type: number, source?: number][] = [
     ['auto.create.topics.enable', createsTopics, boolean, ConfigSource.staticBroker],
     ['broker.id', id, int, ConfigSource.staticBroker],
@@ -130,7 +132,8 @@ function describeBrokerConfigs({ session }: Call, id: string, retentionMs: strin
     ['delete.topic.enable', true, boolean],
     ['log.cleaner.backoff.ms', 15_000, long],
     ['log.cleaner.enable', true, boolean],
-    ['log.retention.hours', -1, int],
+    // Rounding down also keeps -1, which means no limit.
+    ['log.retention.hours', Math.floor(Number(retention.value) / 3_600_000), int, retention.source],
     ['offsets.retention.minutes', 10_080, int],
     ['transaction.max.timeout.ms', session.broker.env.transactionMsMax, int, ConfigSource.staticBroker],
   ]
