@@ -11,6 +11,7 @@ import { withStore } from '../session.ts'
 import { showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parsePositiveInteger } from '../units.ts'
+import { addImportVerb } from './schema-import.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 
 const HELP = `
@@ -19,7 +20,8 @@ Examples:
   millrace schema check shop/orders order.avsc
   millrace schema add shop/money --subject money.proto
   millrace schema add shop/payments payment.proto --reference money.proto=money:1
-  millrace schema show shop/orders 1`
+  millrace schema show shop/orders 1
+  millrace schema import shop http://old-registry:8081`
 
 const TYPES: Readonly<Record<string, SchemaType>> = { '.avsc': 'AVRO', '.json': 'JSON', '.proto': 'PROTOBUF' }
 
@@ -33,7 +35,7 @@ interface Options extends VerbOptions {
 
 export function schemaCommand(terminal: Terminal): Command {
   const command = new Command('schema')
-    .description("add, check, list and show the versions of a stream's schema")
+    .description("add, check, list, show and import the versions of a stream's schema")
     .addHelpText('after', HELP)
   const verb = (name: string, args: readonly string[], description: string): Command =>
     addVerb(command, name, ['<stream>', ...args], description).option(
@@ -104,6 +106,8 @@ export function schemaCommand(terminal: Terminal): Command {
       const shown = await withSubject(name, options, (subject) => subject.show(version))
       await terminal.result(options, shown, shown.schema.trimEnd())
     })
+
+  addImportVerb(command, terminal)
   return command
 }
 
