@@ -21,6 +21,7 @@ import {
   needKcat,
 } from '../interop/kafka/clients.ts'
 import { needKubernetes } from '../interop/kubernetes/programs.ts'
+import { needApicurio, needJq, needKafkaBroker } from '../interop/migration/source.ts'
 import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
 import { needNginx } from '../interop/nginx/nginx.ts'
 import { needPython } from '../interop/python.ts'
@@ -32,6 +33,7 @@ import { needSerializers } from '../interop/schemas/serializers.ts'
 import { needChromium } from '../interop/web/chromium.ts'
 
 export type PeerName =
+  | 'apicurio'
   | 'avro'
   | 'buf'
   | 'chromium'
@@ -42,6 +44,8 @@ export type PeerName =
   | 'hadoop'
   | 'hdfs-python'
   | 'helm'
+  | 'jq'
+  | 'kafka-broker'
   | 'kafka-connect'
   | 'kafka-go'
   | 'kafka-java'
@@ -66,6 +70,7 @@ export type PeerName =
   | 'otel-collector'
 
 const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<unknown> }>> = {
+  apicurio: { needs: 'JDK 17, Maven', install: needApicurio },
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
   buf: { needs: 'npm', install: needBuf },
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: needChromium },
@@ -76,6 +81,8 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
   'hdfs-python': { needs: 'Python 3.10 or newer', install: needHdfsPython },
   helm: { needs: 'micromamba, or helm on the PATH', install: needHelm },
+  jq: { needs: 'micromamba, or jq on the PATH', install: needJq },
+  'kafka-broker': { needs: 'JDK 17 or newer, Maven', install: needKafkaBroker },
   'kafka-connect': { needs: 'JDK 17 or newer, Maven', install: needKafkaConnect },
   'kafka-go': { needs: 'Go 1.26 or newer', install: needFranzGo },
   'kafka-java': { needs: 'JDK 17 or newer, Maven', install: needKafkaJava },

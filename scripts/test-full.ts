@@ -128,6 +128,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['kubernetes', 'minio', 'pravega-java'],
     steps: [['interop/kubernetes/run.ts']],
   },
+  migration: {
+    about: 'the guide for moving from Kafka, with a real broker, MirrorMaker 2 and a registry, under load',
+    peers: ['apicurio', 'jq', 'kafka-broker', 'kafka-connect', 'kafka-java'],
+    steps: [['interop/migration/run.ts'], ['interop/migration/run.ts', '--cluster']],
+  },
   sites: {
     about: "a migration from Pravega's server, fail-over and active-active, with Java clients and cut links",
     peers: ['pravega-java', 'pravega-server'],
