@@ -73,6 +73,18 @@ def aim_at_site(case):
         time.sleep(0.01)
 
 
+def aim_at_user(case, choice):
+    """Creates a user with a grant and a token, unless the request creates the user."""
+    user, grant = API + "/users/ben", {"permission": "read", "resource": "shop"}
+    case.path_parameters.update({name: {"user": "ben", "token": "ci"}[name] for name in case.path_parameters})
+    admin.delete(user, timeout=60)
+    if case.operation.label != "PUT /api/users/{user}":
+        send("PUT", user, {"certificate": True, "grants": [grant]})
+        send("POST", user + "/tokens", {"name": "ci"})
+    if isinstance(case.body, dict) and choice % 3 == 0:
+        case.body = {"grants": grant, "tokens": {"name": "new"}}.get(case.path.split("/")[-1], {"password": "secret"})
+
+
 def limit_work(value):
     """Keeps valid requests from waiting for a minute, or from creating thousands of segments."""
     if not isinstance(value, dict):
@@ -135,6 +147,8 @@ def before_call(context, case, **kwargs):
         case.body["uri"] = SITE
     if choice % 5 and re.match("/api/(sites|mirrors)", case.path):
         aim_at_site(case)
+    elif choice % 5 and admin.auth and case.path.startswith("/api/users/"):
+        aim_at_user(case, choice // 5)
     elif choice % 5:
         aim(case, choice // 5)
 

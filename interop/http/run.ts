@@ -89,7 +89,9 @@ async function check(as: string, cwd: string): Promise<void> {
       },
       onLine: console.log,
     }).finish(RUN_MS_MAX)
-    if (as !== 'reader') deepStrictEqual(await neverSucceeded(url, succeeded), [])
+    // A server without authentication refuses to manage users.
+    const canSucceed = (operation: string): boolean => as === 'admin' || !operation.includes(' /api/users')
+    if (as !== 'reader') deepStrictEqual((await neverSucceeded(url, succeeded)).filter(canSucceed), [])
   } catch (error) {
     console.error(`The server's last output:\n${server.child.lastOutput}`)
     throw error

@@ -98,6 +98,7 @@ async function largestRequests(target: Target, areReads: boolean): Promise<void>
 function namesFor(route: string, { scope }: Examples): Examples {
   if (route.includes('/v1/health')) return { id: 'GRPCServer' }
 
+  if (route === 'PUT /api/users/:user') return { user: 'new' }
   if (route === 'DELETE /v1/scopes/:scopeName') return { scopeName: `${scope}-empty` }
   return route.startsWith('DELETE') ? { streamName: 'sealed' } : {}
 }
@@ -198,6 +199,8 @@ async function fill(
   await call('PUT /api/aliases/~/alias', { target: 'v1' })
   await call('PUT /api/sets/~/set', { prefix: 'orders' })
   const { id: transaction } = await call(`POST ${stream}/transactions`, { leaseMs: 3_600_000 })
+  await call('PUT /api/users/~', { certificate: true, grants: [{ permission: 'read', resource: 'orders' }] })
+  await call('POST /api/users/~/tokens', { name: 'ci' })
   const kafka = await target.kafka('admin', scope)
   await kafka.request('OffsetCommit', 8, {
     groupId: 'consumers',
@@ -207,7 +210,7 @@ async function fill(
   const names = { scope, scopeName: scope, alias: 'alias', set: 'set', groupId: 'consumers', key: 'k0' }
   const positions = { from: 'head', until: 'tail', to: 'tail', before: 'tail' }
   return {
-    path: { ...names, transaction: transaction!, guid: guid! },
+    path: { ...names, user: scope, token: 'ci', transaction: transaction!, guid: guid! },
     // The empty pointer makes a whole event its own routing key.
     examples: {
       ...positions,

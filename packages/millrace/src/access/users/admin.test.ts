@@ -176,7 +176,14 @@ test('user admin: a token does not outlast the token that creates it, and keeps 
 
 test('user admin: invalid input changes nothing', async () => {
   using users = await scene(ROOT)
-  const resources = ['prn::a\neve:$certificate:prn::*', 'prn::scram=x', 'prn::a;prn::*', 'a/b/c', '']
+  const resources = [
+    'prn::a\neve:$certificate:prn::*',
+    'prn::scram=x',
+    'prn::a;prn::*',
+    'a/b/c',
+    '',
+    'a'.repeat(1001),
+  ]
   const changes: UserChange[] = [
     ...resources.map(
       (resource): UserChange => ({ kind: 'grant', name: '@ops', grants: [{ permission: 'read', resource }] }),
@@ -188,6 +195,7 @@ test('user admin: invalid input changes nothing', async () => {
       (until): UserChange => ({ kind: 'addToken', name: 'root/a', until }),
     ),
     { kind: 'addUser', name: 'ben' },
+    { kind: 'grant', name: '@ops', grants: Array<Grant>(1001).fill(UPDATE_ALL) },
     { kind: 'setPassword', name: 'root', password: '' },
     { kind: 'importUsers', text: 'ben' },
   ]

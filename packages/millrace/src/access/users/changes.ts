@@ -39,6 +39,9 @@ export interface Edited {
 /** Every node parses the whole text after each change. This is enough for about 10,000 users. */
 const TEXT_BYTES_MAX = 4 * 1024 ** 2
 const PASSWORD_BYTES_MAX = 1000
+/** Placing a grant takes time in proportion to the others. */
+const GRANTS_MAX = 1000
+const RESOURCE_LENGTH_MAX = 1000
 /** The stored form has four digits for the year. */
 const EXPIRY_MS_MAX = msOfDate('9999-12-31T23:59:59.999Z')
 /** OIDC groups are defined by the provider. Only their permissions are stored. */
@@ -212,7 +215,10 @@ function importUsers({ text: imported, replace = false }: Change<'importUsers'>)
 }
 
 function accessOf(grants: readonly Grant[]): AccessList {
+  if (grants.length > GRANTS_MAX) invalid(`One change can have up to ${GRANTS_MAX} grants. Use wildcards`)
   return grants.flatMap(({ permission, resource }) => {
+    if (resource.length > RESOURCE_LENGTH_MAX)
+      invalid(`A resource can have up to ${RESOURCE_LENGTH_MAX} characters`)
     // These would end the line, or be read as another kind of entry.
     if (/[\s=\p{C}]/u.test(resource))
       invalid(`Invalid resource ${JSON.stringify(resource)}. It cannot contain spaces or '='`)
