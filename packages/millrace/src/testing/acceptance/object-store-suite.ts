@@ -5,8 +5,16 @@ import type { ObjectStore } from '../../base/object-store.ts'
 /** Runs a scenario on an empty store. */
 export type ObjectStoreRunner = (scenario: (store: ObjectStore) => Promise<void>) => Promise<void>
 
-/** Tests that every `ObjectStore` must pass while no call fails. `many` should exceed a page of its listings. */
-export function objectStoreSuite(name: string, run: ObjectStoreRunner, many = 30): void {
+/**
+ * Tests that every `ObjectStore` must pass while no call fails. `many` should exceed a page of its listings, which are in the
+ * order of `keyOf`.
+ */
+export function objectStoreSuite(
+  name: string,
+  run: ObjectStoreRunner,
+  many = 30,
+  keyOf: (name: string) => string = String,
+): void {
   void describe(`${name}: object store`, () => {
     test('an empty store has nothing to read, list or remove', () =>
       run(async (store) => {
@@ -77,6 +85,8 @@ export function objectStoreSuite(name: string, run: ObjectStoreRunner, many = 30
     test('a listing is in the order of bytes, has sizes, and starts after any name', () =>
       run(async (store) => {
         const names = ['B', 'a-b/c', 'a.b', 'a/b-c', 'a/b/c', 'a/b0', 'a0', 'a_b', 'ab/c']
+        names.sort((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1))
+        const inA = names.filter((object) => object.startsWith('a/'))
         for (const object of names.toReversed()) await store.create(object, [bytes(object)])
         const listed = []
         for await (const object of store.list('')) listed.push([object.name, object.bytes])
@@ -84,12 +94,12 @@ export function objectStoreSuite(name: string, run: ObjectStoreRunner, many = 30
           listed,
           names.map((object) => [object, object.length]),
         )
-        deepStrictEqual(await namesOf(store, 'a/'), ['a/b-c', 'a/b/c', 'a/b0'])
-        deepStrictEqual(await namesOf(store, 'a/', 'a/b-c'), ['a/b/c', 'a/b0'])
+        deepStrictEqual(await namesOf(store, 'a/'), inA)
+        deepStrictEqual(await namesOf(store, 'a/', inA[0]), inA.slice(1))
         for (const after of [...names, 'A', 'a', 'a/b/a', 'z'])
           deepStrictEqual(
             await namesOf(store, '', after),
-            names.filter((object) => object > after),
+            names.filter((object) => keyOf(object) > keyOf(after)),
             after,
           )
       }))
