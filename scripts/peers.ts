@@ -28,7 +28,13 @@ import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
 import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
 import { needAvro, needBuf } from '../interop/schemas/references.ts'
-import { needMc, needMinio, needRclone } from '../interop/object-stores/servers.ts'
+import {
+  needMc,
+  needMinio,
+  needRclone,
+  needSeaweedFs,
+  needTinyproxy,
+} from '../interop/object-stores/servers.ts'
 import { needSerializers } from '../interop/schemas/serializers.ts'
 import { needChromium } from '../interop/web/chromium.ts'
 
@@ -59,6 +65,8 @@ export type PeerName =
   | 'nftables'
   | 'nginx'
   | 'rclone'
+  | 'seaweedfs'
+  | 'tinyproxy'
   | 'pravega-java'
   | 'pravega-python'
   | 'pravega-rust'
@@ -96,6 +104,8 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
   nginx: { needs: 'apt-get or micromamba, or nginx on the PATH', install: needNginx },
   rclone: { needs: 'micromamba', install: needRclone },
+  seaweedfs: { needs: 'micromamba, or weed on the PATH', install: needSeaweedFs },
+  tinyproxy: { needs: 'apt-get, or tinyproxy on the PATH', install: needTinyproxy },
   'pravega-java': { needs: 'JDK 11 or newer, Maven', install: needJava },
   'pravega-python': { needs: 'Python 3.7 to 3.11', install: needPython },
   'pravega-rust': { needs: 'Rust 1.88 or newer', install: needRust },

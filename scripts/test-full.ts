@@ -217,10 +217,11 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   'object-stores': {
     about:
-      'the acceptance suite, error messages and access rights against MinIO and HDFS, and the probe against rclone',
-    peers: ['minio', 'rclone', 'hadoop'],
+      'the acceptance suite, error messages and access rights against MinIO, SeaweedFS and HDFS, and the probe against rclone',
+    peers: ['minio', 'rclone', 'seaweedfs', 'tinyproxy', 'hadoop'],
     steps: [
       ['interop/object-stores/s3.ts'],
+      ['interop/object-stores/s3-setups.ts'],
       ['interop/object-stores/hdfs.ts'],
       ['interop/object-stores/rights.ts'],
     ],

@@ -102,9 +102,7 @@ test('s3: a wrong clock is named, and the next request works', (t) =>
 test('s3: a missing permission is named, and those of the guide are enough', async () => {
   const user = { AWS_ACCESS_KEY_ID: 'limited', AWS_SECRET_ACCESS_KEY: 'limited-secret' }
   await mc(minio, 'admin', 'user', 'add', 'minio', ...Object.values(user))
-  const policy = blocksOf('docs/guide/tiered-storage.md', 'json').find((block) =>
-    block.includes('s3:PutObject'),
-  )!
+  const policy = blocksOf('docs/guide/s3.md', 'json').find((block) => block.includes('s3:PutObject'))!
   await withDirectory(async (directory) => {
     writeFileSync(join(directory, 'policy.json'), policy.replaceAll('my-bucket', 'archive'))
     await mc(minio, 'admin', 'policy', 'create', 'minio', 'guide', join(directory, 'policy.json'))

@@ -1,7 +1,7 @@
-/** Installs and runs real S3 servers: MinIO, and rclone's, which ignores conditional writes. */
+/** Installs and runs real S3 servers: MinIO, SeaweedFS, and rclone's, which ignores conditional writes. */
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -19,6 +19,16 @@ export const needMinio = (): Promise<string> => needProgram('minio', { conda: ['
 export const needMc = (): Promise<string> => needProgram('mc', { conda: ['minio-client'] })
 /** Version 1.76 honours the condition. */
 export const needRclone = (): Promise<string> => needProgram('rclone', { conda: ['rclone=1.73.3'] })
+export const needSeaweedFs = (): Promise<string> => needProgram('weed', { conda: ['seaweedfs'] })
+export const needTinyproxy = (): Promise<string> => needProgram('tinyproxy', { debian: ['tinyproxy-bin'] })
+
+interface MinioOptions {
+  readonly region?: string
+  readonly host?: string
+  /** In PEM form. */
+  readonly tls?: { readonly cert: string; readonly key: string; readonly ca: string }
+  readonly env?: Readonly<Record<string, string>>
+}
 
 export interface S3Server extends AsyncDisposable {
   /** An empty bucket: `s3://archive`. */
@@ -34,8 +44,8 @@ export interface S3Server extends AsyncDisposable {
 }
 
 /** Installs MinIO if necessary. Disposing removes all data. */
-export async function startMinio(options: { region?: string; host?: string } = {}): Promise<S3Server> {
-  const { region = 'us-east-1', host = '127.0.0.1' } = options
+export async function startMinio(options: MinioOptions = {}): Promise<S3Server> {
+  const { region = 'us-east-1', host = '127.0.0.1', tls } = options
   const command = await needMinio()
   const env = {
     MINIO_ROOT_USER: USER,
@@ -43,8 +53,14 @@ export async function startMinio(options: { region?: string; host?: string } = {
     MINIO_SITE_REGION: region,
     MINIO_BROWSER: 'off',
     MINIO_UPDATE: 'off',
+    ...options.env,
   }
-  return start({ region, host }, (address, directory) => {
+  return start({ region, host, ca: tls?.ca }, (address, directory) => {
+    if (tls !== undefined) {
+      mkdirSync(join(directory, 'certs'), { recursive: true })
+      writeFileSync(join(directory, 'certs/public.crt'), tls.cert)
+      writeFileSync(join(directory, 'certs/private.key'), tls.key)
+    }
     const args = [
       'server',
       '--quiet',
@@ -74,12 +90,35 @@ export async function startRclone(): Promise<S3Server> {
   })
 }
 
+export async function startSeaweedFs(): Promise<S3Server> {
+  const command = await needSeaweedFs()
+  const names = ['master', 'volume', 'filer']
+    .flatMap((part) => [`${part}.port`, `${part}.port.grpc`])
+    .concat('s3.port.grpc')
+  const ports = (await freePorts(names.length)).map((port, nth) => `-${names[nth]}=${port}`)
+  const env = { AWS_ACCESS_KEY_ID: USER, AWS_SECRET_ACCESS_KEY: PASSWORD }
+  return start({ region: 'us-east-1', host: '127.0.0.1' }, (address, directory) => {
+    const s3 = ['-s3', `-s3.port=${address.split(':')[1]}`, '-s3.port.iceberg=0']
+    const volumes = [`-dir=${directory}/data`, '-master.volumeSizeLimitMB=256', '-volume.max=32']
+    const args = [
+      `-logdir=${directory}`,
+      'server',
+      '-ip=127.0.0.1',
+      '-master.peers=none',
+      ...ports,
+      ...volumes,
+      ...s3,
+    ]
+    return new Child({ name: 'SeaweedFS', command, args, env, cwd: directory })
+  })
+}
+
 /** Runs MinIO's client as the administrator. The server's alias is `minio`. */
 export async function mc(server: S3Server, ...args: string[]): Promise<void> {
   const env = { ...process.env, MC_HOST_minio: server.endpoint.replace('//', `//${USER}:${PASSWORD}@`) }
   const command = await needMc()
   await withDirectory((directory) =>
-    promisify(execFile)(command, ['--config-dir', directory, ...args], { env }),
+    promisify(execFile)(command, ['--insecure', '--config-dir', directory, ...args], { env }),
   )
 }
 
@@ -109,17 +148,24 @@ export async function putInParallel(
 }
 
 async function start(
-  { region, host }: { region: string; host: string },
+  { region, host, ca }: { region: string; host: string; ca?: string | undefined },
   spawn: (address: string, directory: string) => Child,
 ): Promise<S3Server> {
   const directory = mkdtempSync(join(tmpdir(), 'millrace-s3-'))
   mkdirSync(join(directory, 'data'))
   const address = `${host}:${(await freePorts(1))[0]}`
-  const endpoint = `http://${address}`
+  const endpoint = `${ca === undefined ? 'http' : 'https'}://${address}`
   const credentials = { accessKeyId: USER, secretAccessKey: PASSWORD }
   let child = spawn(address, directory)
   const createBucket = async (): Promise<void> => {
-    const client = new S3Client({ endpoint, region, credentials, forcePathStyle: true, maxAttempts: 1 })
+    const client = new S3Client({
+      endpoint,
+      region,
+      credentials,
+      forcePathStyle: true,
+      maxAttempts: 1,
+      requestHandler: { httpsAgent: { ca } },
+    })
     const create = (): Promise<boolean> =>
       client.send(new CreateBucketCommand({ Bucket: BUCKET })).then(
         () => true,

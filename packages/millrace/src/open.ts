@@ -3,6 +3,8 @@ import { join as joined, resolve } from 'node:path'
 import { type ServerTls, showAddress } from './base/host.ts'
 import { parseSubnet } from './base/node/subnets.ts'
 import { parseHostName, parseOrigin } from './base/parsing/origin.ts'
+import type { S3Settings } from './base/object-store.ts'
+import { readS3Settings } from './base/parsing/s3-settings.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './server/archive-url.ts'
 import { halfOfHeap } from './base/node/heap.ts'
 import { nodeHost } from './base/node/host.ts'
@@ -26,6 +28,8 @@ export interface OpenOptions {
    * the directory.
    */
   readonly archive?: string | undefined
+  /** The encryption and addressing of an archive in S3. A later call that omits `archive` keeps them. */
+  readonly s3?: S3Settings | undefined
   /** With an archive, the most bytes that the local log should take: at least 64 MiB. Default: half of the available space. */
   readonly localBytesMax?: number | undefined
   /**
@@ -167,6 +171,7 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
     )
   checkOptions('open()', options, {
     archive: true,
+    s3: true,
     localBytesMax: true,
     memoryBytesMax: true,
     capacity: true,
@@ -190,7 +195,7 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
   const ports = listen === undefined ? {} : { listen: await portsOf(listen, data) }
   return embed(
     {
-      host: nodeHost(),
+      host: nodeHost({ s3: s3Of(options) }),
       data,
       memoryBytes: memoryBytesMax,
       capacity,
@@ -203,6 +208,15 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
     },
     nodeReport,
   )
+}
+
+function s3Of({ s3 = {} }: OpenOptions): S3Settings {
+  checkOptions('`s3`', s3, { encryption: true, kmsKey: true, addressing: true })
+  try {
+    return readS3Settings(s3, {})
+  } catch (error) {
+    throw invalidArgument((error as Error).message)
+  }
 }
 
 function archiveOf({ archive, localBytesMax }: OpenOptions, data: string): ServerOptions['archive'] {

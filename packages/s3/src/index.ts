@@ -9,8 +9,13 @@ import {
   PutObjectCommand,
   S3Client,
 } from '@aws-sdk/client-s3'
+import { defaultProvider } from '@aws-sdk/credential-provider-node'
 import { getSignedUrl } from '@aws-sdk/s3-request-presigner'
+import { Credentials } from './credentials.ts'
 import { type Code, explain, type SdkError } from './errors.ts'
+import { proxyFor } from './proxy.ts'
+import { responseCheck } from './responses.ts'
+import { Transport } from './transport.ts'
 
 interface Wait {
   readonly signal?: AbortSignal | undefined
@@ -37,7 +42,14 @@ export interface S3Options {
   readonly root: string
   /** Of a server outside AWS. */
   readonly endpoint: string | undefined
-  readonly ObjectStoreError: new (code: Code, message: string, options?: { cause?: unknown }) => Error
+  readonly encryption?: 'AES256' | 'aws:kms' | undefined
+  readonly kmsKey?: string | undefined
+  readonly addressing?: 'path' | 'virtual' | undefined
+  readonly ObjectStoreError: new (
+    code: Code,
+    message: string,
+    options?: { cause?: unknown; mayPass?: boolean },
+  ) => Error
   /** Unlike the SDK's timeouts, it also covers fetching credentials and the body of the answer. */
   readonly withTimeout: <T>(
     url: string,
@@ -49,11 +61,16 @@ export interface S3Options {
 /** Lets the pool notice its other dropped connections. */
 const RESET_PAUSE_MS = 20
 
+const PUT_PERMISSION =
+  "s3:PutObject. If the bucket's policy demands encryption, check --s3-encryption and --s3-kms-key"
+
 const silent = (): void => undefined
 
 export async function openS3(options: S3Options): Promise<S3Store> {
   const { url, bucket: Bucket, root, endpoint, ObjectStoreError, withTimeout } = options
-  const client = await clientFor(endpoint)
+  const { client, credentials, transport } = await clientFor(options).catch((cause: Error) => {
+    throw new ObjectStoreError('invalid', `Cannot use ${url}: ${cause.message}`, { cause })
+  })
   const origin = endpoint && new URL(endpoint).origin
   const where = origin === undefined ? url : `${url} at ${origin}`
 
@@ -63,33 +80,43 @@ export async function openS3(options: S3Options): Promise<S3Store> {
     wait: Wait | undefined,
     body: (sending: { abortSignal: AbortSignal }, isRepeat?: boolean) => Promise<T>,
   ): Promise<T> =>
-    withTimeout(where, wait?.signal, (abortSignal) =>
-      body({ abortSignal })
-        .catch(async (error: NodeJS.ErrnoException) => {
+    withTimeout(where, wait?.signal, async (abortSignal) => {
+      const attempt = (): Promise<T> =>
+        body({ abortSignal }).catch(async (error: NodeJS.ErrnoException) => {
           // MinIO drops a connection after a refusal. That can hide the refusal, or fail the next request.
           if (error.code !== 'EPIPE' && error.code !== 'ECONNRESET') throw error
           await setTimeout(RESET_PAUSE_MS)
           return body({ abortSignal }, true)
         })
-        .catch((cause: SdkError) => {
-          if (cause.name === 'ObjectStoreError') throw cause
-          const { code, text } = explain(cause, permission)
-          throw new ObjectStoreError(code, `Cannot ${action} in ${where}: ${text}`, { cause })
-        }),
-    )
+      try {
+        const used = await credentials.get()
+        return await attempt().catch(async (error: SdkError) => {
+          // A command gives up at the first refusal, and a backup can outlast its credentials.
+          if (explain(error, permission).code === 'denied' && (await credentials.replace(used)))
+            return attempt()
+          throw error
+        })
+      } catch (cause) {
+        if (cause instanceof ObjectStoreError) throw cause
+        const { code, text, mayPass } = explain(cause as SdkError, permission)
+        throw new ObjectStoreError(code, `Cannot ${action} in ${where}: ${text}`, { cause, mayPass })
+      }
+    })
 
   return {
     url,
     endpoint: origin,
 
     create: (name, pieces, wait) =>
-      call(`create ${name}`, 's3:PutObject', wait, async (sending, isRepeat) => {
+      call(`create ${name}`, PUT_PERMISSION, wait, async (sending, isRepeat) => {
         const filled = pieces.filter((piece) => piece.length > 0)
         const hasChecksum = (await client.config.requestChecksumCalculation()) === 'WHEN_SUPPORTED'
         const put = new PutObjectCommand({
           Bucket,
           Key: root + name,
           IfNoneMatch: '*',
+          ServerSideEncryption: options.encryption,
+          SSEKMSKeyId: options.kmsKey,
           // One buffer would be a copy, and the SDK would block the event loop to compute its SHA-256.
           Body: Readable.from(filled),
           ContentLength: filled.reduce((sum, piece) => sum + piece.length, 0),
@@ -137,6 +164,11 @@ export async function openS3(options: S3Options): Promise<S3Store> {
         const page = await call(`list ${prefix || 'objects'}`, 's3:ListBucket', wait, (sending) =>
           client.send(list, sending),
         )
+        if (page.IsTruncated === true && !page.NextContinuationToken)
+          throw new ObjectStoreError(
+            'invalid',
+            `${where} cut a listing short; the server must support ListObjectsV2`,
+          )
         for (const { Key = '', Size = 0 } of page.Contents ?? []) {
           const name = Key.slice(root.length)
           // Consoles and Hadoop add markers for folders, and hidden files.
@@ -158,28 +190,42 @@ export async function openS3(options: S3Options): Promise<S3Store> {
         }),
       ),
 
-    close: () => client.destroy(),
+    close: () => transport.close(),
   }
 }
 
-async function clientFor(endpoint: string | undefined): Promise<S3Client> {
+async function clientFor({
+  endpoint,
+  addressing = endpoint === undefined ? 'virtual' : 'path',
+}: S3Options): Promise<{ client: S3Client; credentials: Credentials; transport: Transport }> {
+  // Refuses an invalid variable at once.
+  proxyFor(new URL(endpoint ?? 'https://s3.amazonaws.com'), process.env)
+  const transport = new Transport({ ...process.env })
   // Most other servers accept any region. S3 names the right one in its error.
   const region = await Promise.resolve()
     .then(() => new S3Client().config.region())
     .catch(() => 'us-east-1')
-  return new S3Client({
+  const clientConfig = { requestHandler: transport.handler() }
+  const credentials = new Credentials(() =>
+    defaultProvider({ ignoreCache: true, clientConfig, parentClientConfig: { region } })(),
+  )
+  const client = new S3Client({
     region,
-    ...(endpoint === undefined ? {} : { endpoint, forcePathStyle: true }),
+    ...(endpoint === undefined ? {} : { endpoint }),
+    forcePathStyle: addressing === 'path',
+    // `memoized` keeps the SDK from adding its own cache.
+    credentials: Object.assign(() => credentials.get(), { memoized: true }),
     // The caller retries, and counts each attempt.
     maxAttempts: 1,
-    // With this header, the SDK opens a new connection for each request.
+    // It would cost each upload a round trip.
     expectContinueHeader: false,
     // Chunks have checksums of their own, which also work for ranges.
     responseChecksumValidation: 'WHEN_REQUIRED',
-    requestHandler: { connectionTimeout: 10_000, socketTimeout: 30_000 },
+    requestHandler: transport.handler(responseCheck()),
     // The default prints a line to stderr for each upload that fails.
     logger: { debug: silent, info: silent, warn: silent, error: silent },
   })
+  return { client, credentials, transport }
 }
 
 /** Sends the body only once the server has accepted the request (RFC 9110, section 10.1.1). */

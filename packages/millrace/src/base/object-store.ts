@@ -4,12 +4,26 @@ interface Wait {
   readonly signal?: AbortSignal | undefined
 }
 
+/** Settings for buckets in S3. An absent one comes from its environment variable. */
+export interface S3Settings {
+  /** The server-side encryption of uploads (`MILLRACE_S3_ENCRYPTION`). By default the bucket decides. */
+  readonly encryption?: 'AES256' | 'aws:kms' | undefined
+  /** The id, alias or ARN of the KMS key (`MILLRACE_S3_KMS_KEY`). It implies `aws:kms`. */
+  readonly kmsKey?: string | undefined
+  /**
+   * Whether requests name the bucket in the path or in the host name (`MILLRACE_S3_ADDRESSING`). The default is `path`
+   * with `AWS_ENDPOINT_URL`, and otherwise `virtual`.
+   */
+  readonly addressing?: 'path' | 'virtual' | undefined
+}
+
 export interface ObjectStores {
   /**
    * `url` is `s3://bucket/prefix`, `webhdfs://host:port/path`, `swebhdfs://host:port/path`, or a directory. Sends no
-   * request. Rejects with `ObjectStoreError` `invalid` for any other URL, or if a package is missing.
+   * request. Rejects with `ObjectStoreError` `invalid` for any other URL, or if a package is missing. The settings of
+   * this process override `remembered`.
    */
-  open(url: string): Promise<ObjectStore>
+  open(url: string, remembered?: S3Settings): Promise<ObjectStore>
 }
 
 /**
@@ -22,11 +36,16 @@ export interface ObjectStore {
   readonly url: string
   /** The origin of the server, if the URL does not determine it, as with S3 outside AWS. */
   readonly endpoint?: string | undefined
+  /** The settings in effect, if there are any. */
+  readonly s3?: S3Settings | undefined
   /** Atomic, and durable when it resolves. Of concurrent calls for one name, at most one gets `created`. */
   create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
   /** Undefined if there is no such object. The result is shorter than the range only at the end of the object. */
   read(name: string, range?: ByteRange, wait?: Wait): Promise<Buffer | undefined>
-  /** Objects at any depth below `prefix`, which is empty or ends with `/`, in ascending order of their bytes. */
+  /**
+   * Objects at any depth below `prefix`, which is empty or ends with `/`, in ascending order of their bytes. SeaweedFS sorts
+   * each directory by itself. So do not rely on the order of `a/b` and `a-b`, and do not pass a directory as `after`.
+   */
   list(prefix: string, options?: Wait & { readonly after?: string | undefined }): AsyncIterable<ListedObject>
   /** Succeeds if there is no such object. */
   remove(name: string, wait?: Wait): Promise<void>
@@ -62,9 +81,12 @@ export type ObjectStoreErrorCode =
 export class ObjectStoreError extends Error {
   override readonly name = 'ObjectStoreError'
   readonly code: ObjectStoreErrorCode
+  /** It may end by itself, as an outage or an expired token does. So it proves nothing about the storage. */
+  readonly mayPass: boolean
 
-  constructor(code: ObjectStoreErrorCode, message: string, options?: { cause?: unknown }) {
+  constructor(code: ObjectStoreErrorCode, message: string, options?: { cause?: unknown; mayPass?: boolean }) {
     super(message, options)
     this.code = code
+    this.mayPass = options?.mayPass ?? code === 'unavailable'
   }
 }

@@ -546,7 +546,8 @@ export class ClusterNode {
           `The cluster uses format ${format}, but this node supports only up to ${formatMax}. Upgrade Millrace, or remove --cluster-format`,
         )
     }
-    for (let told = ''; ; ) {
+    for (let told = '', endMs = untilMs; ; ) {
+      const errorsBefore = objects.errors
       try {
         await orAborted(selfCheck.run(), closing.signal)
         checkRoster(await rosters.read())
@@ -565,8 +566,10 @@ export class ClusterNode {
         await this.users.refresh()
         return tenure
       } catch (error) {
+        // Nodes cannot greet each other while the bucket fails, so that time does not count.
+        if (objects.errors > errorsBefore) endMs = clock.monotonicMs() + JOIN.firstMsMax
         const mayPass =
-          untilMs === Infinity || (error instanceof UnreachableError && clock.monotonicMs() < untilMs)
+          untilMs === Infinity || (error instanceof UnreachableError && clock.monotonicMs() < endMs)
         if (!mayPass || closing.signal.aborted || this.#draining !== undefined) throw error
         const { message: reason } = error as Error
         if (reason !== told) onEvent({ kind: 'waiting', reason })

@@ -5,7 +5,12 @@ import type { Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { Archive } from '../segment-store/archive/archive.ts'
-import { Objects, type OperationCounts } from '../segment-store/archive/objects.ts'
+import {
+  FIRST_GRACE_MS,
+  Objects,
+  type ObjectsOptions,
+  type OperationCounts,
+} from '../segment-store/archive/objects.ts'
 import {
   type Claim,
   markArchive,
@@ -33,7 +38,7 @@ import { bucketBackend } from '../segment-store/shared-log/bucket.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
-import { refuseCopy } from './copies/original.ts'
+import { type OriginalParts, refuseCopy } from './copies/original.ts'
 import { RunObject } from './copies/run-objects.ts'
 import {
   type ClusterIdentity,
@@ -59,6 +64,8 @@ const RECOVERED_MS = 10_000
 export interface NodeOptions extends SegmentStoreOptions {
   readonly cluster: ClusterOptions
   readonly tasks: Tasks
+  /** See `ServerOptions.stopping`. */
+  readonly stopping?: AbortSignal | undefined
   /** Called after `onHeld`. */
   readonly hasAuthentication: () => boolean
   readonly users: NodeUsers
@@ -131,21 +138,31 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   let bucket: ObjectStore | undefined
   let runObject: RunObject | undefined
   let backend: ClusterBackend<Roster> | undefined
+  let [isOpening, hasFailed] = [true, false]
+  const stopWaiting = (): void => {
+    if (isOpening && hasFailed && options.stopping?.aborted === true)
+      closing.abort(new ClusterError('The node was stopped while it waited for its archive'))
+  }
+  options.stopping?.addEventListener('abort', stopWaiting)
   try {
     await options.onHeld?.()
     const scratch = await emptyScratch(host, `${directory}/${SCRATCH_NAME}`, localBytesMax)
     bucket = await host.objectStores.open(url)
-    const objects = new Objects({
+    const requesting: ObjectsOptions = {
       host,
       store: bucket,
       closing: closing.signal,
       delayMsMax: RETRY_MS_MAX,
-      isHedged: true,
-      onEvent: (event) => onEvent({ ...event, kind: 'dependency', dependency: 'bucket' }),
-    })
-    // The operator is waiting for the first requests.
-    const first = new Objects({ host, store: bucket, closing: closing.signal, failsFast: true })
-    const known = await readIdentity(first)
+      onEvent(event) {
+        onEvent({ ...event, kind: 'dependency', dependency: 'bucket' })
+        hasFailed = true
+        stopWaiting()
+      },
+    }
+    const objects = new Objects({ ...requesting, isHedged: true })
+    const withGrace = (graceMs: number): Objects => new Objects({ ...requesting, failsFast: true, graceMs })
+    const known = await readIdentity(withGrace(FIRST_GRACE_MS))
+    const first = withGrace(known === undefined ? FIRST_GRACE_MS : Infinity)
     const kind = kindOf(cluster)
     if (known !== undefined) checkIdentity(known, options, kind)
     backend = await openBackend(host, cluster, {
@@ -183,10 +200,11 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       )
     checkIdentity(identity, options, kind)
     if (known !== undefined) await recheckStorage(host, bucket, CLUSTER_IDENTITY_NAME)
-    runObject = new RunObject(host.random, first)
-    await runObject.create()
-    if (roster !== undefined)
-      await refuseCopy({ host, kind, objects: first, backend, identity, runObject }, roster)
+    const brief = new Objects({ host, store: bucket, closing: closing.signal, failsFast: true })
+    runObject = new RunObject(host.random, brief)
+    await first.retry('create', () => runObject!.create())
+    const original = { host, kind, objects: first, backend, identity, runObject }
+    if (roster !== undefined) await refuseProvenCopy(original, roster, brief)
     const lost = roster && (await lostRoster({ objects, backend, checkpoints }, roster))
     if (lost !== undefined) throw lost
     if (roster === undefined) await markArchive(first, identity.store)
@@ -289,6 +307,23 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     bucket?.close()
     await lock.release()
     throw error
+  } finally {
+    isOpening = false
+    options.stopping?.removeEventListener('abort', stopWaiting)
+  }
+}
+
+/** Running nodes cannot confirm a location while the bucket fails. `brief` makes the requests of the run object. */
+async function refuseProvenCopy(parts: OriginalParts, roster: Roster, brief: Objects): Promise<void> {
+  const errors = (): number => parts.objects.errors + brief.errors
+  for (;;) {
+    const before = errors()
+    try {
+      return await refuseCopy(parts, roster)
+    } catch (error) {
+      await parts.objects.read(parts.runObject.name)
+      if (errors() === before) throw error
+    }
   }
 }
 

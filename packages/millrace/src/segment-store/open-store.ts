@@ -87,7 +87,11 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
     const identity = await openIdentity(host, options)
     const { storeId, containers: count } = identity
     const tiering = hasFile || url !== undefined ? await import('./archive/archive.ts') : undefined
-    opened = await tiering?.openArchive(host, { ...options.archive, directory, identity, hasFile })
+    opened = await tiering?.openArchive(
+      host,
+      { ...options.archive, directory, identity, hasFile },
+      options.onArchive,
+    )
     const { newContainer, ...shared } = sharedByContainers(
       { ...options, host },
       {

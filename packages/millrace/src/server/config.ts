@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
 import { type MappedPort, parseAdvertise, parseMappedPorts } from '../base/parsing/address.ts'
+import { S3_SETTINGS, type S3Config } from '../base/parsing/s3-settings.ts'
 import { textOfFile } from '../base/parsing/text.ts'
 import { readRate, readSize, readSpan } from '../base/parsing/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
@@ -17,7 +18,7 @@ import { archiveUrlOf, LOCAL_BYTES_MIN } from './archive-url.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { parseTargets, REPORT_INTERVAL_MS, type ReportTarget } from './reporters/targets.ts'
 
-export interface ServerConfig extends ClusterConfig {
+export interface ServerConfig extends ClusterConfig, S3Config {
   readonly data: string
   readonly host: string
   readonly controllerPort: number
@@ -286,6 +287,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: undefined,
     parse: parseText,
   },
+  ...S3_SETTINGS,
   localSize: {
     flag: '--local-size',
     env: 'MILLRACE_LOCAL_SIZE',
@@ -663,12 +665,15 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
 
 const BACKENDS = { '': '', archive: 'archive', zk: 'zk://...', 'zks://': 'zks://...' } as const
 
-/** `flags` holds the texts of the given flags by the key of their setting. Throws `ConfigError`. */
-export function readConfig(sources: {
+interface Sources {
+  /** The texts of the given flags, by the key of their setting. */
   readonly flags: Readonly<Record<string, string | undefined>>
   readonly env: Readonly<Record<string, string | undefined>>
   readonly file?: string | undefined
-}): ServerConfig {
+}
+
+/** Returns a function that reads one setting. Both throw `ConfigError`. */
+export function settingsReader(sources: Sources): <K extends keyof ServerConfig>(key: K) => ServerConfig[K] {
   const path = sources.file ?? sources.env['MILLRACE_CONFIG']
   const file = path === undefined ? {} : readFile(path)
   const value = <K extends keyof ServerConfig>(key: K): ServerConfig[K] => {
@@ -689,6 +694,12 @@ export function readConfig(sources: {
       throw new ConfigError(`${given.from} is '${given.text}', but ${(error as Error).message}`)
     }
   }
+  return value
+}
+
+/** Throws `ConfigError`. */
+export function readConfig(sources: Sources): ServerConfig {
+  const value = settingsReader(sources)
   const [tlsCert, tlsKey, tlsClientCa] = [value('tlsCert'), value('tlsKey'), value('tlsClientCa')]
   if ((tlsCert ?? tlsClientCa) !== undefined && tlsKey === undefined)
     throw new ConfigError('TLS also needs a private key. Pass its file as --tls-key')
@@ -727,6 +738,9 @@ export function readConfig(sources: {
     kafkaAutoCreate: value('kafkaAutoCreate'),
     advertise: value('advertise'),
     archive: archiveOf(value('archive'), value('data')),
+    s3Encryption: value('s3Encryption'),
+    s3KmsKey: value('s3KmsKey'),
+    s3Addressing: value('s3Addressing'),
     localSize: value('localSize'),
     takeOver: value('takeOver'),
     cluster: value('cluster'),

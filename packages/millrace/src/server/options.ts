@@ -14,6 +14,8 @@ import type { LoginSource } from './security/access-control.ts'
 export interface ServerOptions extends ControllerSettings {
   /** The clock, disk and network to use. Pass `nodeHost()`. */
   readonly host: Host
+  /** Fails the start of a node that is waiting for its bucket. It has no effect on a running server. */
+  readonly stopping?: AbortSignal | undefined
   /** The data directory. */
   readonly data: string
   /** Sizes the block cache and all memory for traffic. Default: 256 MiB. Smaller values than 16 MiB count as 16 MiB. */

@@ -1,4 +1,5 @@
 import type { Host } from '../host.ts'
+import type { S3Settings } from '../object-store.ts'
 import { nodeClock } from './clock.ts'
 import { nodeDisk } from './disk.ts'
 import { nodeNetwork } from './network.ts'
@@ -6,13 +7,16 @@ import { nodeProcesses } from './processes.ts'
 import { nodeRandom } from './random.ts'
 
 /** The `Host` backed by the real operating system. */
-export function nodeHost(): Host {
+export function nodeHost({ s3 }: { readonly s3?: S3Settings | undefined } = {}): Host {
   return {
     clock: nodeClock,
     disk: nodeDisk,
     network: nodeNetwork,
     random: nodeRandom,
     processes: nodeProcesses,
-    objectStores: { open: async (url) => (await import('./objects/open.ts')).openObjectStore(url) },
+    objectStores: {
+      open: async (url, remembered) =>
+        (await import('./objects/open.ts')).openObjectStore(url, s3, remembered),
+    },
   }
 }

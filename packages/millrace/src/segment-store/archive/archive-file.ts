@@ -1,5 +1,6 @@
 /** The file `archive` in the data directory: where the archive is, and this directory's claim to it. */
 import { crc32 } from 'node:zlib'
+import type { S3Settings } from '../../base/object-store.ts'
 import { type HeldFile, LogError } from '../log/durable-log.ts'
 import { type DiskDirectory, withFile } from '../log/files/files.ts'
 import { heldTwice, readEither, writeTwice } from '../log/files/two-copies.ts'
@@ -11,6 +12,8 @@ const TEXT_BYTES = COPY_BYTES - 4
 
 export interface ArchiveFile {
   readonly url: string
+  /** So that a command without flags uploads nothing with another key than the server's. */
+  readonly s3?: S3Settings | undefined
   /** The id in the archive's `store` object and in its chunks. A restore changes the store's own id, but not this. */
   readonly store: string
   /** The roster that this directory created last, or was about to. 0 if none. */

@@ -13,11 +13,11 @@ import { type DurableLog, type HeldFile, LogError } from '../log/durable-log.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
 import { Acls } from './acls.ts'
-import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile } from './archive-file.ts'
+import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile, updateArchiveFile } from './archive-file.ts'
 import { Archiver } from './archiver.ts'
 import { ChunkFormat, prefixOfChunk, storedBytesOf } from './chunk-format.ts'
 import { listLosses, listLossesOf, lostName, readLoss } from './losses.ts'
-import { Objects, type ObjectsEvent } from './objects.ts'
+import { FIRST_GRACE_MS, Objects, type ObjectsEvent } from './objects.ts'
 import { attach, type Claim, Ownership, refuseCluster, STORE_NAME } from './ownership.ts'
 import { Pieces } from './pieces.ts'
 import { recheckStorage } from './probe.ts'
@@ -84,18 +84,28 @@ export async function openArchive(
     takeOver = false,
     recheck = false,
   }: { directory: string; identity: StoreIdentity; hasFile: boolean } & ArchiveOptions,
+  onEvent: (event: ObjectsEvent) => void = () => undefined,
 ): Promise<OpenedArchive> {
   const known = hasFile ? await readOwnArchiveFile({ disk: host.disk, directory }) : undefined
   const given = url ?? known!.url
-  const store = await host.objectStores.open(given)
+  const store = await host.objectStores.open(given, url === undefined ? known!.s3 : undefined)
   try {
     if (known?.url === given) {
       if (known.isOldCopy === true || takeOver) await refuseCluster(host, store)
       if (recheck && (known.isOldCopy !== true || takeOver)) await recheckStorage(host, store, STORE_NAME)
-      return { store, file: known }
+      const file = { ...known, s3: store.s3 }
+      if (JSON.stringify(file.s3) !== JSON.stringify(known.s3))
+        await updateArchiveFile({ disk: host.disk, directory }, file)
+      return { store, file }
     }
     await refuseCluster(host, store)
-    const objects = new Objects({ host, store, closing: new AbortController().signal, failsFast: true })
+    const objects = new Objects({
+      host,
+      store,
+      closing: new AbortController().signal,
+      failsFast: true,
+      ...(recheck && { graceMs: FIRST_GRACE_MS, delayMsMax: 1000, onEvent }),
+    })
     return {
       store,
       file: await attach({ host, directory, objects }, { url: given, storeId: publicIdOf(identity), known }),

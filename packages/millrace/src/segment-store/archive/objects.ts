@@ -6,6 +6,7 @@ import {
   type ListedObject,
   type ObjectStore,
   ObjectStoreError,
+  type S3Settings,
 } from '../../base/object-store.ts'
 import { Hedging } from '../../base/concurrency/hedging.ts'
 import { anyOf, Backoff, pause } from '../../base/concurrency/waiting.ts'
@@ -33,6 +34,8 @@ export interface ObjectsOptions {
   readonly closing: AbortSignal
   /** An operator is waiting: a refusal is final, and an outage is retried only briefly. */
   readonly failsFast?: boolean
+  /** With `failsFast`: how long a request is still retried if its error may pass. */
+  readonly graceMs?: number
   /** The longest pause between two attempts. Default: 5 s. */
   readonly delayMsMax?: number
   /** Clients are waiting: a slow `create`, or a slow `read` of a range, is sent again on another connection. */
@@ -43,6 +46,8 @@ export interface ObjectsOptions {
 const PAUSES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
 const FAST_ATTEMPTS_MAX = 5
 const REFUSALS_MAX = 4
+/** Until a server has found its store in the archive, it cannot tell an outage from a wrong setting. */
+export const FIRST_GRACE_MS = 15_000
 
 /** For a command that an operator waits for. The caller closes its `store`. */
 export async function openObjects(
@@ -51,11 +56,16 @@ export async function openObjects(
   {
     signal,
     onRetry,
-  }: { readonly signal?: AbortSignal | undefined; readonly onRetry?: ((error: Error) => void) | undefined },
+    s3,
+  }: {
+    readonly s3?: S3Settings | undefined
+    readonly signal?: AbortSignal | undefined
+    readonly onRetry?: ((error: Error) => void) | undefined
+  },
 ): Promise<Objects> {
   return new Objects({
     host,
-    store: await host.objectStores.open(url),
+    store: await host.objectStores.open(url, s3),
     closing: signal ?? new AbortController().signal,
     failsFast: true,
     onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),
@@ -93,6 +103,11 @@ export class Objects {
   /** See `Hedging.hedges`. Undefined if the operation is not hedged. */
   hedgesOf(operation: ObjectOperation): number | undefined {
     return this.#hedging.get(operation)?.hedges
+  }
+
+  /** How many attempts have failed. */
+  get errors(): number {
+    return [...this.counts.values()].reduce((sum, { errors }) => sum + errors, 0)
   }
 
   /** Why requests are failing now, if they are. */
@@ -194,6 +209,7 @@ export class Objects {
     const { host, closing, failsFast = false, delayMsMax = PAUSES.delayMsMax, onEvent } = this.#options
     const backoff = new Backoff(host, { ...PAUSES, delayMsMax })
     const counts = this.counts.get(operation)!
+    const graceEndMs = host.clock.monotonicMs() + (this.#options.graceMs ?? 0)
     for (let attempts = 1; ; attempts++) {
       closing.throwIfAborted()
       const startMs = host.clock.monotonicMs()
@@ -208,7 +224,8 @@ export class Objects {
         if (!(error instanceof ObjectStoreError)) throw error
         counts.errors++
         const isTransient = error.code === 'unavailable'
-        if (failsFast && (!isTransient || attempts === FAST_ATTEMPTS_MAX)) throw error
+        const hasGrace = error.mayPass && host.clock.monotonicMs() < graceEndMs
+        if (failsFast && !hasGrace && (!isTransient || attempts >= FAST_ATTEMPTS_MAX)) throw error
         // A single reset connection is normal.
         if (!isTransient || attempts > 1) {
           if (!this.#failures.has(operation)) onEvent?.({ kind: 'failing', operation, error })

@@ -40,6 +40,7 @@ export async function attach(
     sweptMs: host.clock.now(),
     ...known,
     url,
+    s3: objects.store.s3,
     inode: undefined,
   }
   const isEmpty = (await objects.read(STORE_NAME)) === undefined

@@ -34,7 +34,7 @@ export async function recheckStorage(
     const objects = new Objects({ host, store, closing: signal, failsFast: true })
     failure = await checkStorage(objects, host.random, 1).catch((error: unknown) => error)
   })
-  if (failure instanceof ObjectStoreError && failure.code === 'invalid') throw failure
+  if (failure instanceof ObjectStoreError && failure.code === 'invalid' && !failure.mayPass) throw failure
 }
 
 /** Rejects with `ObjectStoreError` `invalid` if two creates of one name can both succeed. Leaves nothing behind. */

@@ -16,6 +16,7 @@ import { type Objects, openObjects } from '../archive/objects.ts'
 import { canSubstitute, findSubstitute } from '../archive/pieces.ts'
 import type { StoredSegment } from '../inspection/contents.ts'
 import { LogError } from '../log/durable-log.ts'
+import type { ArchiveFile } from '../archive/archive-file.ts'
 
 /** A download from S3 takes twice its size, and finished ones wait for the garbage collector. */
 const IN_FLIGHT_BYTES_MAX = 100 * 1024 * 1024
@@ -51,10 +52,11 @@ export interface ToolAccess {
 /** Opens an object store for the duration of `use`. A refusal or a lasting outage rejects with `ObjectStoreError`. */
 export async function withObjects<T>(
   { host, signal }: ToolAccess,
-  url: string,
+  place: string | Pick<ArchiveFile, 'url' | 's3'>,
   use: (objects: Objects) => Promise<T>,
 ): Promise<T> {
-  const objects = await openObjects(host, url, { signal })
+  const { url, s3 } = typeof place === 'string' ? { url: place, s3: undefined } : place
+  const objects = await openObjects(host, url, { signal, s3 })
   try {
     return await use(objects)
   } finally {

@@ -143,7 +143,7 @@ async function restore(options: RestoreStoreOptions, backup: BackupManifest): Pr
       : await readNamedChunks(options, from, backup)
   const copyTo = (to: Objects): ReturnType<typeof copyChunks> | undefined =>
     named &&
-    withObjects(options, hasChunks ? chunksUrlOf(from) : named.file.url, (source) =>
+    withObjects(options, hasChunks ? chunksUrlOf(from) : named.file, (source) =>
       copyChunks({
         from: source,
         to,

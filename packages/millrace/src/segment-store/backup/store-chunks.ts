@@ -40,7 +40,7 @@ export async function backUpChunks(
   backup: BackupManifest,
 ): Promise<{ chunks: readonly NamedChunk[]; bytes: number; copiedBytes: number }> {
   const { file, chunks } = await readNamedChunks(access, directory, backup)
-  const copied = await withObjects(access, file.url, async (from) => {
+  const copied = await withObjects(access, file, async (from) => {
     // In a directory that is not mounted, every chunk seems to be missing.
     await checkIdentity(from, file.store, (name) => from.read(name))
     return withObjects(access, chunksUrlOf(directory), (to) =>

@@ -114,7 +114,7 @@ async function claim(
   if (original !== undefined) await createRoster(objects, { ...file, term: original.term + 1 })
   await markArchive(objects, file.store)
   await checkStorage(objects, host.random)
-  await createArchiveFile({ disk: host.disk, directory: to }, file)
+  await createArchiveFile({ disk: host.disk, directory: to }, { ...file, s3: objects.store.s3 })
 }
 
 function notEmpty({ url }: ArchiveFile): DiskError {

@@ -28,7 +28,7 @@ export interface ChunkProblem {
 }
 
 /** Where a snapshot's chunks are. */
-export interface ChunkSource extends Pick<ArchiveFile, 'url' | 'store'> {
+export interface ChunkSource extends Pick<ArchiveFile, 'url' | 's3' | 'store'> {
   /** The URL is that of a backup's own chunks. */
   readonly isInBackup?: boolean
 }
@@ -58,7 +58,7 @@ export class ChunkReader {
   }
 
   static async open({ host, signal }: ArchiveAccess, file: ChunkSource): Promise<ChunkReader> {
-    return new ChunkReader(await openObjects(host, file.url, { signal }), file)
+    return new ChunkReader(await openObjects(host, file.url, { signal, s3: file.s3 }), file)
   }
 
   close(): void {

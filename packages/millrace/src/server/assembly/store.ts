@@ -70,6 +70,7 @@ export async function openStore(context: Context): Promise<OpenStore> {
     cluster: options.cluster,
     users,
     logins: logins && { ...logins, load: () => ports.access!.loadIfWanted() },
+    stopping: options.stopping,
     hasAuthentication: () => ports.access?.requiresLogin() ?? false,
     onEvent: (event) => onEvent({ kind: 'cluster', event }),
   })

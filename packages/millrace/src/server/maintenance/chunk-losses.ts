@@ -72,7 +72,7 @@ export async function withDirectory<T>(
         'invalid-argument',
         `${directory} is not the data directory of a store with an archive`,
       )
-    const objects = await openObjects(host, file.url, options)
+    const objects = await openObjects(host, file.url, { ...options, s3: file.s3 })
     return use({
       host,
       objects,

@@ -101,10 +101,9 @@ export async function convertStore(options: ConvertOptions): Promise<Converted> 
   const target = { disk: host.disk, directory }
   await refuseOtherFormat(target)
   const known = names.includes(MOVED_NAME) ? await readMoved<Moved>(target) : undefined
-  const archive =
-    options.archive ??
-    known?.archive ??
-    (names.includes(ARCHIVE_NAME) ? (await readArchiveFile(target)).url : undefined)
+  const file =
+    options.archive === undefined && names.includes(ARCHIVE_NAME) ? await readArchiveFile(target) : undefined
+  const archive = options.archive ?? known?.archive ?? file?.url
   if (archive === undefined)
     throw new ClusterError(
       `A cluster needs an archive that all its nodes reach, but the store in ${directory} has none. Add --archive URL`,
@@ -113,7 +112,13 @@ export async function convertStore(options: ConvertOptions): Promise<Converted> 
     throw new ClusterError(
       `The store in ${directory} has already moved to another cluster: --cluster ${known.cluster} --archive ${known.archive}`,
     )
-  const storage = await openStorage({ ...options, archive, cluster: { ...cluster, intervalMs: 0 } })
+  const objectStores = { open: (url: string) => host.objectStores.open(url, file?.s3) }
+  const storage = await openStorage({
+    ...options,
+    host: { ...host, objectStores },
+    archive,
+    cluster: { ...cluster, intervalMs: 0 },
+  })
   try {
     const parts = { ...options, ...storage, archive }
     const moved = known ?? (await move(parts))

@@ -75,11 +75,11 @@ async function putBack(options: Options, backupOf: string, damage: readonly Dama
     directory,
     onProgress,
   } = options
-  const { url, store, since } = await readArchiveFile({ disk, directory })
+  const { url, s3, store, since } = await readArchiveFile({ disk, directory })
   const { storeId } = await readIdentity({ disk, directory }, IDENTITY_NAME)
   // After a restore, two stores can give one name to different chunks. They share only the older ones.
   const sharedBelow = storeId.toString('hex') === backupOf ? Infinity : since
-  return withObjects(options, url, async (to) => {
+  return withObjects(options, { url, s3 }, async (to) => {
     const wanted = await listLosses(to)
     for (const { kind, object } of damage) if (kind === 'chunk') wanted.add(object)
     const names = [...wanted].filter((name) => parseChunkName(name)!.term < sharedBelow)

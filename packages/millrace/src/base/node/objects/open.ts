@@ -1,6 +1,7 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type ObjectStore, ObjectStoreError } from '../../object-store.ts'
+import { type ObjectStore, ObjectStoreError, type S3Settings } from '../../object-store.ts'
+import { readS3Settings } from '../../parsing/s3-settings.ts'
 import { importOptional, MissingPackageError } from '../optional-package.ts'
 import { withTimeout } from './calls.ts'
 import { directoryStore } from './directory.ts'
@@ -8,7 +9,11 @@ import { directoryStore } from './directory.ts'
 const FORMS = 's3://BUCKET/PREFIX, webhdfs://[USER@]HOST:PORT/PATH, the same with swebhdfs://, or a directory'
 
 /** Implements `ObjectStores.open`. Its errors do not quote the URL, because a wrong one may hold a secret. */
-export async function openObjectStore(url: string): Promise<ObjectStore> {
+export async function openObjectStore(
+  url: string,
+  s3: S3Settings = {},
+  remembered: S3Settings = {},
+): Promise<ObjectStore> {
   const scheme = /^([a-z][a-z\d+.-]+):\//i.exec(url)?.[1]?.toLowerCase()
   if (scheme === undefined) {
     if (url === '') throw invalid(`is empty; use ${FORMS}`)
@@ -18,7 +23,7 @@ export async function openObjectStore(url: string): Promise<ObjectStore> {
   if (!['s3', 'webhdfs', 'swebhdfs'].includes(scheme)) throw invalid(`has the scheme ${scheme}; use ${FORMS}`)
   const [, authority, path = ''] = /^\w+:\/\/([^/?#]+)((?:\/(?!\.\.?(?:\/|$))[^/?#]+)*)\/?$/.exec(url) ?? []
   if (authority === undefined) throw invalid(`has a query, or a part that is empty, . or ..; use ${FORMS}`)
-  if (scheme === 's3') return openBucket(authority, path)
+  if (scheme === 's3') return openBucket(authority, path, settingsOf(s3, remembered))
   const [, user, hosts = ''] = /^(?:([\w.-]+)@)?([^@]*)$/.exec(authority) ?? []
   const origins = hosts.split(',').map((host) => {
     const [protocol, port] = scheme === 'webhdfs' ? ['http', 9870] : ['https', 9871]
@@ -30,7 +35,29 @@ export async function openObjectStore(url: string): Promise<ObjectStore> {
   return webHdfsStore({ url: `${scheme}://${authority}${path}`, origins, root: path, user })
 }
 
-async function openBucket(bucket: string, path: string): Promise<ObjectStore> {
+function settingsOf(given: S3Settings, remembered: S3Settings): S3Settings {
+  try {
+    const own = readS3Settings(given, process.env)
+    const { encryption, kmsKey } = own.encryption === undefined ? remembered : own
+    return { encryption, kmsKey, addressing: own.addressing ?? remembered.addressing }
+  } catch (cause) {
+    throw new ObjectStoreError('invalid', (cause as Error).message, { cause })
+  }
+}
+
+/** In these cases the SDK would silently put the bucket in the path. */
+function checkVirtual(bucket: string, endpoint = 'https://s3.amazonaws.com'): void {
+  const { hostname, protocol } = new URL(endpoint)
+  if (/^(\[.*|[\d.]+)$/.test(hostname))
+    throw new ObjectStoreError(
+      'invalid',
+      '--s3-addressing virtual needs a host name in AWS_ENDPOINT_URL, not an IP address',
+    )
+  if (!/^[a-z\d][a-z\d.-]{1,61}[a-z\d]$/.test(bucket) || (protocol === 'https:' && bucket.includes('.')))
+    throw invalid('has a bucket whose name cannot be a label of a host name; use --s3-addressing path')
+}
+
+async function openBucket(bucket: string, path: string, settings: S3Settings): Promise<ObjectStore> {
   if (!/^[\w.-]+$/.test(bucket) || path.includes('@'))
     throw invalid('must be s3://BUCKET/PREFIX; set AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID for the rest')
   if (bucket.endsWith('--x-s3'))
@@ -41,6 +68,7 @@ async function openBucket(bucket: string, path: string): Promise<ObjectStore> {
       'invalid',
       'AWS_ENDPOINT_URL must be a URL such as https://s3.example.com:9000',
     )
+  if (settings.addressing === 'virtual') checkVirtual(bucket, endpoint)
   const s3 = await importOptional<{ openS3(options: object): Promise<ObjectStore> }>(
     '@millrace/s3',
     'An archive in S3',
@@ -50,7 +78,9 @@ async function openBucket(bucket: string, path: string): Promise<ObjectStore> {
       : cause
   })
   const root = `${path}/`.slice(1)
-  return s3.openS3({ url: `s3://${bucket}${path}`, bucket, root, endpoint, ObjectStoreError, withTimeout })
+  const url = `s3://${bucket}${path}`
+  const store = await s3.openS3({ ...settings, url, bucket, root, endpoint, ObjectStoreError, withTimeout })
+  return Object.values(settings).some(Boolean) ? { ...store, s3: settings } : store
 }
 
 function pathOf(url: string): string {

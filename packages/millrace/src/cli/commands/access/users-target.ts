@@ -15,9 +15,10 @@ import { addServerOption, type ServerOption, withController } from '../../sessio
 import type { Terminal } from '../../terminal.ts'
 import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } from '../recovery/storage.ts'
 import { readUsersFile, usersFile } from './users-file.ts'
+import { hostOf, type S3Flags } from '../../s3-options.ts'
 
 /** `data` is undefined if the command goes to a server or to `storage`. */
-export interface UsersOptions extends ServerOption {
+export interface UsersOptions extends S3Flags, ServerOption {
   readonly users?: string
   readonly staticUsers?: string
   readonly storage?: NamedStorage
@@ -104,7 +105,7 @@ export async function withUsers<T>(
     const { clusterUsers } = await import('../../../server/maintenance/cluster-users.ts')
     const stored = clusterUsers({
       ...options.storage,
-      host: nodeHost(),
+      host: hostOf(options),
       replacesLost: options.replace,
       onWarning: (message) => terminal.note(message),
     })

@@ -2,13 +2,13 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { Command, Option } from 'commander'
-import { nodeHost } from '../../../base/node/host.ts'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { checkStore } from '../../session.ts'
 import type { Terminal } from '../../terminal.ts'
 import { withProgress } from '../recovery/progress.ts'
 import { clusterOptionsOf } from '../serve/serve-cluster.ts'
+import { addS3Options, hostWith } from '../../s3-options.ts'
 
 const HELP = `
 Stop the server first. Events that are already archived are not copied. If the command is interrupted, run it again.
@@ -42,7 +42,7 @@ export function convertCommand(terminal: Terminal): Command {
     const { flag, argument, help, env } = SETTINGS[key]
     command.addOption(new Option(`${flag} <${argument}>`, `${HELPS[key] ?? help} (${env})`))
   }
-  return command
+  return addS3Options(command)
     .option('--config <file>', 'JSON configuration file of the server (MILLRACE_CONFIG)')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
@@ -60,7 +60,7 @@ export function convertCommand(terminal: Terminal): Command {
       const converted = await withProgress(terminal, (watched) =>
         convertStore({
           ...watched,
-          host: nodeHost(),
+          host: hostWith(config),
           directory: data,
           archive,
           cluster,

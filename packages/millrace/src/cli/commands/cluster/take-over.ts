@@ -1,10 +1,10 @@
 /** `millrace cluster take-over`. */
 import { Command } from 'commander'
-import { nodeHost } from '../../../base/node/host.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import type { Terminal } from '../../terminal.ts'
 import { withProgress } from '../recovery/progress.ts'
 import { addStorageOptions, type StorageFlags, storageOf } from '../recovery/storage.ts'
+import { hostOf } from '../../s3-options.ts'
 
 const HELP = `
 Stop the replication into the copy first. With --cluster archive, the copy becomes a separate cluster, and the original may
@@ -40,7 +40,7 @@ export function takeOverCommand(terminal: Terminal): Command {
       )
       const { takeOverCluster } = await import('../../../server/maintenance/take-over.ts')
       const result = await withProgress(terminal, (watched) =>
-        takeOverCluster({ ...storage, ...watched, host: nodeHost(), isMoved }),
+        takeOverCluster({ ...storage, ...watched, host: hostOf(options), isMoved }),
       )
       const flags = `--cluster ${backend} --archive ${result.archive}`
       const lines = [

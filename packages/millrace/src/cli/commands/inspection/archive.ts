@@ -1,11 +1,11 @@
 /** `millrace archive test`. */
 import { Command } from 'commander'
-import { nodeHost } from '../../../base/node/host.ts'
 import { checkArchive } from '../../../server/maintenance/archive-check.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showBytes, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
+import { addS3Options, hostOf, type S3Flags } from '../../s3-options.ts'
 
 const HELP = `
 The test writes only below probes/, and removes what it wrote. It is safe on an archive that is in use.
@@ -17,23 +17,23 @@ Examples:
 
 export function archiveCommand(terminal: Terminal): Command {
   const archive = new Command('archive').description('test storage for use as an archive')
-  archive
-    .command('test')
+  addS3Options(archive.command('test'))
     .description('check that storage can be an archive, and print its latencies')
     .argument(
       '<url>',
       's3://BUCKET/PREFIX, webhdfs://HOST:PORT/PATH, swebhdfs://HOST:PORT/PATH, or a directory',
     )
     .option('--samples <count>', 'requests for each latency', parsePositiveInteger, 20)
+    .option('--config <file>', 'JSON configuration file of the server (MILLRACE_CONFIG)')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
-    .action(async (url: string, options: { readonly samples: number; readonly json?: true }) => {
+    .action(async (url: string, options: S3Flags & { readonly samples: number; readonly json?: true }) => {
       const { samples } = options
       const stop = terminal.stopSignal()
       const onPassed = async (check: string): Promise<void> => {
         if (options.json !== true) await terminal.line(`ok  ${check}`)
       }
-      const result = await checkArchive({ host: nodeHost(), url, samples, stop, onPassed }).catch(
+      const result = await checkArchive({ host: hostOf(options), url, samples, stop, onPassed }).catch(
         (error: unknown) => {
           throw stop.aborted ? new CommandError(Exit.failed, 'The test was interrupted') : error
         },

@@ -3,7 +3,6 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { DiskError } from '../../../base/host.ts'
-import { nodeHost } from '../../../base/node/host.ts'
 import { ObjectStoreError } from '../../../base/object-store.ts'
 import type * as ClusterTools from '../../../server/maintenance/cluster-inspection.ts'
 import type { InspectionOptions } from '../../../server/maintenance/inspection.ts'
@@ -14,6 +13,7 @@ import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 import { type Watched, withProgress } from '../recovery/progress.ts'
 import { addStorageOptions, type StorageFlags, storageOf } from '../recovery/storage.ts'
+import { hostOf } from '../../s3-options.ts'
 
 export interface SourceOptions extends StorageFlags {
   readonly data: string
@@ -45,7 +45,7 @@ export function reading<T>(terminal: Terminal, options: SourceOptions, readers: 
   if (number !== undefined && (storage !== undefined || isStore))
     throw new CommandError(Exit.usage, '--backup applies only to a directory or URL with backups')
   const read = async (watched: Watched): Promise<T> => {
-    const common = { ...watched, host: nodeHost(), number }
+    const common = { ...watched, host: hostOf(options), number }
     const isUrl = data.includes('://')
     const hasCluster = !isStore && existsSync(join(data, 'cluster'))
     if (

@@ -1,7 +1,6 @@
 /** `millrace backup`. */
 import { existsSync } from 'node:fs'
 import { Command } from 'commander'
-import { nodeHost } from '../../../base/node/host.ts'
 import { addDataOption, usersOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { checkStore, warnIfUnresponsive } from '../../session.ts'
@@ -11,6 +10,7 @@ import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 import { withProgress } from './progress.ts'
 import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } from './storage.ts'
+import { hostOf } from '../../s3-options.ts'
 
 interface Options extends StorageFlags {
   readonly data: string
@@ -73,7 +73,7 @@ export function backupCommand(terminal: Terminal): Command {
       const copied = await withProgress(terminal, (shown) =>
         restartIfSuspended(shown.signal, (signal) =>
           backUp({
-            host: nodeHost(),
+            host: hostOf(options),
             from,
             to,
             users,
@@ -114,7 +114,7 @@ async function backUpStorage(
   const { backUpCluster } = await import('../../../server/maintenance/cluster-backup.ts')
   const onWarning = (message: string): void => terminal.note(`Warning: ${message}`)
   const copied = await withProgress(terminal, (shown) =>
-    backUpCluster({ host: nodeHost(), ...where, keep: options.keep, onWarning, ...shown }),
+    backUpCluster({ host: hostOf(options), ...where, keep: options.keep, onWarning, ...shown }),
   )
   const { archive, backup, number, atMs, bytes, copiedBytes } = copied
   await terminal.result(

@@ -1,6 +1,5 @@
 /** `millrace repair`. */
 import { Command } from 'commander'
-import { nodeHost } from '../../../base/node/host.ts'
 import {
   acceptLosses,
   type ChunkCost,
@@ -18,6 +17,7 @@ import type { Terminal } from '../../terminal.ts'
 import { showCost } from './chunk-cost.ts'
 import { withProgress } from './progress.ts'
 import { addStorageOptions, type StorageFlags, storageOf } from './storage.ts'
+import { hostOf } from '../../s3-options.ts'
 
 const HELP = `
 Lists each damaged object, what its loss costs, and the command to run next. It repairs nothing unless you ask:
@@ -77,7 +77,7 @@ export function repairCommand(terminal: Terminal): Command {
         const partial = new Set<string>()
         const how = {
           ...watched,
-          host: nodeHost(),
+          host: hostOf(options),
           from: options.from,
           rebuilds: options.rebuild,
           isQuick: options.quick,
@@ -277,9 +277,9 @@ function streamsThatNeed({ kind, containers = [], lost = [] }: Damage): string[]
 
 /** The flags that name the same storage again. The environment still applies. */
 function flagsOf(options: Options, isCluster: boolean): string[] {
-  if (!isCluster) return ['--data', quoted(options.data)]
+  const repeated = isCluster ? /^(cluster|archive|config|bookkeeper|s3)/ : /^(data$|s3)/
   return Object.entries(options)
-    .filter(([key]) => /^(cluster|archive|config|bookkeeper)/.test(key))
+    .filter(([key]) => repeated.test(key))
     .flatMap(([key, value]) => [`--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`, quoted(String(value))])
 }
 

@@ -2,7 +2,6 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { Command, Option } from 'commander'
-import { nodeHost } from '../../../base/node/host.ts'
 import { textOfFile } from '../../../base/parsing/text.ts'
 import { archiveUrlOf } from '../../../server/archive-url.ts'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
@@ -14,6 +13,7 @@ import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 import { withProgress } from './progress.ts'
 import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } from './storage.ts'
+import { hostOf } from '../../s3-options.ts'
 
 interface Options extends StorageFlags {
   readonly data: string
@@ -75,7 +75,7 @@ export function restoreCommand(terminal: Terminal): Command {
     .addHelpText('after', RESTORE_HELP)
     .action(async (from: string, options: Options) => {
       const storage = storageOf(options)
-      const host = nodeHost()
+      const host = hostOf(options)
       const { isClusterBackup } = await import('../../../server/maintenance/restore.ts')
       let warnings = 0
       const warn = (error: Error): void => {

@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
 import type { ServerOptions } from '../../../server/server.ts'
 import { CommandError, Exit } from '../../exit.ts'
+import { addS3Options, type S3Flags } from '../../s3-options.ts'
 import { clusterOptionsOf } from '../serve/serve-cluster.ts'
 
 const KEYS = [
@@ -18,7 +19,7 @@ const HELPS: Partial<Record<(typeof KEYS)[number], string>> = {
   archive: 'the archive: a directory or s3://BUCKET/PREFIX',
 }
 
-export type StorageFlags = { readonly [Key in (typeof KEYS)[number] | 'config']?: string | undefined } & {
+export type StorageFlags = S3Flags & { readonly [Key in (typeof KEYS)[number]]?: string | undefined } & {
   /** `--data` is on the command line. */
   readonly hasDataFlag?: boolean
 }
@@ -33,7 +34,7 @@ export function addStorageOptions(command: Command): Command {
     const { flag, argument, help, env } = SETTINGS[key]
     command.addOption(new Option(`${flag} <${argument}>`, `${HELPS[key] ?? help} (${env})`))
   }
-  return command
+  return addS3Options(command)
     .option('--config <file>', 'JSON configuration file of the server (MILLRACE_CONFIG)')
     .on('option:data', () => command.setOptionValue('hasDataFlag', true))
 }

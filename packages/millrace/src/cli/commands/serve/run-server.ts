@@ -25,6 +25,7 @@ import { clusterOptionsOf, drain } from './serve-cluster.ts'
 import { openAccess } from './serve-access.ts'
 import { ServerLog } from './server-log.ts'
 import { TaskLog } from './task-log.ts'
+import { hostWith } from '../../s3-options.ts'
 import { showDuration } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 
@@ -80,7 +81,7 @@ export async function serve(
     },
   })
   const parts = { tls: tls?.current, logins: access.logins }
-  const server = await start(config, parts, (event) => {
+  const server = await start(config, parts, stopping, (event) => {
     if (event.kind === 'replaying') {
       if (isPlainText) showReplay(terminal, event)
     } else if (event.kind === 'audit') access.record(event.event)
@@ -145,12 +146,14 @@ async function openTls(config: ServerConfig, log: ServerLog): Promise<TlsFiles |
 async function start(
   config: ServerConfig,
   { tls, logins }: Pick<NonNullable<ServerOptions['listen']>, 'tls' | 'logins'>,
+  stopping: AbortSignal,
   onEvent: (event: ServerEvent) => void,
 ): Promise<Server> {
   const { host, httpOrigins: origins, httpHosts: hosts, kafkaPort } = config
   const [httpPort, ...otherPorts] = config.httpPort
   return startServer({
-    host: nodeHost(),
+    host: hostWith(config),
+    stopping,
     data: config.data,
     memoryBytes: config.memoryBytes,
     maxConnections: config.maxConnections,

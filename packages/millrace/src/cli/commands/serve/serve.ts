@@ -25,7 +25,7 @@ events survive any shutdown, including a crash.`
 const GROUPS: readonly (readonly [heading: string, flags: RegExp])[] = [
   ['Network:', /^--(host|advertise|controller-port|segment-store-port|http-)/],
   ['Kafka:', /^--kafka-/],
-  ['Tiered storage:', /^--(archive|local-size|take-over)/],
+  ['Tiered storage:', /^--(archive|s3-|local-size|take-over)/],
   ['Cluster:', /^--(cluster|peer-|node-name|drain-time|journal-|bookkeeper-)/],
   ['Streams:', /^--(merge-|segments-max|rescue|retention|scope-size|transaction-)/],
   ['Security:', /^--(tls-|users|admin-|oidc-|insecure|audit-log)/],
