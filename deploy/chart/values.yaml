@@ -17,6 +17,13 @@ s3:
   region: us-east-1
   # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it empty to use the pod's identity.
   secret: ""
+  # Instead of that, a Secret with AWS's credentials file in the key "credentials". The pods follow its changes without a restart.
+  credentialsFileSecret: ""
+  # AES256 or aws:kms, if the bucket's policy demands that requests name one.
+  encryption: ""
+  kmsKey: ""
+  # path or virtual. By default path with an endpoint, and virtual without.
+  addressing: ""
 
 # The number of pods, or with autoscaling the minimum. By default 1, or 3 with a bucket.
 replicas: null
@@ -38,7 +45,7 @@ autoscaling:
 
 auth:
   enabled: true
-  # A Secret with a users file in the key "users". By default the chart creates one with an administrator's token.
+  # A Secret with static users in the key "users". By default the chart creates one with an administrator's token.
   secret: ""
 
 tls:
@@ -55,8 +62,38 @@ service:
 # The host that clients are then sent to. It may contain $(POD_NAME) or $(POD_IP).
 # By default the Service's DNS name, or in a cluster the pod's.
 advertise: ""
-# With auth.enabled=false, further host names for which the server answers HTTP, such as that of an Ingress.
+# With auth.enabled=false, further host names for which the server answers HTTP.
 httpHosts: []
+# More Kafka listeners, each with its own address. With `service`, each pod gets a Service for the listener.
+kafkaListeners: []
+#  - name: public
+#    port: 9094
+#    advertise: $(POD_NAME).example.org:9094
+#    service: { type: LoadBalancer, annotations: {}, loadBalancerSourceRanges: [] }
+# [IPv6], or both families for dual stack, the primary one first. By default the pods listen only on IPv4.
+ipFamilies: []
+
+# For the console and the HTTP API.
+ingress:
+  enabled: false
+  className: ""
+  # By default all hosts.
+  hosts: []
+  # A Secret with the certificate for those hosts.
+  tlsSecret: ""
+  annotations: {}
+# The addresses or CIDR ranges of reverse proxies, such as the Ingress controller. They may name a visitor's address.
+trustProxy: []
+
+networkPolicy:
+  enabled: false
+  # Who may reach the ports for clients, as in a policy's `from`. By default anybody.
+  clients: []
+  # Who else may reach the HTTP ports, such as Prometheus and the Ingress controller.
+  httpClients: []
+  # What the pods may reach besides DNS and each other, as in a policy's `egress`. By default everything.
+  egress: [{}]
+
 # A new pod waits this long before it joins a cluster, so that DNS caches forget the previous address of its name.
 # It doesn't wait if `advertise` is set.
 dnsCacheSeconds: 30
@@ -107,6 +144,15 @@ extraArgs: []
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+# Sidecars, and containers that run before the server.
+extraContainers: []
+extraInitContainers: []
+
+# Each probe asks the server by HTTP, unless you give it another handler. null removes a probe.
+# Recovery takes longer for a larger store, so the start may take 10 minutes.
+startupProbe: { periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 300 }
+readinessProbe: { periodSeconds: 2, timeoutSeconds: 5 }
+livenessProbe: { periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 6 }
 
 serviceAccount:
   # An existing account. By default the chart creates one.
@@ -124,12 +170,17 @@ securityContext:
   readOnlyRootFilesystem: true
   allowPrivilegeEscalation: false
   capabilities: { drop: [ALL] }
+# For every object of the chart. Pods get the labels too.
+commonLabels: {}
+commonAnnotations: {}
 podAnnotations: {}
 podLabels: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 affinity: {}
+# Pods run in this zone while it has room, so that its clients pay for no traffic between zones.
+preferredZone: ""
 topologySpreadConstraints: []
 
 # The domain of the Kubernetes cluster.

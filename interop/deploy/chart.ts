@@ -16,21 +16,27 @@ const POD: Readonly<Record<string, string>> = {
   'metadata.name': 'millrace-1',
   'status.podIP': '127.0.0.1',
 }
+const POD_V6: typeof POD = { ...POD, 'status.podIP': '::1' }
+const IPV6 = 'ipFamilies={IPv6}'
+const LISTENER =
+  'kafkaListeners[0].name=public,kafkaListeners[0].port=9094,kafkaListeners[0].advertise=k.example:9094'
 const BUCKET = 'bucket=s3://events'
 const DAILY = 'backup.schedule=0 3 * * *'
 const run = promisify(execFile)
 
+type Labels = Readonly<Record<string, string>>
+
 /** The fields that the cases read. */
 interface Manifest {
   readonly kind: string
-  readonly metadata: { readonly name: string }
+  readonly metadata: { readonly name: string; readonly labels: Labels; readonly annotations?: Labels }
   readonly stringData: Readonly<Record<string, string>>
   readonly spec: {
     readonly [field: string]: unknown
-    readonly template: { readonly spec: Pod }
+    readonly template: { readonly metadata: { readonly labels: Labels }; readonly spec: Pod }
     readonly jobTemplate: {
       readonly spec: {
-        readonly template: { readonly metadata: { readonly labels: object }; readonly spec: Pod }
+        readonly template: { readonly metadata: { readonly labels: Labels }; readonly spec: Pod }
       }
     }
   }
@@ -41,6 +47,7 @@ interface Pod {
   readonly terminationGracePeriodSeconds: number
   readonly volumes: readonly { readonly name: string }[] | null
   readonly containers: readonly {
+    readonly [field: string]: unknown
     readonly image: string
     readonly args: readonly string[]
     readonly env: readonly { name: string; value?: string; valueFrom?: { fieldRef: { fieldPath: string } } }[]
@@ -78,9 +85,9 @@ function parse(documents: string): Promise<Manifest[]> {
   })
 }
 
-/** Also checks what holds for all values. */
+/** Each value is an argument of `--set`, or the path of a file. Also checks what holds for all values. */
 async function render(...values: string[]): Promise<Release> {
-  const set = values.flatMap((value) => ['--set', value])
+  const set = values.flatMap((value) => [value.startsWith('/') ? '--values' : '--set', value])
   await helm('lint', '--strict', CHART, ...set)
   const manifests = await parse(await helm('template', 'millrace', CHART, '--namespace', 'shop', ...set))
   const objects = Object.fromEntries(manifests.map((one) => [`${one.kind}/${one.metadata.name}`, one]))
@@ -92,7 +99,7 @@ async function render(...values: string[]): Promise<Release> {
   for (const { name, value, valueFrom } of container.env)
     env[name] =
       value?.replaceAll(/\$\((\w+)\)/g, (text, other: string) => env[other] ?? text) ??
-      POD[valueFrom!.fieldRef.fieldPath]!
+      (values.includes(IPV6) ? POD_V6 : POD)[valueFrom!.fieldRef.fieldPath]!
   const known = new Set(Object.values(SETTINGS).map((setting) => setting.env))
   for (const name of Object.keys(env))
     ok(!name.startsWith('MILLRACE_') || known.has(name), `${name} is not a setting`)
@@ -101,6 +108,7 @@ async function render(...values: string[]): Promise<Release> {
     controller: config.controllerPort,
     'segment-store': config.segmentStorePort,
     kafka: config.kafkaPort,
+    ...(config.kafkaListeners[0] && { 'kafka-public': config.kafkaListeners[0].port }),
     http: config.httpPort[0],
     console: config.httpPort[1],
     ...(config.cluster !== undefined && { peer: config.peerPort }),
@@ -114,6 +122,16 @@ async function render(...values: string[]): Promise<Release> {
   return { objects, pod, env, config }
 }
 
+/** Writes each YAML block of the guide to a file, and returns the paths. */
+export function guideValues(directory: string): string[] {
+  const guide = readFileSync(join(CHART, '../../docs/guide/kubernetes.md'), 'utf8')
+  return Array.from(guide.matchAll(/```yaml\n(.*?)```/gs), ([, yaml], nth) => {
+    const path = join(directory, `values-${nth}.yaml`)
+    writeFileSync(path, yaml!)
+    return path
+  })
+}
+
 /** Starts the pod's command with its Secrets in a directory and with free ports, logs in with the chart's tokens, and runs a backup. */
 function startPod(...values: string[]): Promise<void> {
   return withDirectory(async (root) => {
@@ -123,13 +141,14 @@ function startPod(...values: string[]): Promise<void> {
       'backup.existingClaim=backups',
       ...values,
     )
+    const loopback = env['POD_IP']!
     const { args, volumeMounts } = pod.containers[0]!
     const secret = objects['Secret/millrace-users']!.stringData
     const millrace = async (words: string[], token = ''): Promise<string> => {
       const options = { env: { ...process.env, MILLRACE_TOKEN: token } }
       return (await run(process.execPath, [MILLRACE, ...words], options)).stdout
     }
-    const { ca, cert, key } = certify(root, '127.0.0.1')
+    const { ca, cert, key } = certify(root, loopback)
     const files: Record<string, Record<string, string>> = {
       auth: { users: secret['users']! },
       tls: { 'tls.crt': readFileSync(cert, 'utf8'), 'tls.key': readFileSync(key, 'utf8') },
@@ -141,7 +160,7 @@ function startPod(...values: string[]): Promise<void> {
     }
     const isNode = config.cluster !== undefined
     const flags = [
-      '--host=127.0.0.1',
+      `--host=${loopback}`,
       ...['controller', 'segment-store', 'http', 'kafka'].map((port) => `--${port}-port=0`),
       ...(isNode ? ['--peer-port=0', `--archive=${join(root, 'bucket')}`] : []),
     ]
@@ -192,6 +211,14 @@ const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
   [`${DAILY},backup.bucket=s3://b`, /single server cannot be backed up to a bucket/],
   [`${BUCKET},${DAILY},backup.bucket=s3://events/backups`, /inside the cluster's own prefix/],
   [`${DAILY},backup.existingClaim=b,persistence.enabled=false`, /reads the server's volume/],
+  ['auth.enabled=false,ingress.enabled=true', /An Ingress exposes the server/],
+  ['ingress.enabled=true,ingress.tlsSecret=a', /Set ingress.hosts/],
+  ['s3.secret=a,s3.credentialsFileSecret=b', /would override/],
+  ['s3.encryption=AES256,s3.kmsKey=a', /kmsKey has no effect/],
+  [`${BUCKET},networkPolicy.enabled=true,networkPolicy.egress=null`, /could not reach the bucket/],
+  [`${BUCKET},${LISTENER}`, /advertises the same address for all pods/],
+  [`${LISTENER},kafkaListeners[0].port=9092`, /a port of its own/],
+  [`${LISTENER},kafkaListeners[0].service.type=LoadBalancer,auth.enabled=false`, /public exposes the server/],
   ['backup.keep=0', /keep.*minimum/],
   ['memory=1MiB', /at least 16MiB/],
   ['bucket=events', /bucket.*does not match pattern/],
@@ -303,7 +330,7 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
   },
   'chart: without a volume and without authentication, for tests': async () => {
     const { pod, config } = await render('auth.enabled=false,persistence.enabled=false')
-    deepStrictEqual([config.insecure, config.users], [true, undefined])
+    deepStrictEqual([config.insecure, config.staticUsers], [true, undefined])
     deepStrictEqual(pod.volumes, [{ name: 'data', emptyDir: {} }])
   },
   "chart: without authentication, a pod answers HTTP for the chart's names only": () =>
@@ -320,6 +347,75 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
         strictEqual(await statusOf(`${server.http}/metrics`, { host: `${host}:10080` }), 200, host)
       strictEqual(await statusOf(`${server.http}/metrics`, { host: 'evil.example' }), 403)
     }),
+  "chart: the guide's values give an Ingress, a listener for each pod, and a policy that hides the peer port":
+    () =>
+      withDirectory(async (directory) => {
+        const { objects, config } = await render(...guideValues(directory))
+        const ingress = objects['Ingress/millrace']!
+        const backend = { service: { name: 'millrace', port: { name: 'http' } } }
+        deepStrictEqual(ingress.spec['rules'], [
+          { host: 'millrace.example.org', http: { paths: [{ path: '/', pathType: 'Prefix', backend }] } },
+        ])
+        deepStrictEqual(config.trustProxy, ['10.42.7.0/24'])
+        match(JSON.stringify(config.kafkaListeners), /"millrace-1.example.org"/)
+        const { metadata, spec } = objects['Service/millrace-5-public']!
+        deepStrictEqual(Object.values(metadata.annotations!), ['millrace-5.example.org'])
+        deepStrictEqual(spec['selector'], { 'statefulset.kubernetes.io/pod-name': 'millrace-5' })
+        const rules = objects['NetworkPolicy/millrace']!.spec['ingress'] as { ports?: { port: number }[] }[]
+        deepStrictEqual(
+          rules.map(({ ports }) => ports?.map(({ port }) => port)),
+          [undefined, [10081, 9090, 10080, 9092, 12345, 9094], [10080, 10081]],
+        )
+      }),
+  'chart: labels, sidecars, probes, a preferred zone and the settings of S3': async () => {
+    const preferred = 'preferredDuringSchedulingIgnoredDuringExecution'
+    const { objects, pod, env } = await render(
+      `${BUCKET},${DAILY},backup.bucket=s3://b,autoscaling.max=4,ingress.enabled=true,networkPolicy.enabled=true,podMonitor.enabled=true`,
+      'commonLabels.team=sales,commonAnnotations.owner=ann,extraContainers[0].name=logs,extraInitContainers[0].name=vault',
+      `livenessProbe=null,startupProbe.tcpSocket.port=http,preferredZone=west-1a,affinity.nodeAffinity.${preferred}[0].weight=1`,
+      's3.credentialsFileSecret=keys,s3.encryption=aws:kms,s3.kmsKey=alias/events,s3.addressing=virtual',
+    )
+    for (const [name, { metadata }] of Object.entries(objects))
+      deepStrictEqual([metadata.labels['team'], metadata.annotations?.['owner']], ['sales', 'ann'], name)
+    const job = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template
+    for (const { metadata, spec } of [job, objects['StatefulSet/millrace']!.spec.template]) {
+      strictEqual(metadata.labels['team'], 'sales')
+      const { mountPath } = spec.containers[0]!.volumeMounts.find(({ name }) => name === 's3')!
+      strictEqual(env['AWS_SHARED_CREDENTIALS_FILE'], `${mountPath}/credentials`)
+    }
+    strictEqual(env['MILLRACE_S3_KMS_KEY'], 'alias/events')
+    deepStrictEqual(
+      [...(pod['initContainers'] as Pod['containers']), ...pod.containers].map((one) => one['name']),
+      ['vault', 'wait-for-dns', 'millrace', 'logs'],
+    )
+    match(
+      JSON.stringify(objects['HorizontalPodAutoscaler/millrace']!.spec['metrics']),
+      /"container":"millrace"/,
+    )
+    const { livenessProbe, startupProbe } = pod.containers[0]!
+    deepStrictEqual(
+      [livenessProbe, startupProbe],
+      [
+        undefined,
+        { tcpSocket: { port: 'http' }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 300 },
+      ],
+    )
+    const matchExpressions = [{ key: 'topology.kubernetes.io/zone', operator: 'In', values: ['west-1a'] }]
+    deepStrictEqual(pod['affinity'], {
+      nodeAffinity: { [preferred]: [{ weight: 1 }, { weight: 100, preference: { matchExpressions } }] },
+    })
+  },
+  'chart: on IPv6, a node listens on that family and advertises its address': async () => {
+    const values = [BUCKET, IPV6, 'advertise=$(POD_IP)']
+    const { objects, env, config } = await render(
+      ...values,
+      `${LISTENER},kafkaListeners[0].advertise=$(POD_IP):9094`,
+    )
+    deepStrictEqual([config.host, config.advertise?.host, config.peerHost], ['::', '::1', '::1'])
+    strictEqual(env['MILLRACE_KAFKA_LISTENER'], '9094=[::1]:9094')
+    deepStrictEqual(objects['Service/millrace-pods']!.spec['ipFamilies'], ['IPv6'])
+    await startPod(...values)
+  },
   'chart: values that cannot work are refused with the reason': async () => {
     for (const [values, reason] of REFUSALS)
       await rejects(helm('template', CHART, '--set', values), { stderr: reason }, values)

@@ -7,6 +7,7 @@ import { type ConnectOptions, connect, type Store } from 'millrace'
 import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
 import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
 import { range, valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
+import { guideValues } from '../deploy/chart.ts'
 import type { S3Server } from '../object-stores/servers.ts'
 import { eventually } from '../suite.ts'
 import { apply, kubectl, run } from './kubernetes.ts'
@@ -20,6 +21,8 @@ const VARIANTS = [
   'service.type=LoadBalancer,advertise=millrace.example.org,tls.secret=tls,tls.mutual=true',
   'service.type=NodePort,persistence.storageClass=fast,persistence.size=1Ti',
   'bucket=s3://events,autoscaling.max=8,serviceAccount.annotations.role=millrace,nodeSelector.disk=ssd',
+  'bucket=s3://events,autoscaling.max=4,ingress.enabled=true,networkPolicy.enabled=true,preferredZone=a,ipFamilies={IPv4},commonLabels.team=sales',
+  'bucket=s3://events,autoscaling.max=4,livenessProbe=null,startupProbe.tcpSocket.port=http,s3.credentialsFileSecret=keys',
   'persistence.enabled=false,auth.enabled=false,imagePullSecrets[0].name=registry',
 ]
 
@@ -76,9 +79,10 @@ export const CASES: Readonly<Record<string, Play>> = {
     await assert.rejects(connect(uri, { ...options, tls: {} }), /certificate/)
   },
 
-  async 'variants: the API server accepts what cannot run here'() {
-    for (const values of VARIANTS) {
-      const objects = await run('helm', ['template', NAME, CHART, '--set', values])
+  async 'variants: the API server accepts what cannot run here'({ directory }) {
+    const ofGuide = guideValues(directory).map((path) => `--values=${path}`)
+    for (const values of [ofGuide, ...VARIANTS.map((one) => ['--set', one])]) {
+      const objects = await run('helm', ['template', NAME, CHART, ...values])
       await run('kubectl', ['create', '--dry-run=server', '--warnings-as-errors', '-f', '-'], objects)
     }
   },

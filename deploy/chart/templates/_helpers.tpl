@@ -9,16 +9,37 @@ app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{/* The metadata of an object. Takes the root context and the suffix of its name. */}}
+{{/* The metadata of an object. Takes the root context, the suffix of its name, and optionally its annotations. */}}
 {{- define "millrace.metadata" -}}
 {{- $ := first . -}}
-name: {{ include "millrace.name" $ }}{{ last . }}
+{{- $labels := dict "app.kubernetes.io/version" $.Chart.AppVersion "app.kubernetes.io/managed-by" $.Release.Service "helm.sh/chart" (print $.Chart.Name "-" $.Chart.Version) -}}
+name: {{ include "millrace.name" $ }}{{ index . 1 }}
 namespace: {{ $.Release.Namespace | quote }}
 labels:
-  {{- include "millrace.selector" $ | nindent 2 }}
-  app.kubernetes.io/version: {{ $.Chart.AppVersion | quote }}
-  app.kubernetes.io/managed-by: {{ $.Release.Service }}
-  helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version }}
+  {{- merge $labels (include "millrace.selector" $ | fromYaml) $.Values.commonLabels | toYaml | nindent 2 }}
+{{- with merge (dict) (slice . 2 | first | default dict) $.Values.commonAnnotations }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end -}}
+
+{{/* The IP families of a Service. */}}
+{{- define "millrace.ipFamilies" -}}
+{{- with .Values.ipFamilies }}
+  ipFamilies: {{ toJson . }}
+  ipFamilyPolicy: {{ eq (len .) 1 | ternary "SingleStack" "RequireDualStack" }}
+{{- end }}
+{{- end -}}
+
+{{/* The values' affinity, with the preferred zone. */}}
+{{- define "millrace.affinity" -}}
+{{- $affinity := .Values.affinity | default dict | deepCopy -}}
+{{- with .Values.preferredZone -}}
+{{- $key := "preferredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $zone := dict "key" "topology.kubernetes.io/zone" "operator" "In" "values" (list .) -}}
+{{- $terms := append (dig "nodeAffinity" $key list $affinity) (dict "weight" 100 "preference" (dict "matchExpressions" (list $zone))) -}}
+{{- $_ := mergeOverwrite $affinity (dict "nodeAffinity" (dict $key $terms)) -}}
+{{- end -}}
+{{ toJson $affinity }}
 {{- end -}}
 
 {{- define "millrace.replicas" -}}
@@ -77,16 +98,22 @@ $token${{ b64enc $digest | replace "+" "-" | replace "/" "_" | trimSuffix "=" }}
 {{/* The settings of the servers. A backup gets the same, because extraEnv may depend on them. */}}
 {{- define "millrace.env" -}}
 {{- $ports := include "millrace.ports" . | fromYaml -}}
+{{- $advertise := eq .Values.advertise "$(POD_IP)" | ternary "[$(POD_IP)]" .Values.advertise -}}
 - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
 - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
 - { name: MILLRACE_DATA, value: /data }
-- { name: MILLRACE_HOST, value: 0.0.0.0 }
+- { name: MILLRACE_HOST, value: {{ has "IPv6" .Values.ipFamilies | ternary "::" "0.0.0.0" | quote }} }
 - { name: MILLRACE_HTTP_PORT, value: "{{ $ports.http }},{{ $ports.console }}" }
 - { name: MILLRACE_KAFKA_PORT, value: "{{ $ports.kafka }}" }
+{{- with .Values.kafkaListeners }}
+{{- $listeners := list }}
+{{- range . }}{{ $listeners = append $listeners (print .port "=" (regexReplaceAll "^[$][(]POD_IP[)]:" .advertise "[$$(POD_IP)]:")) }}{{ end }}
+- { name: MILLRACE_KAFKA_LISTENER, value: {{ join "," $listeners | quote }} }
+{{- end }}
 - { name: MILLRACE_MEMORY, value: {{ .Values.memory }} }
 - { name: MILLRACE_CONTAINERS, value: "{{ .Values.containers }}" }
 {{- if .Values.bucket }}
-- { name: MILLRACE_ADVERTISE, value: {{ .Values.advertise | default (print "$(POD_NAME)." (include "millrace.podDomain" .)) | quote }} }
+- { name: MILLRACE_ADVERTISE, value: {{ $advertise | default (print "$(POD_NAME)." (include "millrace.podDomain" .)) | quote }} }
 - { name: MILLRACE_CLUSTER, value: archive }
 - { name: MILLRACE_ARCHIVE, value: {{ quote .Values.bucket }} }
 - { name: MILLRACE_NODE_NAME, value: $(POD_NAME) }
@@ -94,16 +121,19 @@ $token${{ b64enc $digest | replace "+" "-" | replace "/" "_" | trimSuffix "=" }}
 - { name: MILLRACE_PEER_HOST, value: "[$(POD_IP)]" }
 - { name: MILLRACE_DRAIN_TIME, value: {{ .Values.drainSeconds }}s }
 {{- else }}
-- { name: MILLRACE_ADVERTISE, value: {{ .Values.advertise | default (include "millrace.host" .) | quote }} }
+- { name: MILLRACE_ADVERTISE, value: {{ $advertise | default (include "millrace.host" .) | quote }} }
 {{- end }}
-{{- with .Values.s3.region }}
-- { name: AWS_REGION, value: {{ quote . }} }
+{{- $s3 := .Values.s3 }}
+{{- range $name, $value := dict "AWS_REGION" $s3.region "AWS_ENDPOINT_URL" $s3.endpoint "MILLRACE_S3_ENCRYPTION" $s3.encryption "MILLRACE_S3_KMS_KEY" $s3.kmsKey "MILLRACE_S3_ADDRESSING" $s3.addressing "MILLRACE_TRUST_PROXY" (join "," .Values.trustProxy) }}
+{{- with $value }}
+- { name: {{ $name }}, value: {{ quote . }} }
 {{- end }}
-{{- with .Values.s3.endpoint }}
-- { name: AWS_ENDPOINT_URL, value: {{ quote . }} }
+{{- end }}
+{{- if $s3.credentialsFileSecret }}
+- { name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/millrace/s3/credentials }
 {{- end }}
 {{- if .Values.auth.enabled }}
-- { name: MILLRACE_USERS, value: /etc/millrace/auth/users }
+- { name: MILLRACE_STATIC_USERS, value: /etc/millrace/auth/users }
 {{- else }}
 - { name: MILLRACE_INSECURE, value: "true" }
 - { name: MILLRACE_HTTP_HOST, value: {{ include "millrace.httpHosts" . | quote }} }

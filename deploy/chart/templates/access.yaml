@@ -2,10 +2,7 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "millrace.metadata" (list . "") | nindent 2 }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations: {{ toJson . }}
-  {{- end }}
+  {{- include "millrace.metadata" (list . "" .Values.serviceAccount.annotations) | nindent 2 }}
 {{- end }}
 {{- if and .Values.auth.enabled (not .Values.auth.secret) (not (lookup "v1" "Secret" .Release.Namespace (include "millrace.usersSecret" .))) }}
 {{- $admin := print "millrace_" (randAlphaNum 43) }}
@@ -15,9 +12,7 @@ metadata:
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "millrace.metadata" (list . "-users") | nindent 2 }}
-  annotations:
-    helm.sh/hook: pre-install,pre-upgrade
+  {{- include "millrace.metadata" (list . "-users" (dict "helm.sh/hook" "pre-install,pre-upgrade")) | nindent 2 }}
 stringData:
   admin-token: {{ $admin }}
   metrics-token: {{ $metrics }}

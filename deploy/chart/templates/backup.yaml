@@ -2,12 +2,13 @@
 {{- $name := include "millrace.name" . }}
 {{- $backup := .Values.backup }}
 {{- $hasUsers := and (not .Values.bucket) .Values.auth.enabled }}
+{{- $credentials := and (not $backup.secret) (not $backup.serviceAccount) .Values.s3.credentialsFileSecret }}
 {{- $args := list "backup" ($backup.bucket | default "/backup") (print "--keep=" $backup.keep) }}
 {{- if .Values.bucket }}
 {{- /* The command must find the storage as the nodes do, but takes none of their other flags. */}}
 {{- $isOfStorage := false }}
 {{- range .Values.extraArgs }}
-{{- if hasPrefix "-" . }}{{ $isOfStorage = regexMatch "^--(cluster|archive|config|bookkeeper-(quorum|tls-[a-z]+))(=|$)" . }}{{ end }}
+{{- if hasPrefix "-" . }}{{ $isOfStorage = regexMatch "^--(cluster|archive|config|s3-[a-z-]+|bookkeeper-(quorum|tls-[a-z]+))(=|$)" . }}{{ end }}
 {{- if $isOfStorage }}{{ $args = append $args . }}{{ end }}
 {{- end }}
 {{- else }}
@@ -23,6 +24,9 @@ spec:
   schedule: {{ quote $backup.schedule }}
   concurrencyPolicy: Forbid
   jobTemplate:
+    {{- with .Values.commonLabels }}
+    metadata: { labels: {{ toJson . }} }
+    {{- end }}
     spec:
       # Each attempt skips the chunks that the previous one has copied.
       backoffLimit: 3
@@ -30,7 +34,7 @@ spec:
         metadata:
           # With the servers' name, the Services would send clients to this pod.
           labels:
-            {{- merge (dict "app.kubernetes.io/name" (print .Chart.Name "-backup")) (include "millrace.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 12 }}
+            {{- merge (dict "app.kubernetes.io/name" (print .Chart.Name "-backup")) (include "millrace.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 12 }}
           {{- with $backup.podAnnotations }}
           annotations: {{ toJson . }}
           {{- end }}
@@ -76,6 +80,9 @@ spec:
                 {{- if $hasUsers }}
                 - { name: auth, mountPath: /etc/millrace/auth, readOnly: true }
                 {{- end }}
+                {{- if $credentials }}
+                - { name: s3, mountPath: /etc/millrace/s3, readOnly: true }
+                {{- end }}
                 {{- if $backup.existingClaim }}
                 - { name: backup, mountPath: /backup }
                 {{- end }}
@@ -91,6 +98,9 @@ spec:
               secret:
                 secretName: {{ include "millrace.usersSecret" . | quote }}
                 items: [{ key: users, path: users }]
+            {{- end }}
+            {{- with $credentials }}
+            - { name: s3, secret: { secretName: {{ quote . }} } }
             {{- end }}
             {{- with $backup.existingClaim }}
             - { name: backup, persistentVolumeClaim: { claimName: {{ quote . }} } }

@@ -45,6 +45,34 @@
 {{- if and .backup.schedule (not .bucket) (not .persistence.enabled) }}
 {{- fail "A backup reads the server's volume, but there is none. Set persistence.enabled=true" }}
 {{- end }}
+{{- if and .ingress.enabled (not .auth.enabled) }}
+{{- fail "An Ingress exposes the server, and auth.enabled=false would give every visitor full access. Set auth.enabled=true" }}
+{{- end }}
+{{- if and .ingress.tlsSecret (not .ingress.hosts) }}
+{{- fail "ingress.tlsSecret needs the names that its certificate is for. Set ingress.hosts" }}
+{{- end }}
+{{- if and .s3.secret .s3.credentialsFileSecret }}
+{{- fail "s3.secret would override s3.credentialsFileSecret. Remove one of them" }}
+{{- end }}
+{{- if and .s3.kmsKey (eq .s3.encryption "AES256") }}
+{{- fail "s3.kmsKey has no effect with AES256. Set s3.encryption=aws:kms" }}
+{{- end }}
+{{- if and .networkPolicy.enabled .bucket (not .networkPolicy.egress) }}
+{{- fail "networkPolicy.egress is empty, so the pods could not reach the bucket. Add a rule for it" }}
+{{- end }}
+{{- $taken := append (include "millrace.ports" $ | fromYaml | values | toStrings) "12346" }}
+{{- range .kafkaListeners }}
+{{- if or (has (toString .port) $taken) (has .name $taken) }}
+{{- fail (printf "The Kafka listener %s needs a name and a port of its own" .name) }}
+{{- end }}
+{{- $taken = concat $taken (list (toString .port) .name) }}
+{{- if and (gt (max $replicas $max) 1) (not (contains "$(" .advertise)) }}
+{{- fail (printf "The Kafka listener %s advertises the same address for all pods. Put $(POD_NAME) or $(POD_IP) in it" .name) }}
+{{- end }}
+{{- if and (not $.Values.auth.enabled) (eq ((.service).type | default "") "LoadBalancer") }}
+{{- fail (printf "The Kafka listener %s exposes the server, and auth.enabled=false would give every client full access. Set auth.enabled=true" .name) }}
+{{- end }}
+{{- end }}
 {{- if and .tls.mutual (not .tls.secret) }}
 {{- fail "tls.mutual needs a certificate. Set tls.secret" }}
 {{- end }}

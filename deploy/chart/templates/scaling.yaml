@@ -20,8 +20,15 @@ spec:
   minReplicas: {{ include "millrace.replicas" . }}
   maxReplicas: {{ .Values.autoscaling.max }}
   metrics:
+    {{- if or .Values.extraContainers .Values.extraInitContainers }}
+    # A sidecar would dilute the server's load, or stop the autoscaler if it requests no CPU.
+    - type: ContainerResource
+      containerResource:
+        container: millrace
+    {{- else }}
     - type: Resource
       resource:
+    {{- end }}
         name: cpu
         target: { type: Utilization, averageUtilization: {{ .Values.autoscaling.cpu }} }
     {{- range .Values.autoscaling.metrics }}

@@ -21,7 +21,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge (include "millrace.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+        {{- merge (include "millrace.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -33,14 +33,23 @@ spec:
       # Service links would set MILLRACE_* variables, which the server reads as settings.
       enableServiceLinks: false
       securityContext: {{ toJson .Values.podSecurityContext }}
-      {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" }}
+      {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "topologySpreadConstraints" }}
       {{- with $value }}
       {{ $key }}: {{ toJson . }}
       {{- end }}
       {{- end }}
-      {{- if and .Values.bucket .Values.dnsCacheSeconds (not .Values.advertise) }}
-      # A node gets containers as soon as it joins. By then, clients must resolve its name to the new address.
+      {{- with include "millrace.affinity" . | fromJson }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      {{- $waitsForDns := and .Values.bucket .Values.dnsCacheSeconds (not .Values.advertise) }}
+      {{- if or $waitsForDns .Values.extraInitContainers }}
       initContainers:
+        {{- range .Values.extraInitContainers }}
+        - {{ toJson . }}
+        {{- end }}
+      {{- end }}
+      {{- if $waitsForDns }}
+        # A node gets containers as soon as it joins. By then, clients must resolve its name to the new address.
         - name: wait-for-dns
           image: {{ quote $image }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -66,21 +75,15 @@ spec:
             {{- if .Values.bucket }}
             - { name: peer, containerPort: 12346 }
             {{- end }}
-          # Recovery takes longer for a larger store, so allow 10 minutes.
-          startupProbe:
-            httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 300
-          readinessProbe:
-            httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
-            periodSeconds: 2
-            timeoutSeconds: 5
-          livenessProbe:
-            httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
-            periodSeconds: 20
-            timeoutSeconds: 10
-            failureThreshold: 6
+            {{- range .Values.kafkaListeners }}
+            - { name: kafka-{{ .name }}, containerPort: {{ .port }} }
+            {{- end }}
+          {{- range $probe, $path := dict "startupProbe" "/healthz" "readinessProbe" "/readyz" "livenessProbe" "/healthz" }}
+          {{- with get $.Values $probe }}
+          {{- $handler := pick . "exec" "tcpSocket" "grpc" | default (dict "httpGet" (dict "path" $path "port" "http" "scheme" $scheme)) }}
+          {{ $probe }}: {{ merge (deepCopy .) $handler | toJson }}
+          {{- end }}
+          {{- end }}
           securityContext: {{ toJson .Values.securityContext }}
           resources: {{ include "millrace.resources" . }}
           volumeMounts:
@@ -91,9 +94,15 @@ spec:
             {{- if .Values.tls.secret }}
             - { name: tls, mountPath: /etc/millrace/tls, readOnly: true }
             {{- end }}
+            {{- if .Values.s3.credentialsFileSecret }}
+            - { name: s3, mountPath: /etc/millrace/s3, readOnly: true }
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
+        {{- range .Values.extraContainers }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         {{- if not $hasVolume }}
         - { name: data, emptyDir: {} }
@@ -108,6 +117,9 @@ spec:
         {{- end }}
         {{- with .Values.tls.secret }}
         - { name: tls, secret: { secretName: {{ quote . }} } }
+        {{- end }}
+        {{- with .Values.s3.credentialsFileSecret }}
+        - { name: s3, secret: { secretName: {{ quote . }} } }
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
