@@ -311,15 +311,17 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
       { action: 'replace', targetLabel: 'backup', replacement: 'millrace' },
     ])
   },
-  "chart: a single server's backup runs on its machine, with its volume and its users": async () => {
+  "chart: a single server's backup runs on its machine, with its volume": async () => {
     const { objects, pod } = await render(`${DAILY},backup.existingClaim=backups`)
     const { spec } = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template
     deepStrictEqual(spec.volumes, [
       { name: 'data', persistentVolumeClaim: { claimName: 'data-millrace-0' } },
-      ...pod.volumes!,
       { name: 'backup', persistentVolumeClaim: { claimName: 'backups' } },
     ])
-    deepStrictEqual(spec.containers[0]!.volumeMounts.slice(0, -1), pod.containers[0]!.volumeMounts)
+    deepStrictEqual(
+      spec.containers[0]!.volumeMounts.slice(0, -1),
+      pod.containers[0]!.volumeMounts.slice(0, 1),
+    )
     const term = {
       topologyKey: 'kubernetes.io/hostname',
       labelSelector: objects['StatefulSet/millrace']!.spec['selector'],

@@ -1,7 +1,6 @@
 {{- if .Values.backup.schedule }}
 {{- $name := include "millrace.name" . }}
 {{- $backup := .Values.backup }}
-{{- $hasUsers := and (not .Values.bucket) .Values.auth.enabled }}
 {{- $credentials := and (not $backup.secret) (not $backup.serviceAccount) .Values.s3.credentialsFileSecret }}
 {{- $args := list "backup" ($backup.bucket | default "/backup") (print "--keep=" $backup.keep) }}
 {{- if .Values.bucket }}
@@ -77,9 +76,6 @@ spec:
                 {{- if not .Values.bucket }}
                 - { name: data, mountPath: /data }
                 {{- end }}
-                {{- if $hasUsers }}
-                - { name: auth, mountPath: /etc/millrace/auth, readOnly: true }
-                {{- end }}
                 {{- if $credentials }}
                 - { name: s3, mountPath: /etc/millrace/s3, readOnly: true }
                 {{- end }}
@@ -92,12 +88,6 @@ spec:
           volumes:
             {{- if not .Values.bucket }}
             - { name: data, persistentVolumeClaim: { claimName: {{ .Values.persistence.existingClaim | default (print "data-" $name "-0") | quote }} } }
-            {{- end }}
-            {{- if $hasUsers }}
-            - name: auth
-              secret:
-                secretName: {{ include "millrace.usersSecret" . | quote }}
-                items: [{ key: users, path: users }]
             {{- end }}
             {{- with $credentials }}
             - { name: s3, secret: { secretName: {{ quote . }} } }
