@@ -44,6 +44,7 @@ const SERVED: Readonly<Record<string, readonly [min: number, max: number]>> = {
   IncrementalAlterConfigs: [0, 1],
   ListPartitionReassignments: [0, 0],
   OffsetDelete: [0, 0],
+  DescribeClientQuotas: [0, 1],
   DescribeUserScramCredentials: [0, 0],
   AlterUserScramCredentials: [0, 0],
   DescribeCluster: [0, 1],

@@ -68,6 +68,10 @@ interface Commands {
   outcomes: [Named, string[]]
   topics: [object, string[]]
   groups: [object, string[]]
+  /** Gives a user a SCRAM-SHA-256 password and all rights on a topic, and describes the user. Only confluent. */
+  allow: [{ user: string; password: string; topic: string }, { iterations: number[]; topics: string[] }]
+  /** Deletes both, and answers with the names of the deleted ACLs. */
+  forget: [{ user: string }, string[]]
   /** Runs a class of `org.apache.kafka.tools`, and answers with its stdout. Only Java. */
   tool: [{ main: string; args: readonly string[]; input?: string }, string]
 }

@@ -24,6 +24,7 @@ import { securityCases } from './security.ts'
 import { tenantCases } from './tenants.ts'
 import { toolCases } from './tools.ts'
 import { topicIdCases } from './topic-ids.ts'
+import { userCases } from './users.ts'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -38,6 +39,7 @@ const cases = [
   ...securityCases,
   ...listenerCases,
   ...topicIdCases,
+  ...userCases,
   ...faultCases,
   ...aliasCases,
   ...mirrorCases,

@@ -245,6 +245,6 @@ function librdkafkaSettings({ mechanism, username, password }: Login, ca: string
   }
 }
 
-function flagsOf(settings: Readonly<Record<string, string>>): string[] {
+export function flagsOf(settings: Readonly<Record<string, string>>): string[] {
   return Object.entries(settings).flatMap(([name, value]) => ['-X', `${name}=${value}`])
 }

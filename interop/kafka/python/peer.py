@@ -142,6 +142,25 @@ class Confluent(Peer):
     def groups(self):
         return [group.group_id for group in self.admin.list_consumer_groups().result().valid]
 
+    def allow(self, user, password, topic):
+        a = ck.admin
+        info = a.ScramCredentialInfo(a.ScramMechanism.SCRAM_SHA_256, 8192)
+        self.admin.alter_user_scram_credentials([a.UserScramCredentialUpsertion(user, info, password.encode())])[user].result()
+        acl = a.AclBinding("TOPIC", topic, "LITERAL", f"User:{user}", "*", "ALL", "ALLOW")
+        self.admin.create_acls([acl])[acl].result()
+        infos = self.admin.describe_user_scram_credentials().result()[user].scram_credential_infos
+        acls = self.admin.describe_acls(self.acls_of(user)).result()
+        return {"iterations": [one.iterations for one in infos], "topics": [one.name for one in acls]}
+
+    def forget(self, user):
+        deletion = ck.admin.UserScramCredentialDeletion(user, ck.admin.ScramMechanism.SCRAM_SHA_256)
+        self.admin.alter_user_scram_credentials([deletion])[user].result()
+        [deleted] = self.admin.delete_acls([self.acls_of(user)]).values()
+        return [one.name for one in deleted.result()]
+
+    def acls_of(self, user):
+        return ck.admin.AclBindingFilter("ANY", None, "ANY", f"User:{user}", None, "ANY", "ANY")
+
 
 class KafkaPython(Peer):
     def __init__(self):

@@ -49,6 +49,7 @@ const ROWS: { readonly [N in ApiName]?: Row<N> } = {
   DescribeProducers: [{ topic: 'read' }, { topics: [{ name, partitionIndexes: [0] }] }],
   DescribeLogDirs: ['listing', { topics: null }],
   ListPartitionReassignments: ['login', {}],
+  DescribeClientQuotas: ['login', {}],
   DescribeAcls: ['listing', {}],
   CreateAcls: [{ root: 'update' }, { creations: [{}] }],
   DeleteAcls: [{ root: 'update' }, { filters: [{}] }],

@@ -57,7 +57,8 @@ export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
   DeleteAcls: { otherUsers: 'update' },
   DescribeUserScramCredentials: { otherUsers: 'update' },
   AlterUserScramCredentials: { otherUsers: 'update' },
-  // The answer is the same for everybody.
+  // These answers are the same for everybody.
+  DescribeClientQuotas: ANY_USER,
   ListPartitionReassignments: ANY_USER,
 
   JoinGroup: { group: 'read' },

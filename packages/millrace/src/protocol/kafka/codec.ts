@@ -390,6 +390,14 @@ const FIXED: Readonly<Record<Exclude<Primitive, 'string' | 'bytes' | 'records'>,
   int16: integer(2),
   int32: integer(4),
   int64: { read: (reader) => reader.long(), write: (writer, value) => writer.long(value as number) },
+  float64: {
+    read: (reader) => reader.bytes(8).readDoubleBE(),
+    write(writer, value) {
+      const bytes = Buffer.alloc(8)
+      bytes.writeDoubleBE(value as number)
+      writer.bytes(bytes)
+    },
+  },
   uuid: {
     read: (reader) => reader.bytes(16).toString('base64url'),
     write: (writer, value) => writer.bytes(Buffer.from(value as string, 'base64url')),

@@ -9,6 +9,7 @@ export type Primitive =
   | 'int16'
   | 'int32'
   | 'int64'
+  | 'float64'
   | 'string'
   | 'uuid'
   | 'bytes'

@@ -32,6 +32,7 @@ export function messagesOf(
     int16: integers(16),
     int32: integers(32),
     int64: integers(53),
+    float64: fc.double(),
     uuid: fc.constantFrom(0, 7).map((byte) => Buffer.alloc(16, byte).toString('base64url')),
     string: fc.oneof(
       { arbitrary: fc.constantFrom(...names), weight: 4 },

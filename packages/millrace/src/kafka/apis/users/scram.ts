@@ -16,6 +16,9 @@ type Alteration = RequestOf<'AlterUserScramCredentials'>['deletions' | 'upsertio
 type Upsertion = RequestOf<'AlterUserScramCredentials'>['upsertions'][number]
 
 export const SCRAM_APIS: Handlers = {
+  /** `kafka-configs.sh` asks this before it describes a user. Quotas belong to scopes, so no user or client has one. */
+  DescribeClientQuotas: async () => ({ ...DONE, entries: [] }),
+
   DescribeUserScramCredentials: async ({ users }, call) =>
     attempt(call, () => {
       const { byName } = requireAdministrator(call, users?.length ?? 0)

@@ -871,6 +871,31 @@ export type OffsetDeleteResponse = {
   }[]
 }
 
+export type DescribeClientQuotasRequest = {
+  readonly components: readonly {
+    readonly entityType: string
+    readonly matchType: number
+    readonly match: string | null
+  }[]
+  readonly strict: boolean
+}
+
+export type DescribeClientQuotasResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly entries: readonly {
+    readonly entity: readonly {
+      readonly entityType: string
+      readonly entityName: string | null
+    }[]
+    readonly values: readonly {
+      readonly key: string
+      readonly value: number
+    }[]
+  }[] | null
+}
+
 export type DescribeUserScramCredentialsRequest = {
   readonly users: readonly {
     readonly name: string
@@ -1112,6 +1137,7 @@ export interface Apis {
   readonly IncrementalAlterConfigs: { readonly request: IncrementalAlterConfigsRequest; readonly response: IncrementalAlterConfigsResponse }
   readonly ListPartitionReassignments: { readonly request: ListPartitionReassignmentsRequest; readonly response: ListPartitionReassignmentsResponse }
   readonly OffsetDelete: { readonly request: OffsetDeleteRequest; readonly response: OffsetDeleteResponse }
+  readonly DescribeClientQuotas: { readonly request: DescribeClientQuotasRequest; readonly response: DescribeClientQuotasResponse }
   readonly DescribeUserScramCredentials: { readonly request: DescribeUserScramCredentialsRequest; readonly response: DescribeUserScramCredentialsResponse }
   readonly AlterUserScramCredentials: { readonly request: AlterUserScramCredentialsRequest; readonly response: AlterUserScramCredentialsResponse }
   readonly DescribeCluster: { readonly request: DescribeClusterRequest; readonly response: DescribeClusterResponse }
@@ -1885,6 +1911,28 @@ OffsetDelete: { key: 47, versions: [0,0], flexibleFrom: Infinity, request: [
     { name: "partitions", versions: [0,0], isArray: true, type: [
       { name: "partitionIndex", versions: [0,0], type: "int32" },
       { name: "errorCode", versions: [0,0], type: "int16" },
+    ] },
+  ] },
+] },
+DescribeClientQuotas: { key: 48, versions: [0,1], flexibleFrom: 1, request: [
+  { name: "components", versions: [0,1], isArray: true, type: [
+    { name: "entityType", versions: [0,1], type: "string" },
+    { name: "matchType", versions: [0,1], type: "int8" },
+    { name: "match", versions: [0,1], nullable: [0,1], type: "string" },
+  ] },
+  { name: "strict", versions: [0,1], type: "bool" },
+], response: [
+  { name: "throttleTimeMs", versions: [0,1], type: "int32" },
+  { name: "errorCode", versions: [0,1], type: "int16" },
+  { name: "errorMessage", versions: [0,1], nullable: [0,1], type: "string" },
+  { name: "entries", versions: [0,1], isArray: true, nullable: [0,1], type: [
+    { name: "entity", versions: [0,1], isArray: true, type: [
+      { name: "entityType", versions: [0,1], type: "string" },
+      { name: "entityName", versions: [0,1], nullable: [0,1], type: "string" },
+    ] },
+    { name: "values", versions: [0,1], isArray: true, type: [
+      { name: "key", versions: [0,1], type: "string" },
+      { name: "value", versions: [0,1], type: "float64" },
     ] },
   ] },
 ] },
