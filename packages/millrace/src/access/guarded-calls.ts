@@ -14,6 +14,7 @@ import {
   tableResource,
 } from '../protocol/access/resources.ts'
 import { isTable } from '../protocol/access/rights.ts'
+import { type FindSpelling, withSpellings } from '../protocol/access/spellings.ts'
 import { CALLS, isForAnybody, rightsOf, subjectOf } from '../protocol/controller/calls.ts'
 import { AccessOperation, type KeyValueTableInfo, type StreamInfo } from '../protocol/controller/messages.ts'
 import {
@@ -26,7 +27,6 @@ import {
 } from '../protocol/controller/service.ts'
 import { tableStreamOf, userNameProblem } from '../protocol/names.ts'
 import type { DelegationTokens } from './delegation-tokens.ts'
-import { withSpellings } from './spellings.ts'
 
 export interface AuditEvent extends AuditedRequest {
   readonly from: Address | undefined
@@ -71,7 +71,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     const needed = (onTable ? [onTable] : rightsOf(rpc, request)).flatMap(
       (right) => context.standsFor?.get(right.resource)?.map((resource) => ({ ...right, resource })) ?? right,
     )
-    if (identity !== undefined && CALLS[rpc].servedBy !== 'roster') {
+    if (identity?.hasAcls === true && CALLS[rpc].servedBy !== 'roster') {
       const forToken = rpc === 'getDelegationToken'
       const { scope, stream } = request as StreamInfo
       const inToken = forToken ? [stream, ...(context.alsoInToken ?? [])] : []
@@ -79,7 +79,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
         ...needed.map(({ resource }) => resource),
         ...inToken.map((one) => streamResource(scope, one)),
       ]
-      identity = await withSpellings(service, identity, resources, { forToken })
+      identity = await withSpellings(spellingsIn(service), identity, resources, { forToken })
     }
     const missing = needed.find((right) => identity !== undefined && !isAllowed(identity, right))
     const audit = (outcome: AuditEvent['outcome']): void =>
@@ -147,6 +147,14 @@ export function checkRight(
     outcome: 'refused',
   })
   throw new MissingRightError(identity, right)
+}
+
+function spellingsIn(service: ControllerService): FindSpelling {
+  return (name) =>
+    service.getStreamConfiguration(name).catch((error: unknown) => {
+      if (error instanceof ControllerError && error.code === 'not-found') return undefined
+      throw error
+    })
 }
 
 /** Memory is limited per scope. Tables in nonexistent scopes would evade that limit, and no listing would show them. */
@@ -266,7 +274,7 @@ async function visiblePart(
   for (let page = request; ; ) {
     const response = (await call(page)) as Record<string, unknown>
     const all = response[items] as readonly never[]
-    const viewer = await withSpellings(service, identity, all.map(resourceOf))
+    const viewer = await withSpellings(spellingsIn(service), identity, all.map(resourceOf))
     const visible = all.filter((item) => {
       const resource = resourceOf(item)
       return resource !== undefined && isAllowed(viewer, { resource, permission: 'describe' })

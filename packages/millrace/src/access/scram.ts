@@ -9,7 +9,6 @@
  * mechanism, joined by `+`.
  */
 import { createHmac, hash, pbkdf2, pbkdf2Sync, timingSafeEqual } from 'node:crypto'
-import { promisify } from 'node:util'
 import type { Random } from '../base/host.ts'
 import { NO_PASSWORD, type PasswordHash } from './password-hash.ts'
 
@@ -138,7 +137,11 @@ export function scramPasswordHash(
   return {
     text,
     async matches(password) {
-      const salted = await promisify(pbkdf2)(password, salt, iterations, bytes, algorithm)
+      const salted = await new Promise<Buffer>((resolve, reject) => {
+        pbkdf2(password, salt, iterations, bytes, algorithm, (error, key) =>
+          error === null ? resolve(key) : reject(error),
+        )
+      })
       return timingSafeEqual(keysOf(algorithm, salted), keys) || NO_PASSWORD.matches(password)
     },
   }

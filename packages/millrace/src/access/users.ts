@@ -169,6 +169,7 @@ export function identityOf({ name, access, acls = [] }: User): Identity {
   if (acls.length === 0) return without
   return {
     name,
+    hasAcls: true,
     acls: { stored: acls, without },
     patterns: () => [...patternsOf(access), ...patternsOfAcls(acls)],
     ...rightsOfUser(access, acls),
@@ -185,6 +186,7 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
     // A replaced token has the same name.
     variant: key.digest,
     untilMs: key.untilMs,
+    hasAcls: ofOwner.hasAcls,
     patterns: () => [...patternsOf(access), ...ofOwner.patterns!()],
     permissionOn: (resource, spelling) =>
       intersection(permissionOn(access, resource), ofOwner.permissionOn(resource, spelling)),

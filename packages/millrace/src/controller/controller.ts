@@ -539,7 +539,17 @@ function assemble(
     streams,
   })
   const openScope = (scope: string): Promise<ScopeTable | undefined> => scopes.open(scope)
-  const registry = lazyRegistry({ host, segments, queue, streams, openScope })
+  const registry = lazyRegistry({
+    host,
+    segments,
+    queue,
+    streams,
+    openScope,
+    async findSpelling({ scope, stream }) {
+      const open = await openScope(scope)
+      return open && (await streams.peek(open, stream))?.settings
+    },
+  })
   const { hasTable } = options
   const watermarks = new Watermarks({
     segments,

@@ -1,4 +1,6 @@
 /** The calls of the schema registry. They behave as Confluent's Schema Registry does, and use its error codes. */
+import { subjectResource } from '../../protocol/access/call-rights.ts'
+import { type FindSpelling, withSpellings } from '../../protocol/access/spellings.ts'
 import { createHash } from 'node:crypto'
 import {
   type RegistryRpcName,
@@ -35,6 +37,7 @@ import {
 import { isLive, View } from './view.ts'
 
 export interface RegistryParts extends CatalogParts {
+  readonly findSpelling: FindSpelling
   readonly openScope: (scope: string) => Promise<ScopeTable | undefined>
 }
 
@@ -49,11 +52,13 @@ const TAGS = new WeakMap<readonly VersionInfo[], string>()
 export class Registry implements RegistryService {
   readonly catalogs: Catalogs
   readonly #openScope: RegistryParts['openScope']
+  readonly #findSpelling: FindSpelling
   readonly #engine: SchemaEngine
 
   constructor(parts: RegistryParts) {
     this.catalogs = new Catalogs(parts)
     this.#openScope = parts.openScope
+    this.#findSpelling = parts.findSpelling
     this.#engine = engineOf(parts.host)
   }
 
@@ -265,7 +270,13 @@ export class Registry implements RegistryService {
 
   async #read({ scope, subject }: Named, call: CallContext | undefined): Promise<View> {
     checkSubject(subject)
-    return new View(await this.catalogs.read(await this.#openScope(scope)), scope, call?.identity)
+    return this.#view(await this.catalogs.read(await this.#openScope(scope)), scope, call)
+  }
+
+  async #view(catalog: View['catalog'], scope: string, { identity }: CallContext = {}): Promise<View> {
+    if (identity?.hasAcls !== true) return new View(catalog, scope, identity)
+    const resources = Array.from(catalog.subjects.values(), ({ subject }) => subjectResource(scope, subject))
+    return new View(catalog, scope, await withSpellings(this.#findSpelling, identity, resources))
   }
 
   async #change<T>(
@@ -276,7 +287,7 @@ export class Registry implements RegistryService {
     checkSubject(subject)
     const open = scope === SYSTEM_SCOPE ? undefined : await this.#openScope(scope)
     if (open === undefined) throw registryError(404, `Scope ${scope} does not exist`)
-    return this.catalogs.change(open, (catalog) => work(new View(catalog, scope, call?.identity)))
+    return this.catalogs.change(open, async (catalog) => work(await this.#view(catalog, scope, call)))
   }
 
   async #parse(

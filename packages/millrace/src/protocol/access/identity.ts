@@ -24,6 +24,8 @@ export interface Identity {
   readonly hint?: string | undefined
   /** The patterns of the access lists and ACLs that `permissionOn` consults, for listings of rights. */
   readonly patterns?: (() => readonly string[]) | undefined
+  /** Kafka ACLs apply to the caller, so its permissions can depend on spellings. */
+  readonly hasAcls?: boolean | undefined
   /** Only for a user with Kafka ACLs: those, and the user with grants alone. */
   readonly acls?: { readonly stored: readonly Acl[]; readonly without: Identity } | undefined
   /**

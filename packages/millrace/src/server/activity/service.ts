@@ -88,6 +88,7 @@ export class ActivityService {
         ({ subject }, nth) => nth < TASK_PROBLEMS_MAX || (subject !== undefined && subject === query.stream),
       )
       .map((task) => problemOfTask(task, nowMs))
+    const items = (await this.#spelled(lists.streams.items)).filter(({ name }) => seesSpelling(viewer, name))
     const latest = vitals?.history.at(-1)
     return {
       timeMs,
@@ -96,7 +97,7 @@ export class ActivityService {
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
-      streams: { ...lists.streams, items: await this.#spelled(lists.streams.items) },
+      streams: { ...lists.streams, items },
     }
   }
 
@@ -172,6 +173,15 @@ export class ActivityService {
     }
     return { timeMs: clock.now(), listing }
   }
+}
+
+/** The listing has stored names, which an ACL on the other spelling also matches. */
+function seesSpelling(viewer: Viewer | undefined, name: string): boolean {
+  if (viewer?.identity.hasAcls !== true) return true
+  const [scope, spelling] = name.split('/') as [string, string]
+  return (
+    viewer.identity.permissionOn(streamResource(scope, storedName(spelling)) ?? '', spelling) !== undefined
+  )
 }
 
 /** The same right as for the metrics. */

@@ -100,6 +100,7 @@ export class StreamTokens {
       variant: [permission, resource, login].join(' '),
       isShared: true,
       isStreamToken: true,
+      hasAcls: issuer?.identity.hasAcls,
       hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
       permissionOn: (asked, spelling) =>
         asked === resource && isIssuerEntitled(spelling) ? permission : undefined,

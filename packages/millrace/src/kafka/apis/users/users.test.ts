@@ -225,6 +225,17 @@ test('kafka acls: no protocol reaches or creates a topic of the other spelling',
     )
   }
   equal((await http('GET streams/shop/pay.x/events', undefined, `Bearer ${token}`)).status, 403)
+  for (const name of ['pay_x', 'page_views'])
+    await http(
+      `POST ../registry/shop/subjects/${name}-value/versions`,
+      { schema: '"int"' },
+      basic('admin', 'secret'),
+    )
+  equal((await http('GET ../registry/shop/subjects')).text, '["page_views-value"]')
+  deepStrictEqual((await http('GET activity?sort=name')).text.match(/(?<="shop\/)[\w.]+/g), [
+    'page_views',
+    'pay.eu',
+  ])
   const { topics } = await alice.request('Metadata', 12, { topics: null })
   deepStrictEqual(topics.map(({ name }) => name!).toSorted(), ['page_views', 'pay.eu'])
   deepStrictEqual((await http('GET streams')).text.match(/(?<="shop\/)[\w.]+/g)!.toSorted(), [

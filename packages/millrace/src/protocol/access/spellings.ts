@@ -1,18 +1,24 @@
 /** Pravega's protocol has only stored names, so the controller looks up the spellings on which a caller's Kafka ACLs depend. */
-import { type Identity, permissionOnAnySpelling } from '../protocol/access/identity.ts'
-import { parseResource } from '../protocol/access/resources.ts'
-import { ControllerError, type ControllerService } from '../protocol/controller/service.ts'
+import { type Identity, permissionOnAnySpelling } from './identity.ts'
+import { parseResource } from './resources.ts'
+import type { StreamName } from '../names.ts'
+
+/** Resolves with undefined if the stream does not exist. */
+export type FindSpelling = (
+  name: StreamName,
+) => Promise<{ readonly spelling?: string | undefined } | undefined>
 
 /**
  * Resolves with the caller, whose permissions on `resources` now respect their spellings. A missing stream keeps its permission,
  * so that the caller hears that it is missing, except `forToken`: a token would outlast its creation in the other spelling.
  */
 export async function withSpellings(
-  service: ControllerService,
+  find: FindSpelling,
   identity: Identity,
-  resources: readonly (string | undefined)[],
-  { forToken = false } = {},
+  resources: Iterable<string | undefined>,
+  { forToken = false }: { readonly forToken?: boolean } = {},
 ): Promise<Identity> {
+  if (identity.hasAcls !== true) return identity
   const exact = new Map<string, ReturnType<Identity['permissionOn']>>()
   for (const resource of new Set(resources)) {
     if (resource?.includes('.') !== true) continue
@@ -20,13 +26,9 @@ export async function withSpellings(
     if (kind !== 'stream') continue
     const certain = permissionOnAnySpelling(identity, resource)
     if (certain === identity.permissionOn(resource)) continue
-    try {
-      const { spelling = stream } = await service.getStreamConfiguration({ scope, stream })
-      exact.set(resource, identity.permissionOn(resource, spelling))
-    } catch (error) {
-      if (!(error instanceof ControllerError) || error.code !== 'not-found') throw error
-      if (forToken) exact.set(resource, certain)
-    }
+    const found = await find({ scope, stream })
+    if (found !== undefined) exact.set(resource, identity.permissionOn(resource, found.spelling ?? stream))
+    else if (forToken) exact.set(resource, certain)
   }
   if (exact.size === 0) return identity
   return {
