@@ -13,7 +13,7 @@ interface Batch {
   readonly receipt: string
 }
 
-test('cluster: any node serves the HTTP reader of a group, and no event repeats when its node drains', async (t) => {
+test('cluster: any node serves the HTTP reader of a group, and no event repeats when the reader moves', async (t) => {
   const root = await mkdtemp(`${tmpdir()}/millrace-cluster-`)
   await writeFile(
     `${root}/users`,
@@ -25,11 +25,11 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
     await Promise.all(servers.map((server) => server.close()))
     await rm(root, { recursive: true })
   })
-  for (const name of 'abc')
+  const start = async (name: string): Promise<number> =>
     servers.push(
       await startServer({
         host,
-        data: `${root}/${name}`,
+        data: `${root}/${servers.length}`,
         containers: 3,
         archive: { url: `${root}/archive` },
         listen: {
@@ -46,6 +46,7 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
       node!.members().filter(({ state, last }) => state === 'active' && last?.http).length === count
     while (!servers.every(agrees)) await setTimeout(20)
   }
+  for (const name of 'abc') await start(name)
   await untilActive(3)
   let turn = 0
   const call = async (
@@ -63,7 +64,7 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
     strictEqual(response.status, status, text)
     return JSON.parse(text) as Batch
   }
-  for (let value = 0; value < 8; value++) await call('POST streams/shop/orders/events', value)
+  for (let value = 0; value < 12; value++) await call('POST streams/shop/orders/events', value)
   await call('PUT groups/shop/billing', { stream: 'orders' }, { status: 201 })
   const reader = 'groups/shop/billing/readers/one'
   let receipt = ''
@@ -79,6 +80,7 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
   await expect(0, 1, 2, 3)
   for (const _ of servers) await call(`POST ${reader}/ack`, { receipt }, { user: 'bob', status: 409 })
   const first = issuer()
+  const { name } = first.node!.self!
   void first.close()
   await untilActive(2)
   await expect(4, 5, 6)
@@ -87,4 +89,14 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
   for (const _ of servers) await call(`POST ${reader}/ack`, { receipt }, { status: 409 })
   receipt = ''
   await expect(6, 7)
+
+  // The reader leaves with events in its buffer, and returns to that node.
+  const second = issuer()
+  await start(name)
+  await untilActive(3)
+  await expect(8, 9)
+  ok(issuer() !== second)
+  void issuer().close()
+  await untilActive(2)
+  await expect(10, 11)
 })

@@ -12,7 +12,7 @@ import { storeClosed } from '../../client/errors.ts'
 import { Sessions } from '../sessions.ts'
 import { addAccessHooks, cookieNameOf } from './access.ts'
 import { readJson } from './bodies.ts'
-import { DISCONNECTED, type HttpOptions, type RouteContext } from './context.ts'
+import { DISCONNECTED, type HttpOptions } from './context.ts'
 import { addMemoryHooks } from './memory.ts'
 import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
@@ -26,7 +26,7 @@ import { aliasRoutes } from './routes/aliases.ts'
 import { chunkRoutes } from './routes/chunks.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { eventRoutes } from './routes/events.ts'
-import { groupRoutes } from './routes/groups.ts'
+import { type GroupContext, groupRoutes } from './routes/groups.ts'
 import { historyRoutes } from './routes/history.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
 import { monitoringRoutes } from './routes/monitoring.ts'
@@ -42,7 +42,7 @@ import { transactionRoutes } from './routes/transactions.ts'
 import { userRoutes } from './routes/users.ts'
 import { addCompression } from './transport/compression.ts'
 
-const ROUTES: readonly ((app: Router, context: RouteContext) => void)[] = [
+const ROUTES: readonly ((app: Router, context: GroupContext) => void)[] = [
   eventRoutes,
   scopeRoutes,
   streamRoutes,

@@ -9,7 +9,6 @@ import type { ClusterStatus } from '../../protocol/admin/cluster-status.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Backend, Caller } from '../backend.ts'
 import type { Session } from '../sessions.ts'
-import type { HttpNodes, PolledReaders } from './readers/readers.ts'
 
 /** Longer than the 60 s for which common load balancers keep an idle connection. */
 export const IDLE_MS = 75_000
@@ -38,6 +37,16 @@ export interface HttpOptions {
   readonly tls?: (() => ServerTls) | undefined
 }
 
+/** The nodes of a cluster that serve HTTP. */
+export interface HttpNodes {
+  /** This node's member id. Undefined while it is not a member. */
+  self(): number | undefined
+  /** Those that this node can reach, and itself. */
+  all(): readonly { readonly id: number; readonly name: string; readonly isActive: boolean }[]
+  /** Calls `PolledReaders.serveForwarded` on another node. */
+  forward(id: number, request: object, signal: AbortSignal): Promise<object>
+}
+
 export interface Monitoring {
   /** Why the server answers no calls until it is restarted. Undefined while it does. */
   failure(): Error | undefined
@@ -60,7 +69,6 @@ export interface Monitoring {
 export interface RouteContext extends HttpOptions {
   /** Aborted when the server stops. */
   readonly closing: AbortSignal
-  readonly readers: PolledReaders
 }
 
 declare module 'fastify' {

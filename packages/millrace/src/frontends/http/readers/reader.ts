@@ -121,6 +121,14 @@ export class PolledReader {
     })
   }
 
+  /** A reader that has moved to another node and back must not deliver its old buffer. Without acknowledgements, a commit writes nothing. */
+  async closeIfReplaced(signal: AbortSignal): Promise<void> {
+    await this.#call(() => this.#reader.commit({ signal })).catch(() => {
+      signal.throwIfAborted()
+      return this.close()
+    })
+  }
+
   /** Undefined once the batch has been acknowledged. */
   eventsOf(receipt: string): Events | undefined {
     return receipt === this.#receipt ? this.#events.slice(0, this.#outstanding) : undefined

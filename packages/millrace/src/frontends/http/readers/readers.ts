@@ -1,30 +1,19 @@
 /**
  * The readers of groups that stand in for HTTP clients. In a cluster, a reader's name decides which node has it, and the
- * other nodes forward its calls. Nodes may disagree for a moment. That is safe, because a reader that joins a group
- * replaces the one with the same name.
+ * other nodes forward its calls. A reader moves by joining its group on another node, which replaces the one with the same name.
  */
 import { readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
-import { recordOf } from '../../../client/records.ts'
-import { rawStream } from '../../../client/records.ts'
+import { rawStream, recordOf } from '../../../client/records.ts'
 import { routingKeyHash } from '../../../protocol/hash.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import type { Backend, Caller } from '../../backend.ts'
 import type { Sessions } from '../../sessions.ts'
+import type { HttpNodes } from '../context.ts'
 import { recordMembers } from '../event-bodies.ts'
 import { streamMember } from '../event-text.ts'
 import { HttpError, type Problem, problemOf } from '../problems.ts'
 import { type Batch, nodeOfReceipt, type Poll, PolledReader, staleReceipt } from './reader.ts'
-
-/** The nodes of a cluster that serve HTTP. */
-export interface HttpNodes {
-  /** This node's member id. Undefined while it is not a member. */
-  self(): number | undefined
-  /** Those that this node can reach, and itself. */
-  all(): readonly { readonly id: number; readonly name: string; readonly isActive: boolean }[]
-  /** Calls `PolledReaders.serveForwarded` on another node. */
-  forward(id: number, request: object, signal: AbortSignal): Promise<object>
-}
 
 export interface ReaderName {
   readonly scope: string
@@ -118,7 +107,8 @@ export class PolledReaders {
     const reader = this.#find(name, caller)
     switch (call.kind) {
       case 'wait':
-        return (reader ?? this.#join(name, caller)).poll(call, signal)
+        if (this.#parts.nodes !== undefined) await reader?.closeIfReplaced(signal)
+        return (this.#find(name, caller) ?? this.#join(name, caller)).poll(call, signal)
       case 'take': {
         const shown = reader
           ?.eventsOf(call.receipt)

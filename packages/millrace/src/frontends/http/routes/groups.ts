@@ -18,7 +18,7 @@ import { arrayOf, BOOLEAN, NAME, object, TEXT } from '../openapi.ts'
 import { POSITION } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
 import type { Poll } from '../readers/reader.ts'
-import type { ReaderName } from '../readers/readers.ts'
+import type { PolledReaders, ReaderName } from '../readers/readers.ts'
 import { requireRights, type Router } from '../rights.ts'
 import {
   addNameList,
@@ -86,9 +86,10 @@ const EVENT = object(
   [...Object.keys(RECORD), 'stream'],
 )
 
+export type GroupContext = RouteContext & { readonly readers: PolledReaders }
 type GroupRequest = FastifyRequest<{ Params: Params }>
 
-export function groupRoutes(app: Router, context: RouteContext): void {
+export function groupRoutes(app: Router, context: GroupContext): void {
   const route = routesOf(app, 'groups')
 
   addNameList(route, 'group', 'listGroups')
@@ -238,7 +239,7 @@ export function groupRoutes(app: Router, context: RouteContext): void {
   )
 }
 
-function addReading(route: AddRoute, { backend, readers }: RouteContext): void {
+function addReading(route: AddRoute, { backend, readers }: GroupContext): void {
   /** Every call checks the rights and the group, because a reader holds events. */
   const readable = async (request: GroupRequest): Promise<ReaderName & { firstStream: string }> => {
     const config = await existing(request)
