@@ -26,7 +26,7 @@ import {
   withoutEntry,
 } from '../users.ts'
 import type { UserStorage } from './storage.ts'
-import { UsersView } from './view.ts'
+import { loginOf, UsersView } from './view.ts'
 
 /** Returns the new text of the stored users. `users` has that text parsed, and the static users. It may run more than once. */
 export type UsersEdit = (text: string, users: UsersView) => string
@@ -144,6 +144,10 @@ export function checkUserName(name: string): void {
     invalid(
       `${name} is an OIDC group, which does not need to be added. Grant it a permission instead: millrace user grant ${name} read shop/orders`,
     )
+  if (/(^|,) *CN=/i.test(name))
+    invalid(
+      `Invalid user name '${name}'. A client certificate logs in by its common name alone, so use the value of CN as the name. Then run: millrace user add NAME --certificate`,
+    )
   // No URL can have '.' or '..' as a part of its path.
   if (!/^(?!\.\.?$)[\w.@-]{1,100}$/.test(name))
     invalid(`Invalid user name '${name}'. Use up to 100 letters, digits and ._@-`)
@@ -159,9 +163,18 @@ async function addUser(
   const access = newAccess(name, grants)
   const hashesIn = password === undefined ? undefined : await hashesOf(host, name, { password, scram })
   return (text, users) => {
-    if (users.byName.has(name)) throw new ControllerError('already-exists', `User ${name} already exists`)
+    const user = users.byName.get(name)
+    if (user !== undefined && loginOf(user) !== 'none')
+      throw new ControllerError('already-exists', `User ${name} already exists`)
+    const added = { name, password: NO_PASSWORD, ...hashesIn?.(users), access }
     // An edit by hand may have left the tokens of an earlier user of this name.
-    return withEntry(withoutEntry(text, name), { name, password: NO_PASSWORD, ...hashesIn?.(users), access })
+    if (user === undefined) return withEntry(withoutEntry(text, name), added)
+    // A Kafka ACL creates its user without a login. That user keeps all permissions and tokens.
+    return withEntry(text, {
+      ...user,
+      ...added,
+      access: user.access.length === 0 ? access : granted(name, user.access, access),
+    })
   }
 }
 

@@ -3,13 +3,15 @@ import { X509Certificate } from 'node:crypto'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { readFileSync, statSync } from 'node:fs'
-import { readdir, rm } from 'node:fs/promises'
+import { readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { connect } from '../../../client/connect.ts'
+import { encodeAcl } from '../../../protocol/access/kafka-acls.ts'
 import { millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 import { inDirectory } from '../../../testing/harness/directories.ts'
+import { userLine } from '../../../testing/harness/users.ts'
 import { slowTest } from '../../../testing/size.ts'
 
 test('cert: creates a CA and a certificate, and overwrites nothing', () =>
@@ -84,6 +86,61 @@ test('cert: commands that trust the CA can reach a server with these certificate
       strictEqual(unsure.status, 1)
       match(unsure.stderr, /is not signed by a trusted CA.*--tls-ca/)
     }
+  }))
+
+test('cert: a user that a Kafka ACL has created gets a certificate login, and keeps the ACL', () =>
+  inDirectory(async (directory) => {
+    const file = (name: string): string => join(directory, name)
+    const keysOf = async (...args: string[]): Promise<string[]> => {
+      const { cert, key } = JSON.parse((await millrace(['cert', directory, '--json', ...args])).stdout) as {
+        cert: string
+        key: string
+      }
+      return ['--tls-cert', cert, '--tls-key', key]
+    }
+    const [serverKeys, clientKeys] = [await keysOf(), await keysOf('--client', 'app')]
+    const acl = encodeAcl({
+      scope: 'shop',
+      permission: 'ALLOW',
+      operation: 'READ',
+      resource: 'TOPIC',
+      pattern: 'LITERAL',
+      name: 'orders',
+    })
+    await writeFile(
+      file('users'),
+      `${userLine('root', 'secret', 'prn::*,READ_UPDATE')}app:$none:prn::acl=${acl}\n`,
+    )
+    const { server, ready } = await serveProcess(file('data'), [
+      ...serverKeys,
+      '--tls-client-ca',
+      file('ca.pem'),
+      '--users',
+      file('users'),
+    ])
+    await using _ = server
+    const as = (login: string) => (command: string, input?: string) =>
+      millrace(
+        [
+          ...command.split(' '),
+          '--server',
+          ready.controller.replace('//', `//${login}`),
+          '--tls-ca',
+          file('ca.pem'),
+          ...clientKeys,
+        ],
+        { input },
+      )
+    const [root, app] = [as('root:secret@'), as('')]
+    await root('write shop/orders', 'one\n')
+    await root('user grant app read shop/carts')
+    strictEqual((await app('read shop/orders')).status, 1)
+
+    match((await root('user add CN=app,O=Corp --certificate')).stderr, /use the value of CN/)
+    match((await root('user add app --certificate')).stderr, /keeps .*read shop\/carts, ALLOW READ/)
+    strictEqual((await app('read shop/orders')).stdout, 'one\n')
+    strictEqual((await app('write shop/orders', 'two\n')).status, 1)
+    match((await root('user add app --generate')).stderr, /already exists/)
   }))
 
 slowTest('cert: a server reloads a renewed certificate without disconnecting clients', () =>

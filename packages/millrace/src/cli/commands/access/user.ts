@@ -68,7 +68,14 @@ export function actionOf<Options extends UsersOptions, Args extends unknown[]>(
 
 export function userCommand(terminal: Terminal): Command {
   const command = new Command('user').description('manage users and their permissions')
-  withPassword(addUsersVerb(command, 'add', ['<name>'], 'add a user with no permissions'))
+  withPassword(
+    addUsersVerb(
+      command,
+      'add',
+      ['<name>'],
+      'add a user, or give a login to a user that a Kafka ACL has created',
+    ),
+  )
     .option(
       '--certificate',
       'authenticate by a client certificate with this name (mTLS) instead of a password',
@@ -116,9 +123,10 @@ async function add(run: Run<PasswordOptions>, name: string): Promise<void> {
   // Fail before the prompt, if possible.
   checkUserName(name)
   const before = await target.list(name)
-  if (before?.length === 1) throw new CommandError(Exit.failed, `User ${name} already exists`)
+  if (before?.some(({ login }) => login !== 'none'))
+    throw new CommandError(Exit.failed, `User ${name} already exists`)
   const password = await newPassword(terminal, options)
-  await target.change({
+  const { after } = await target.change({
     kind: 'addUser',
     name,
     password,
@@ -127,6 +135,8 @@ async function add(run: Run<PasswordOptions>, name: string): Promise<void> {
   })
   if (before === undefined) noteAuthEnabled(run)
   await printPassword(run, { user: name, password, done: `Added ${name}` })
+  if (before?.length === 1)
+    return terminal.note(`${name} keeps these permissions: ${showPermissions(after!)}`)
   terminal.note(`${name} has no permissions yet. To grant one: millrace user grant ${name} read shop/orders`)
 }
 

@@ -100,7 +100,8 @@ export function userRoutes(app: Router, { backend }: RouteContext): void {
     {
       operationId: 'addUser',
       summary: 'Add a user',
-      description: 'Send either `password` or `certificate`. If the user exists, the status is 409.',
+      description:
+        'Send either `password` or `certificate`. A user whose `login` is `none` keeps their permissions. For any other existing user, the status is 409.',
       body: optional({
         password: TEXT,
         certificate: { ...BOOLEAN, description: 'The user logs in with a client certificate of this name' },
