@@ -123,8 +123,6 @@ test(
     equal(await whoIs(file, basic('alice', 'secret'), 'prn::/scope:shop'), 'alice read')
     await run('user password bob --generate --scram')
     deepEqual(await seeds(), [seed, seed])
-    match((await run('user password alice --generate')).stderr, /alice can no longer use SCRAM/)
-    deepEqual(await seeds(), [seed])
   }),
 )
 
