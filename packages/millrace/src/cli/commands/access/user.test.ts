@@ -123,6 +123,12 @@ test(
     equal(await whoIs(file, basic('alice', 'secret'), 'prn::/scope:shop'), 'alice read')
     await run('user password bob --generate --scram')
     deepEqual(await seeds(), [seed, seed])
+    equal((await run('user password alice --generate')).status, 0)
+    deepEqual(await seeds(), [seed, seed])
+    match((await run('user password alice --generate --no-scram')).stderr, /alice can no longer use SCRAM/)
+    deepEqual(await seeds(), [seed])
+    await run('user password alice --generate')
+    deepEqual(await seeds(), [seed])
   }),
 )
 

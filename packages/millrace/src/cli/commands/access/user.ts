@@ -97,9 +97,9 @@ export function userCommand(terminal: Terminal): Command {
     ['<name>', '<resources...>'],
     'revoke the grants on these resources',
   ).action(actionOf(terminal, revoke))
-  withPassword(addUsersVerb(command, 'password', ['<name>'], "change a user's password")).action(
-    actionOf(terminal, replacePassword),
-  )
+  withPassword(addUsersVerb(command, 'password', ['<name>'], "change a user's password"))
+    .option('--no-scram', 'turn SCRAM off; by default, a user who could use it still can')
+    .action(actionOf(terminal, replacePassword))
   addUsersVerb(
     command,
     'import',
@@ -152,7 +152,7 @@ function noteAuthEnabled({ terminal, options, target: { file } }: Run): void {
 
 async function replacePassword(run: Run<PasswordOptions>, name: string): Promise<void> {
   const { terminal, options, target } = run
-  const { server, scram = false } = options
+  const { server, scram } = options
   if ((await target.list(name))?.length !== 1)
     throw new ControllerError('not-found', `User ${name} not found`)
   const password = (await newPassword(terminal, options))!
@@ -160,7 +160,7 @@ async function replacePassword(run: Run<PasswordOptions>, name: string): Promise
   const oldPassword =
     login !== undefined && 'user' in login && login.user === name ? login.password : undefined
   const { before } = await target.change({ kind: 'setPassword', name, password, oldPassword, scram })
-  if (before?.scram === true && !scram)
+  if (before?.scram === true && scram === false)
     terminal.note(`${name} can no longer use SCRAM. To allow it, set the password again with --scram.`)
   await printPassword(run, { user: name, password, done: `Changed the password of ${name}` })
   if (oldPassword !== undefined && options.credentials === undefined)
