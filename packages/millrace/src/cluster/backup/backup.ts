@@ -40,6 +40,8 @@ export interface ClusterBackup {
   /** The size of its objects, and how much this run had to copy. */
   readonly bytes: number
   readonly copiedBytes: number
+  /** The name of the version of the stored users that it includes, if the cluster has any. */
+  readonly users: string | undefined
 }
 
 /**
@@ -105,6 +107,7 @@ async function backUp(
     atMs: cut.atMs,
     bytes: bytesOf(manifest),
     copiedBytes: destination.copiedBytes,
+    users: manifest.users?.name,
   }
 }
 

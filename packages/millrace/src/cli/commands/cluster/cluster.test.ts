@@ -155,6 +155,7 @@ test('cluster: a public node needs users, and commands on the storage change the
     match(await succeeds(['user', 'list', ...as('second-secret')]), /till/)
     strictEqual(await server.end('SIGTERM'), 0)
 
+    match(await succeeds(['backup', `${root}/backup`, ...storage]), /It includes the stored users/)
     await writeFile(`${root}/saved`, await succeeds(['inspect', 'users', ...storage]))
     await rm(`${root}/archive/cluster/users`, { recursive: true })
     await fails(['user', 'remove', 'till', ...storage], 1, /cluster's users, is missing/)

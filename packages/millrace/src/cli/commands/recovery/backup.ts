@@ -116,11 +116,12 @@ async function backUpStorage(
   const copied = await withProgress(terminal, (shown) =>
     backUpCluster({ host: hostOf(options), ...where, keep: options.keep, onWarning, ...shown }),
   )
-  const { archive, backup, number, atMs, bytes, copiedBytes } = copied
+  const { archive, backup, number, atMs, bytes, copiedBytes, users = null } = copied
+  const access = users === null ? 'The cluster has no stored users.' : 'It includes the stored users.'
   await terminal.result(
     options,
-    { ...copied, users: null },
-    `Backed up ${archive} to ${backup}: ${showBytes(bytes)}, ${showBytes(copiedBytes)} copied. This is backup ${number}.\nIt has everything that was acknowledged before ${new Date(atMs).toISOString()}. The nodes' users file is not included.`,
+    { ...copied, users },
+    `Backed up ${archive} to ${backup}: ${showBytes(bytes)}, ${showBytes(copiedBytes)} copied. This is backup ${number}.\nIt has everything that was acknowledged before ${new Date(atMs).toISOString()}.\n${access} Static users are never included.`,
   )
 }
 
