@@ -203,8 +203,8 @@ class StoredLogins implements OpenLogins {
 
   /** Once a users file has existed, authentication stays on until a restart, even if the file is deleted. */
   #use({ part, storage }: Source, text: string | undefined): void {
-    const parsed = text === undefined ? NO_USERS : parseUsers(text, storage.name)
     const { stored, statics } = this.#users
+    const parsed = text === undefined ? NO_USERS : parseUsers(text, storage.name, stored)
     this.#users = part === 'stored' ? new UsersView(parsed, statics) : new UsersView(stored, parsed)
     this.digest = digestOf(this.#users)
     this.#isAuthEnabled ||= text !== undefined

@@ -62,7 +62,17 @@ export interface Users {
   readonly groups: ReadonlyMap<string, Group>
 }
 
-export const NO_USERS: Users = { byName: new Map(), tokens: new Map(), groups: new Map() }
+export interface ParsedUsers extends Users {
+  /** Keyed by the text of the line. */
+  readonly byLine: ReadonlyMap<string, Entry>
+}
+
+export const NO_USERS: ParsedUsers = {
+  byName: new Map(),
+  tokens: new Map(),
+  groups: new Map(),
+  byLine: new Map(),
+}
 const GROUP_KEY = '$group'
 const ACL_ENTRY = 'prn::acl='
 const SCRAM_ENTRY = 'prn::scram='
@@ -72,26 +82,31 @@ export class UsersError extends Error {
   override readonly name = 'UsersError'
 }
 
-/** `path` is used only in error messages. Throws `UsersError`. */
-export function parseUsers(text: string, path: string): Users {
+/** `path` is used only in error messages. The lines that `known` has are not parsed again. Throws `UsersError`. */
+export function parseUsers(text: string, path: string, known: ParsedUsers = NO_USERS): ParsedUsers {
+  const byLine = new Map<string, Entry>()
   const byName = new Map<string, User>()
   const tokens = new Map<string, Token>()
   const groups = new Map<string, Group>()
   const lines = new Map<string, number>()
   for (const [index, line] of text.split(/\r?\n/).entries()) {
     if (!hasEntry(line)) continue
-    const entry = parseEntry(line, (problem) => {
-      throw new UsersError(`${path}, line ${index + 1}: ${problem}`)
-    })
+    // The line is copied, because an entry made of substrings would keep this whole version of the text in memory.
+    const entry =
+      known.byLine.get(line) ??
+      parseEntry(Buffer.from(line).toString(), (problem) => {
+        throw new UsersError(`${path}, line ${index + 1}: ${problem}`)
+      })
     const before = lines.get(entry.name)
     if (before !== undefined)
       throw new UsersError(`${path}, line ${index + 1}: ${entry.name} is already defined on line ${before}`)
     lines.set(entry.name, index + 1)
+    byLine.set(line, entry)
     if ('key' in entry) tokens.set(entry.key.digest, entry)
     else if ('password' in entry) byName.set(entry.name, entry)
     else groups.set(entry.name, entry)
   }
-  return { byName, tokens, groups }
+  return { byName, tokens, groups, byLine }
 }
 
 function hasEntry(line: string): boolean {
@@ -246,7 +261,15 @@ function linesByName({ byName, tokens, groups }: Users): Map<string, string> {
   return new Map(entries.map((entry) => [entry.name, lineOf(entry)]))
 }
 
+/** Each change compares and hashes the lines of all entries. */
+const LINES = new WeakMap<Entry, string>()
+
 function lineOf(entry: Entry): string {
+  if (!LINES.has(entry)) LINES.set(entry, formatEntry(entry))
+  return LINES.get(entry)!
+}
+
+function formatEntry(entry: Entry): string {
   const stored =
     'key' in entry ? showTokenKey(entry.key) : 'password' in entry ? entry.password.text : GROUP_KEY
   const list = showAccessList(entry.access).replaceAll(',WRITE', '=WRITE')

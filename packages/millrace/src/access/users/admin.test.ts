@@ -267,3 +267,15 @@ test('users file: concurrent writers and a power cut lose no acknowledged change
   }
   ok(leftLocks > 0)
 })
+
+test('user admin: a change parses only the lines that differ', async () => {
+  using users = await scene(ROOT + userLine('ben', 'ben'))
+  const root = users.caller('root')
+  const first = users.admin.read(root, 'list')
+  const { before, after } = await users.admin.edit(root, { call: 'edit', resource: '' }, (text) =>
+    text.replace('ben:', 'bea:'),
+  )
+  const last = users.admin.read(root, 'list')
+  for (const { byName } of [before, after, last]) equal(byName.get('root'), first.byName.get('root'))
+  deepEqual([...last.byName.keys()], ['root', 'bea'])
+})

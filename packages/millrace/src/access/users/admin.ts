@@ -109,7 +109,9 @@ export class UserAdmin {
         if (user === undefined || passwordOf(user).text !== checked) throw wrong
       }
       return await this.#changes.run(() =>
-        applyChange(host, change, (edit) => editUsers(storage, edit, { statics: users().statics, check })),
+        applyChange(host, change, (edit) =>
+          editUsers(storage, edit, { stored: users().stored, statics: users().statics, check }),
+        ),
       )
     } finally {
       this.#changingOwn.delete(name)
@@ -132,7 +134,7 @@ export class UserAdmin {
           "The change would remove the last administrator who is known to be able to log in. First grant `update '*'` to another user with a password",
         )
     }
-    return editUsers(storage, authorized, { statics: users().statics, check })
+    return editUsers(storage, authorized, { stored: users().stored, statics: users().statics, check })
   }
 
   async #audited<T>(

@@ -18,6 +18,7 @@ import { digestOfToken, newToken } from '../tokens.ts'
 import {
   anyScramVerifier,
   ownerOf,
+  type ParsedUsers,
   parseUsers,
   type User,
   type Users,
@@ -36,7 +37,7 @@ export interface Edited {
   readonly after: UsersView
 }
 
-/** Every node parses the whole text after each change. This is enough for about 10,000 users. */
+/** Every node loads the whole text after each change. This is enough for about 10,000 users. */
 const TEXT_BYTES_MAX = 4 * 1024 ** 2
 const PASSWORD_BYTES_MAX = 1000
 /** Placing a grant takes time in proportion to the others. */
@@ -52,13 +53,19 @@ export async function editUsers(
   storage: Pick<UserStorage, 'name' | 'update'>,
   edit: UsersEdit,
   {
+    stored,
     statics,
     check,
-  }: { readonly statics?: Users | undefined; readonly check?: (edited: Edited) => void } = {},
+  }: {
+    /** A recent version of the stored users. It only saves parsing. */
+    readonly stored?: ParsedUsers
+    readonly statics?: Users | undefined
+    readonly check?: (edited: Edited) => void
+  } = {},
 ): Promise<Edited> {
   let edited: Edited | undefined
   await storage.update((text) => {
-    const before = new UsersView(parseUsers(text, storage.name), statics)
+    const before = new UsersView(parseUsers(text, storage.name, stored), statics)
     const changed = edit(text, before)
     if (Buffer.byteLength(changed) > Math.max(TEXT_BYTES_MAX, Buffer.byteLength(text)))
       throw new ControllerError(
@@ -66,7 +73,7 @@ export async function editUsers(
         `The users would take more than ${TEXT_BYTES_MAX} bytes. Remove unused users and tokens, or grant by wildcard`,
       )
     // Parsed before it is stored, so that a bug in an edit cannot prevent the server's next start.
-    edited = { before, after: new UsersView(parseUsers(changed, storage.name), statics) }
+    edited = { before, after: new UsersView(parseUsers(changed, storage.name, before.stored), statics) }
     check?.(edited)
     return changed
   })

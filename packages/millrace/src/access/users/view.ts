@@ -14,6 +14,7 @@ import {
   identityOf,
   NO_USERS,
   ownerOf,
+  type ParsedUsers,
   type Token,
   type User,
   type Users,
@@ -24,11 +25,11 @@ export class UsersView implements Users {
   readonly tokens: Users['tokens']
   readonly groups: Users['groups']
   readonly tokensByName: ReadonlyMap<string, Token>
-  readonly stored: Users
+  readonly stored: ParsedUsers
   readonly statics: Users
   #tokensByOwner: ReadonlyMap<string, Token[]> | undefined
 
-  constructor(stored: Users, statics: Users = NO_USERS) {
+  constructor(stored: ParsedUsers, statics: Users = NO_USERS) {
     this.stored = stored
     this.statics = statics
     this.byName = new Map([...stored.byName, ...statics.byName])
