@@ -17,7 +17,7 @@ import { openStorage, readCluster } from '../maintenance/storage.ts'
 import { repairCluster, type RepairOptions } from '../repair/repair.ts'
 import { Rosters } from '../rosters.ts'
 import { clusterUsers } from './tool.ts'
-import { commitEdit, readVersion } from './versions.ts'
+import { commitEdit, type CommitParts, readVersion } from './versions.ts'
 
 const LIMITS = { limitMs: 3_600_000 }
 const first = (name: string) => ({ initialUsers: async () => adding(name)('') })
@@ -258,3 +258,22 @@ simTest(
     deepStrictEqual([await copy.answersTo('ada'), await cluster.answersTo('ada')], ['unauthenticated', 'ok'])
   },
 )
+
+simTest('a process that started before a take-over commits no change', 'a', async (cluster) => {
+  const storage = await openStorage(cluster.storage)
+  const { objects, host, backend } = storage
+  const { roster } = await readCluster(storage)
+  const rosters = new Rosters(backend.membership, roster)
+  const load: CommitParts['load'] = async (name) => {
+    // On ZooKeeper, the original and its copy share the roster that the take-over changes.
+    await rosters.change((next) => ({ ...next, takenOverAt: next.version }))
+    return readVersion(objects, rosters, name)
+  }
+  await rejects(
+    commitEdit({ ...host, objects, rosters, takenOverAt: roster.takenOverAt, load }, (text) =>
+      adding('ben')(text!),
+    ),
+    { code: 'failed-precondition', message: /has been taken over/ },
+  )
+  strictEqual((await rosters.read()).users, roster.users)
+})
