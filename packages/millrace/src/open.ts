@@ -289,7 +289,7 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
           isWanted: () => mayHaveUsers(users),
           async open(options) {
             const { openLogins } = await import('./access/logins.ts')
-            return openLogins({ host: nodeHost(), file: users, ...options })
+            return openLogins({ host: nodeHost(), stored: users, ...options })
           },
         },
   }

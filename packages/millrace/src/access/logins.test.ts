@@ -30,7 +30,7 @@ async function scene(text?: string) {
   const events: LoginEvent[] = []
   let changes = 0
   const open = () =>
-    openLogins({ host, file: FILE, onChange: () => changes++, onEvent: (event) => events.push(event) })
+    openLogins({ host, stored: FILE, onChange: () => changes++, onEvent: (event) => events.push(event) })
   return {
     open,
     logins: await open(),

@@ -36,7 +36,7 @@ export type LoginEvent =
 export interface LoginsOptions {
   readonly host: Host
   /** The editable users: the path of a users file, or another storage. */
-  readonly file: string | UserStorage
+  readonly stored: string | UserStorage
   /** Path of a file of read-only users, which hide editable users of the same names. */
   readonly staticFile?: string | undefined
   /** With a provider, authentication is required even if there are no users. */
@@ -44,7 +44,7 @@ export interface LoginsOptions {
   /** Called after each reload with the affected principals, so that their delegation tokens can be revoked. */
   readonly onChange?: (names: readonly string[]) => void
   readonly onEvent?: (event: LoginEvent) => void
-  /** The file appeared while the server was running. It is loaded like any other change. */
+  /** The users appeared while the server was running. They are loaded like any other change. */
   readonly isLate?: boolean
 }
 
@@ -69,12 +69,12 @@ class StoredLogins implements OpenLogins {
   #isAuthEnabled = false
 
   constructor(options: LoginsOptions) {
-    const { host, file, staticFile } = options
+    const { host, stored, staticFile } = options
     this.#options = options
     this.#isAuthEnabled = options.provider !== undefined
     this.#checks = new PasswordChecks(host, () => this.#users.byName)
     this.#sources = [
-      { part: 'stored', storage: typeof file === 'string' ? new FileUserStorage(host, file) : file },
+      { part: 'stored', storage: typeof stored === 'string' ? new FileUserStorage(host, stored) : stored },
     ]
     if (staticFile !== undefined)
       this.#sources.push({ part: 'statics', storage: new FileUserStorage(host, staticFile) })
@@ -85,7 +85,7 @@ class StoredLogins implements OpenLogins {
   }
 
   async open(): Promise<void> {
-    const { isLate, onEvent } = this.#options
+    const { isLate = false, onEvent } = this.#options
     try {
       for (const source of this.#sources) {
         const { storage } = source
@@ -93,9 +93,8 @@ class StoredLogins implements OpenLogins {
           onChange: (text: string | undefined) => this.#change(source, text),
           onFailure: (error: Error) => onEvent?.({ kind: 'users-failed', error }),
         }
-        if (isLate !== true) this.#use(source, await storage.open(listener))
-        else if (storage instanceof FileUserStorage) await storage.open(listener, { isLate })
-        else listener.onChange(await storage.open(listener))
+        const text = await storage.open(listener, { isLate })
+        if (!isLate) this.#use(source, text)
       }
     } catch (error) {
       this.close()

@@ -59,7 +59,7 @@ async function scene(t: TestContext, { groups = 'groups', isDown = false }: Opti
   const events: LoginEvent[] = []
   const logins = await openLogins({
     host,
-    file: '/users',
+    stored: '/users',
     provider,
     onEvent: (event) => events.push(event),
   })

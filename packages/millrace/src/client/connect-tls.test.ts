@@ -35,7 +35,7 @@ async function serve(t: TestContext, first: ServerTls | undefined, users?: strin
   const file = join(directory, 'users')
   if (users !== undefined) await writeFile(file, users)
   const logins: LoginSource = {
-    open: (options) => openLogins({ host: nodeHost(), file, ...options }),
+    open: (options) => openLogins({ host: nodeHost(), stored: file, ...options }),
   }
   let current = first
   const start = (controller: Address, segmentStore: Address): Promise<Server> => {

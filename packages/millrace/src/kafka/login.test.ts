@@ -67,7 +67,7 @@ async function serve(t: TestContext, users: Record<string, string> | undefined, 
           (logins = await openLogins({
             ...given,
             host,
-            file,
+            stored: file,
             provider,
             onEvent: (event) =>
               void (event.kind === 'refused' && refusals.push(`${event.user} ${event.reason}`)),

@@ -34,7 +34,7 @@ async function scene(stored: string, statics = '') {
   const audit: AuditEvent[] = []
   const logins = await openLogins({
     host,
-    file,
+    stored: file,
     staticFile,
     onChange: (names) => changed.push(...names),
   })

@@ -25,7 +25,6 @@ export class FileUserStorage implements UserStorage {
     this.name = path
   }
 
-  /** With `isLate`, the listener also gets the current text, or the failure to read it. */
   async open(
     listener: UserStorageListener,
     { isLate = false }: { isLate?: boolean } = {},

@@ -2,8 +2,11 @@
 export interface UserStorage {
   /** Names the storage in error messages. */
   readonly name: string
-  /** Resolves with the current text, or with undefined if there have never been users. Later versions go to the listener. */
-  open(listener: UserStorageListener): Promise<string | undefined>
+  /**
+   * Resolves with the current text, or with undefined if there have never been users. Later versions go to the listener.
+   * With `isLate`, the listener gets the current text instead, or the failure to read it.
+   */
+  open(listener: UserStorageListener, options?: { readonly isLate?: boolean }): Promise<string | undefined>
   /** Resolves when the listener has heard of all earlier changes. */
   refresh(): Promise<void>
   /**

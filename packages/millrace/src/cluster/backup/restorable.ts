@@ -70,8 +70,8 @@ async function ofCluster<T>(choice: BackupChoice, use: (backup: Restorable) => P
       lastMember,
       containers: cut.identity.containers,
       format,
-      // The manifest decides, because losing an object must not turn authentication off.
       users: manifest.users?.text,
+      // The manifest decides, because losing an object must not turn authentication off.
       hasAuthentication:
         manifest.users !== undefined || manifest.objects.some(({ name }) => name === LOCKED_NAME),
       archive: { objects, chunks: manifest.chunks },

@@ -36,7 +36,7 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
           controller: any,
           segmentStore: any,
           http: { address: any, origins: [] },
-          logins: { open: (given) => openLogins({ host, file: `${root}/users`, ...given }) },
+          logins: { open: (given) => openLogins({ host, stored: `${root}/users`, ...given }) },
         },
         cluster: { backend: 'archive', peer: any, name, lingerMs: 600_000 },
       }),

@@ -40,7 +40,7 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
           segmentStore: any,
           http: { address: any, origins: [] },
           tls: () => serverTls,
-          logins: { open: (given) => openLogins({ host, file: `${root}/users`, ...given }) },
+          logins: { open: (given) => openLogins({ host, stored: `${root}/users`, ...given }) },
         },
         cluster: { backend: 'archive', peer: any, name, lingerMs: name === 'a' ? 600_000 : 0 },
       }),

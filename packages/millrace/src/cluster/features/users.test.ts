@@ -37,7 +37,7 @@ class UsersFiles {
     const { host } = world.node(name)
     const isWanted = (): boolean => this.#holders.has(name)
     return {
-      listen: { logins: { isWanted, open: (given) => openLogins({ host, file: 'etc/users', ...given }) } },
+      listen: { logins: { isWanted, open: (given) => openLogins({ host, stored: 'etc/users', ...given }) } },
     }
   }
 
@@ -181,7 +181,7 @@ test('cluster: removing a stored user revokes its delegation tokens within 3 s, 
           logins: {
             initialUsers: async () => `${ALICE_LINES}\n${BOB_LINES}`,
             open: ({ storage, ...given }) =>
-              openLogins({ host: world.node(name).host, file: storage!, ...given }),
+              openLogins({ host: world.node(name).host, stored: storage!, ...given }),
           },
         },
       }),

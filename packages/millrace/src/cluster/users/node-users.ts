@@ -108,9 +108,14 @@ export class NodeUsers implements UserStorage {
     )
   }
 
-  async open(listener: UserStorageListener): Promise<string | undefined> {
+  async open(
+    listener: UserStorageListener,
+    { isLate = false }: { isLate?: boolean } = {},
+  ): Promise<string | undefined> {
     this.#listener = listener
-    return this.#text
+    if (!isLate) return this.#text
+    listener.onChange(this.#text)
+    return undefined
   }
 
   close(): void {

@@ -56,12 +56,12 @@ export const GRPC_METHODS: readonly GrpcMethod[] = [...PRAVEGA_METHODS, ...ADMIN
 
 /** Bounds the time and memory of parsing, as `PARTS_MAX` does for protobuf. */
 const ADMIN_REQUEST_BYTES_MAX = 128 * 1024
-/** A schema of 1 MiB, with its quotes escaped. */
-const SCHEMA_REQUEST_BYTES_MAX = 2 * 1024 * 1024
+/** A schema of 1 MiB, with its quotes escaped, or an imported users file. */
+const LARGE_REQUEST_BYTES_MAX = 2 * 1024 * 1024
 
 function decodeAdminRequest(rpc: AdminRpcName, bytes: Buffer): object {
   try {
-    const bytesMax = CALLS[rpc].large === 'request' ? SCHEMA_REQUEST_BYTES_MAX : ADMIN_REQUEST_BYTES_MAX
+    const bytesMax = CALLS[rpc].large === 'request' ? LARGE_REQUEST_BYTES_MAX : ADMIN_REQUEST_BYTES_MAX
     if (bytes.length > bytesMax) throw new Error(`it exceeds ${bytesMax} bytes`)
     const request = JSON.parse(bytes.toString(), (key, value: unknown) => {
       // The calls between nodes and the stored records give these names a meaning.

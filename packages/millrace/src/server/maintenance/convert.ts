@@ -134,7 +134,7 @@ async function move(parts: Parts): Promise<Moved> {
   const target = { disk: host.disk, directory }
   if ((await backend.membership.read()) !== undefined) throw takenError(parts)
   // Fails before the long steps. The users can still change until the directory is locked.
-  await readUsers(parts)
+  await readServerUsers(parts)
   await archiveAll(parts)
   const lock = await host.disk.lock(directory, HOLDER)
   try {
@@ -164,7 +164,7 @@ async function move(parts: Parts): Promise<Moved> {
     const written = new Set((await backend.journals.list()).map(memberOfFile))
     for (const one of written) if (one <= member) await backend.journals.fence(one)
     const { containers, version: format } = identity
-    const text = await readUsers(parts)
+    const text = await readServerUsers(parts)
     const users = text === undefined ? undefined : firstVersion(text, host.random.bytes(8).toString('hex'))
     if (users !== undefined) await createVersion(objects, users)
     const moved: Moved = {
@@ -184,7 +184,7 @@ async function move(parts: Parts): Promise<Moved> {
   }
 }
 
-async function readUsers({ host, directory, users }: Parts): Promise<string | undefined> {
+async function readServerUsers({ host, directory, users }: Parts): Promise<string | undefined> {
   const path = users ?? `${directory}/${USERS_NAME}`
   const text = await new FileUserStorage(host, path).read()
   if (text !== undefined) parseUsers(text, path)

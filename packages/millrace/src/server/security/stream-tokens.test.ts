@@ -62,7 +62,7 @@ function withSetup(
             transport: 'local',
             logins: {
               open: async (given) =>
-                (logins = await openLogins({ host, file: 'data/users', provider, ...given })),
+                (logins = await openLogins({ host, stored: 'data/users', provider, ...given })),
             },
           },
         })
@@ -310,7 +310,7 @@ test('session tokens: last 12 hours or as long as an OIDC token, and survive a r
     const tokens = (): StreamTokens => new StreamTokens(clock, Promise.resolve(secret))
     const user = { name: 'ada', subject: '1', groups: ['ops'], untilMs: host.clock.now() + 3_600_000 }
     const provider = { find: async () => user, close: () => undefined }
-    const logins = await openLogins({ host, file: 'users', provider })
+    const logins = await openLogins({ host, stored: 'users', provider })
     const identity = (await logins.identify('Bearer a.b.c', undefined))!
     const sessions = [identity, { ...identity, untilMs: undefined }].map((one) =>
       tokens().openSession(one, undefined),

@@ -53,7 +53,7 @@ export class UsersCluster extends SimCluster {
       if (this.servers.has(name)) continue
       const host = hostOf(this.world, name)
       const open: LoginSource['open'] = ({ storage, ...given }) =>
-        openLogins({ host, file: storage!, ...given })
+        openLogins({ host, stored: storage!, ...given })
       await this.start(name, { listen: { logins: { isWanted: () => false, open, ...own } } })
     }
   }

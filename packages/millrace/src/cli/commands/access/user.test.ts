@@ -30,7 +30,7 @@ function inFolder(scenario: (run: Run, file: string) => Promise<void>): () => Pr
 
 /** The principal that this header authenticates as, and its permission on the resource. */
 async function whoIs(file: string, header: string, resource = 'prn::/'): Promise<string> {
-  const logins = await openLogins({ host: nodeHost(), file })
+  const logins = await openLogins({ host: nodeHost(), stored: file })
   try {
     const identity = await logins.identify(header, undefined)
     return `${identity?.name} ${identity?.permissionOn(resource)}`

@@ -136,7 +136,7 @@ async function clusterToServer(common: RestoreOptions, options: Options): Promis
   const { restoreToServer } = await import('../../../server/maintenance/restore.ts')
   const { data, insecure: isInsecure } = options
   const archive = archiveOf(options)
-  const text = options.users === undefined ? undefined : await readUsers(options.users)
+  const text = options.users === undefined ? undefined : await readReplacementUsers(options.users)
   const restored = await restoreToServer({ ...common, to: data, archive, users: text, isInsecure })
   const users = restored.hasAuthentication ? `${data}/users` : null
   const lines = [users === null ? noUsers(data) : `Authentication is on, with the users in ${users}.`]
@@ -148,7 +148,7 @@ async function clusterToServer(common: RestoreOptions, options: Options): Promis
   return { ...restored, fields: { data, users, archive }, lines: [...lines, ...howToStart(data, archive)] }
 }
 
-async function readUsers(path: string): Promise<string> {
+async function readReplacementUsers(path: string): Promise<string> {
   if (!existsSync(path))
     throw new CommandError(Exit.notFound, `Users file ${path} not found. Nothing was restored`)
   const { parseUsers } = await import('../../../access/users.ts')

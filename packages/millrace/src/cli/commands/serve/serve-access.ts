@@ -63,7 +63,14 @@ export async function openAccess(options: {
       audit?.add({ who, from, call: 'login', resource, outcome: 'refused' })
     }
     const provider = await openProvider(config, log)
-    return openLogins({ host: nodeHost(), file: storage ?? file, staticFile, provider, onEvent, ...opening })
+    return openLogins({
+      host: nodeHost(),
+      stored: storage ?? file,
+      staticFile,
+      provider,
+      onEvent,
+      ...opening,
+    })
   }
   const isWanted = (): boolean =>
     (staticFile ?? config.oidcIssuer ?? config.auditLog) !== undefined || (!isNode && mayHaveUsers(file))

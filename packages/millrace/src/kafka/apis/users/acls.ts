@@ -15,7 +15,7 @@ import { streamOfTopic, type Topic } from '../../../protocol/kafka/topics.ts'
 import type { Outcome } from '../admin/outcome.ts'
 import type { Call, Handlers, Reply } from '../call.ts'
 import { aclOf, type Binding, bindingsOf, distinct, fieldsOf, matcherOf, USER_PREFIX } from './bindings.ts'
-import { attempt, changeUsers, type Draft, failureOf, requireAdministrator, requireUsers } from './change.ts'
+import { attempt, changeUsers, type Draft, failureOf, admitUsersRequest, requireUsers } from './change.ts'
 
 /** Bounds the response to DeleteAcls, in which every filter can match every ACL. */
 const MATCHES_MAX = 100_000
@@ -38,7 +38,7 @@ export const ACL_APIS: Handlers = {
   async CreateAcls({ creations }, call) {
     const { scope, broker, session } = call
     try {
-      requireAdministrator(call, creations.length)
+      admitUsersRequest(call, creations.length)
       const topics = [...(await broker.topics.describe(scope)).values()]
       const byStored = new Map(topics.map((topic) => [streamOfTopic(topic.name), topic]))
       const checked = creations.map((one) =>
@@ -59,7 +59,7 @@ export const ACL_APIS: Handlers = {
 
   async DeleteAcls({ filters }, call) {
     try {
-      requireAdministrator(call, filters.length)
+      admitUsersRequest(call, filters.length)
       return await changeUsers(call, (draft) => deleteAcls(call, draft, filters))
     } catch (error) {
       const failure = failureOf(call, error)

@@ -42,7 +42,7 @@ export function requireUsers(call: Call): void {
 }
 
 /** Call before any work on the request's items. */
-export function requireAdministrator(call: Call, items: number): UsersView {
+export function admitUsersRequest(call: Call, items: number): UsersView {
   const { backend, caller } = call.session
   requireUsers(call)
   call.require('otherUsers')

@@ -10,7 +10,7 @@ import {
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import type { Handlers } from '../call.ts'
-import { attempt, changeUsers, DONE, type Draft, failureOf, requireAdministrator } from './change.ts'
+import { attempt, changeUsers, DONE, type Draft, failureOf, admitUsersRequest } from './change.ts'
 
 type Alteration = RequestOf<'AlterUserScramCredentials'>['deletions' | 'upsertions'][number]
 type Upsertion = RequestOf<'AlterUserScramCredentials'>['upsertions'][number]
@@ -21,7 +21,7 @@ export const SCRAM_APIS: Handlers = {
 
   DescribeUserScramCredentials: async ({ users }, call) =>
     attempt(call, () => {
-      const { byName } = requireAdministrator(call, users?.length ?? 0)
+      const { byName } = admitUsersRequest(call, users?.length ?? 0)
       const asked = users?.length ? users : [...byName.values()].filter(({ scram }) => scram !== undefined)
       const results = asked.map(({ name: user }) => {
         const credentials = byName.get(user)?.scram?.credentials
@@ -43,7 +43,7 @@ export const SCRAM_APIS: Handlers = {
   async AlterUserScramCredentials({ deletions, upsertions }, call) {
     const byUser = [...Map.groupBy([...deletions, ...upsertions], ({ name }) => name)]
     try {
-      requireAdministrator(call, deletions.length + upsertions.length)
+      admitUsersRequest(call, deletions.length + upsertions.length)
       return await changeUsers(call, (draft) => ({
         results: byUser.map(([user, own]) => ({ user, ...attempt(call, () => alter(draft, user, own)) })),
       }))

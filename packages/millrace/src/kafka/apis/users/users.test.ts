@@ -87,7 +87,9 @@ async function serve(t: TestContext) {
       transport: 'local',
       kafka: { address },
       http: { address, origins: [] },
-      logins: { open: async (given) => (logins = await openLogins({ ...given, host, file, staticFile })) },
+      logins: {
+        open: async (given) => (logins = await openLogins({ ...given, host, stored: file, staticFile })),
+      },
     },
   })
   t.after(() => server.close().then(() => rm(data, { recursive: true })))
