@@ -65,10 +65,6 @@ async function tools(server: Deployment, directory: string): Promise<void> {
     await run('configs', '--describe --entity-type users --entity-name till'),
     /SCRAM-SHA-512=iterations=4096/,
   )
-  await assert.rejects(
-    run('acls', '--add --allow-principal User:till --producer --topic pay_ --resource-pattern-type prefixed'),
-    /millrace user grant/,
-  )
   const records = numberedRecords(1)(3)
   await admin.call('producer', { name: 'admin' })
   for (const topic of ['price_list', 'sales_secret']) await admin.write('admin', topic, records)

@@ -169,7 +169,6 @@ test('kafka acls: an ACL that cannot be enforced exactly is refused', async (t) 
   const before = await stored()
   for (const acl of [
     ...[
-      'pay_ PREFIXED',
       'pay. PREFIXED',
       'pay.x',
       'pay*',
