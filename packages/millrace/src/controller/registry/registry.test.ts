@@ -153,3 +153,16 @@ test('registry: it grows only with memory, and up to its limits', async () => {
   for (let nth = 0; nth < 16; nth++) await service.registerSchema(large(nth))
   await rejects(service.registerSchema(large(16)), /Delete some permanently/)
 })
+
+test('registry: a call checks the rights only on the subjects that it touches', async () => {
+  await using fixture = await givenScope()
+  const { service } = fixture
+  for (const name of ['a', 'b', 'c']) await service.registerSchema(avro(name, `pay.${name}-value`))
+  const asked = new Set<string>()
+  const permissionOn = (resource: string): 'read' => {
+    asked.add(resource)
+    return 'read'
+  }
+  await service.getSchema({ ...shop, id: 2 }, { identity: { name: 'ann', hasAcls: true, permissionOn } })
+  deepStrictEqual([...asked], ['prn::/scope:shop/stream:pay.b'])
+})

@@ -1,6 +1,6 @@
 /** The calls of the schema registry. They behave as Confluent's Schema Registry does, and use its error codes. */
-import { subjectResource } from '../../protocol/access/call-rights.ts'
-import { type FindSpelling, withSpellings } from '../../protocol/access/spellings.ts'
+import type { Permission } from '../../protocol/access/resources.ts'
+import type { FindSpelling } from '../../protocol/access/spellings.ts'
 import { createHash } from 'node:crypto'
 import {
   type RegistryRpcName,
@@ -66,7 +66,7 @@ export class Registry implements RegistryService {
     const { subject, id: givenId, version: givenVersion } = request
     checkId(givenId)
     checkVersion(givenVersion)
-    return this.#change(request, call, async (view) => {
+    return this.#change(request, call, 'write', async (view) => {
       const { catalog } = view
       const { record: parsed, resolved } = await this.#parse(view, request, givenId !== undefined)
       const record = givenId === undefined ? parsed : importedRecord(catalog, request, parsed)
@@ -148,25 +148,27 @@ export class Registry implements RegistryService {
 
   async getSchema(request: Request<'getSchema'>, call?: CallContext): Response<'getSchema'> {
     const { scope, id, guid, subject, version = -1, deleted } = request
-    const view = await this.#read(request, call)
+    checkSubject(subject)
+    // A version that the caller's subjects refer to needs no right on its own subject.
+    const view = await this.#read({ scope }, call)
     const all = view.catalog.versions()
     let found: VersionInfo | undefined
     if (id !== undefined || guid !== undefined || subject === undefined) {
-      const versions = view.visible(
+      const versions = await view.visible(
         all.filter((one) => (id === undefined ? one.guid === guid : one.id === id)),
       )
       found = versions.findLast(isLive) ?? versions.at(-1)
       if (found === undefined)
         throw registryError(40403, `Schema ${String(id ?? guid).slice(0, 40)} not found in scope ${scope}`)
-    } else if (view.sees(subject)) found = view.version(subject, version, deleted)
-    else found = view.visible(view.catalog.versions(subject).filter((one) => one.version === version))[0]
+    } else if (await view.sees(subject)) found = view.version(subject, version, deleted)
+    else [found] = await view.visible(view.catalog.versions(subject).filter((one) => one.version === version))
     if (found === undefined)
       throw new ControllerError(
         'permission-denied',
         `Permission denied: user "${call?.identity?.name}" needs \`read\` or \`write\` for subject '${subject}'`,
       )
-    const usedBy = view.visible(all.filter((one) => one.id === found.id))
-    const referrers = view.referrersOf(found).filter((one) => isLive(one) && view.sees(one.subject))
+    const usedBy = await view.visible(all.filter((one) => one.id === found.id))
+    const referrers = await view.own(view.referrersOf(found).filter(isLive))
     const loaded = await view.load(found)
     const format =
       request.serialized === true ? 'serialized' : request.inlined === true ? 'inlined' : undefined
@@ -182,7 +184,7 @@ export class Registry implements RegistryService {
     const versions =
       tag !== undefined && tag === request.unlessTag ? [] : view.catalog.versions(request.subject)
     return {
-      versions: versions.filter((one) => (request.deleted === true || isLive(one)) && view.sees(one.subject)),
+      versions: await view.own(versions.filter((one) => request.deleted === true || isLive(one))),
       ...(tag === undefined ? {} : { tag }),
     }
   }
@@ -193,6 +195,7 @@ export class Registry implements RegistryService {
   ): Response<'getStreamSchemas'> {
     const view = await this.#read({ scope: request.scope }, call)
     const live = view.catalog.versions(subjectOf(request.stream)).filter(isLive).reverse()
+    await view.require('describe', live[0]?.subject)
     const tag = guidOf(live)
     if (tag === request.unlessTag) return { tag }
     const versions = []
@@ -203,7 +206,7 @@ export class Registry implements RegistryService {
   deleteSchemas(request: Request<'deleteSchemas'>, call?: CallContext): Response<'deleteSchemas'> {
     const { subject, version } = request
     const isHard = request.permanent === true
-    return this.#change(request, call, async (view) => {
+    return this.#change(request, call, 'update', async (view) => {
       const { catalog } = view
       const named =
         version === undefined
@@ -246,7 +249,7 @@ export class Registry implements RegistryService {
     call?: CallContext,
   ): Response<'updateSchemaSettings'> {
     const { subject, mode } = request
-    return this.#change(request, call, async (view) => {
+    return this.#change(request, call, 'update', async (view) => {
       const { catalog } = view
       const { own, effective } = view.settings(subject)
       const settings = changedSettings(own, request)
@@ -270,24 +273,26 @@ export class Registry implements RegistryService {
 
   async #read({ scope, subject }: Named, call: CallContext | undefined): Promise<View> {
     checkSubject(subject)
-    return this.#view(await this.catalogs.read(await this.#openScope(scope)), scope, call)
-  }
-
-  async #view(catalog: View['catalog'], scope: string, { identity }: CallContext = {}): Promise<View> {
-    if (identity?.hasAcls !== true) return new View(catalog, scope, identity)
-    const resources = Array.from(catalog.subjects.values(), ({ subject }) => subjectResource(scope, subject))
-    return new View(catalog, scope, await withSpellings(this.#findSpelling, identity, resources))
+    const catalog = await this.catalogs.read(await this.#openScope(scope))
+    const view = new View(catalog, scope, call?.identity, this.#findSpelling)
+    await view.require('describe', subject)
+    return view
   }
 
   async #change<T>(
     { scope, subject }: Named,
     call: CallContext | undefined,
+    permission: Permission,
     work: (view: View) => Promise<T>,
   ): Promise<T> {
     checkSubject(subject)
     const open = scope === SYSTEM_SCOPE ? undefined : await this.#openScope(scope)
     if (open === undefined) throw registryError(404, `Scope ${scope} does not exist`)
-    return this.catalogs.change(open, async (catalog) => work(await this.#view(catalog, scope, call)))
+    return this.catalogs.change(open, async (catalog) => {
+      const view = new View(catalog, scope, call?.identity, this.#findSpelling)
+      await view.require(permission, subject)
+      return work(view)
+    })
   }
 
   async #parse(
@@ -297,7 +302,7 @@ export class Registry implements RegistryService {
   ): Promise<{ record: SchemaRecord; resolved: ResolvedSchema }> {
     const given = schemaOf(request)
     const { schemaType } = given
-    const references = view.pin(given, mayReferToDeleted)
+    const references = await view.pin(given, mayReferToDeleted)
     const { imports } = await view.resolve({ ...given, references })
     const importBytes = imports.reduce((sum, one) => sum + Buffer.byteLength(one.schema), 0)
     if (given.schema.length + importBytes > RESOLVED_BYTES_MAX)

@@ -1,7 +1,12 @@
 /** What one caller sees of a registry: versions, their imports, and settings. */
-import type { Identity } from '../../protocol/access/identity.ts'
+import { type Identity, isAllowed } from '../../protocol/access/identity.ts'
 import { subjectResource } from '../../protocol/access/call-rights.ts'
+import { MissingRightError } from '../../protocol/access/refusal.ts'
+import type { Permission } from '../../protocol/access/resources.ts'
+import { right } from '../../protocol/access/rights.ts'
+import { type FindSpelling, withSpellings } from '../../protocol/access/spellings.ts'
 import {
+  ownerOfSubject,
   REFERENCES_MAX,
   type SchemaSettingsInfo,
   type VersionInfo,
@@ -24,38 +29,76 @@ export class View {
   readonly catalog: Catalog
   readonly #scope: string
   readonly #identity: Identity | undefined
+  readonly #findSpelling: FindSpelling
   readonly #seen = new Map<string, boolean>()
 
-  constructor(catalog: Catalog, scope: string, identity: Identity | undefined) {
+  constructor(catalog: Catalog, scope: string, identity: Identity | undefined, findSpelling: FindSpelling) {
     this.catalog = catalog
     this.#scope = scope
     this.#identity = identity
+    this.#findSpelling = findSpelling
+  }
+
+  /** Completes the check of the call's rights, which cannot know the spelling of a subject that has no stream. */
+  async require(permission: Permission, subject: string | undefined): Promise<void> {
+    const identity = this.#identity
+    if (
+      identity?.hasAcls === true &&
+      subject !== undefined &&
+      !(await this.#has(identity, permission, subject))
+    )
+      throw new MissingRightError(identity, right(permission, subjectResource(this.#scope, subject)))
   }
 
   /** Whether the caller has a right on the subject. */
-  sees(subject: string): boolean {
+  async sees(subject: string): Promise<boolean> {
     if (this.#identity === undefined) return true
-    if (!this.#seen.has(subject)) {
-      const resource = subjectResource(this.#scope, subject)
-      this.#seen.set(subject, resource !== undefined && this.#identity.permissionOn(resource) !== undefined)
-    }
+    if (!this.#seen.has(subject))
+      this.#seen.set(subject, await this.#has(this.#identity, 'describe', subject))
     return this.#seen.get(subject)!
   }
 
+  /** Kafka's ACLs apply to the spelling of the stream, or else of the stored subject, or else of the request. */
+  async #has(identity: Identity, permission: Permission, subject: string): Promise<boolean> {
+    const resource = subjectResource(this.#scope, subject)
+    if (resource === undefined) return false
+    const find: FindSpelling = async (name) =>
+      (await this.#findSpelling(name)) ?? {
+        spelling: ownerOfSubject(this.catalog.subjects.get(keyOfSubject(subject))?.subject ?? subject)?.topic,
+      }
+    return isAllowed(await withSpellings(find, identity, [resource]), { resource, permission })
+  }
+
+  /** The versions of the caller's subjects. */
+  async own(versions: readonly VersionInfo[]): Promise<readonly VersionInfo[]> {
+    return this.#identity === undefined ? versions : filter(versions, ({ subject }) => this.sees(subject))
+  }
+
   /** The versions of the caller's subjects. If there are none, the versions that its subjects refer to. */
-  visible(versions: readonly VersionInfo[]): readonly VersionInfo[] {
-    const own = versions.filter(({ subject }) => this.sees(subject))
+  async visible(versions: readonly VersionInfo[]): Promise<readonly VersionInfo[]> {
+    const own = await this.own(versions)
     if (own.length > 0 || versions.length === 0) return own
     const nameOf = ({ subject, version }: VersionInfo | SchemaReference): string =>
       `${version} ${keyOfSubject(subject)}`
-    const all = this.catalog.versions()
-    const byName = new Map(all.map((one) => [nameOf(one), one]))
-    // A set also iterates over what is added meanwhile.
-    const reached = new Set(all.filter(({ subject }) => this.sees(subject)))
-    for (const { id } of reached)
-      for (const reference of this.catalog.schemas.get(id)!.references)
-        reached.add(byName.get(nameOf(reference))!)
-    return versions.filter((one) => reached.has(byName.get(nameOf(one))!))
+    const { catalog } = this
+    const references = Map.groupBy(
+      catalog
+        .versions()
+        .flatMap((from) => catalog.schemas.get(from.id)!.references.map((to) => ({ from, to }))),
+      ({ to }) => nameOf(to),
+    )
+    const reached = new Map<string, boolean>()
+    // It follows references backwards, because `sees` may have to look up a stream for each subject.
+    const isReached = async (version: VersionInfo): Promise<boolean> => {
+      const name = nameOf(version)
+      if (!reached.has(name)) {
+        reached.set(name, await this.sees(version.subject))
+        for (const { from } of references.get(name) ?? [])
+          if (!reached.get(name)) reached.set(name, await isReached(from))
+      }
+      return reached.get(name)!
+    }
+    return filter(versions, isReached)
   }
 
   /** Rejects if there are none. */
@@ -86,18 +129,22 @@ export class View {
   }
 
   /** Checks the references of a new schema, and replaces -1 by the latest version. `deleted` allows soft-deleted ones. */
-  pin({ schemaType, references }: Schema, deleted: boolean): SchemaReference[] {
-    return references.map(({ name, subject, version }) => {
+  async pin({ schemaType, references }: Schema, deleted: boolean): Promise<SchemaReference[]> {
+    const pinned = []
+    for (const { name, subject, version } of references) {
       const usable = this.catalog
         .versions(subject)
         .filter((one) => isLive(one) || (deleted && version !== -1))
-      const target = this.visible(usable.filter((one) => version === -1 || one.version === version)).at(-1)
+      const target = (
+        await this.visible(usable.filter((one) => version === -1 || one.version === version))
+      ).at(-1)
       if (target?.schemaType !== schemaType)
         throw invalidSchema(
           `the reference '${name}' needs a ${schemaType} schema as version ${version} of '${subject}'`,
         )
-      return { name, subject: target.subject, version: target.version }
-    })
+      pinned.push({ name, subject: target.subject, version: target.version })
+    }
+    return pinned
   }
 
   /** Of two imports with one name, the schema's own reference wins, and otherwise the first. */
@@ -134,4 +181,10 @@ export class View {
     const what = subject === undefined ? `The registry of scope ${this.#scope}` : `Subject '${subject}'`
     if (mode.startsWith('READONLY')) throw registryError(42205, `${what} is in the mode ${mode}`)
   }
+}
+
+async function filter<T>(items: readonly T[], keeps: (item: T) => Promise<boolean>): Promise<T[]> {
+  const kept = []
+  for (const item of items) if (await keeps(item)) kept.push(item)
+  return kept
 }

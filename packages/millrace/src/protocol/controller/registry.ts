@@ -150,7 +150,9 @@ export interface RegistryService {
 export type RegistryRpcName = keyof RegistryService
 
 /** The stream that a subject belongs to, by Confluent's `TopicNameStrategy`, and the rest of its name. */
-export function ownerOfSubject(subject: string): { stream: string; suffix: string } | undefined {
+export function ownerOfSubject(
+  subject: string,
+): { topic: string; stream: string; suffix: string } | undefined {
   const [, topic, suffix] = /^([\w.-]{1,250})(-value|-key)$/.exec(subject) ?? []
-  return topic === undefined ? undefined : { stream: topic.replaceAll('_', '.'), suffix: suffix! }
+  return topic === undefined ? undefined : { topic, stream: topic.replaceAll('_', '.'), suffix: suffix! }
 }
