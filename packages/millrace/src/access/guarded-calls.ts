@@ -105,6 +105,14 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       const holder = `${identity.name} ${remoteAddress?.host ?? ''}`
       const asked = streamOfToken(rpc, request)
       if (isTable(asked.stream)) await requireScope(service, asked.scope)
+      // A stream that was missing at the check may have been created since, in the other spelling.
+      if (identity.hasAcls === true)
+        identity = await withSpellings(
+          spellingsIn(service),
+          identity,
+          [streamResource(asked.scope, asked.stream)],
+          { forToken: true },
+        )
       const right = rightInToken(rpc, asked, identity)
       return {
         ...response,
@@ -123,8 +131,9 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
         }),
       }
     } catch (error) {
+      if (error instanceof MissingRightError) audit('refused')
       // The operation continues after the client cancels, so it may still succeed.
-      if (isAudited) audit(context.signal?.aborted === true ? 'unknown' : 'failed')
+      else if (isAudited) audit(context.signal?.aborted === true ? 'unknown' : 'failed')
       throw error
     }
   })
