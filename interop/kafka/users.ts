@@ -65,9 +65,13 @@ async function tools(server: Deployment, directory: string): Promise<void> {
     await run('configs', '--describe --entity-type users --entity-name till'),
     /SCRAM-SHA-512=iterations=4096/,
   )
+  await run(
+    'acls',
+    '--add --allow-principal User:till --producer --topic pay_ --resource-pattern-type prefixed',
+  )
   const records = numberedRecords(1)(3)
   await admin.call('producer', { name: 'admin' })
-  for (const topic of ['price_list', 'sales_secret']) await admin.write('admin', topic, records)
+  for (const topic of ['price_list', 'sales_secret', 'pay.x']) await admin.write('admin', topic, records)
 
   await using till = await Program.start(JAVA, last, javaLogin(TILL))
   await till.call('producer', { name: 'till' })
@@ -103,8 +107,10 @@ async function tools(server: Deployment, directory: string): Promise<void> {
   await assert.rejects(stream('sales_us').create(), DENIED)
   await stream('sales.us').write('new')
   await writeByPravega('sales.eu')
+  await till.write('till', 'pay_eu', records)
+  await writeByPravega('pay_eu')
   assert.deepEqual([await http('POST', 'sales.eu'), await http('GET', 'price_list')], [200, 200])
-  for (const topic of ['price_list', 'sales_secret', 'salesroom']) {
+  for (const topic of ['price_list', 'sales_secret', 'salesroom', 'pay.x']) {
     await assert.rejects(kcat(last, ['-P', '-t', topic, ...flags], 'no\n'), /authorization failed/)
     await assert.rejects(stream(topic).write('no'), DENIED)
     // A writer throws its refusal again when it closes, which Java reports as self-suppression.

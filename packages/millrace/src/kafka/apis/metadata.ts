@@ -1,4 +1,5 @@
 /** The APIs by which clients find brokers, leaders and coordinators. */
+import { streamResource } from '../../protocol/access/resources.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
@@ -35,8 +36,10 @@ export const METADATA_APIS: Handlers = {
       call.requireOnStream(name, topic?.stream)
       if (topic !== undefined) return topic
       const stored = found.get(streamOfTopic(name))
-      if (stored?.isUnspelled && call.mayReadOrWrite(name) && call.mayReadOrWrite(stored.name))
+      if (stored?.isUnspelled && call.mayReadOrWrite(name) && call.mayReadOrWrite(stored.name)) {
+        if (changesRights(call, stored, name)) throw collision(name)
         return (await broker.topics.spell(stored, name)) ?? Promise.reject(collision(name))
+      }
       if (!mayCreate || !call.may('newTopic', name)) throw unknownTopic(name)
       if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
       const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })
@@ -166,4 +169,12 @@ function replyOf(call: Call, topic: Topic): TopicReply {
     return { partitionIndex, leaderId, replicaNodes: [leaderId], isrNodes: [leaderId] }
   })
   return { name: topic.name, topicId: topic.id, partitions }
+}
+
+/** Whether some user's ACLs would give another permission on the topic if it had this spelling. */
+function changesRights({ session }: Call, { scope, stream, name }: Topic, spelling: string): boolean {
+  const resource = streamResource(scope, stream)!
+  return session.backend
+    .users()
+    .some((user) => user.permissionOn(resource, name) !== user.permissionOn(resource, spelling))
 }

@@ -50,6 +50,14 @@ test('kafka acls: an ACL with a dot gives nothing where the spelling is unknown'
   equal(permissionOnAnySpelling(alice, `${SHOP}/stream:pay.x`), 'write')
 })
 
+test('kafka acls: a group prefix with a dot covers no reader group, because those keep no spelling', () => {
+  const alice = identityOf(userWith('', 'ALLOW/ALL/GROUP/PREFIXED/my.', 'ALLOW/READ/GROUP/PREFIXED/my'))
+  deepStrictEqual(
+    [undefined, 'my_r', 'my.r'].map((id) => alice.permissionOn(`${SHOP}/reader-group:my.r`, id)),
+    ['read', 'read', 'update'],
+  )
+})
+
 test('kafka acls: a users file with an ACL that cannot be enforced is invalid', () => {
   for (const acl of ['DENY/READ/TOPIC/LITERAL/a', 'DENY/ALL/GROUP/LITERAL/%', 'DENY/ALL/GROUP/LITERAL/a/b'])
     throws(() => userWith('', acl), /line 1: Kafka ACL 1 is invalid/)

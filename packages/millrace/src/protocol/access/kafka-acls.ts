@@ -39,14 +39,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, Permission | null
 }
 
 /** Says why the ACL cannot be enforced exactly, and what to use instead. Undefined if it can. */
-export function aclProblem({
-  scope,
-  permission,
-  operation,
-  resource,
-  pattern,
-  name,
-}: Acl): string | undefined {
+export function aclProblem({ permission, operation, resource, pattern, name }: Acl): string | undefined {
   if (!Object.hasOwn(ALLOWED, resource))
     return `There are no ACLs on the resource type ${resource}. Use ${Object.keys(ALLOWED).join(', ')}`
   if (pattern !== 'LITERAL' && pattern !== 'PREFIXED') return 'The pattern type must be LITERAL or PREFIXED'
@@ -66,8 +59,6 @@ export function aclProblem({
   if (resource !== 'TOPIC' || isWildcard({ pattern, name })) return undefined
   if (name.includes('*'))
     return "'*' is a wildcard only as a whole literal name. Use a PREFIXED pattern without it"
-  if (pattern === 'PREFIXED' && name.includes('_'))
-    return `Cannot enforce the prefix ${name} exactly, because '_' and '.' are one character in the names of streams. Name each topic, or cover both spellings with: millrace user grant NAME PERMISSION '${scope}/${name.replace(/^_/, '.').replace(/\.$/, '_')}*'`
   return topicNameProblem(name)
 }
 
@@ -152,8 +143,8 @@ function aclsOn(acls: readonly Acl[], resource: string, spelling: string | undef
       return spelling === undefined || isDenial ? coversStored(acl, name) : covers(acl, spelling)
     if (acl.resource !== 'GROUP' || kind !== 'reader-group') return false
     if (spelling !== undefined) return covers(acl, spelling)
-    // A reader group keeps no spelling: `my_app` names the group `my.app`, but the prefix `my_` does not grant it.
-    return isDenial || acl.pattern === 'LITERAL' ? coversStored(acl, name) : covers(acl, name)
+    // A reader group keeps no spelling: `my_app` names the group `my.app`, but neither of the prefixes `my_` and `my.` is sure to.
+    return (isDenial || acl.pattern === 'LITERAL' || !/[._]/.test(acl.name)) && coversStored(acl, name)
   })
 }
 

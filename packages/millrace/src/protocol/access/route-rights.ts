@@ -227,7 +227,8 @@ const TABLE = {
   'GET /v1/scopes/:scopeName': scope('describe') as OfPath,
   'DELETE /v1/scopes/:scopeName': emptyScope as OfPath,
   'GET /v1/scopes/:scopeName/streams': scope('describe') as OfPath,
-  'POST /v1/scopes/:scopeName/streams': scope('update') as OfPath,
+  // An ACL can allow the name in the body, so the call decides. Its tags can exceed the size of an `in-body` request.
+  'POST /v1/scopes/:scopeName/streams': scope('describe') as OfPath,
   'GET /v1/scopes/:scopeName/streams/:streamName': stream('describe') as OfPath,
   'PUT /v1/scopes/:scopeName/streams/:streamName': stream('update') as OfPath,
   'DELETE /v1/scopes/:scopeName/streams/:streamName': stream('update') as OfPath,

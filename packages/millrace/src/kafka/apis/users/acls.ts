@@ -96,7 +96,7 @@ function conflictOf(acl: Acl, topics: ReadonlyMap<string, Topic>): string | unde
     const topic = topics.get(stored)
     if (topic === undefined || !coversStored(acl, stored)) continue
     const { name, alias } = topic
-    if (!covers(acl, name))
+    if (acl.permission === 'ALLOW' && !covers(acl, name))
       return `${acl.name} and the existing topic ${name} differ in '.' and '_', which are one character in the names of streams. Name each topic as it is spelled, or cover both spellings with 'millrace user grant'`
     if (alias !== undefined && !covers(acl, alias.topic) && (isLiteral || acl.permission === 'DENY'))
       return `${name} is an alias, and has the rights of its topics. Create the ACL for ${alias.topic}`
