@@ -125,7 +125,7 @@ for (const [name, attack] of Object.entries(ATTACKS))
           segmentStore: address,
           http: { address, origins: [] },
           kafka: { address },
-          logins: { open: (given) => open({ ...given, host, file, provider }) },
+          logins: { open: (given) => open({ ...given, host, stored: file, provider }) },
         },
       })
       // After the deadline for authentication, any attack has ended.
