@@ -177,11 +177,23 @@ groups:
         annotations:
           summary: The reader group {{ $labels.scope }}/{{ $labels.group }} is {{ $value | humanizeDuration }} behind. Check its readers or add more. Delete the group if it is abandoned.
       - alert: MillraceKafkaGroupLagging
-        expr: max without (instance) (millrace_kafka_group_lag_seconds) > 300
+        # The lag in time stays low while retention or compaction removes unread records. So the lag in records is
+        # also compared with what the topic got in 5 minutes, unless only transaction markers are unread.
+        # The stream's counter includes other protocols and mirrors. Kafka's includes topics without events.
+        expr: >-
+          max without (instance) (millrace_kafka_group_lag_seconds) > 300
+          or (
+            max without (instance) (millrace_kafka_group_lag_records) > ignoring (group) group_left
+            max without (stream) (
+              sum without (instance) (increase(millrace_kafka_written_records_total[5m]))
+              or label_replace(sum without (instance) (increase(millrace_stream_written_events_total[5m])), "topic", "$1", "stream", "(.+)")
+            )
+            and max without (instance) (max_over_time(millrace_kafka_group_lag_seconds[5m])) > 0
+          )
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The Kafka group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.scope }}/{{ $labels.topic }}. Check its consumers or add more. Delete the group if it is abandoned.
+          summary: The Kafka group {{ $labels.group }} is more than 5 minutes behind on {{ $labels.scope }}/{{ $labels.topic }}. Check its consumers or add more. Delete the group if it is abandoned.
       - alert: MillraceQuotaExceeded
         expr: max without (instance) (millrace_scope_used / millrace_scope_quota) > 1
         for: 5m

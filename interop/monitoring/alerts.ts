@@ -68,6 +68,13 @@ const HEALTHY: Series = {
   millrace_mirror_lag_seconds: '1x60',
   millrace_group_lag_seconds: '20x60',
   'millrace_kafka_group_lag_seconds{topic="orders",group="billing"}': '20x60',
+  'millrace_kafka_group_lag_records{topic="orders",group="billing"}': '400x60',
+  'millrace_kafka_written_records_total{topic="orders"}': '0+10x60',
+  'millrace_stream_written_events_total{stream="orders"}': '0+100x60',
+  // Only a transaction marker is unread.
+  'millrace_kafka_group_lag_seconds{topic="idle",group="billing"}': '0x60',
+  'millrace_kafka_group_lag_records{topic="idle",group="billing"}': '1x60',
+  'millrace_kafka_written_records_total{topic="idle"}': '5x60',
   millrace_scope_used: '90x60',
   millrace_scope_quota: '100x60',
   millrace_scope_guarantee_missed_seconds_total: '0+1x60',
@@ -152,9 +159,16 @@ export async function checkAlerts(promtool: string, directory: string): Promise<
       ? testOf([name], { ...BACKED_UP, ...series }, NEXT_DAY)
       : testOf([name], { ...HEALTHY, ...series }),
   )
+  const unreadIsDeleted = testOf(['MillraceKafkaGroupLagging'], {
+    ...HEALTHY,
+    'millrace_kafka_group_lag_records{topic="orders",group="billing"}': '0+100x60',
+  })
   const file = join(directory, 'alerts.test.json')
   const healthy = [testOf([], HEALTHY), testOf([], { ...HEALTHY, ...NODE }), testOf([], BACKED_UP, NEXT_DAY)]
-  writeFileSync(file, JSON.stringify({ rule_files: [RULES], tests: [...healthy, ...problems] }))
+  writeFileSync(
+    file,
+    JSON.stringify({ rule_files: [RULES], tests: [...healthy, ...problems, unreadIsDeleted] }),
+  )
   for (const args of [
     ['check', 'rules', RULES],
     ['test', 'rules', file],

@@ -134,7 +134,7 @@ export class Listing {
     return {
       problems: [
         this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
-        groups.flatMap((row): Problem[] | Problem => problemOfGroup(row) ?? []),
+        groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#peakRate(row)) ?? []),
       ].flatMap((some) => some.slice(0, PROBLEMS_MAX)),
       streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },
       groups: {
@@ -144,6 +144,10 @@ export class Listing {
           .map((row) => ({ ...row, resource: undefined, streams: row.streams.filter(maySeeStream) })),
       },
     }
+  }
+
+  #peakRate({ streams }: GroupRow): number {
+    return streams.reduce((sum, name) => sum + Math.max(0, ...(this.#streams.get(name)?.recent ?? [])), 0)
   }
 
   /** The visible rows, the highest rank first, and then by name. */

@@ -89,10 +89,18 @@ export function problemOfCluster(text: string): Problem {
   return make('cluster', `${summary}.`, `${remedy}.`)
 }
 
-export function problemOfGroup({ type, name, readers, job, lag, lagMs }: GroupActivity): Problem | undefined {
+/** `eventsPerSecond` is the highest recent write rate of the group's streams. */
+export function problemOfGroup(
+  { type, name, readers, job, lag, lagMs }: GroupActivity,
+  eventsPerSecond: number,
+): Problem | undefined {
   const isAbandoned = readers === 0 && job !== true
-  if (lag === 0 || lagMs === null || lagMs <= (isAbandoned ? 1 : 5) * MINUTE_MS) return undefined
-  const behind = `is ${showSpan(lagMs)} behind`
+  if (lag === 0 || !lagMs) return undefined
+  const limitMs = (isAbandoned ? 1 : 5) * MINUTE_MS
+  // Kafka's lag in records also counts those that retention or compaction has removed. Its lag in time does not.
+  const estimateMs = type === 'kafka' && eventsPerSecond > 0 ? (1000 * lag) / eventsPerSecond : 0
+  if (Math.max(lagMs, estimateMs) <= limitMs) return undefined
+  const behind = `is ${lagMs > limitMs ? showSpan(lagMs) : `${lag.toLocaleString('en')} events`} behind`
   const problem = isAbandoned
     ? warning(
         'group-without-readers',

@@ -7,6 +7,7 @@ import { UUID_ZERO } from '../../protocol/uuid.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { type Server, startServer } from '../server.ts'
+import { Listing } from './listing.ts'
 import { problemOfCluster, problemsOfServer } from './problems.ts'
 
 interface Setup {
@@ -122,5 +123,34 @@ test(
     )
     deepStrictEqual([severity, remedy], ['warning', 'Copy one users file to all nodes.'])
     strictEqual(problemOfCluster('b does not answer a at 10.0.0.2:1').severity, 'critical')
+  }),
+)
+
+test(
+  'activity: a Kafka group is reported although its oldest unread records are deleted',
+  withSetup(async ({ world }) => {
+    const name = 'shop/orders'
+    const group = (id: string, lag: number, lagMs: number) =>
+      ({
+        type: 'kafka',
+        name: `shop/${id}`,
+        resource: undefined,
+        streams: [name],
+        readers: 0,
+        lag,
+        lagMs,
+      }) as const
+    const lists = {
+      sizes: [[name, 40, 40, 0, 4, 1]],
+      rates: [{ name, writtenEvents: 1, writtenBytes: 10, readEvents: 0, readBytes: 0 }],
+      groups: [group('stopped', 76, 4000), group('restarting', 30, 4000), group('only-markers', 76, 0)],
+      costMs: 0,
+    } as const
+    const listing = await Listing.of(world.node('console').host.clock, [lists], undefined)
+    const { problems } = await listing.select({}, undefined)
+    deepStrictEqual(
+      problems.map(({ summary }) => summary),
+      ['The group shop/stopped has no reader, and is 76 events behind.'],
+    )
   }),
 )

@@ -277,7 +277,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('kafka_read_bytes_total', KAFKA_TOPIC, 'Bytes of those batches', (t) => t.readBytes),
     gauge('kafka_group_members', KAFKA_GROUP, 'Members of the group', (count) => count),
     gauge('kafka_group_lag_records', KAFKA_LAG, 'End offset minus committed offset, summed over the partitions that have a committed offset', (lag) => lag.records),
-    gauge('kafka_group_lag_seconds', KAFKA_LAG, 'Age of the oldest record after the committed offsets; 0 if there is none', (lag) => seconds(lag.ms)),
+    gauge('kafka_group_lag_seconds', KAFKA_LAG, 'Age of the oldest retained record after the committed offsets; 0 if there is none', (lag) => seconds(lag.ms)),
   ],
   Reporters: [
     counter('sent_exports_total', RECEIVER, 'Exports of metrics that were sent (--report)', (r) => r.sent),
