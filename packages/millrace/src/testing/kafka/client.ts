@@ -189,3 +189,14 @@ export function succeeded<T extends { readonly errorCode: number }>(response: T)
 function partitionOf(where: Where): Exclude<Where, string> {
   return typeof where === 'string' ? { topic: where, partition: 0 } : where
 }
+
+/** The filter that matches every ACL. */
+export const ANY_ACL = {
+  resourceTypeFilter: 1,
+  resourceNameFilter: null,
+  patternTypeFilter: 1,
+  principalFilter: null,
+  hostFilter: null,
+  operation: 1,
+  permissionType: 1,
+}

@@ -5,21 +5,12 @@ import type { Draft, RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { loginsWith, userLine } from '../../../testing/harness/users.ts'
 import { batchOf } from '../../../testing/kafka/batches.ts'
-import { type KafkaClient, succeeded } from '../../../testing/kafka/client.ts'
+import { ANY_ACL, type KafkaClient, succeeded } from '../../../testing/kafka/client.ts'
 import { withBroker } from '../../../testing/kafka/sim-broker.ts'
 
 type NewTopic = Draft<RequestOf<'CreateTopics'>['topics'][number]>
 
 const TOPIC = { resourceType: 2, resourceName: 'my_topic' }
-const ANY_ACL = {
-  resourceTypeFilter: 1,
-  resourceNameFilter: null,
-  patternTypeFilter: 1,
-  principalFilter: null,
-  hostFilter: null,
-  operation: 1,
-  permissionType: 1,
-}
 
 function configsOf(configs: Record<string, string | null>): { name: string; value: string | null }[] {
   return Object.entries(configs).map(([name, value]) => ({ name, value }))

@@ -10,18 +10,9 @@ import { nodeHost } from '../../../base/node/host.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { startServer } from '../../../server/server.ts'
 import { basic, userLine } from '../../../testing/harness/users.ts'
-import { KafkaClient, succeeded } from '../../../testing/kafka/client.ts'
+import { ANY_ACL as ANY, KafkaClient, succeeded } from '../../../testing/kafka/client.ts'
 import { fieldsOf } from './bindings.ts'
 
-const ANY = {
-  resourceTypeFilter: 1,
-  resourceNameFilter: null,
-  patternTypeFilter: 1,
-  principalFilter: null,
-  hostFilter: null,
-  operation: 1,
-  permissionType: 1,
-}
 const DENIED = Code.TOPIC_AUTHORIZATION_FAILED
 
 /** From text such as `alice ALLOW READ TOPIC pay PREFIXED`. */
