@@ -28,8 +28,13 @@ export function uuidOfHex(hex: string): string {
   return Buffer.from(hex, 'hex').toString('latin1')
 }
 
+/** Whether this is the text form, in either case. */
+export function isUuid(text: unknown): boolean {
+  return typeof text === 'string' && TEXT.test(text)
+}
+
 export function parseUuid(text: string): string {
-  if (!TEXT.test(text)) throw new ProtocolError('malformed', `Not a UUID: ${text.slice(0, 60)}`)
+  if (!isUuid(text)) throw new ProtocolError('malformed', `Not a UUID: ${text.slice(0, 60)}`)
   return uuidOfHex(text.replaceAll('-', ''))
 }
 

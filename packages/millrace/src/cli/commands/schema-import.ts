@@ -3,7 +3,11 @@ import { readFile } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { SchemaVersion } from '../../protocol/admin/schemas.ts'
-import type { CompatibilityLevel, SchemaSettingsChange } from '../../protocol/controller/registry.ts'
+import {
+  type CompatibilityLevel,
+  isEmpty,
+  type SchemaSettingsChange,
+} from '../../protocol/controller/registry.ts'
 import { parseRegistryError } from '../../protocol/controller/rejection.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { CommandError, Exit } from '../exit.ts'
@@ -123,11 +127,6 @@ function referencesFirst(versions: readonly Version[]): Version[] {
     .toSorted((a, b) => a.id - b.id)
     .map(keyOf)
     .flatMap(take)
-}
-
-/** Confluent's registry can return rules and metadata whose lists are all empty. */
-function isEmpty(lists: object | null | undefined): boolean {
-  return Object.values(lists ?? {}).every((list) => Object.keys(list ?? {}).length === 0)
 }
 
 async function importInto(

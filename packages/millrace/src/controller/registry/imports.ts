@@ -1,10 +1,9 @@
 /** What a schema keeps when it comes from another registry: its text, its metadata, and the GUID that records name it by. */
 import type { ImportedAs, SchemaRequest } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
+import { isUuid } from '../../protocol/uuid.ts'
 import type { Catalog, SchemaRecord } from './catalog.ts'
 import { checkRecordSize, invalidSchema } from './requests.ts'
-
-const GUID = /^[\da-f]{8}(-[\da-f]{4}){4}[\da-f]{8}$/
 
 /** `parsed` is what an ordinary registration would store. Throws if the id or the GUID already means something else. */
 export function importedRecord(
@@ -13,9 +12,10 @@ export function importedRecord(
   parsed: SchemaRecord,
 ): SchemaRecord {
   const { id, guid: given, defaultGuid, metadata } = request
-  if ([given, defaultGuid].some((one) => one !== undefined && (typeof one !== 'string' || !GUID.test(one))))
+  if ([given, defaultGuid].some((one) => one !== undefined && !(isUuid(one) && one === one.toLowerCase())))
     throw invalidSchema('guid must be a UUID')
-  if (metadata !== undefined && !isJsonObject(metadata)) throw invalidSchema('metadata must be a JSON object')
+  if (metadata !== undefined && !(isJson(metadata) && metadata[0] === '{'))
+    throw invalidSchema('metadata must be a JSON object')
   const fingerprint = parsed.guid
   const held = catalog.versions().find((one) => one.id === id)
   if (held !== undefined && catalog.fingerprintOf(held.id) !== fingerprint)
@@ -29,18 +29,20 @@ export function importedRecord(
       42205,
       held ? `Id ${id} already has the GUID ${guid}` : `GUID ${given} belongs to another schema`,
     )
-  // Clients expect the text of a Protobuf schema, so a descriptor in base64 is not kept.
-  const schema = /^[\w+/]+=*$/.test(request.schema.trim()) ? parsed.schema : request.schema
+  // Many clients can't parse a Protobuf descriptor in base64, or Avro with comments.
+  const isPortable =
+    parsed.schemaType === 'PROTOBUF' ? !/^[\w+/]+=*$/.test(request.schema.trim()) : isJson(request.schema)
+  const schema = isPortable ? request.schema : parsed.schema
   const bytes = parsed.bytes - Buffer.byteLength(parsed.schema) + Buffer.byteLength(schema + (metadata ?? ''))
   const record = { ...parsed, schema, bytes, guid, fingerprint, metadata }
   checkRecordSize(record)
   return record
 }
 
-function isJsonObject(text: string): boolean {
+function isJson(text: string): boolean {
   try {
     JSON.parse(text)
-    return text.startsWith('{')
+    return true
   } catch {
     return false
   }

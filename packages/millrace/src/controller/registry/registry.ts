@@ -11,6 +11,7 @@ import {
   type VersionProblem,
 } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
+import { showGuid } from '../../protocol/schema-ids.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
@@ -410,6 +411,5 @@ async function orInvalid<T>(job: Promise<T>): Promise<T> {
 
 /** Derived from the content, so that a schema has the same GUID in every registry that it is copied to. */
 function guidOf(content: unknown): string {
-  const hex = createHash('sha256').update(JSON.stringify(content)).digest('hex')
-  return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12}).*/, '$1-$2-$3-$4-$5')
+  return showGuid(createHash('sha256').update(JSON.stringify(content)).digest().subarray(0, 16))
 }

@@ -71,6 +71,14 @@ export interface ImportedAs {
   readonly metadata?: string | undefined
 }
 
+/** Clients and exports write absent rules or metadata as `{}`, or as an object of nulls and empty collections. */
+export function isEmpty(value: unknown, depth = 2): boolean {
+  if (value === undefined || value === null) return true
+  return (
+    depth > 0 && typeof value === 'object' && Object.values(value).every((one) => isEmpty(one, depth - 1))
+  )
+}
+
 /** What only an imported schema has. */
 export interface ImportDetails extends Pick<ImportedAs, 'metadata'> {
   /** The hash by which equal schemas are found. For any other schema, that is its GUID. */

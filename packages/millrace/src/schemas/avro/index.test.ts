@@ -192,3 +192,11 @@ test('avro: nested defaults cannot expand without limit', () => {
     }
   assert.match(avro({ type: 'record', name: 'R', fields: [field] }).violations!.join(), /default of R.B/)
 })
+
+test('avro: comments are ignored, except inside strings', () => {
+  const plain = text(record('A', { a: 'int' }, { doc: '" /* kept */ http://kept \\' }))
+  const commented = `/* a "licence\n */${plain.replace(',', ', // it"s\n')} // end`
+  assert.equal(avro(commented).canonical, avro(plain).canonical)
+  assert.match(avro(commented).canonical, /\/\* kept \*\/ http:\/\/kept/)
+  assert.throws(() => avro(`${plain} /* unclosed`), /JSON/)
+})

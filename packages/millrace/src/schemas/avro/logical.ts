@@ -1,6 +1,7 @@
 /** Converts Avro's logical types to text and back, without rounding. */
 import { Buffer } from 'node:buffer'
 import { showGuid } from '../../protocol/schema-ids.ts'
+import { isUuid } from '../../protocol/uuid.ts'
 
 type Underlying = number | bigint | Buffer
 
@@ -132,10 +133,7 @@ const DATE: LogicalType = {
 const UUID: LogicalType = {
   description: 'UUID',
   show: (bytes: Buffer) => showGuid(bytes),
-  parse: (text) =>
-    /^[\da-f]{8}(-[\da-f]{4}){4}[\da-f]{8}$/i.test(text)
-      ? Buffer.from(text.replaceAll('-', ''), 'hex')
-      : undefined,
+  parse: (text) => (isUuid(text) ? Buffer.from(text.replaceAll('-', ''), 'hex') : undefined),
 }
 
 const DURATION: LogicalType = {

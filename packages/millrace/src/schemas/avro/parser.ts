@@ -30,9 +30,17 @@ export interface Document {
 /** `named` has the types of the imports, and gains those of this text. */
 export function parseDocument(text: string, named: Map<string, Type>): Document {
   checkSize(text)
-  const json: unknown = JSON.parse(text, keepDigits)
+  const json: unknown = JSON.parse(withoutComments(text), keepDigits)
   checkDepth(json)
   return new Parser(named).parse(json)
+}
+
+/** Apache Avro's Java parser allows comments. Spaces replace them, so that errors keep their positions. */
+function withoutComments(text: string): string {
+  // An unclosed string or comment matches to the end, which keeps the time linear.
+  return text.replace(/"(?:[^"\\]+|\\.)*"?|(\/\/[^\r\n]*|\/\*.*?\*\/)|\/\*.*/gs, (token, comment?: string) =>
+    comment === undefined ? token : comment.replace(/[^\n]/g, ' '),
+  )
 }
 
 export function checkDepth(json: unknown, depth = 1): void {

@@ -49,6 +49,7 @@ test('json schema: each draft keeps its meaning', () => {
     ],
     [{ $id: 'https://a.test/y', $ref: 'a.B' }, [1], [1, 2], { 'a.B': { $ref: 'c' }, c: { maxItems: 1 } }],
     [{ multipleOf: 0.01 }, 1234567.89, 19.995],
+    [{ type: ['object', 'object'], required: ['a', 'a'] }, { a: 1 }, {}],
     [{ required: ['constructor'] }, { constructor: 1 }, {}],
     [{ $async: true, nullable: true, type: 'string', format: 'email' }, 'a', null],
     [{ allOf: [{ pattern: '^a' }, { pattern: '(?i)B$' }] }, 'ab', 'ac'],

@@ -152,6 +152,8 @@ export function load(root: unknown, imports: ReadonlyMap<string, unknown>, compi
     const json = upgrade(source, place.draft)
     const present = (keys: readonly string[]) => keys.filter((key) => json[key] !== undefined)
     const out = Object.fromEntries(present(ASSERTIONS).map((key) => [key, json[key]]))
+    // The meta-schema forbids repeated names, but their meaning is clear.
+    for (const key of ['required', 'type']) if (Array.isArray(out[key])) out[key] = [...new Set(out[key])]
     if (!checkAssertions(out as unknown)) {
       const { path, reason } = problemOf(checkAssertions)
       fail(place.path + path, reason)

@@ -190,6 +190,7 @@ test('registry over HTTP: an import keeps text, GUID and metadata, and its schem
     ['POST /subjects/money/versions', 'error 42201', { ...MONEY, id: 6, guid: 'x' }],
     ['POST /subjects/money/versions', 'error 422', { ...MONEY, id: 6, ruleSet: { domainRules: [{}] } }],
     ['POST /subjects/money/versions', { id: 6 }, { ...MONEY, id: 6 }],
+    ['POST /subjects/commented/versions', { schema: '"int"' }, { schema: '/* cents */ "int"', id: 4 }],
     ['DELETE /subjects/money', [1]],
     ['POST /subjects/optional/versions', { id: 7 }, { ...optional, id: 7, ruleSet: {} }],
     ['PUT /mode', {}, { mode: 'READWRITE' }],

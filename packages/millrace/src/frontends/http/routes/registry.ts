@@ -6,6 +6,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Route } from '../../../protocol/access/route-rights.ts'
 import {
   type ImportDetails,
+  isEmpty,
   REFERENCES_MAX,
   type SchemaDetails,
   type SchemaRequest,
@@ -222,14 +223,6 @@ function upperCase(value: unknown): unknown {
 function refuseAll(fields: Readonly<Record<string, unknown>>): void {
   const [name] = Object.entries(fields).find(([, value]) => value !== undefined && value !== null) ?? []
   if (name !== undefined) throw new HttpError(422, `The registry does not support '${name.slice(0, 100)}'`)
-}
-
-/** Clients and exports spell "none" as `{}`, or as an object of nulls and empty collections. */
-function isEmpty(value: unknown, depth = 2): boolean {
-  if (value === undefined || value === null) return true
-  return (
-    depth > 0 && typeof value === 'object' && Object.values(value).every((one) => isEmpty(one, depth - 1))
-  )
 }
 
 function schemaOf({ scope, subject, body, nested }: Call): SchemaRequest {
