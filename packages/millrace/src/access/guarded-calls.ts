@@ -81,6 +81,9 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       ]
       identity = await withSpellings(spellingsIn(service), identity, resources, { forToken })
     }
+    // Changing an alias or a set needs no permission on its name, but a denial counts.
+    if (isAudited && identity?.hasDenial?.(subjectOf(rpc, request)))
+      needed.push({ resource: subjectOf(rpc, request), permission: 'update' })
     const missing = needed.find((right) => identity !== undefined && !isAllowed(identity, right))
     const audit = (outcome: AuditEvent['outcome']): void =>
       onAudit({
@@ -223,7 +226,7 @@ function relatedRights(
 interface List {
   /** The response field that holds the items. */
   readonly items: string
-  resourceOf(item: never): string | undefined
+  resourceOf(item: never, viewer: Identity): string | undefined
   /** The continuation token for the page after this item. */
   nameOf(item: never): string
 }
@@ -249,7 +252,8 @@ const LISTS: { readonly [N in RpcName]?: List } = {
   listTables: TABLES,
   listAliases: {
     items: 'aliases',
-    resourceOf: ({ scope, target }: { scope: string; target: string }) => streamResource(scope, target),
+    resourceOf: ({ scope, name, target }: { scope: string; name: string; target: string }, viewer) =>
+      viewer.hasDenial?.(streamResource(scope, name)!) ? undefined : streamResource(scope, target),
     nameOf: String,
   },
   listSets: {
@@ -283,9 +287,13 @@ async function visiblePart(
   for (let page = request; ; ) {
     const response = (await call(page)) as Record<string, unknown>
     const all = response[items] as readonly never[]
-    const viewer = await withSpellings(spellingsIn(service), identity, all.map(resourceOf))
+    const viewer = await withSpellings(
+      spellingsIn(service),
+      identity,
+      all.map((item) => resourceOf(item, identity)),
+    )
     const visible = all.filter((item) => {
-      const resource = resourceOf(item)
+      const resource = resourceOf(item, identity)
       return resource !== undefined && isAllowed(viewer, { resource, permission: 'describe' })
     })
     const { continuationToken } = response

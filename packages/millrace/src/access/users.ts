@@ -23,7 +23,7 @@ import {
   patternsOfAcls,
   rightsOfUser,
 } from '../protocol/access/kafka-acls.ts'
-import { intersection, union } from '../protocol/access/resources.ts'
+import { intersection, scopeResource, union } from '../protocol/access/resources.ts'
 import type { Identity, OidcUser } from '../protocol/access/identity.ts'
 import { NO_LOGIN, type PasswordHash, parsePasswordHash } from './password-hash.ts'
 import { parseScramVerifier, scramPasswordHash, type ScramVerifier } from './scram.ts'
@@ -202,6 +202,12 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
     variant: key.digest,
     untilMs: key.untilMs,
     hasAcls: ofOwner.hasAcls,
+    hasDenial: ofOwner.hasDenial,
+    accessToId: ofOwner.accessToId,
+    mayListAll: (scope) =>
+      ofOwner.mayListAll?.(scope) === true &&
+      permissionOn(access, `${scopeResource(scope)}/*`) !== undefined &&
+      access.every(({ permission }) => permission !== undefined),
     patterns: () => [...patternsOf(access), ...ofOwner.patterns!()],
     permissionOn: (resource, spelling) =>
       intersection(permissionOn(access, resource), ofOwner.permissionOn(resource, spelling)),

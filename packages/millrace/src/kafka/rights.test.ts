@@ -127,9 +127,11 @@ function withUsers(
   scenario: (broker: SimBroker, logIn: LogIn, admin: KafkaClient) => Promise<void>,
 ): () => Promise<void> {
   let next: Identity | undefined
+  const users: Identity[] = []
   const play = async (broker: SimBroker): Promise<void> => {
     const logIn: LogIn = async (user, permissionOn) => {
       next = { name: user, account: user.split('/')[0]!, permissionOn }
+      users.push(next)
       const client = await broker.connect()
       await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
       succeeded(await client.request('SaslAuthenticate', 2, { authBytes: Buffer.from('\0any\0any') }))
@@ -147,7 +149,9 @@ function withUsers(
     }
     await scenario(broker, logIn, admin)
   }
-  return withBroker(play, { listen: { logins: { open: async () => loginsWith(async () => next) } } })
+  return withBroker(play, {
+    listen: { logins: { open: async () => ({ ...loginsWith(async () => next), users: () => users }) } },
+  })
 }
 
 function only(needs: Needs): Identity['permissionOn'] {

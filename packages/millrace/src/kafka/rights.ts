@@ -2,7 +2,8 @@
 import { assert } from '../base/assert.ts'
 import type { Backend, Caller } from '../frontends/backend.ts'
 import { creation } from '../protocol/access/call-rights.ts'
-import { isAllowed } from '../protocol/access/identity.ts'
+import { accountOf, isAllowed } from '../protocol/access/identity.ts'
+import type { IdOperation } from '../protocol/access/kafka-acls.ts'
 import type { KafkaPermissions, KafkaRights } from '../protocol/access/kafka-rights.ts'
 import {
   EVERYTHING,
@@ -17,6 +18,7 @@ import { streamOfTopic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import { unknownTopic } from './env.ts'
 import { groupResource } from './groups/names.ts'
 import type { Topics } from './topics.ts'
+import type { Requester } from './transactions.ts'
 
 type Kind = keyof KafkaPermissions
 
@@ -104,6 +106,30 @@ export class Rights {
     throw new DeniedError(CODES.topic, cause.message, { cause })
   }
 
+  /** Whether the caller has the ACL `Describe` on the cluster. */
+  mayListAll(): boolean {
+    return this.#client.caller.identity?.mayListAll?.(this.scope) === true
+  }
+
+  /** Who asks for a transactional id. Undefined if the caller needs an ACL on it, and has none. It does not audit. */
+  requesterOf(id: string, operation: IdOperation): Requester | undefined {
+    const { identity } = this.#client.caller
+    const access = identity?.accessToId?.(this.scope, id, operation)
+    return access === 'none' ? undefined : { account: accountOf(identity), hasAcl: access === 'acl' }
+  }
+
+  requireOnId(id: string, operation: IdOperation): Requester {
+    const requester = this.requesterOf(id, operation)
+    if (requester !== undefined) return requester
+    const { backend, caller } = this.#client
+    const resource = `${scopeResource(this.scope)}/transactional-id:${id.slice(0, 1000)}`
+    backend.audit(caller, { call: this.#call, resource, outcome: 'refused' })
+    throw new DeniedError(
+      CODES.transactionalId,
+      `Permission denied: user "${caller.identity?.name}" needs an ACL that allows ${operation} on the transactional id`,
+    )
+  }
+
   /** See `KafkaRights.fixesPartitions`. An alias must have been resolved. */
   mayFixPartitions(topic: string): boolean {
     return this.#entry.fixesPartitions === true && this.mayReadOrWrite(topic)
@@ -150,6 +176,11 @@ export class Rights {
   }
 
   #rightOnStream(name: string, stream: string, permission: Permission): Right {
+    const { identity } = this.#client.caller
+    if (name !== stream && identity?.hasDenial !== undefined) {
+      const resource = streamResource(this.scope, streamOfTopic(name)) ?? ''
+      if (identity.hasDenial(resource)) return { permission, resource, spelling: name }
+    }
     const spelling = this.#topics.spellingOf(this.scope, name, stream)
     return { permission, resource: streamResource(this.scope, stream) ?? '', spelling }
   }

@@ -49,7 +49,7 @@ async function stateOf({ server }: SimBroker): Promise<unknown> {
   })
   const transactions = broker.transactions
     .all('default')
-    .map(async (own) => Object.fromEntries(await own.list({ account: undefined })))
+    .map(async (own) => Object.fromEntries(await own.list(() => ({ account: undefined }))))
   return JSON.parse(JSON.stringify(await Promise.all([...groups, ...transactions])))
 }
 

@@ -34,6 +34,10 @@ export interface ProducerId {
 /** Who calls. `account` is undefined without authentication. */
 export interface Requester {
   readonly account: string | undefined
+  /** An ACL gives the account this id, even if another account has it. */
+  readonly hasAcl?: boolean | undefined
+  /** Whether a user no longer exists, so that their ids are free. */
+  readonly isRemoved?: ((account: string) => boolean) | undefined
   /** The user or one of its tokens, which may have fewer rights. Absent if the caller only adds what it may use. */
   readonly principal?: { readonly name: string; mayUse(participant: Participant): boolean } | undefined
 }
@@ -45,7 +49,7 @@ export interface Transactional extends Requester {
 export type Participant = { readonly topic: string; readonly partition: number } | { readonly group: string }
 
 export interface TransactionRecord extends ProducerId {
-  /** The user who first used the id. */
+  /** The user who last initialized the id. */
   readonly account: string | undefined
   /** Who began the current epoch. Other principals of the account need rights on the participants. */
   readonly principal?: string | undefined
@@ -95,9 +99,14 @@ export class TransactionCoordinator {
     for (const [id, record] of shard.load(overheadOf)) this.#keep(id, record)
   }
 
-  /** Those of other users are left out. */
-  async list(requester: Requester): Promise<Map<string, TransactionRecord>> {
-    const records = new Map([...this.#records].filter(([, record]) => isOwn(record, requester)))
+  /** Leaves out those of other users, and those without a requester. */
+  async list(requesterOf: (id: string) => Requester | undefined): Promise<Map<string, TransactionRecord>> {
+    const records = new Map(
+      [...this.#records].filter(([id, record]) => {
+        const requester = requesterOf(id)
+        return requester !== undefined && isOwn(record, requester)
+      }),
+    )
     await this.#shard.durable()
     return records
   }
@@ -151,7 +160,7 @@ export class TransactionCoordinator {
       return {
         ...next,
         timeoutMs,
-        account: record.account ?? name.account,
+        account: name.account ?? record.account,
         principal: name.principal?.name,
         previous: isNew ? undefined : next.previous,
       }
@@ -373,8 +382,12 @@ function isSame(one: ProducerId, other: ProducerId | undefined): boolean {
   return one.producerId === other?.producerId && one.producerEpoch === other.producerEpoch
 }
 
-function isOwn(record: TransactionRecord, { account, principal }: Requester): boolean {
-  if (record.account !== undefined && account !== undefined && record.account !== account) return false
+function isOwn(record: TransactionRecord, { account, principal, hasAcl, isRemoved }: Requester): boolean {
+  const owner = record.account
+  if (owner !== undefined && account !== undefined && owner !== account && !hasAcl && !isRemoved?.(owner))
+    return false
+  // As in Kafka, the ACL is enough for the user. Their tokens may have fewer rights.
+  if (hasAcl && principal?.name === account) return true
   if (principal === undefined || principal.name === record.principal) return true
   return [...record.participants, ...(record.used ?? [])].every((one) => principal.mayUse(one))
 }

@@ -2,6 +2,7 @@
 import { msOfDate } from '../../base/date.ts'
 import type { Host } from '../../base/host.ts'
 import { type AccessList, FULL_ACCESS } from '../../protocol/access/access-list.ts'
+import { isRevokedBy } from '../../protocol/access/kafka-acls.ts'
 import type {
   Grant,
   NewPassword,
@@ -17,6 +18,7 @@ import { newScramVerifier } from '../scram.ts'
 import { digestOfToken, newToken } from '../tokens.ts'
 import {
   anyScramVerifier,
+  type Entry,
   ownerOf,
   type ParsedUsers,
   parseUsers,
@@ -134,8 +136,7 @@ async function editOf(
     case 'revoke':
       return (text, users) => {
         const entry = users.entry(name) ?? notFound(name)
-        const access = change.grants.reduce((list, one) => revoked(name, list, one), entry.access)
-        return withEntry(text, { ...entry, access })
+        return withEntry(text, change.grants.reduce(withoutRight, entry))
       }
     case 'addToken':
       return addToken(host, change, secret!)
@@ -263,6 +264,24 @@ function granted(name: string, before: AccessList, more: AccessList): AccessList
     'failed-precondition',
     `A NONE entry denies ${name} access to ${forbidden.pattern}. Revoke it first. Nothing was changed.`,
   )
+}
+
+/** Removes the grant and the Kafka ACLs on exactly this resource. One of them must exist. */
+function withoutRight(entry: Entry, one: Revocation): Entry {
+  if (!('acls' in entry)) return { ...entry, access: revoked(entry.name, entry.access, one) }
+  const acls = entry.acls.filter((acl) => !isRevokedBy(acl, one.resource, one.permission))
+  try {
+    return { ...entry, acls, access: revoked(entry.name, entry.access, one) }
+  } catch (error) {
+    if (!(error instanceof ControllerError)) throw error
+    // There is no such grant, or only an ACL can have this name.
+    if (acls.length < entry.acls.length) return { ...entry, acls }
+    if (error.code !== 'not-found') throw error
+    throw new ControllerError(
+      'not-found',
+      `${error.message} The user's Kafka ACLs may still cover it. See them with 'millrace user list', and remove them with 'kafka-acls.sh --remove'.`,
+    )
+  }
 }
 
 function revoked(name: string, before: AccessList, { resource, permission }: Revocation): AccessList {

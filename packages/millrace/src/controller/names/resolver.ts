@@ -85,8 +85,8 @@ export function resolving(
   const { scopes, names } = parts
 
   /**
-   * Undefined for an ordinary stream. Also for a caller without any right on the name or its streams, whose call is then
-   * refused without revealing them.
+   * Undefined for an ordinary stream. Also for a caller without any right on the name or its streams, or with a denial on the name,
+   * whose call is then refused without revealing them.
    */
   function resolve(
     call: Call,
@@ -97,6 +97,7 @@ export function resolving(
       if (open === undefined) return undefined
       const { byName, targets } = await names.all(open)
       if (!byName.has(name) && !targets.includes(name)) return undefined
+      if (call.context.identity?.hasDenial?.(streamResource(scope, name)!)) return undefined
       const streams = await toArray(streamsOf(parts, open, name))
       const isVisible = [name, ...streams].some((stream) => sees(call.context.identity, { scope, stream }))
       return isVisible ? { open, record: byName.get(name), streams } : undefined

@@ -96,7 +96,7 @@ export async function requireRights(
       )
     if (isAllowed(identity, right)) continue
     const resourcesOf = async (streams: 'any' | 'heads'): Promise<string[]> =>
-      through === undefined
+      through === undefined || identity.hasDenial?.(right.resource)
         ? []
         : (await backend.streamsOf(through, streams)).map((one) => streamResource(through.scope, one)!)
     const visible = (await resourcesOf('any')).filter((one) => identity.permissionOn(one) !== undefined)

@@ -5,7 +5,6 @@ import type { Address } from '../../base/host.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import type { Backend, Caller } from '../../frontends/backend.ts'
-import { accountOf } from '../../protocol/access/identity.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -93,11 +92,6 @@ export class Call extends Rights {
     this.api = name
     this.version = version
     this.clientId = clientId
-  }
-
-  /** Undefined without authentication. */
-  get account(): string | undefined {
-    return accountOf(this.session.caller.identity)
   }
 
   /** Records the outcome of an administrative change in the audit log. Check the right first. */

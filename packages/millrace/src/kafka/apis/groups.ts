@@ -98,10 +98,11 @@ export const GROUP_APIS: Handlers = {
   ListGroups: ({ statesFilter, typesFilter }, call) =>
     orFailure(call, {}, async () => {
       const lists = await Promise.all(call.broker.groups.all(call.scope).map((own) => own.list()))
+      const seesAll = call.mayListAll()
       const listed = lists
         .flat()
         .filter(({ state, type }) => passes(statesFilter, state) && passes(typesFilter, type))
-        .filter(({ id }) => call.may('group', id))
+        .filter(({ id }) => seesAll || call.may('group', id))
       return {
         groups: listed.map(({ id, protocolType, state, type }) => ({
           groupId: id,

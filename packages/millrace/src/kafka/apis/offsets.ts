@@ -40,21 +40,22 @@ export const OFFSET_APIS: Handlers = {
   },
 
   async TxnOffsetCommit(request, call) {
-    const { broker, scope, account, version } = call
+    const { broker, scope, version } = call
     const { groupId: group, transactionalId: id, producerId, producerEpoch } = request
     const { commits, reply } = await checkCommits(call, request)
     const joining = {
       scope,
       id,
-      account,
       producerId,
       producerEpoch,
       participants: [{ group }],
       mayAdd: version >= JOINS_FROM,
     }
     const join = (): Promise<number> =>
-      withTimeout(broker.env.host.clock, { ms: JOIN_MS, code: Code.COORDINATOR_LOAD_IN_PROGRESS }, (signal) =>
-        broker.joinTransaction(joining, signal),
+      withTimeout(
+        broker.env.host.clock,
+        { ms: JOIN_MS, code: Code.COORDINATOR_LOAD_IN_PROGRESS },
+        async (signal) => broker.joinTransaction({ ...joining, ...call.requireOnId(id, 'WRITE') }, signal),
       )
     const code = await codeOf(
       call,

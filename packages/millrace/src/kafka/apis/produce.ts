@@ -93,7 +93,8 @@ async function append(
       if (session.failedBatches.size > 0)
         session.failedBatches.requireNoGap(`${topic}/${index}`, batch, log.state)
       const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {
-        const producer = { scope, id: transactionalId!, account: call.account, producerId, producerEpoch }
+        const id = transactionalId!
+        const producer = { scope, id, ...call.requireOnId(id, 'WRITE'), producerId, producerEpoch }
         const participants = [{ topic: log.topic.name, partition: index }]
         return broker.joinTransaction(
           { ...producer, participants, mayAdd: call.version >= JOINS_FROM },

@@ -1,4 +1,5 @@
 /** The APIs of producers towards their transaction coordinator. */
+import { isOidcUser } from '../../protocol/access/identity.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { mirrorProblem } from '../../protocol/kafka/topics.ts'
@@ -90,7 +91,12 @@ export const TRANSACTION_APIS: Handlers = {
     const { transactions, env } = call.broker
     try {
       const coordinators = call.may('transactionalId') ? transactions.all(call.scope) : []
-      const lists = await Promise.all(coordinators.map((own) => own.list(requesterOf(call))))
+      const checks = checksOf(call)
+      const requesterOf = (id: string): Requester | undefined => {
+        const requester = call.requesterOf(id, 'DESCRIBE')
+        return requester && { ...requester, ...checks }
+      }
+      const lists = await Promise.all(coordinators.map((own) => own.list(requesterOf)))
       const listed = lists
         .flatMap((records) => [...records])
         .filter(
@@ -169,18 +175,24 @@ function coordinate<T>(
       call.require('transactionalId')
       if (id === '' || id.length > 1000)
         throw new KafkaError(Code.INVALID_REQUEST, 'A transactional id has 1 to 1,000 characters')
-      return work(broker.transactions.of(scope, id), { id, ...requesterOf(call) }, signal)
+      const requester = call.requireOnId(id, call.api === 'DescribeTransactions' ? 'DESCRIBE' : 'WRITE')
+      return work(broker.transactions.of(scope, id), { id, ...requester, ...checksOf(call) }, signal)
     },
   )
 }
 
-function requesterOf(call: Call): Requester {
+function checksOf(call: Call): Pick<Requester, 'principal' | 'isRemoved'> {
   const name = call.session.caller.identity?.name
   const mayUse = (one: Participant): boolean =>
     'group' in one
       ? call.may('group', one.group, API_RIGHTS.AddOffsetsToTxn)
       : call.may('topic', one.topic, API_RIGHTS.AddPartitionsToTxn)
-  return { account: call.account, principal: name === undefined ? undefined : { name, mayUse } }
+  let users: ReadonlySet<string> | undefined
+  const isRemoved = (account: string): boolean => {
+    users ??= new Set(call.session.backend.users().map((user) => user.name))
+    return !users.has(account) && !isOidcUser({ name: account })
+  }
+  return { isRemoved, principal: name === undefined ? undefined : { name, mayUse } }
 }
 
 function idOf({ producerId, producerEpoch }: ProducerId): ProducerId {

@@ -1,4 +1,4 @@
-import type { Acl } from './kafka-acls.ts'
+import type { Acl, IdOperation } from './kafka-acls.ts'
 import { includes, parseResource, type Permission, type Right } from './resources.ts'
 
 /** An authenticated caller and its permissions. */
@@ -35,6 +35,14 @@ export interface Identity {
   permissionOn(resource: string, spelling?: string): Permission | undefined
   /** Whether the caller may create this stream. If absent, that needs `update` on the scope. */
   readonly mayCreate?: ((resource: string, spelling?: string) => boolean) | undefined
+  /** Whether a DENY ACL covers the resource. Unlike a permission, that also counts for the name of an alias or a set. */
+  readonly hasDenial?: ((resource: string) => boolean) | undefined
+  /** Whether an ACL lets the caller list all Kafka groups and ACLs of the scope. */
+  readonly mayListAll?: ((scope: string) => boolean) | undefined
+  /** What lets the caller use a transactional id, besides a permission on the scope. If absent, it is `grant`. */
+  readonly accessToId?:
+    | ((scope: string, id: string, operation: IdOperation) => 'acl' | 'grant' | 'none')
+    | undefined
 }
 
 /** What the caller has on a stream however its name is spelled. */

@@ -19,11 +19,14 @@ export interface Acl {
   readonly name: string
 }
 
+/** Kafka's operations on a transactional id. */
+export type IdOperation = 'WRITE' | 'DESCRIBE'
+
 export const CLUSTER_NAME = 'kafka-cluster'
 export const KIND_OF: Readonly<Record<string, string>> = { TOPIC: 'stream', GROUP: 'reader-group' }
 const NAME_LENGTH_MAX = 1000
 
-/** The operations that an ACL can allow, with their permissions. CREATE is a right of its own, and the others with null need no ACL. */
+/** The operations that an ACL can allow, with their permissions. Those with null are rights of their own, or need no ACL. */
 const ALLOWED: Readonly<Record<string, Readonly<Record<string, Permission | null>>>> = {
   TOPIC: {
     READ: 'read',
@@ -87,8 +90,23 @@ export function rightsOfUser(
 ): {
   permissionOn: (resource: string, spelling?: string) => Permission | undefined
   mayCreate: (resource: string, spelling?: string) => boolean
+  hasDenial: (resource: string) => boolean
+  mayListAll: (scope: string) => boolean
+  accessToId: (scope: string, id: string, operation: IdOperation) => 'acl' | 'grant' | 'none'
 } {
   return {
+    hasDenial: (resource) =>
+      aclsOn(acls, resource, undefined).some(({ permission }) => permission === 'DENY'),
+    mayListAll: (scope) =>
+      !isDenied(access, scopeResource(scope) ?? '') &&
+      acls.some((acl) => acl.resource === 'CLUSTER' && acl.operation === 'DESCRIBE' && acl.scope === scope),
+    accessToId(scope, id, operation) {
+      const matching = acls.filter(
+        (acl) => acl.resource === 'TRANSACTIONAL_ID' && acl.scope === scope && covers(acl, id),
+      )
+      if (matching.some((acl) => operation === 'DESCRIBE' || acl.operation !== 'DESCRIBE')) return 'acl'
+      return permissionOn(access, scopeResource(scope) ?? '') === undefined ? 'none' : 'grant'
+    },
     permissionOn(resource, spelling) {
       const { scope, kind } = parseResource(resource) ?? {}
       let has = permissionOn(access, resource)
@@ -158,6 +176,14 @@ function indexOf(acls: readonly Acl[]): Map<string | undefined, Acl[]> {
       : streamOfTopic(acl.name)
   if (!INDEXES.has(acls)) INDEXES.set(acls, Map.groupBy(acls, keyOf))
   return INDEXES.get(acls)!
+}
+
+/** Whether revoking a resource such as `shop/orders`, `shop/pay.*` or `shop/group:app` removes the ACL. It never removes a denial. */
+export function isRevokedBy(acl: Acl, resource: string, permission: string | undefined): boolean {
+  if (acl.permission === 'DENY' || KIND_OF[acl.resource] === undefined) return false
+  if (permission !== undefined && ALLOWED[acl.resource]![acl.operation] !== permission) return false
+  const name = acl.pattern === 'PREFIXED' ? `${acl.name}*` : acl.name
+  return resource === `${acl.scope}/${acl.resource === 'GROUP' ? 'group:' : ''}${name}`
 }
 
 /** As in the users file: `shop/ALLOW/READ/TOPIC/PREFIXED/orders.`. */

@@ -9,7 +9,7 @@ export interface KafkaPermissions {
   readonly topic?: Permission
   /** On the reader group with the group's name. */
   readonly group?: Permission
-  /** On the scope. The id must also be the caller's own. */
+  /** On the scope. The id must also be the caller's own, or be covered by the caller's ACLs. */
   readonly transactionalId?: Permission
   /** On the scope, if the request creates a topic. An ACL can allow or deny that by the topic's name. */
   readonly newTopic?: Permission

@@ -100,6 +100,7 @@ export class StreamTokens {
       variant: [permission, resource, login].join(' '),
       isShared: true,
       isStreamToken: true,
+      hasDenial: issuer?.identity.hasDenial,
       hasAcls: issuer?.identity.hasAcls,
       hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
       permissionOn: (asked, spelling) =>

@@ -21,12 +21,13 @@ import { attempt, changeUsers, type Draft, failureOf, admitUsersRequest, require
 const MATCHES_MAX = 100_000
 
 export const ACL_APIS: Handlers = {
-  /** An administrator sees the rights of all users, and anybody else their own. */
+  /** An administrator, or a user with `Describe` on the cluster, sees the rights of all users, and anybody else their own. */
   DescribeAcls: async (filter, call) =>
     attempt(call, () => {
       const { backend, caller } = call.session
       requireUsers(call)
-      const identities = call.may('otherUsers') ? backend.users() : [caller.identity ?? []].flat()
+      const identities =
+        call.may('otherUsers') || call.mayListAll() ? backend.users() : [caller.identity ?? []].flat()
       const found = identities.flatMap((one) => bindingsOf(one, call.scope)).filter(matcherOf(filter))
       const byResource = Map.groupBy(
         distinct(found).map(fieldsOf),
@@ -122,6 +123,8 @@ function deleteAcls(
   filters: RequestOf<'DeleteAcls'>['filters'],
 ): Reply<'DeleteAcls'> {
   const all = [...draft.before.byName.values()].flatMap((user) => bindingsOf(identityOf(user), call.scope))
+  // A filter without a principal would always match the administrators' grants, and fail.
+  const stored = all.filter(({ isGrant }) => isGrant !== true)
   const byPrincipal = Map.groupBy(all, ({ user }) => USER_PREFIX + user)
   const deleted = new Map<string, Set<Acl>>()
   const remove = ({ user, acl, isGrant }: Binding): void => {
@@ -137,7 +140,7 @@ function deleteAcls(
   const filterResults = filters.map((filter) =>
     attempt(call, () => {
       const candidates =
-        filter.principalFilter === null ? all : (byPrincipal.get(filter.principalFilter) ?? [])
+        filter.principalFilter === null ? stored : (byPrincipal.get(filter.principalFilter) ?? [])
       const found = matches > MATCHES_MAX ? [] : candidates.filter(matcherOf(filter))
       matches += found.length
       if (matches > MATCHES_MAX)

@@ -23,7 +23,7 @@ export function clusterOperations(call: Call): number {
   const mayAlter = call.session.backend.requiresLogin() && call.may('otherUsers', '', API_RIGHTS.CreateAcls)
   // No topic can have this name, so only a right to create any topic covers it.
   return bitsOf([
-    'DESCRIBE',
+    ...(call.may('otherUsers', '', API_RIGHTS.DescribeAcls) || call.mayListAll() ? ['DESCRIBE'] : []),
     'DESCRIBE_CONFIGS',
     'IDEMPOTENT_WRITE',
     ...creation(call, '.'),

@@ -10,6 +10,7 @@ import { nodeHost } from '../../../base/node/host.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { startServer } from '../../../server/server.ts'
 import { basic, userLine } from '../../../testing/harness/users.ts'
+import { batchOf } from '../../../testing/kafka/batches.ts'
 import { ANY_ACL as ANY, KafkaClient, succeeded } from '../../../testing/kafka/client.ts'
 import { fieldsOf } from './bindings.ts'
 
@@ -338,6 +339,123 @@ test('kafka acls: CREATE only creates, group ids are exact, and DENY wins over g
   // MirrorMaker repeats its ACLs, which must not close connections.
   await createAcls(admin, 'bob DENY ALL TOPIC card PREFIXED')
   succeeded(await bob.fetch('orders', 0))
+})
+
+test('kafka acls: a transactional id needs an ACL or a grant, and passes on by an ACL or when its user is removed', async (t) => {
+  const { admin, logIn, http } = await serve(t)
+  const refused = Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+  await createTopics(admin, 'orders')
+  await createAcls(
+    admin,
+    'alice ALLOW WRITE TRANSACTIONAL_ID pay- PREFIXED',
+    'alice ALLOW DESCRIBE TRANSACTIONAL_ID seen',
+    'bob ALLOW ALL TRANSACTIONAL_ID pay-1',
+  )
+  const [alice, bob] = [await logIn('alice'), await logIn('bob')]
+  const init = async (client: KafkaClient, transactionalId: string) => {
+    for (;;) {
+      const response = await client.request('InitProducerId', 5, {
+        transactionalId,
+        transactionTimeoutMs: 60_000,
+      })
+      if (response.errorCode !== Code.COORDINATOR_LOAD_IN_PROGRESS) return { ...response, transactionalId }
+    }
+  }
+  for (const id of ['seen', 'own', 'pay-2']) succeeded(await init(bob, id))
+  for (const id of ['seen', 'own', 'unused', 'pay']) equal((await init(alice, id)).errorCode, refused, id)
+  const { transactionStates } = await alice.request('DescribeTransactions', 0, {
+    transactionalIds: ['seen', 'own'],
+  })
+  deepStrictEqual(codesOf(transactionStates), [0, refused])
+  deepStrictEqual(codesOf([await init(alice, 'pay-2'), await init(bob, 'pay-2')]), [0, refused])
+
+  const old = succeeded(await init(bob, 'pay-1'))
+  const produce = (baseSequence: number) =>
+    bob.produce('orders', batchOf(['1'], { ...old, baseSequence, isTransactional: true }), old)
+  succeeded(await produce(0))
+  succeeded(await init(alice, 'pay-1'))
+  equal((await produce(1)).errorCode, Code.INVALID_PRODUCER_EPOCH)
+  equal((await bob.request('EndTxn', 5, { ...old, committed: true })).errorCode, Code.PRODUCER_FENCED)
+
+  equal((await init(admin, 'own')).errorCode, refused)
+  await http('DELETE users/bob', undefined, basic('admin', 'secret'))
+  succeeded(await init(admin, 'own'))
+})
+
+test('kafka acls: a denial holds when its name becomes an alias or a set', async (t) => {
+  const { admin, logIn, http } = await serve(t)
+  await createTopics(admin, 'v1')
+  succeeded(await admin.produce('v1', ['1']))
+  await createAcls(admin, 'bob DENY ALL TOPIC card PREFIXED')
+  const [asAdmin, asBob] = [basic('admin', 'secret'), basic('bob', 'secret')]
+  for (const name of ['cards', 'open']) {
+    await http(`PUT aliases/shop/${name}`, { target: 'v1' }, asAdmin)
+    await http(`PUT sets/shop/${name}-set`, { prefix: 'v' }, asAdmin)
+  }
+  const bob = await logIn('bob')
+  for (const [name, code] of [
+    ['cards', DENIED],
+    ['open', 0],
+  ] as const) {
+    deepStrictEqual(codesOf([await bob.fetch(name, 0), await bob.produce(name, ['2'])]), [code, code])
+    equal((await http('GET aliases?scope=shop', undefined, asBob)).text.includes(name), code === 0)
+    for (const [request, body] of [
+      [`GET streams/shop/${name}/events`],
+      [`GET topics/shop/${name}/partitions/0/records`],
+      [`GET sets/shop/${name}-set`],
+      [`POST streams/shop/${name}/events`, [1]],
+      ['POST tokens', { stream: `shop/${name}`, permission: 'read', ttlMs: 60_000 }],
+      [`DELETE aliases/shop/${name}`],
+      [`DELETE sets/shop/${name}-set`],
+    ] as const) {
+      const { status, text } = await http(request, body, asBob)
+      ok(code === 0 ? status < 300 : status === 403, `${request}: ${status} ${text}`)
+    }
+  }
+})
+
+test('kafka acls: Describe on the cluster lists the groups and ACLs of its scope', async (t) => {
+  const { admin, logIn } = await serve(t)
+  await createTopics(admin, 'orders')
+  await createAcls(admin, 'alice ALLOW DESCRIBE CLUSTER kafka-cluster')
+  const commit = { groupId: 'billing', topics: [{ name: 'orders', partitions: [{ committedOffset: 0 }] }] }
+  const listed = async (client: KafkaClient): Promise<string[]> => {
+    await admin.request('OffsetCommit', 9, commit)
+    const { errorCode, groups } = await client.request('ListGroups', 4, {})
+    return errorCode === Code.COORDINATOR_LOAD_IN_PROGRESS
+      ? listed(client)
+      : groups.map(({ groupId }) => groupId)
+  }
+  await listed(admin)
+  const alice = await logIn('alice')
+  deepStrictEqual([await listed(alice), await listed(await logIn('fixed'))], [['billing'], []])
+  deepStrictEqual(await alice.request('DescribeAcls', 3, ANY), await admin.request('DescribeAcls', 3, ANY))
+  deepStrictEqual(
+    (await (await logIn('alice', 'secret', 'other')).request('DescribeAcls', 3, ANY)).resources,
+    [],
+  )
+})
+
+test('kafka acls: revoking removes ACLs but no denial, and a filter for all users skips grants', async (t) => {
+  const { admin, http } = await serve(t)
+  await createAcls(
+    admin,
+    ...['TOPIC orders', 'TOPIC pay. PREFIXED', 'GROUP app:1', 'GROUP orders'].map(
+      (rest) => `alice ALLOW READ ${rest}`,
+    ),
+    'alice DENY ALL TOPIC cards',
+  )
+  const revoke = (name?: string, permission?: string) =>
+    http('DELETE users/alice/grants', { resource: `shop/${name}`, permission }, basic('admin', 'secret'))
+  for (const what of ['cards', 'pay.eu', 'orders write'])
+    match((await revoke(...what.split(' '))).text, /kafka-acls.sh --remove/)
+  for (const what of ['orders read', 'pay.*', 'group:app:1'])
+    equal((await revoke(...what.split(' '))).status, 200)
+  const { filterResults } = await admin.request('DeleteAcls', 3, { filters: [ANY] })
+  deepStrictEqual(
+    filterResults[0]!.matchingAcls.map((one) => `${one.resourceName} ${one.errorCode}`),
+    ['orders 0', 'cards 0'],
+  )
 })
 
 test('kafka users: a SCRAM credential replaces the password, and each mechanism has its own', async (t) => {
