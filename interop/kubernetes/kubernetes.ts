@@ -107,6 +107,7 @@ export async function startKubernetes(directory: string, debian: string): Promis
   start('kube-controller-manager', {
     ...alone,
     'root-ca-file': ca,
+    'flex-volume-plugin-dir': KUBELET.volumePluginDir,
     'horizontal-pod-autoscaler-sync-period': '5s',
     'horizontal-pod-autoscaler-cpu-initialization-period': '10s',
   })
