@@ -94,6 +94,7 @@ test('groups in a cluster: any node creates and resets a group, and lists and ab
       }
       const service = topicService(await server.broker(), {
         backend,
+        caller: {},
         settings: settingsOf(undefined),
       } as unknown as Client)
       const reset = await service.resetGroup({
