@@ -66,7 +66,9 @@ function Events({ stream, topic }: { stream: StreamInfo; topic?: TopicInfo }) {
   const count = topic?.partitions.length ?? 0
   const mode = ['live', 'head', 'position', 'offset'].includes(start) ? start : 'time'
   const isSeeking = mode === 'position' || mode === 'offset'
-  const at = useSettled(typedAt.trim())
+  // With its mode, so that the previous position is never sent as an offset.
+  const settled = useSettled(`${mode} ${typedAt.trim()}`)
+  const at = settled.startsWith(mode) ? settled.slice(mode.length + 1) : ''
   const from = isSeeking ? (typedAt && at) || 'head' : start
   // A position is in the whole stream, and an offset is in one partition.
   const hasOffsets = count > 0 && mode !== 'position'
