@@ -42,7 +42,9 @@ export interface NamedCall {
 export interface NameKind<R> {
   /** The streams that a reader of the name needs rights on. Read lazily, so that it notices a concurrent switch. */
   streamsOf(open: ScopeTable, record: R): AsyncIterable<string>
-  /** `streams` is what `streamsOf` gave. */
+  /** The few of those streams that suffice to answer this call. Undefined if it needs all. */
+  streamsFor?(rpc: RpcName, open: ScopeTable, record: R): Promise<string[] | undefined>
+  /** `streams` is what `streamsFor` or `streamsOf` gave. */
   answer(call: NamedCall, record: R, streams: readonly string[]): Promise<object>
 }
 
@@ -98,9 +100,13 @@ export function resolving(
       const { byName, targets } = await names.all(open)
       if (!byName.has(name) && !targets.includes(name)) return undefined
       if (call.context.identity?.hasDenial?.(streamResource(scope, name)!)) return undefined
+      const record = byName.get(name)
+      const isVisible = (streams: readonly string[]): boolean =>
+        [name, ...streams].some((stream) => sees(call.context.identity, { scope, stream }))
+      const few = record && (await kindOf(parts, record).streamsFor?.(call.rpc, open, record))
+      if (few !== undefined && isVisible(few)) return { open, record, streams: few }
       const streams = await toArray(streamsOf(parts, open, name))
-      const isVisible = [name, ...streams].some((stream) => sees(call.context.identity, { scope, stream }))
-      return isVisible ? { open, record: byName.get(name), streams } : undefined
+      return isVisible(streams) ? { open, record, streams } : undefined
     })
   }
 

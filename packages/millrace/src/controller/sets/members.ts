@@ -33,6 +33,15 @@ export async function membersOf(streams: Streams, open: ScopeTable, set: SetSett
     candidates.push(...page.filter((stream) => stream.startsWith(prefix)))
     after = page.at(-1)!
   }
+  return membersAmong(streams, open, { set, candidates })
+}
+
+/** The candidates that are members. Its cost does not depend on the size of the set. */
+export async function membersAmong(
+  streams: Streams,
+  open: ScopeTable,
+  { set, candidates }: { readonly set: SetSettings; readonly candidates: readonly string[] },
+): Promise<Member[]> {
   const found = await mapInParallel(candidates, CALL_CONCURRENCY, async (stream) => {
     const record = await streams.peek(open, stream)
     const exists = record !== undefined && record.state.kind !== 'deleting'

@@ -10,9 +10,16 @@ import { type KeyedQueue, mapInParallel, toArray } from '../../base/concurrency/
 import { fromMessage, newGroupConfig, startOf } from '../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { SetSettings } from '../../protocol/admin/sets.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
-import { groupStreamOf, parseSegmentName, scopedName, segmentNameOfId } from '../../protocol/names.ts'
+import {
+  groupStreamOf,
+  parseSegmentName,
+  scopedName,
+  segmentNameOfId,
+  userNameProblem,
+} from '../../protocol/names.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { GroupInit } from '../../protocol/reader-group/group-updates.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
@@ -25,7 +32,16 @@ import type { Scopes } from '../scopes.ts'
 import { currentSegments, firstNumber } from '../stream/history.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { emptyState, withStarts } from './group-log.ts'
-import { type Member, membersOf, readFromHead, requireReadable, setsOf, successorsOf } from './members.ts'
+import {
+  type Member,
+  membersAmong,
+  membersOf,
+  readFromHead,
+  requireReadable,
+  setsOf,
+  successorsOf,
+} from './members.ts'
+import { selects } from './settings.ts'
 
 export interface SetGroupParts {
   readonly scopes: Scopes
@@ -64,15 +80,23 @@ export async function joinedAtStart(
   return joinedOf([...members, ...(await successorsOf(parts.streams, members))])
 }
 
+async function setsOfGroup(
+  names: Names,
+  open: ScopeTable,
+  { startingStreamCuts }: ReaderGroupConfiguration,
+): Promise<SetSettings[]> {
+  const all = await setsOf(names, open)
+  return startingStreamCuts.flatMap(({ streamInfo: { scope, stream } }) =>
+    scope === open.scope ? (all.get(stream) ?? []) : [],
+  )
+}
+
 async function membersOfGroup(
   { names, streams }: SetGroupParts,
   open: ScopeTable,
-  { startingStreamCuts }: ReaderGroupConfiguration,
+  config: ReaderGroupConfiguration,
 ): Promise<readonly Member[] | undefined> {
-  const all = await setsOf(names, open)
-  const sets = startingStreamCuts.flatMap(({ streamInfo: { scope, stream } }) =>
-    scope === open.scope ? (all.get(stream) ?? []) : [],
-  )
+  const sets = await setsOfGroup(names, open, config)
   if (sets.length === 0) return undefined
   const members = await Promise.all(sets.map((set) => membersOf(streams, open, set)))
   return readFromHead(streams, members.flat())
@@ -101,19 +125,58 @@ export async function mayGroupRead(
   const { scopes, names, streams } = parts
   const record = await scopes.groups.record(open, group)
   if (record === undefined) return false
-  const { config, joined = new Map<string, number>() } = record
   const isIn = (scope: string, all: Iterable<string>): boolean =>
     [...all].some((stream) => scopedName(scope, stream) === name)
-  if (isIn(open.scope, joined.keys())) return true
-  // The state gets a new member before the record does.
-  const members = (await membersOfGroup(parts, open, config)) ?? []
-  const later = [...(await successorsOf(streams, members)), ...(await knownTo(streams, open, joined))]
-  if (isIn(open.scope, joinedOf([...members, ...later]).keys())) return true
-  for (const { scope, stream } of config.startingStreamCuts.map(({ streamInfo }) => streamInfo)) {
+  const inScope = `${open.scope}/`
+  if (
+    name.startsWith(inScope) &&
+    (await isInSets(parts, open, { record, stream: name.slice(inScope.length) }))
+  )
+    return true
+  for (const { scope, stream } of record.config.startingStreamCuts.map(({ streamInfo }) => streamInfo)) {
     const other = await scopes.open(scope)
     const alias = other && (await names.find(other, stream))
     for (const first of alias?.kind === 'alias' ? [alias.first, ...alias.former] : [])
       if (isIn(scope, await toArray(chainOf(streams, other!, first)))) return true
+  }
+  return false
+}
+
+/** Readers ask about each member, so only a stream that exists outside the sets costs a visit to all members. */
+async function isInSets(
+  parts: SetGroupParts,
+  open: ScopeTable,
+  { record, stream }: { record: GroupRecord; stream: string },
+): Promise<boolean> {
+  const { names, streams } = parts
+  const { config, joined = new Map<string, number>() } = record
+  if (joined.has(stream)) return true
+  const sets = await setsOfGroup(names, open, config)
+  if ((sets.length === 0 && joined.size === 0) || userNameProblem('stream', stream) !== undefined)
+    return false
+  const found = await streams.peek(open, stream)
+  if (found === undefined) return false
+  // The state gets a new member before the record does.
+  if (found.state.kind !== 'deleting' && sets.some((set) => selects(set, stream, found.settings.tags)))
+    return true
+  const members = (await membersOfGroup(parts, open, config)) ?? []
+  return joinedOf([...(await successorsOf(streams, members)), ...(await knownTo(streams, open, joined))]).has(
+    stream,
+  )
+}
+
+/** Whether the group has yet to get one of these streams, or a stream that continues one. */
+export async function lacksAny(
+  { scopes, names, streams }: SetGroupParts,
+  open: ScopeTable,
+  { group, candidates }: { group: string; candidates: readonly string[] },
+): Promise<boolean> {
+  const stored = await scopes.groups.record(open, group)
+  if (stored === undefined) return false
+  for (const set of await setsOfGroup(names, open, stored.config)) {
+    const members = await membersAmong(streams, open, { set, candidates })
+    for (const [stream, number] of joinedOf([...members, ...(await successorsOf(streams, members))]))
+      if (stored.joined?.get(stream) !== number) return true
   }
   return false
 }

@@ -2,7 +2,7 @@
  * Creates, changes and deletes sets, and makes their members and groups follow.
  *
  * A change stores only the set's record. `#apply` then compares the scope with its sets and does what is missing. It
- * also runs when a member changes and when the controller starts, so a crash loses nothing.
+ * also runs when the controller starts, so a crash loses nothing. When a member changes, it compares only that member.
  */
 import type { Host } from '../../base/host.ts'
 import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
@@ -34,8 +34,15 @@ import { haveSameRetention, type StreamRecord, withSettings } from '../stream/li
 import type { NamedRoles } from '../stream/rules.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
-import { type Member, membersOf, setsOf } from './members.ts'
-import { groupWithin, joinedAtStart, joinMembers, mayGroupRead, type SetGroupParts } from './set-groups.ts'
+import { type Member, membersAmong, membersOf, setsOf } from './members.ts'
+import {
+  groupWithin,
+  joinedAtStart,
+  joinMembers,
+  lacksAny,
+  mayGroupRead,
+  type SetGroupParts,
+} from './set-groups.ts'
 import { retentionOf, selects, updated } from './settings.ts'
 
 type SetCalls = Pick<
@@ -56,13 +63,21 @@ interface Parts extends SetGroupParts {
   watchSize(name: SetName): void
 }
 
+interface Applying {
+  readonly runs: CoalescedRuns<boolean>
+  /** The streams that the next run must compare. */
+  changed: Set<string> | 'all'
+  users: number
+  isRetrying: boolean
+}
+
 /** A client writes the state of a group right after it has created or reset it. */
 const RETRIES = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
 
 export class Sets {
   readonly #with: Parts
   /** For the scopes with work in progress, by table. */
-  readonly #applying = new Map<string, { runs: CoalescedRuns<boolean>; users: number; isRetrying: boolean }>()
+  readonly #applying = new Map<string, Applying>()
 
   constructor(parts: Parts) {
     this.#with = parts
@@ -174,7 +189,9 @@ export class Sets {
       (sets) => [...sets.values()].some(isMember),
       () => true,
     )
-    void this.#with.tasks.track(check.then((mayBe) => (mayBe ? this.#follow(open) : undefined)))
+    void this.#with.tasks.track(
+      check.then((mayBe) => (mayBe ? this.#follow(open, tags && stream) : undefined)),
+    )
   }
 
   /** See `joinedAtStart`. */
@@ -269,7 +286,13 @@ export class Sets {
       if (dryRun !== true && settings !== before) {
         const earlier = new Set([before?.writesTo, ...((await names.find(open, set))?.former ?? [])])
         const former = [...earlier].flatMap((one) => (one === undefined || one === writesTo ? [] : one))
-        await names.put(open, set, { kind: 'set', settings, former: former.slice(0, FORMER_MAX) })
+        await names
+          .put(open, set, { kind: 'set', settings, former: former.slice(0, FORMER_MAX) })
+          .catch((error: unknown) => {
+            // The write may have been applied.
+            void this.#follow(open)
+            throw error
+          })
       }
       return { streams: members.map(({ stream }) => scopedName(scope, stream)), deletesBytes }
     })
@@ -278,15 +301,28 @@ export class Sets {
   }
 
   /** Resolves after one attempt, and repeats an incomplete one in the background. Never rejects. */
-  async #follow(open: ScopeTable): Promise<void> {
+  async #follow(open: ScopeTable, onlyStream?: string): Promise<void> {
     const { tasks } = this.#with
     const task = { name: 'sets', subject: open.scope, part: open.table } as const
-    const work = this.#applying.get(open.table) ?? {
-      runs: new CoalescedRuns(() => this.#apply(open)),
+    const work: Applying = this.#applying.get(open.table) ?? {
+      runs: new CoalescedRuns(async () => {
+        const { changed } = work
+        work.changed = new Set()
+        let isDone = false
+        try {
+          isDone = await this.#apply(open, changed === 'all' ? undefined : [...changed])
+          return isDone
+        } finally {
+          if (!isDone) work.changed = 'all'
+        }
+      }),
+      changed: new Set(),
       users: 0,
       isRetrying: false,
     }
     this.#applying.set(open.table, work)
+    if (onlyStream === undefined) work.changed = 'all'
+    else if (work.changed !== 'all') work.changed.add(onlyStream)
     const release = (): void => void (--work.users === 0 && this.#applying.delete(open.table))
     work.users++
     const attempt = (): Promise<boolean> => work.runs.run()
@@ -300,7 +336,7 @@ export class Sets {
   }
 
   /** Resolves with false if something is left to do. One group or member that fails does not hold up the others. */
-  async #apply(open: ScopeTable): Promise<boolean> {
+  async #apply(open: ScopeTable, candidates: readonly string[] | undefined): Promise<boolean> {
     const { scopes, names, streams } = this.#with
     if ((await scopes.open(open.scope))?.table !== open.table) return true
     const sets = await setsOf(names, open)
@@ -311,11 +347,20 @@ export class Sets {
       if ((await streams.peek(open, markStreamOf(set))) === undefined)
         steps.push(() => this.#addMarks(open, set))
       if (settings.policy === undefined) continue
-      for (const { stream, record } of await membersOf(streams, open, settings))
+      const members =
+        candidates === undefined
+          ? await membersOf(streams, open, settings)
+          : await membersAmong(streams, open, { set: settings, candidates })
+      for (const { stream, record } of members)
         if (losesOldEvents(record) && !haveSameRetention(record, withRetention(record, settings)))
           steps.push(() => streams.apply(open, stream, RECONFIGURE))
     }
-    for await (const group of scopes.groups.list(open)) steps.push(() => joinMembers(this.#with, open, group))
+    for await (const group of scopes.groups.list(open))
+      steps.push(async () => {
+        const isAffected =
+          candidates === undefined || (await lacksAny(this.#with, open, { group, candidates }))
+        return !isAffected || joinMembers(this.#with, open, group)
+      })
     let isDone = true
     const errors = new FirstError()
     await inParallel(steps, CALL_CONCURRENCY, async (step) => {

@@ -8,7 +8,7 @@ import type { NamedCall, NameKind } from '../names/resolver.ts'
 import { chainOf } from '../names/chain.ts'
 import { aliasKind } from '../names/through-alias.ts'
 import type { Streams } from '../stream/streams.ts'
-import { membersOf, readFromHead, requireReadable } from './members.ts'
+import { membersAmong, membersOf, readFromHead, requireReadable } from './members.ts'
 
 /** The calls that go to the member that takes the set's writes. */
 const OF_WRITERS: ReadonlySet<RpcName> = new Set<RpcName>([
@@ -51,6 +51,12 @@ export function setKind(streams: Streams): NameKind<SetRecord> {
   return {
     async *streamsOf(open, { settings }) {
       for (const { stream } of await membersOf(streams, open, settings)) yield stream
+    },
+
+    async streamsFor(rpc, open, { settings: set }) {
+      if (!OF_WRITERS.has(rpc)) return undefined
+      const candidates = set.writesTo === undefined ? [] : [set.writesTo]
+      return (await membersAmong(streams, open, { set, candidates })).map(({ stream }) => stream)
     },
 
     async answer(call, record, members) {

@@ -27,7 +27,7 @@ import { openPool } from '../../store-context.ts'
 import { isSegmentError, type Wait } from '../../wire/segment-calls.ts'
 import type { OnHeld } from '../../wire/segment-connection.ts'
 import type { StorePool } from '../../wire/store-pool.ts'
-import { type GroupIdentity, mayRead } from '../state/access.ts'
+import { type GroupIdentity, streamCheck } from '../state/access.ts'
 import { Alarm } from './alarm.ts'
 import { decide, isMember, leave, type Progress, type ReaderDecision, recordNow } from './decisions.ts'
 import { followingOf, isOutdated } from './following.ts'
@@ -92,6 +92,7 @@ export class GroupSource implements EventSource {
   readonly #successorLookups = new ByteBudget({ bytesMax: SEGMENTS_AT_ONCE })
   /** Other streams than the group's own name: whether they are known to belong to the group, or are being checked. */
   readonly #verified = new Map<string, boolean>()
+  readonly #mayRead: (stream: string) => Promise<boolean>
   readonly #closing = new AbortController()
   readonly #stopListening: () => void
   readonly #alarm: Alarm
@@ -124,6 +125,7 @@ export class GroupSource implements EventSource {
     const { context } = parts.identity
     const { host, locations } = context
     this.#parts = parts
+    this.#mayRead = streamCheck(parts.identity, { signal: this.#closing.signal })
     this.#host = host
     this.#pool = openPool(context)
     const onReady = (): void => this.#wakeConsumer?.()
@@ -568,7 +570,7 @@ export class GroupSource implements EventSource {
     this.#verified.set(stream, false)
     const { signal } = this.#closing
     const verify = async (): Promise<void> => {
-      if (await mayRead(identity, stream, { signal })) this.#verified.set(stream, true)
+      if (await this.#mayRead(stream)) this.#verified.set(stream, true)
       else if (this.#parts.isSet && (await metadata.head({ signal }).then(() => false, saysLeft)))
         this.#skipDeleted(stream)
       else throw mismatch()

@@ -1,4 +1,5 @@
 /** Finds the state of a reader group, and creates the group if it is missing. */
+import { CoalescedRuns } from '../../../base/concurrency/queues.ts'
 import {
   CreateReaderGroupResponse,
   ReaderGroupConfigResponse,
@@ -166,20 +167,43 @@ export async function configOf({
   throw failed(name, 'look up')
 }
 
-/** Whether the stream belongs to the group according to the controller. Only Millrace has aliases and sets to ask about. */
-export async function mayRead(identity: GroupIdentity, stream: string, wait: Wait): Promise<boolean> {
-  const names = [...((await configOf(identity))?.startingStreamCuts.keys() ?? [])]
-  if (names.includes(stream)) return true
-  const { scope, name: readerGroup } = parseScopedName(identity.name)
-  for (const metadata of names.map((name) => identity.metadata.of(name))) {
-    const kind = (await unlessNotFound(resolve(metadata, wait)))?.kind ?? 'stream'
-    const isIncluded =
-      kind === 'stream'
-        ? (await laterStreams(metadata, wait)).includes(stream)
-        : (await identity.context.controller.mayGroupRead({ scope, readerGroup, stream }, wait)).mayRead
-    if (isIncluded) return true
+/**
+ * Returns a check of whether a stream belongs to the group according to the controller. Fetching the configuration and
+ * resolving its names visit all members of a set. So they come last, and concurrent checks share them.
+ */
+export function streamCheck(identity: GroupIdentity, wait: Wait): (stream: string) => Promise<boolean> {
+  const configured = new CoalescedRuns(
+    async () => new Set((await configOf(identity))?.startingStreamCuts.keys()),
+  )
+  const continuing = new CoalescedRuns(async () => {
+    const streams = new Set<string>()
+    for (const name of await configured.run()) {
+      const metadata = identity.metadata.of(name)
+      const kind = (await unlessNotFound(resolve(metadata, wait)))?.kind ?? 'stream'
+      if (kind === 'stream') for (const later of await laterStreams(metadata, wait)) streams.add(later)
+    }
+    return streams
+  })
+  return async (stream) =>
+    (await isInSetOrAlias(identity, stream, wait)) ||
+    (await configured.run()).has(stream) ||
+    (await continuing.run()).has(stream)
+}
+
+async function isInSetOrAlias(
+  { context, name }: GroupIdentity,
+  stream: string,
+  wait: Wait,
+): Promise<boolean> {
+  const { scope, name: readerGroup } = parseScopedName(name)
+  try {
+    return (await context.controller.mayGroupRead({ scope, readerGroup, stream }, wait)).mayRead
+  } catch (error) {
+    // Pravega has no sets or aliases, and neither has a deleted scope.
+    if (error instanceof ControllerError && (error.code === 'unimplemented' || error.code === 'not-found'))
+      return false
+    throw error
   }
-  return false
 }
 
 /** For calls that fail without saying why if the stream is missing. Rejects `stream-not-found` then. */
