@@ -1,6 +1,12 @@
 /** The table segment behind a `Table`: finds, creates and reads it, and writes to it at most once per call. */
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { scopedName, type ScopedName, segmentNameOfId, tableStreamOf } from '../../protocol/names.ts'
+import {
+  type ChangeToken,
+  decodeChangeToken,
+  encodeChangeToken,
+  FIRST_CHANGE_TOKEN,
+} from '../../protocol/segment/change-token.ts'
 import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { invalidArgument, MillraceError, tableNotFound } from '../errors.ts'
@@ -32,6 +38,12 @@ export interface Write {
 export interface KeyBounds {
   readonly fromKey: Buffer
   readonly toKey: Buffer
+}
+
+export interface KeyChange {
+  readonly key: string
+  /** Undefined after a deletion. */
+  readonly entry: TableEntry | undefined
 }
 
 export class TableSegment {
@@ -69,7 +81,7 @@ export class TableSegment {
   }
 
   /** Grows with every change. */
-  async length(wait: Wait): Promise<number | undefined> {
+  async #length(wait: Wait): Promise<number | undefined> {
     return (await this.#unlessMissing(this.#context.segments.segmentState(this.name, wait)))?.writeOffset
   }
 
@@ -93,6 +105,25 @@ export class TableSegment {
     }
   }
 
+  /** One page of the changes since a token. Rejects `table-not-found`. */
+  async changes(
+    since: ChangeToken,
+    bounds: KeyBounds,
+    wait: Wait,
+  ): Promise<{ changes: KeyChange[]; next: ChangeToken }> {
+    const asked = { ...bounds, continuationToken: encodeChangeToken(since), count: PAGE_ENTRIES }
+    const page = await this.#unlessMissing(this.#context.segments.listTable(this.name, asked, wait))
+    if (page === undefined) throw tableNotFound(this.table)
+    const { entries, continuationToken } = page
+    return {
+      changes: entries.map((entry) => ({
+        key: entry.key.toString(),
+        entry: entry.version < 0 ? undefined : entry,
+      })),
+      next: continuationToken === undefined ? FIRST_CHANGE_TOKEN : decodeChangeToken(continuationToken),
+    }
+  }
+
   /**
    * Resolves with the new version, or with `conflict` if the condition does not hold. Only a write that needs no
    * existing entry creates the table.
@@ -108,7 +139,7 @@ export class TableSegment {
         await this.#create(wait)
         continue
       }
-      const length = condition === 'absent' ? await this.length(wait) : undefined
+      const length = condition === 'absent' ? await this.#length(wait) : undefined
       try {
         const outcome = await this.#unlessMissing(this.#send(stored, wait))
         if (outcome !== undefined) return outcome
@@ -156,7 +187,7 @@ export class TableSegment {
       // A version never returns, but absence does: another client may have deleted the entry that this write stored.
       const isUnchanged =
         condition === 'absent'
-          ? entry === undefined && length === (await this.length(wait))
+          ? entry === undefined && length === (await this.#length(wait))
           : entry?.version === condition
       if (!isUnchanged) throw new Error('the table has changed since')
       const outcome = await this.#send(write, wait).catch((error: unknown) => {

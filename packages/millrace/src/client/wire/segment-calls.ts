@@ -183,7 +183,7 @@ export interface SegmentCalls {
   /**
    * Millrace lists in the order of versions, and Pravega in none. An entry that changes between two pages may be listed
    * twice. With `fromKey`, a Millrace server lists the keys from there to `toKey` in order, both inclusive, and uses no
-   * continuation token.
+   * continuation token. With a `ChangeToken` too, it lists the changes to those keys, and always returns the next token.
    */
   listTable(
     table: string,

@@ -487,7 +487,8 @@ function tableCalls(call: Call): TableCalls {
       const { entries, continuationToken: next } = await call(segment, request, ['table-entries-read'], {
         signal,
       })
-      const more = entries.length > 0 && next.length > 0
+      const isOfChanges = fromKey.length > 0 && continuationToken.length > 0
+      const more = (entries.length > 0 || isOfChanges) && next.length > 0
       return { entries, continuationToken: more ? next : undefined }
     },
   }

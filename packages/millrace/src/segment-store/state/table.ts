@@ -7,6 +7,7 @@ import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { ChurnMap } from '../../base/collections/churn-map.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { TABLE_ENTRY_BYTES } from '../limits.ts'
+import { Removals } from './removals.ts'
 import { SortedKeys } from './sorted-keys.ts'
 
 export interface StoredEntry {
@@ -14,6 +15,9 @@ export interface StoredEntry {
   readonly value: Buffer
   readonly version: number
 }
+
+/** `value` is undefined for a removal. */
+type Change = Omit<StoredEntry, 'value'> & { readonly value: Buffer | undefined }
 
 /** In Pravega's log of changes, an entry has this many bytes besides its key and value. */
 const ENTRY_OVERHEAD_BYTES = 17
@@ -67,6 +71,7 @@ export class Table {
   #cut: OpenCut | undefined
   /** Built by the first listing in key order, so that other tables do not pay for it. */
   #sorted: SortedKeys | undefined
+  #removals: Removals | undefined
 
   constructor(length = 0) {
     this.#length = length
@@ -85,9 +90,13 @@ export class Table {
     return this.#bytes
   }
 
-  /** Estimated memory, including entries retained for a snapshot. */
+  /** Estimated memory, including what is retained for a snapshot and for watchers. */
   get memory(): number {
-    return this.#bytes + TABLE_ENTRY_BYTES * this.size + (this.#cut?.memory ?? 0)
+    return this.#liveMemory + (this.#cut?.memory ?? 0) + (this.#removals?.memory ?? 0)
+  }
+
+  get #liveMemory(): number {
+    return this.#bytes + TABLE_ENTRY_BYTES * this.size
   }
 
   get(key: Buffer): StoredEntry | undefined {
@@ -101,11 +110,13 @@ export class Table {
   }
 
   remove(key: Buffer): void {
-    const mapKey = mapKeyOf(key.toString('latin1'))
+    const name = key.toString('latin1')
+    const mapKey = mapKeyOf(name)
     const entry = this.#entries.get(mapKey)
     if (entry !== undefined) this.#sorted?.delete(entry.name)
     this.#entries.delete(mapKey)
     this.#outdate(entry)
+    if (entry !== undefined) this.#removals?.add({ name, version: this.#length }, this.#liveMemory)
     this.#length += entryBytes(key)
   }
 
@@ -157,6 +168,23 @@ export class Table {
       if (value !== undefined) yield { key: Buffer.from(name, 'latin1'), value, version: at }
       else if (all === this.#byVersion && ++this.#passed >= all.length) this.#dropOld()
     }
+  }
+
+  /** Keeps removals from the first call on, so that tables without watchers do not pay for them. */
+  keepRemovals(newHistory: () => bigint): Pick<Removals, 'history' | 'completeFrom'> {
+    this.#removals ??= new Removals(newHistory(), this.#length)
+    return this.#removals
+  }
+
+  /** The entries and kept removals from a version on, in version order. The table must not change during the iteration. */
+  *changes(from: number): Generator<Change> {
+    const entries = this.from(from)
+    let entry = entries.next()
+    for (const { name, version } of this.#removals?.from(from) ?? []) {
+      for (; !entry.done && entry.value.version < version; entry = entries.next()) yield entry.value
+      yield { key: Buffer.from(name, 'latin1'), value: undefined, version }
+    }
+    for (; !entry.done; entry = entries.next()) yield entry.value
   }
 
   /**

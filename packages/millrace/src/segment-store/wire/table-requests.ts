@@ -1,5 +1,11 @@
 /** Answers requests about tables. */
 import { FIXED_KEY_BYTES_MAX, TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
+import {
+  CHANGE_TOKEN_BYTES,
+  type ChangeToken,
+  decodeChangeToken,
+  encodeChangeToken,
+} from '../../protocol/segment/change-token.ts'
 import { KEY_LENGTH, TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
@@ -20,6 +26,8 @@ const ABSENT = -1
 const READ_REPLY_BYTES_MAX = 15 * 1024 * 1024
 /** What an entry takes in a reply besides its key and value: lengths and the version. */
 const REPLY_ENTRY_BYTES = 28
+/** Bounds the work for one reply to a watcher, also if no change is in its range. */
+const CHANGES_VISITED_MAX = 4096
 
 /** Executes a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
 export function answerTableRequest(
@@ -56,7 +64,7 @@ function execute(
     case 'read-table-keys':
     case 'read-table-entries':
     case 'read-table-entries-delta':
-      return query(container, message)
+      return query(connection, container, message)
     default:
       return undefined
   }
@@ -115,7 +123,7 @@ type Query = Message<
   | 'read-table-entries-delta'
 >
 
-function query(container: Container, message: Query): AnyMessage {
+function query(connection: ClientConnection, container: Container, message: Query): AnyMessage {
   const { requestId, segment: name } = message
   const segment = container.find(name)
   if (segment === undefined) return refusalReply({ code: 'no-such-segment', segment: name }, requestId)
@@ -137,6 +145,11 @@ function query(container: Container, message: Query): AnyMessage {
     case 'read-table-entries-delta':
       return delta(table, message)
     default:
+      if (
+        segment.attributes.get(TABLE_ID) !== undefined &&
+        message.args.continuationToken.length === CHANGE_TOKEN_BYTES
+      )
+        return listChanges(connection, table, message)
       return keyLengthOf(segment) > 0 || message.args.fromKey.length > 0
         ? listByKey(table, message)
         : listByVersion(table, message)
@@ -190,6 +203,32 @@ function listByVersion(table: Table, message: Listing): AnyMessage {
   return listed(message, entries, continuationToken)
 }
 
+/** One page of the changes to a range of keys, in the order of versions. A removed key has the version `ABSENT`. */
+function listChanges({ store }: ClientConnection, table: Table, message: Listing): AnyMessage {
+  const { continuationToken, fromKey, toKey } = message.args
+  const since = decodeChangeToken(continuationToken)
+  const { history, completeFrom } = table.keepRemovals(
+    () => store.host.random.bytes(8).readBigUInt64BE() | 1n,
+  )
+  const entries: StoredEntry[] = []
+  const reply = (status: ChangeToken['status'], position: number): AnyMessage =>
+    listed(message, entries, encodeChangeToken({ history, position, status }))
+  if (since.history !== history || since.position < completeFrom) return reply('expired', table.length)
+  let visited = 0
+  let bytes = 0
+  for (const { key, value, version } of table.changes(since.position)) {
+    if (visited++ === CHANGES_VISITED_MAX || isFull(entries, bytes, message.suggestedCount))
+      return reply('more', version)
+    if (key.compare(fromKey) < 0 || key.compare(toKey) > 0) continue
+    // The key was put again, and the watcher may have listed that entry already.
+    if (value === undefined && table.get(key) !== undefined) continue
+    const entry = value === undefined ? { key, value: EMPTY, version: ABSENT } : { key, value, version }
+    entries.push(entry)
+    bytes += bytesInReply(entry)
+  }
+  return reply('current', table.length)
+}
+
 function listed(
   { kind, requestId, segment }: Listing,
   entries: readonly StoredEntry[],
@@ -221,12 +260,15 @@ function page(all: Iterable<StoredEntry>, count: number): { entries: StoredEntry
   const entries: StoredEntry[] = []
   let bytes = 0
   for (const next of all) {
-    if (entries.length >= Math.min(Math.max(count, 1), ITEMS_MAX) || bytes >= TABLE_REPLY_BYTES_MAX)
-      return { entries, next }
+    if (isFull(entries, bytes, count)) return { entries, next }
     entries.push(next)
     bytes += bytesInReply(next)
   }
   return { entries }
+}
+
+function isFull(entries: readonly StoredEntry[], bytes: number, count: number): boolean {
+  return entries.length >= Math.min(Math.max(count, 1), ITEMS_MAX) || bytes >= TABLE_REPLY_BYTES_MAX
 }
 
 function sizeProblem(
