@@ -255,6 +255,33 @@ test(
 )
 
 test(
+  'kafka memory: wide Fetches wait side by side, and delay no write',
+  withBroker(async (broker) => {
+    const { client, server, world } = broker
+    await broker.createTopic('orders', 2)
+    await broker.createTopic('carts')
+    // Repeated partitions are charged like distinct ones, which would take long to create.
+    const partitions = Array.from({ length: 5000 }, (_, nth) => ({
+      partition: nth % 2,
+      partitionMaxBytes: MIB,
+    }))
+    const asked = { maxWaitMs: 20_000, minBytes: 1, topics: [{ topic: 'orders', partitions }] }
+    let answered = 0
+    const fetches = Array.from({ length: 5 }, async () => {
+      await (await broker.connect()).request('Fetch', 12, asked)
+      answered++
+    })
+    await world.sleep(5000)
+    equal(server.admission.stats().inFlight, 0)
+    equal((await client.produce('carts', ['one'])).errorCode, Code.NONE)
+    equal(answered, 0)
+    await world.sleep(16_000)
+    equal(answered, 5)
+    await Promise.all(fetches)
+  }),
+)
+
+test(
   'kafka memory: consumers that ask for one byte of a large batch and read nothing are evicted',
   withBroker(
     async (broker) => {
