@@ -22,6 +22,8 @@ export type Pool = (typeof POOLS)[number]
 export interface Budget extends Readonly<Record<Pool, number>> {
   /** The block cache of the segment store. */
   readonly cache: number
+  /** The key table, while a topic is being compacted. It does not count as traffic. */
+  readonly compaction: number
   /** The number of client connections, on all ports together. */
   readonly connections: number
 }
@@ -36,6 +38,7 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
     inFlight: Math.floor(memory / 4),
     reply: Math.floor(memory / 8),
     session,
+    compaction: Math.min(Math.max(Math.floor(memory / 4), 32 * MIB), 1024 * MIB),
     connections: Math.floor(session / CONNECTION_BYTES),
   }
 }

@@ -25,6 +25,8 @@ export interface BrokerEnv {
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */
   readonly transactionMsMax: number
+  /** The memory for the keys of a compaction. One partition is compacted at a time. */
+  readonly compactionBytes: number
   /** Whether Kafka's clients can reach this server. */
   readonly hasPort: boolean
   /** Nothing expires or is compacted. */

@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import type { Stream } from '../../client/stream.ts'
 import { failingTaskOf } from '../../protocol/admin/failing-tasks.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
@@ -11,9 +12,10 @@ import { range, readAll } from '../../testing/harness/values.ts'
 import { batchOf, type NewRecord } from '../../testing/kafka/batches.ts'
 import { type FetchOptions, succeeded, type Where } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
-import { sized } from '../../testing/size.ts'
+import { sized, slowTest } from '../../testing/size.ts'
 import { URL } from '../../testing/stores/archived-store.ts'
 import { BaseWriter } from './base-writer.ts'
+import { KeyTable } from './key-table.ts'
 
 const MINUTE = 60_000
 /** The cleaner has run when this time has passed. */
@@ -820,4 +822,60 @@ test('compaction: a deletion meanwhile drops no entry that it has yet to read', 
     )
     await (await firstPartition(broker)).cleaner.run()
     strictEqual((await records(broker)).replaceAll(LARGE, '1'), 'd=1 e=1')
+  })())
+
+slowTest(
+  'compaction: the length of the keys does not add passes',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    for (const nth of range(0, 40)) {
+      const keys = range(15 * nth, 15 * nth + 15).map((key) => String(key).padStart(60_000))
+      const batch = batchOf(
+        keys.map((key) => ({ key, value: '1' })),
+        { gzip: true },
+      )
+      succeeded(await broker.client.produce('t', batch))
+    }
+    const { cleaner, log } = await firstPartition(broker)
+    await cleaner.run()
+    strictEqual(log.state.base?.cleanTo, 600)
+  }),
+)
+
+test(
+  'compaction: keys that do not fit take more passes, even if one batch has too many',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    const { cleaner, log } = await firstPartition(broker)
+    Object.assign(log.env, { compactionBytes: 4 * 30 })
+    for (const batch of ['a=1 b=1', 'a=2 c=1', 'b=2 d=1 e=1 f=1 g=1 d=2', 'e= a=3', 'f=2'])
+      await produce(broker, batch)
+    await broker.world.sleep(5)
+    for (const cleanTo of [4, 10, 13]) {
+      await cleaner.run()
+      strictEqual(log.state.base?.cleanTo, cleanTo)
+    }
+    strictEqual(await contents(broker), '3:c=1 4:b=2 8:g=1 9:d=2 10:e= 11:a=3 12:f=2')
+  }),
+)
+
+test('compaction: other work runs between batches of small records', (context) =>
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    for (let nth = 0; nth < 8; nth++)
+      await produce(
+        broker,
+        range(0, 1000)
+          .map(() => 'a=')
+          .join(' '),
+      )
+    const { cleaner, log } = await firstPartition(broker)
+    let [keys, keysMax] = [0, 0]
+    const { mock } = context.mock.method(KeyTable.prototype, 'set', () => {
+      if (keys === 0) void nextLoopIteration(log.env.host.clock).then(() => (keys = 0))
+      keysMax = Math.max(keysMax, ++keys)
+    })
+    await cleaner.run()
+    strictEqual(mock.callCount(), 8000)
+    ok(keysMax <= 3000, `${keysMax} keys in one turn`)
   })())

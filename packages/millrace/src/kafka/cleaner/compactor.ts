@@ -15,14 +15,14 @@ import {
 import type { OrderLog } from '../partition/order-log.ts'
 import type { Base } from '../partition/state.ts'
 import { BaseWriter } from './base-writer.ts'
+import { keysFitting, KeyTable } from './key-table.ts'
 import { headIn, type PlacedRecord, placedRecords } from './places.ts'
 
-/** The memory for the keys of one compaction. More keys take several. */
-const KEYS_BYTES_MAX = 32 * 1024 * 1024
-const KEY_BYTES = 80
 const HELD_READ_BYTES = 64 * 1024
-/** Other work runs after this many bytes of events. */
+/** Other work runs after this many bytes of keys and events. */
 const TURN_BYTES = 1024 * 1024
+/** What each record adds to that, because small ones also take time to decode and hash. */
+const RECORD_BYTES = 512
 
 interface Committed {
   /** The entry with the events, and that with their batch. */
@@ -123,8 +123,7 @@ export class Compactor {
         const keepsTombstones =
           !dropsTombstones || sinceMs === nowMs || container.time.ageOf(sinceMs) <= tombstoneMs
         const survives = ({ record: { key, value, offset } }: PlacedRecord): boolean =>
-          key === null ||
-          ((latest.get(key.toString('latin1')) ?? offset) === offset && (value !== null || keepsTombstones))
+          key === null || ((latest?.get(key) ?? offset) === offset && (value !== null || keepsTombstones))
         await writer.add(records.filter(survives), {
           sinceMs,
           isCompressed: headerOf(stored.body).isCompressed,
@@ -138,24 +137,29 @@ export class Compactor {
     }
   }
 
-  /** By key, for the records from the base up to `cleanTo`. `last` is the batch that stays in the order log. */
+  /**
+   * By key, for the records from the base up to `cleanTo`. `last` is the batch that stays in the order log. Batches whose keys
+   * may not fit are left to the next compaction.
+   */
   async #latestOffsets(
     lagMs: number,
-  ): Promise<{ latest: Map<string, number>; last: Committed | undefined; cleanTo: number }> {
+  ): Promise<{ latest: KeyTable | undefined; last: Committed | undefined; cleanTo: number }> {
     const log = this.#log
     const [, until] = this.#dirtyRange()
     await log.durable()
-    const latest = new Map<string, number>()
+    const { host, compactionBytes } = log.env
+    let latest: KeyTable | undefined
     let last: Committed | undefined
-    let keyBytes = 0
     for await (last of this.#committed(log.entries, until)) {
-      if (keyBytes > KEYS_BYTES_MAX || log.container.time.ageOf(last.stored.atMs) < lagMs)
-        return { latest, last, cleanTo: last.stored.offset }
-      for (const { record } of last.records) {
-        const known = latest.size
-        if (record.key !== null && latest.set(record.key.toString('latin1'), record.offset).size > known)
-          keyBytes += KEY_BYTES + record.key.length
-      }
+      const { stored, records } = last
+      // The first batch always fits, so that each compaction advances.
+      latest ??= new KeyTable(
+        host.random,
+        Math.max(records.length, Math.min(until - stored.offset, keysFitting(compactionBytes))),
+      )
+      if (records.length > latest.free || log.container.time.ageOf(stored.atMs) < lagMs)
+        return { latest, last, cleanTo: stored.offset }
+      for (const { record } of records) if (record.key !== null) latest.set(record.key, record.offset)
     }
     return { latest, last, cleanTo: until }
   }
@@ -180,7 +184,9 @@ export class Compactor {
           held = new Map((await entries.read(at, HELD_READ_BYTES)).map((one) => [one.position, one]))
         const stored = kind === Kind.copied ? held.get(at)! : entry
         if (stored.kind === Kind.lost) continue
-        yield { entry, stored, records: placedRecords(entry, stored).filter((one) => one.from >= head) }
+        const records = placedRecords(entry, stored).filter((one) => one.from >= head)
+        yield { entry, stored, records }
+        for (const { record } of records) bytes += RECORD_BYTES + (record.key?.length ?? 0)
         if ((bytes += length) < TURN_BYTES) continue
         bytes = 0
         await nextLoopIteration(log.env.host.clock)

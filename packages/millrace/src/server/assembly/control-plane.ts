@@ -148,6 +148,7 @@ function lazyBroker(
         tenants,
         validator,
         transactionMsMax,
+        compactionBytes: admission.budget.compaction,
         isRescue: options.rescue,
         hasPort: options.listen?.kafka !== undefined,
         tasks: context.tasks.child(),
