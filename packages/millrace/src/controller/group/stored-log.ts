@@ -15,26 +15,32 @@ export class StoredGroupLog {
   /** The offset after the last change that was read. */
   end: number | undefined
   readonly #segments: SegmentCalls
-  readonly #segment: string
+  readonly segment: string
 
   /** `from` is the offset of a full state. Default: that of the last compaction. */
   constructor(segments: SegmentCalls, segment: string, from?: number) {
     this.end = from
     this.#segments = segments
-    this.#segment = segment
+    this.segment = segment
+  }
+
+  /** Makes the first fetch begin at the full state at this offset, unless the last compaction is later. */
+  async skipTo(offset: number, wait: Wait = {}): Promise<number> {
+    this.end = Math.max(offset, Number((await this.#segments.attribute(this.segment, MARK, wait)) ?? 0))
+    return this.end
   }
 
   /** Rejects if the log is invalid, or is compacted meanwhile. */
   async fetch(wait: Wait = {}, onChange?: () => void): Promise<void> {
-    this.end ??= Number((await this.#segments.attribute(this.#segment, MARK, wait)) ?? 0)
-    const { writeOffset } = await this.#segments.segmentState(this.#segment, wait)
+    this.end ??= await this.skipTo(0, wait)
+    const { writeOffset } = await this.#segments.segmentState(this.segment, wait)
     let data = Buffer.alloc(0)
     while (this.end + data.length < writeOffset) {
       // Any reader of the group can write to the log.
-      if (data.length > PAYLOAD_BYTES_MAX) throw new Error(`${this.#segment} has an oversized change`)
+      if (data.length > PAYLOAD_BYTES_MAX) throw new Error(`${this.segment} has an oversized change`)
       const offset: number = this.end
       const part = { offset: offset + data.length, bytes: READ_BYTES }
-      data = Buffer.concat([data, await this.#segments.readSegment(this.#segment, part, wait)])
+      data = Buffer.concat([data, await this.#segments.readSegment(this.segment, part, wait)])
       this.end = readChanges({ data, offset }, (payload) => {
         const change = decodeGroupChange(payload)
         if (change.kind === 'init') this.state = new GroupState(change.init)
@@ -48,6 +54,6 @@ export class StoredGroupLog {
   /** Appends a full state, which running readers adopt. False if the log has changed since the last fetch. */
   replace(init: CompactGroup): Promise<boolean> {
     const event = withHeaders([encodeGroupChange({ kind: 'init', init })])
-    return this.#segments.appendAt(this.#segment, { event, expectedOffset: this.end ?? 0 })
+    return this.#segments.appendAt(this.segment, { event, expectedOffset: this.end ?? 0 })
   }
 }

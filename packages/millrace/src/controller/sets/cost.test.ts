@@ -5,6 +5,7 @@ import type { Stream } from '../../client/stream.ts'
 import { streamInfo } from '../../testing/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { type EmbeddedStore, embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { StoredGroupLog } from '../group/stored-log.ts'
 import { Streams } from '../stream/streams.ts'
 
 const MEMBERS = 40
@@ -59,3 +60,25 @@ test('sets: a new member and a writer of the set do not visit the other members'
     await visitsFewerThan(MEMBERS / 2, () => member(store, MEMBERS).create())
     await visitsFewerThan(MEMBERS / 2, () => controller.getCurrentSegments(streamInfo('shop/all')))
   }))
+
+test('sets: adding a member to an idle group reads only the latest state of the group', async ({ mock }) => {
+  await simulate('states of a group', async (world) => {
+    const embedded = await embeddedStore(world.node('a').host)
+    const all = embedded.store.set('shop/all')
+    await member(embedded.store, 0).write(0)
+    await all.create({ prefix: 'm-' })
+    for await (const _ of all.group('g').reader()) break
+    let changes = 0
+    const fetch = Reflect.get(StoredGroupLog.prototype, 'fetch')
+    mock.method(StoredGroupLog.prototype, 'fetch', function (this: StoredGroupLog) {
+      changes = 0
+      return fetch.call(this, {}, () => changes++)
+    })
+    for (const nth of [1, 2, 3]) {
+      await member(embedded.store, nth).create()
+      await world.sleep(200)
+    }
+    strictEqual(changes, 1)
+    await embedded.close()
+  })
+})

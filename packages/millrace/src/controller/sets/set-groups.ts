@@ -6,6 +6,7 @@
  * with those that continue them, until they are deleted. That list is written after the state. A crash in between
  * leaves a stream that is recognized by its segments, or, if it is sealed and finished by then, delivered again.
  */
+import type { LruCache } from '../../base/collections/lru.ts'
 import { type KeyedQueue, mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import { fromMessage, newGroupConfig, startOf } from '../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
@@ -49,6 +50,11 @@ export interface SetGroupParts {
   readonly streams: Streams
   readonly segments: SegmentCalls
   readonly queue: KeyedQueue
+  /**
+   * For each group, the offset of the last full state that this controller has written. Each new member adds one, and
+   * only readers compact the log: mirrors take a compaction as a sign that the group is in use.
+   */
+  readonly lastStates: LruCache<string, number>
   /** The controller's own calls, with all rights. */
   readonly service: () => ControllerService
 }
@@ -186,7 +192,7 @@ const unrecorded = new WeakMap<GroupRecord, Joined>()
 
 /** Resolves with false if it must be repeated, because a client is about to write the state, or kept changing it. */
 export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: string): Promise<boolean> {
-  const { scopes, streams, queue } = parts
+  const { scopes, streams, queue, lastStates } = parts
   return queue.run(`${open.table} join ${group}`, async () => {
     const record = await scopes.groups.record(open, group)
     const members = record && (await membersOfGroup(parts, open, record.config))
@@ -203,6 +209,8 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
     const config = fromMessage(record.config)
     // Before the fetch, to keep the race with the group's readers short.
     const starts = await mapInParallel(added, CALL_CONCURRENCY, ([stream]) => headOf(parts, open, stream))
+    const logId = `${open.table} ${log.segment} ${config.groupId}`
+    await log.skipTo(lastStates.get(logId) ?? 0)
     for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
       await log.fetch()
       const { state } = log
@@ -213,7 +221,10 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
       if (state?.config.generation !== config.generation) return false
       const has = streamsIn(state, open.scope)
       const missing = starts.filter((_, nth) => !has(...added[nth]!))
-      if (missing.length > 0 && !(await log.replace(withStarts(state, missing)))) continue
+      if (missing.length > 0) {
+        if (!(await log.replace(withStarts(state, missing)))) continue
+        lastStates.set(logId, log.end!)
+      }
       unrecorded.set(record, next)
       if (!isSame) await scopes.groups.setJoined(open, record, next)
       return true

@@ -4,6 +4,7 @@
  * A change stores only the set's record. `#apply` then compares the scope with its sets and does what is missing. It
  * also runs when the controller starts, so a crash loses nothing. When a member changes, it compares only that member.
  */
+import { LruCache } from '../../base/collections/lru.ts'
 import type { Host } from '../../base/host.ts'
 import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
 import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
@@ -73,14 +74,15 @@ interface Applying {
 
 /** A client writes the state of a group right after it has created or reset it. */
 const RETRIES = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
+const LAST_STATES_MAX = 1000
 
 export class Sets {
   readonly #with: Parts
   /** For the scopes with work in progress, by table. */
   readonly #applying = new Map<string, Applying>()
 
-  constructor(parts: Parts) {
-    this.#with = parts
+  constructor(parts: Omit<Parts, 'lastStates'>) {
+    this.#with = { ...parts, lastStates: new LruCache(LAST_STATES_MAX) }
   }
 
   readonly calls: SetCalls = {
