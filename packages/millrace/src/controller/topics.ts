@@ -1,13 +1,15 @@
 /** Streams as Kafka's topics. A topic's name, configs and partitions are part of its stream's record. */
+import { firstIndexWhere } from '../base/collections/binary-search.ts'
 import { isDeepStrictEqual } from '../base/equal.ts'
 import type { Clock } from '../base/host.ts'
-import { mapInParallel } from '../base/concurrency/queues.ts'
+import { inParallel, mapInParallel } from '../base/concurrency/queues.ts'
 import { type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
 import { type RetentionPolicy, ScaleType } from '../protocol/controller/messages.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
   type PartitionRange,
+  type PartitionSegment,
   isCompacted,
   partitionSegmentName,
   PROTECTION_CONFIG,
@@ -18,7 +20,7 @@ import {
   topicNameProblem,
   VALIDATION_CONFIG,
 } from '../protocol/kafka/topics.ts'
-import { type KeyRange, overlap } from '../protocol/key-range.ts'
+import type { KeyRange } from '../protocol/key-range.ts'
 import { murmur3OfText } from '../protocol/murmur3.ts'
 import {
   isInternalName,
@@ -26,6 +28,7 @@ import {
   segmentNameOfId,
   shownName,
   spellingField,
+  splitSegmentId,
   type StreamName,
   SYSTEM_SCOPE,
 } from '../protocol/names.ts'
@@ -35,7 +38,13 @@ import type { AliasRecord } from './names/names.ts'
 import { applyCut, planCut, retainedPart } from './retention/requested-cuts.ts'
 import type { Scopes } from './scopes.ts'
 import { segmentsBetween, tailFrontier } from './stream/cut.ts'
-import { currentEpoch, currentSegments, firstNumber, segmentsBetweenEpochs } from './stream/history.ts'
+import {
+  currentEpoch,
+  currentSegments,
+  firstNumber,
+  overlapping,
+  segmentsBetweenEpochs,
+} from './stream/history.ts'
 import {
   type ChangeKind,
   changeStream,
@@ -188,14 +197,15 @@ export function topicCalls(parts: TopicParts): TopicCalls {
 
     settle: async ({ scope, stream }) => streams.hold(await scopeOf(scope), stream, async () => ({})),
 
-    async open({ partition, ...key }) {
-      // Commits and seals open partitions while they have the stream's lock.
-      const ready = await ask(key, (record) =>
-        record.settings.kind === 'topic' && record.mirror === undefined && isInPlace(record, partition)
-          ? topicOf(key, record)
-          : undefined,
-      )
-      if (ready !== undefined) return { topic: ready }
+    async open({ partition, others = [], ...key }) {
+      const asked = [partition, ...others]
+      // Commits and seals open partitions while they have the stream's lock. So those that are ready must not wait for others.
+      const ready = await ask(key, (record) => {
+        if (record.settings.kind !== 'topic' || record.mirror !== undefined) return undefined
+        const opened = asked.filter((one) => isInPlace(record, one))
+        return opened.length > 0 ? { topic: topicOf(key, record), opened } : undefined
+      })
+      if (ready !== undefined) return ready
       let awaits: TopicRecord['awaits']
       const { topic } = await change(key, 'progress', (before) => {
         // Only the source can assign offsets, so the mirror's next round asks it to open the topic.
@@ -210,12 +220,13 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         }
         const record = withLayout(key, before)
         const { layout } = record.topic
-        const { low } = partitionOf(layout.partitions, partition)
-        const first = currentSegments(record).find(({ high }) => high > low)!
         // An earlier release, which knows nothing of partitions, may have scaled the stream.
-        return isInPlace(record, partition) || record.state.kind === 'sealed'
+        const misplaced = asked
+          .filter((one) => !isInPlace(record, one))
+          .map((one) => segmentAt(record, layout.partitions[one]!.low))
+        return misplaced.length === 0 || record.state.kind === 'sealed'
           ? { record }
-          : rescaled(record, [first], bordersOf(layout), clock.now())
+          : rescaled(record, misplaced, bordersOf(layout), clock.now())
       })
       if (awaits === 'source')
         throw new ControllerError(
@@ -230,31 +241,35 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       // Under the stream's lock, so that a deletion cannot miss it.
       await streams.hold(await scopeOf(key.scope), key.stream, (record) => {
         const tiering = firstAttributesOf(segmentSettingsOf(checked(key, record)))
-        const name = partitionSegmentName(key, topic.partitions[partition]!.home, 'log')
-        return segments.createSegment(name, { tiering })
+        return inParallel(asked, CALL_CONCURRENCY, async (one) => {
+          const name = partitionSegmentName(key, partitionOf(topic.partitions, one).home, 'log')
+          await segments.createSegment(name, { tiering })
+        })
       })
-      return { topic }
+      return { topic, opened: asked }
     },
 
-    segments: ({ partition, afterEpoch, ...key }) =>
-      ask(key, (record) => {
-        const topic = topicOf(key, record)
-        const head = headOf(record)
-        const own = partitionOf(topic.partitions, partition)
-        const later = topic.partitions.filter(({ low }) => low > own.low).toSorted((a, b) => a.low - b.low)
-        const isOwn = ({ low, epoch }: StreamSegment): boolean =>
-          low >= own.low &&
-          epoch >= own.sinceEpoch &&
-          low < (later.find(({ sinceEpoch }) => sinceEpoch <= epoch)?.low ?? 1)
-        const listed = [...segmentsBetweenEpochs(record, { first: afterEpoch, last: Infinity })]
-          .filter(isOwn)
-          .flatMap((segment) => retainedPart(head, segment) ?? [])
+    segments: ({ others = [], ...request }) =>
+      ask(request, (record) => {
+        const topic = topicOf(request, record)
+        const asked = [request, ...others]
+        const all = segmentsByPartition(
+          record,
+          topic.partitions,
+          Math.min(...asked.map(({ afterEpoch }) => afterEpoch)),
+        )
+        const lists = asked.map(({ partition, afterEpoch }) =>
+          (all.get(partitionOf(topic.partitions, partition).low) ?? []).filter(
+            ({ sealedIn = Infinity }) => sealedIn > afterEpoch,
+          ),
+        )
         return {
           topic,
           epoch: currentEpoch(record),
           isSealed: record.state.kind === 'sealed',
           continuedIn: record.continuedIn?.stream,
-          segments: listed.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
+          segments: lists[0]!,
+          others: lists.slice(1),
         }
       }),
 
@@ -287,6 +302,39 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       hasHold: (await streams.readByAll(await scopeOf(scope), stream, 'readByMirrors')) !== 'no-subscribers',
     }),
   }
+}
+
+type SegmentsByLow = ReadonlyMap<number, readonly PartitionSegment[]>
+
+/** All partitions of a topic share one listing. The key is not the record, which is copied whenever history pages are loaded. */
+const listings = new WeakMap<
+  StreamRecord['segments'],
+  { inputs: readonly unknown[]; afterEpoch: number; byLow: SegmentsByLow }
+>()
+
+/** By a partition's `low`: its retained segments, oldest first. Those that were sealed by `afterEpoch` may be missing. */
+function segmentsByPartition(
+  record: StreamRecord,
+  partitions: readonly PartitionRange[],
+  afterEpoch: number,
+): SegmentsByLow {
+  const inputs = [partitions, record.state, record.truncatedAt, record.forgotten]
+  const known = listings.get(record.segments)
+  if (known?.inputs.every((input, nth) => input === inputs[nth]) && known.afterEpoch <= afterEpoch)
+    return known.byLow
+  const head = headOf(record)
+  const sorted = partitions.toSorted((a, b) => a.low - b.low)
+  const retained = [...segmentsBetweenEpochs(record, { first: afterEpoch, last: Infinity })]
+    .flatMap((segment) => retainedPart(head, segment) ?? [])
+    .toSorted((a, b) => (a.id < b.id ? -1 : 1))
+  const byLow = Map.groupBy(retained, ({ id, low }) => {
+    const { epoch } = splitSegmentId(id)
+    let owner = firstIndexWhere(sorted.length, (nth) => sorted[nth]!.low > low) - 1
+    while (sorted[owner]!.sinceEpoch > epoch) owner--
+    return sorted[owner]!.low
+  })
+  listings.set(record.segments, { inputs, afterEpoch, byLow })
+  return byLow
 }
 
 /** Halves the widest partitions until there are `count`. The record must have its layout. */
@@ -330,7 +378,9 @@ function rescaled(
   borders: readonly number[],
   nowMs: number,
 ): StreamChange {
-  const old = currentSegments(record).filter((segment) => ranges.some((range) => overlap(range, segment)))
+  const current = currentSegments(record)
+  const overlapped = new Set(ranges.flatMap((range) => overlapping(current, range)))
+  const old = current.filter((segment) => overlapped.has(segment))
   return changeStream(record, {
     kind: 'scale',
     seal: old.map(({ id }) => id),
@@ -401,8 +451,13 @@ function checked(key: TopicKey, record: StreamRecord | undefined): StreamRecord 
 function isInPlace(record: StreamRecord, partition: number): boolean {
   const layout = record.topic!.layout!
   const { low, home } = partitionOf(layout.partitions, partition)
-  const first = currentSegments(record).find(({ high }) => high > low)!
+  const first = segmentAt(record, low)
   return first.low === low && areInSameContainer(layout, first.number, home)
+}
+
+function segmentAt(record: StreamRecord, key: number): StreamSegment {
+  const current = currentSegments(record)
+  return current[firstIndexWhere(current.length, (nth) => current[nth]!.high > key)]!
 }
 
 function partitionOf(partitions: readonly PartitionRange[], index: number): PartitionRange {
@@ -474,15 +529,19 @@ function partitionsOf(record: StreamRecord): PartitionRange[] {
 
 /** The upper halves that new partitions get, until there are `count`. */
 function halves(borders: readonly number[], count: number): KeyRange[] {
-  const ranges = cutAt(borders, { low: 0, high: 1 })
+  let ranges = cutAt(borders, { low: 0, high: 1 })
   const added: KeyRange[] = []
   while (ranges.length < count) {
-    const widest = ranges.reduce((one, other) =>
-      other.high - other.low > one.high - one.low + 1e-12 ? other : one,
-    )
-    const middle = (widest.low + widest.high) / 2
-    added.push({ low: middle, high: widest.high })
-    ranges.splice(ranges.indexOf(widest), 1, { low: widest.low, high: middle }, added.at(-1)!)
+    const widest = ranges.reduce((width, { low, high }) => Math.max(width, high - low), 0)
+    let left = count - ranges.length
+    ranges = ranges.flatMap((range) => {
+      const { low, high } = range
+      if (left === 0 || high - low + 1e-12 < widest) return range
+      left--
+      const middle = (low + high) / 2
+      added.push({ low: middle, high })
+      return [{ low, high: middle }, added.at(-1)!]
+    })
   }
   return added
 }

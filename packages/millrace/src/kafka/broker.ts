@@ -17,6 +17,7 @@ import type { Commit } from './groups/offsets.ts'
 import { Subscriptions } from './groups/subscriptions.ts'
 import { type LeaderCalls, PartitionLeaders } from './native/leaders.ts'
 import { type MirrorCalls, Mirrors } from './mirrors.ts'
+import { batchedCalls } from './partition/batched-calls.ts'
 import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
@@ -106,8 +107,9 @@ export class Broker {
   readonly #adopted = new WeakSet<Container>()
   readonly #lags = new Lags()
 
-  constructor(env: BrokerEnv) {
-    const { host, store, tasks } = env
+  constructor(given: BrokerEnv) {
+    const { host, store, tasks } = given
+    const env = { ...given, topics: batchedCalls(given.topics, host.clock) }
     this.env = env
     this.partitions = new Partitions(env, tasks.signal, (opened) => {
       const { log } = opened

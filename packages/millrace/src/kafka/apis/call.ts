@@ -2,7 +2,8 @@
 import type { Flow } from '../../admission/flow.ts'
 import type { Direction } from '../../admission/tenants.ts'
 import type { Address } from '../../base/host.ts'
-import { orAborted } from '../../base/concurrency/waiting.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import type { Backend, Caller } from '../../frontends/backend.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
@@ -21,6 +22,8 @@ import type { FailedBatches } from './failed-batches.ts'
 
 /** The id of a server that is not a node of a cluster. */
 const SINGLE_BROKER_ID = 1
+/** See `Call.map`. */
+const ITEMS_AT_ONCE = 128
 
 export interface KafkaSettings {
   /** The scope of clients whose user name does not name one. */
@@ -83,6 +86,9 @@ export class Call extends Rights {
   readonly version: number
   readonly clientId: string
   readonly charges: Charges
+  /** The items that `mapAll` has begun since it last yielded. */
+  #begun = 0
+  #iteration: Promise<void> | undefined
 
   constructor(session: Session, { name, version, clientId }: RequestHeader, charges: Charges) {
     super(session.broker.topics, session, `kafka ${name}`, API_RIGHTS[name])
@@ -106,6 +112,35 @@ export class Call extends Rights {
       this.audit(kind, name, isUnknown ? 'unknown' : 'failed')
       throw error
     }
+  }
+
+  /**
+   * Works on the items of a request concurrently, so that they share durable writes and lookups. At most `ITEMS_AT_ONCE` are in
+   * flight, or begin in one iteration of the event loop. The results have the order of the items.
+   */
+  map<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
+    let begun = 0
+    return mapInParallel(items, ITEMS_AT_ONCE, (item) =>
+      ++begun <= ITEMS_AT_ONCE ? work(item) : this.#nextIteration().then(() => work(item)),
+    )
+  }
+
+  /** Like `map`, but no item waits for another to end, so their timeouts do not add up. `work` must not reject. */
+  async mapAll<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
+    const results = []
+    for (const item of items) {
+      while (this.#begun >= ITEMS_AT_ONCE) await this.#nextIteration()
+      this.#begun++
+      results.push(work(item))
+    }
+    return Promise.all(results)
+  }
+
+  #nextIteration(): Promise<void> {
+    return (this.#iteration ??= nextLoopIteration(this.broker.env.host.clock).then(() => {
+      this.#iteration = undefined
+      this.#begun = 0
+    }))
   }
 
   /** Opens a partition of a topic or an alias, if the caller has the permission. Rejects like `Partitions.open`. */

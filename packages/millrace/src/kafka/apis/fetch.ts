@@ -143,9 +143,10 @@ export const FETCH_APIS: Handlers = {
         return { partitionIndex, errorCode: call.failure(error, Code.NOT_LEADER_OR_FOLLOWER).errorCode }
       }
     }
-    const replies = []
-    for (const { name, partitions } of topics)
-      replies.push({ name, partitions: await Promise.all(partitions.map((asked) => list(name, asked))) })
+    const replies = await call.map(topics, async ({ name, partitions }) => ({
+      name,
+      partitions: await call.mapAll(partitions, (asked) => list(name, asked)),
+    }))
     return { topics: replies }
   },
 }

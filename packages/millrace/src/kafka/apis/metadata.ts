@@ -51,22 +51,23 @@ export const METADATA_APIS: Handlers = {
         ? topicOperations(call, topic.name)
         : undefined,
     })
-    const topics = isAll ? visible.map(reply) : []
     const answered = new Set<string>()
     const byId = new Map(visible.map((topic) => [topic.id, topic]))
-    for (const one of asked ?? []) {
+    const answer = async (one: AskedTopic): Promise<TopicReply[]> => {
       const name = nameIn(one)
       try {
         const topic = name === null ? byId.get(one.topicId) : await describe(name)
         if (topic === undefined)
           throw isFresh ? new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id') : noController()
-        if (!answered.has(topic.id)) topics.push(reply(topic))
+        if (answered.has(topic.id)) return []
         answered.add(topic.id)
+        return [reply(topic)]
       } catch (error) {
         // Kafka sends no name for an unknown id. Java 4.4's consumer then throws, and never updates its metadata again.
-        topics.push({ ...one, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode })
+        return [{ ...one, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode }]
       }
     }
+    const topics = isAll ? visible.map(reply) : (await call.map(asked, answer)).flat()
     const brokers = call.brokers().map(({ id: nodeId, host, port }) => ({ nodeId, host, port }))
     return { ...clusterOf(call, request), brokers, topics }
   },

@@ -138,8 +138,7 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
   refusal: Code = Code.NONE,
 ) {
   const accepted: T[] = []
-  const checked: { name: string; partitions: { partitionIndex: number; errorCode: Code }[] }[] = []
-  for (const { name, partitions } of topics) {
+  const lookups = await call.map(topics, async ({ name, partitions }) => {
     const found = refusal
       ? { errorCode: refusal }
       : await orFailure(call, {}, async () => {
@@ -148,6 +147,9 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
           await call.requireOnTopic(name)
           return topic ?? Promise.reject(unknownTopic(name))
         })
+    return { name, partitions, found }
+  })
+  const checked = lookups.map(({ name, partitions, found }) => {
     const check = (asked: P): Code => {
       if ('errorCode' in found) return found.errorCode
       if (found.partitions[asked.partitionIndex] === undefined) return Code.UNKNOWN_TOPIC_OR_PARTITION
@@ -158,11 +160,11 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
         return call.failure(error, Code.COORDINATOR_NOT_AVAILABLE).errorCode
       }
     }
-    checked.push({
+    return {
       name,
       partitions: partitions.map((one) => ({ partitionIndex: one.partitionIndex, errorCode: check(one) })),
-    })
-  }
+    }
+  })
   const reply = (codeFor: (topic: string) => Code) => ({
     topics: checked.map(({ name, partitions }) => ({
       name,
@@ -186,8 +188,7 @@ async function fetchOffsets(
     records
       .filter(({ topic, transaction }) => transaction === undefined && call.may('topic', topic))
       .map(({ topic, partition }) => ({ name: topic, partitionIndexes: [partition] }))
-  const topics = []
-  for (const [name, some] of Map.groupBy(asked, (one) => one.name)) {
+  const topics = await call.map([...Map.groupBy(asked, (one) => one.name)], async ([name, some]) => {
     const partitionIndexes = some.flatMap((one) => one.partitionIndexes)
     const refusal = await codeOf(call, () => call.requireOnTopic(name))
     // Clients retry this code only if the whole group has it.
@@ -205,7 +206,7 @@ async function fetchOffsets(
         metadata: record.metadata,
       }
     })
-    topics.push({ name, partitions })
-  }
+    return { name, partitions }
+  })
   return { groupId, topics }
 }

@@ -41,8 +41,7 @@ export const TRANSACTION_APIS: Handlers = {
     const participants = topics.flatMap(({ name: topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
     )
-    const codes: Code[] = []
-    for (const participant of participants)
+    const codes = await call.map(participants, async (participant): Promise<Code> => {
       try {
         const { topic, partition } = participant
         let found = await call.broker.topics.findPromptly(call.scope, topic, partition)
@@ -55,10 +54,11 @@ export const TRANSACTION_APIS: Handlers = {
         if (found.mirrorOf !== undefined)
           throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(topic, found.mirrorOf))
         participant.topic = found.alias?.topic ?? topic
-        codes.push(Code.NONE)
+        return Code.NONE
       } catch (error) {
-        codes.push(codeOf(call, error, 2))
+        return codeOf(call, error, 2)
       }
+    })
     const shared = codes.some((code) => code !== Code.NONE)
       ? Code.OPERATION_NOT_ATTEMPTED
       : await add(call, request.v3AndBelowTransactionalId, { producerId, producerEpoch }, participants)

@@ -194,11 +194,11 @@ export class OrderLog {
     return base
   }
 
-  setTopic(topic: Topic): void {
+  setTopic(topic: Topic, limits: Limits = limitsOf(topic)): void {
     // It may have been loaded without its snapshot or its base.
     if (this.topic.hasStopped && !topic.hasStopped) this.close(beingCopied(this.name))
     this.topic = topic
-    this.limits = limitsOf(topic)
+    this.limits = limits
   }
 
   /** Stores the entry and its events together, or neither. Returns its offset. */

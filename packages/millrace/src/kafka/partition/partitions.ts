@@ -1,5 +1,6 @@
 /** The partitions that this node leads. Once opened, a partition stays open and follows its stream. */
-import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { inParallel } from '../../base/concurrency/queues.ts'
+import { nextLoopIteration, orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
@@ -8,12 +9,15 @@ import { isGone, isServed, type BrokerEnv, unknownTopic, unlessMoving } from '..
 import { Decoder } from '../events/decoder.ts'
 import { FRESH_MS, Topics } from '../topics.ts'
 import { TopicTraffic } from '../traffic.ts'
+import { type Limits, limitsOf } from './limits.ts'
 import { OrderLog } from './order-log.ts'
 import { type BatchMemory, batchMemory } from './memory.ts'
 import { Partition } from './partition.ts'
 import { TruncatedError } from './entries.ts'
 
 const POLL_MS = 20
+/** Order logs that are opened together without a request. */
+const ADOPTED_AT_ONCE = 64
 
 export interface PartitionName {
   readonly scope: string
@@ -40,6 +44,8 @@ export class Partitions {
   readonly #opening = new Map<string, Promise<Partition>>()
   /** Order logs on this node that no request has opened. */
   readonly #unopened = new Set<string>()
+  /** By `scope/stream`: the call of `locate` that is about to begin. */
+  readonly #locating = new Map<string, Promise<{ topics: Topic[] }>>()
   readonly #memory: BatchMemory
 
   readonly #onOpened: (partition: Partition) => void
@@ -51,8 +57,9 @@ export class Partitions {
     this.decoder = new Decoder(env, this.#memory)
     this.#closing = closing
     this.topics = new Topics(env, (topic) => {
+      let limits: Limits | undefined
       for (const { log } of this.#open.get(`${topic.scope}/${topic.name}`)?.partitions.values() ?? [])
-        if (log.topic.id === topic.id) log.setTopic(topic)
+        if (log.topic.id === topic.id) log.setTopic(topic, (limits ??= limitsOf(topic)))
     })
     closing.addEventListener('abort', () => {
       for (const { log } of this.all()) log.close(notLeader())
@@ -111,7 +118,7 @@ export class Partitions {
   /** Applies retention and compaction to one partition after the other. Never rejects. */
   async clean(): Promise<void> {
     const { tasks } = this.#env
-    for (const segment of this.#unopened) {
+    await inParallel([...this.#unopened].toSorted(), ADOPTED_AT_ONCE, async (segment) => {
       const name = parsePartitionSegment(segment)
       const task = {
         name: 'kafka-cleaner',
@@ -121,7 +128,7 @@ export class Partitions {
       const open = (): Promise<unknown> =>
         this.#openLog(segment).catch((error: unknown) => isNotHere(error) || unlessMoving(error))
       if (await tasks.run(task, open)) this.#unopened.delete(segment)
-    }
+    })
     for (const [key, { partitions }] of this.#open) {
       for (const [partition, { log, cleaner }] of partitions)
         if (log.isOver) partitions.delete(partition)
@@ -131,12 +138,21 @@ export class Partitions {
     }
   }
 
-  /** Asks the controller which partition has this order log. */
+  /** Asks the controller which partition has this order log. The partitions of a topic share one call. */
   async locate(segment: string): Promise<{ topic: Topic; partition: number } | undefined> {
     const { scope = '', stream = '', home } = parsePartitionSegment(segment) ?? {}
-    const [topic] = (await this.#env.topics('describe', { scope, streams: [stream] })).topics
-    const partition = topic?.partitions.findIndex((one) => one.home === home) ?? -1
-    return partition < 0 ? undefined : { topic: topic!, partition }
+    const key = `${scope}/${stream}`
+    if (!this.#locating.has(key))
+      this.#locating.set(
+        key,
+        nextLoopIteration(this.#env.host.clock).then(() => {
+          this.#locating.delete(key)
+          return this.#env.topics('describe', { scope, streams: [stream] })
+        }),
+      )
+    const [topic] = (await this.#locating.get(key)!).topics
+    const partition = topic && indexesByHome(topic).get(home!)
+    return partition === undefined ? undefined : { topic: topic!, partition }
   }
 
   async #openLog(segment: string): Promise<void> {
@@ -206,6 +222,14 @@ export class Partitions {
       await sleep(host.clock, POLL_MS, this.#closing)
     }
   }
+}
+
+const indexes = new WeakMap<Topic['partitions'], ReadonlyMap<number, number>>()
+
+function indexesByHome({ partitions }: Topic): ReadonlyMap<number, number> {
+  if (!indexes.has(partitions))
+    indexes.set(partitions, new Map(partitions.map(({ home }, nth) => [home, nth])))
+  return indexes.get(partitions)!
 }
 
 export function isNotHere(error: unknown): boolean {

@@ -111,6 +111,11 @@ export interface PartitionSegment extends KeyRange {
   readonly startOffset: number
 }
 
+interface SegmentsQuery {
+  readonly partition: number
+  readonly afterEpoch: number
+}
+
 export interface ConfigChange {
   /** Null removes a config. */
   readonly changes: Readonly<Record<string, string | null>>
@@ -142,18 +147,25 @@ export interface TopicCalls {
   ): Promise<{ topic: Topic; isApplied: boolean }>
   /** Halves the widest partitions until there are `count`. */
   addPartitions(request: TopicKey & { count: number }): Promise<{ topic: Topic }>
-  /** Fixes the topic's partitions, and creates this one's order log. */
-  open(request: TopicKey & { partition: number }): Promise<{ topic: Topic }>
+  /**
+   * Fixes the topic's partitions, and creates the order logs of this one and of `others`. `opened` has at least one of them.
+   * Ask again for the rest. An older controller omits it, and opens only `partition`.
+   */
+  open(
+    request: TopicKey & { partition: number; others?: readonly number[] },
+  ): Promise<{ topic: Topic; opened?: readonly number[] }>
   /** Resolves when the changes that have begun are complete. It waits for the stream's lock. */
   settle(request: TopicKey): Promise<object>
   /** The partition's segments that are not truncated away and were not sealed by `afterEpoch`, oldest first. */
-  segments(request: TopicKey & { partition: number; afterEpoch: number }): Promise<{
+  segments(request: TopicKey & SegmentsQuery & { others?: readonly SegmentsQuery[] }): Promise<{
     topic: Topic
     epoch: number
     isSealed: boolean
     /** The stream to which a switch has led from this one. */
     continuedIn?: string | undefined
     segments: PartitionSegment[]
+    /** The segments for each of the request's `others`. An older controller omits it. */
+    others?: PartitionSegment[][]
   }>
   /**
    * Moves the stream's head in these segments. -1 is a segment's end. A segment waits for a mirror's hold, and for a predecessor

@@ -24,7 +24,7 @@ export interface Outcome {
 }
 
 /**
- * Works on one item after the other. `identify` returns the fields by which the response names an item. As in Kafka, an item
+ * Works on the items concurrently. `identify` returns the fields by which the response names an item. As in Kafka, an item
  * that a request names twice gets one INVALID_REQUEST.
  */
 export async function outcomesOf<Item, Name extends object, Result extends object | void>(
@@ -33,8 +33,8 @@ export async function outcomesOf<Item, Name extends object, Result extends objec
   identify: (item: Item) => Name,
   work: (item: Item) => Promise<Result>,
 ): Promise<(Name & Outcome & Partial<Exclude<Result, void>>)[]> {
-  const outcomes = []
-  for (const [item, ...repeated] of Map.groupBy(items, (one) => JSON.stringify(identify(one))).values()) {
+  const byName = Map.groupBy(items, (one) => JSON.stringify(identify(one)))
+  return call.map([...byName.values()], async ([item, ...repeated]) => {
     let outcome: object
     try {
       call.session.signal.throwIfAborted()
@@ -46,9 +46,8 @@ export async function outcomesOf<Item, Name extends object, Result extends objec
       const refusal = error instanceof ControllerError ? CODES[error.code] : undefined
       outcome = call.failure(error, refusal ?? Code.REQUEST_TIMED_OUT)
     }
-    outcomes.push({ ...identify(item!), ...outcome } as Name & Outcome & Partial<Exclude<Result, void>>)
-  }
-  return outcomes
+    return { ...identify(item!), ...outcome } as Name & Outcome & Partial<Exclude<Result, void>>
+  })
 }
 
 /** Checks the caller's right, and asks the controller for the topic as it is now. */

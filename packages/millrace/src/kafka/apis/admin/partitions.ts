@@ -33,9 +33,8 @@ export const PARTITION_APIS: Handlers = {
       )
       return { lowWatermark: log.state.start }
     }
-    const replies = []
-    for (const { name, partitions } of topics) {
-      const trimmed = partitions.map(async ({ partitionIndex, offset }) => ({
+    const replies = await call.map(topics, async ({ name, partitions }) => {
+      const trimmed = await call.mapAll(partitions, async ({ partitionIndex, offset }) => ({
         partitionIndex,
         ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
           trim(name, partitionIndex, offset, signal),
@@ -44,8 +43,8 @@ export const PARTITION_APIS: Handlers = {
           ...call.failure(error, Code.NOT_LEADER_OR_FOLLOWER),
         }))),
       }))
-      replies.push({ name, partitions: await Promise.all(trimmed) })
-    }
+      return { name, partitions: trimmed }
+    })
     return { topics: replies }
   },
 
@@ -59,16 +58,16 @@ export const PARTITION_APIS: Handlers = {
         (wanted === null || wanted.get(topic.name)?.has(index) === true) &&
         call.may('topic', topic.name),
     )
-    const topics = []
-    for (const [name, some] of Map.groupBy(listed, ({ log }) => log.topic.name)) {
+    const byTopic = Map.groupBy(listed, ({ log }) => log.topic.name)
+    const topics = await call.map([...byTopic], async ([name, some]) => {
       const sizes = some.map(({ log, cleaner }) =>
         cleaner.size().then(
           (partitionSize) => [{ partitionIndex: log.index, partitionSize }],
           (error: unknown) => (log.report('measuring', error), []),
         ),
       )
-      topics.push({ name, partitions: (await Promise.all(sizes)).flat() })
-    }
+      return { name, partitions: (await Promise.all(sizes)).flat() }
+    })
     return { results: [{ logDir: LOG_DIR, topics }] }
   },
 
@@ -94,16 +93,15 @@ export const PARTITION_APIS: Handlers = {
       })
       return { activeProducers, errorMessage: null }
     }
-    const replies = []
-    for (const { name, partitionIndexes } of topics) {
-      const described = partitionIndexes.map(async (partitionIndex) => ({
+    const replies = await call.map(topics, async ({ name, partitionIndexes }) => {
+      const described = await call.mapAll(partitionIndexes, async (partitionIndex) => ({
         partitionIndex,
         ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
           describe(name, partitionIndex, signal),
         ).catch((error: unknown) => call.failure(error, Code.NOT_LEADER_OR_FOLLOWER))),
       }))
-      replies.push({ name, partitions: await Promise.all(described) })
-    }
+      return { name, partitions: described }
+    })
     return { topics: replies }
   },
 

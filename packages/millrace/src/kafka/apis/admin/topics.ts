@@ -4,7 +4,7 @@ import { DeleteStreamStatus } from '../../../protocol/controller/messages.ts'
 import { withoutSeal } from '../../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import { mirrorProblem, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import { mirrorProblem, topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import { unknownTopic } from '../../env.ts'
 import type { Call, Handlers } from '../call.ts'
@@ -18,24 +18,24 @@ const DEFAULT = -1
 
 export const TOPIC_APIS: Handlers = {
   async CreateTopics({ topics, validateOnly }, call) {
-    const { broker, scope } = call
     const defaults = defaultsOf(call)
     const outcomes = await outcomesOf(call, topics, nameOf, async (asked) => {
       const { name } = asked
       call.require('newTopic', name)
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
-      const exists = new KafkaError(Code.TOPIC_ALREADY_EXISTS, `Topic '${name}' already exists.`)
-      const [existing] = (await broker.topics.describe(scope, [name])).values()
-      if (existing !== undefined)
-        throw existing.name === name || existing.isUnspelled ? exists : collision(name)
+      await requireUnused(call, name)
       const partitions = partitionsOf(call, asked)
       const configs = checkedConfigs(asked.configs.map((config) => [config.name, config.value]))
       const retentionMs = await defaults()
       const topic = validateOnly
         ? { id: NO_UUID, configs }
         : await createTopic(call, { name, partitions, configs })
-      if (topic === undefined) throw exists
+      if (topic === undefined) {
+        // Another spelling of the name may have won, even one in this request.
+        await requireUnused(call, name)
+        throw alreadyExists(name)
+      }
       const described = describeTopicConfigs(topic, retentionMs)
       return { topicId: topic.id, numPartitions: partitions, replicationFactor: 1, configs: described }
     })
@@ -45,10 +45,12 @@ export const TOPIC_APIS: Handlers = {
   async DeleteTopics({ topics, topicNames }, call) {
     const { broker, scope, session } = call
     const asked = [...topics, ...topicNames.map((name) => ({ name, topicId: NO_UUID }))]
-    let all: Map<string, Topic> | undefined
+    let namesById: Promise<Map<string, string>> | undefined
     const nameOfId = async (topicId: string): Promise<string> => {
-      all ??= await broker.topics.describe(scope)
-      const name = [...all.values()].find(({ id }) => id === topicId)?.name
+      namesById ??= broker.topics
+        .describe(scope)
+        .then((all) => new Map(Array.from(all.values(), ({ id, name }) => [id, name])))
+      const name = (await namesById).get(topicId)
       if (name !== undefined && call.may('topic', name, API_RIGHTS.Metadata)) return name
       throw new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${topicId}`)
     }
@@ -106,6 +108,16 @@ export const TOPIC_APIS: Handlers = {
     })
     return { results }
   },
+}
+
+async function requireUnused({ broker, scope }: Call, name: string): Promise<void> {
+  const [existing] = (await broker.topics.describe(scope, [name])).values()
+  if (existing === undefined) return
+  throw existing.name === name || existing.isUnspelled ? alreadyExists(name) : collision(name)
+}
+
+function alreadyExists(name: string): KafkaError {
+  return new KafkaError(Code.TOPIC_ALREADY_EXISTS, `Topic '${name}' already exists.`)
 }
 
 /** The store decides where data is and how many copies it has. So any factor is accepted, and assignments are only counted. */
