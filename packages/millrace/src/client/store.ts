@@ -176,8 +176,8 @@ export interface Store extends Closeable {
   /** Lists the mirrors on which the caller has a permission, with their state and lag, across all scopes by default. */
   mirrors(options?: Omit<ListOptions, 'tag'>): Promise<readonly MirrorStatus[]>
   /**
-   * Issues a token that lets a browser read or write one stream for a short time. It survives server restarts. It ends
-   * early if this client's credentials expire, or if its user or API token is removed or loses the permission.
+   * Issues a token that lets a browser read or write one stream, or all with a prefix, for a short time. It survives server
+   * restarts. It ends early if this client's credentials expire, or if its user or API token is removed or loses the permission.
    *
    * @throws `invalid-argument` for an invalid name or option.
    * @throws `unauthorized` if this client lacks the permission, or is itself using such a token.

@@ -9,7 +9,12 @@ import type { Wait } from './wire/segment-calls.ts'
 /** Options of `store.token()`. */
 export interface TokenOptions extends Wait {
   /** `scope/stream`, or just `stream` for the scope `default`. The stream need not exist yet. */
-  readonly stream: string
+  readonly stream?: string | undefined
+  /**
+   * In place of `stream`: all streams of one scope whose names start like this, such as `chat/ada.`, also future ones.
+   * End it with a separator, because `chat/ada` also covers `chat/adam`. As in names, `_` equals `.`.
+   */
+  readonly prefix?: string | undefined
   /** `read` allows reading without a reader group. `write` allows appending to the existing stream. */
   readonly permission: 'read' | 'write'
   /** How long the token is valid, in whole milliseconds: at most 86,400,000 (24 hours). */
@@ -17,14 +22,30 @@ export interface TokenOptions extends Wait {
 }
 
 export async function issueToken(controller: ControllerService, options: TokenOptions): Promise<string> {
-  checkOptions('token()', options, { stream: true, permission: true, ttlMs: true, signal: true })
-  const { permission, ttlMs, signal } = options
-  const name = parseStreamName(options.stream)
+  checkOptions('token()', options, {
+    stream: true,
+    prefix: true,
+    permission: true,
+    ttlMs: true,
+    signal: true,
+  })
+  const { prefix, permission, ttlMs, signal } = options
+  if ((prefix === undefined) === (options.stream === undefined))
+    throw invalidArgument('A token needs either `stream` or `prefix`')
+  if (typeof prefix === 'string' && /(^|[/*])$/.test(prefix))
+    throw invalidArgument(
+      "The prefix of a token must have the start of a stream's name and no '*', such as chat/ada.",
+    )
+  const name = parseStreamName(prefix ?? options.stream!)
   const stream = `${name.scope}/${name.stream}`
   const problem = termsProblem(permission, ttlMs)
   if (problem !== undefined) throw invalidArgument(problem)
   try {
-    return (await controller.createStreamToken({ ...name, permission, ttlMs }, { signal })).token
+    const terms = { scope: name.scope, permission, ttlMs }
+    const { token } = await (prefix === undefined
+      ? controller.createStreamToken({ ...terms, stream: name.stream }, { signal })
+      : controller.createPrefixToken({ ...terms, prefix: name.stream }, { signal }))
+    return token
   } catch (error) {
     if (!(error instanceof ControllerError) || error.code !== 'unimplemented')
       throw asMillraceError(error, stream)

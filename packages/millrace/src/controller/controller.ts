@@ -228,7 +228,7 @@ export function createController(options: ControllerOptions): Controller {
   const assembled = assemble(parts, queue)
   const { scopes, streams, tenants, transactions, watermarks, retainer, resolver } = assembled
   const { aliases, sets, registry, mirrors } = assembled
-  const calls: Omit<ControllerService, keyof NodeService | 'createStreamToken'> = {
+  const calls: Omit<ControllerService, keyof NodeService | 'createStreamToken' | 'createPrefixToken'> = {
     ...scopeCalls(scopes, streams),
     ...aliases.calls,
     ...sets.calls,

@@ -71,6 +71,8 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   listUnfinishedTransactions(request: StreamName, call?: CallContext): Promise<{ readonly transactions: readonly OpenTransaction[] }>
   /** The tables of `store.table()`, in pages like those of Java's key-value tables. */
   listTables(request: { readonly scope: string } & Omit<KVTablesInScopeRequest, 'scope'>, call?: CallContext): Promise<KVTablesInScopeResponse>
+  /** `store.token()` with a prefix, which is never resolved as an alias or a set. */
+  createPrefixToken(request: { readonly scope: string; readonly prefix: string; readonly permission: 'read' | 'write'; readonly ttlMs: number }, call?: CallContext): Promise<{ readonly token: string }>
   /** See `store.token()`. */
   createStreamToken(request: StreamName & { readonly permission: 'read' | 'write'; readonly ttlMs: number }, call?: CallContext): Promise<{ readonly token: string }>
 }

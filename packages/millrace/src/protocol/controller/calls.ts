@@ -22,6 +22,7 @@ import {
 } from '../access/call-rights.ts'
 import {
   groupResource,
+  prefixResource,
   type Right,
   scopeResource,
   streamResource,
@@ -312,6 +313,13 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
     names: ['scope', 'stream', 'permission'],
     rights: (terms) => stream(terms.permission)(terms),
     streamPath: [],
+  },
+  createPrefixToken: {
+    ...ROUTINE,
+    servedBy: 'guard',
+    names: ['scope', 'prefix', 'permission'],
+    rights: ({ scope, prefix, permission }) => [right(permission, prefixResource(scope, prefix))],
+    streamPath: null,
   },
   // All subjects share the scope's ids, so choosing one is administration.
   registerSchema: {

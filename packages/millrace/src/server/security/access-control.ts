@@ -174,7 +174,7 @@ export class AccessControl {
       ? { ...identity, hint: 'a stream token cannot issue tokens', permissionOn: () => undefined }
       : identity
     checkRight(entitled, right, { from: caller.remoteAddress, call: 'token', onAudit: this.#options.onAudit })
-    if (isOidcUser(identity)) return { name, account, untilMs }
+    if (isOidcUser(identity)) return { name, account, untilMs, oidc: identity.oidc }
     // If the user was removed during the call, no login will ever match the token.
     return { name, account, untilMs, credential: logins.find(name)?.credential ?? '' }
   }

@@ -327,3 +327,43 @@ test('session tokens: last 12 hours or as long as an OIDC token, and survive a r
     await rejects(tokens().identifySession(long!, logins, undefined), /session has ended/)
   })
 })
+
+for (const isOidc of [false, true])
+  test(
+    `stream tokens: a prefix covers its streams, within the present rights of ${isOidc ? 'an OIDC user' : 'a user'}`,
+    withSetup(
+      async ({ local, connect, ordersWith, setUsers }) => {
+        const grant = (access: string): Promise<void> =>
+          setUsers(isOidc ? `@staff:$group:${access}\n` : userLine('admin', 'admin', access))
+        const on = 'prn::/scope:shop/stream:'
+        await grant(`${on}orders-secret,NONE;${on}o*,READ;${on}exact,READ;prn::/scope:shop2/*,READ`)
+        await local().alias('shop/ord').point('orders')
+        const issuer = connect(isOidc ? { token: 'a.b.c' } : ADMIN)
+        const terms = { prefix: 'shop/ord', permission: 'read', ttlMs: MINUTE } as const
+        const token = await issuer.token(terms)
+        const holder = connect({ token })
+        const outside = ['shop/orders-secret', 'shop/other', 'shop2/orders']
+        for (const name of ['shop/ordinary', ...outside]) await local().stream(name).write(1)
+        for (const name of ['shop/orders', 'shop/ordinary'])
+          deepStrictEqual(await readAll(holder.stream(name)), [1])
+        for (const name of outside) await rejects(readAll(holder.stream(name)), refused)
+        await rejects(ordersWith(token).write(2), refused)
+        await rejects(holder.token(terms), refused)
+        for (const more of [{ prefix: 'shop/exact' }, { permission: 'write' }] as const)
+          await rejects(issuer.token({ ...terms, ...more }), refused)
+        for (const prefix of [undefined, '', 'shop/', 'shop/o*', 'shop/_RG'])
+          await rejects(issuer.token({ ...terms, prefix }), { code: 'invalid-argument' })
+        await rejects(issuer.token({ ...terms, ...READ }), { code: 'invalid-argument' })
+        await grant(`${on}orders,READ`)
+        await rejects(ordersWith(token).info(), ended)
+      },
+      isOidc
+        ? (world) => ({
+            name: 'ada',
+            subject: '1',
+            groups: ['staff'],
+            untilMs: world.node('server').host.clock.now() + MINUTE,
+          })
+        : undefined,
+    ),
+  )

@@ -11,6 +11,7 @@ import { includes, type Right, shorthandOf } from '../../protocol/access/resourc
 import {
   ExpiredTokenError,
   parseSessionToken,
+  parseStreamToken,
   showSessionToken,
   showStreamToken,
   type SignedToken,
@@ -25,7 +26,8 @@ import {
 import { userNameProblem } from '../../protocol/names.ts'
 
 /** A principal that may issue a token. `credential` is absent if the users file does not have the principal. */
-export type Issuer = Pick<Identity, 'name' | 'account' | 'untilMs'> & Partial<Pick<Login, 'credential'>>
+export type Issuer = Pick<Identity, 'name' | 'account' | 'untilMs' | 'oidc'> &
+  Partial<Pick<Login, 'credential'>>
 
 /** A process with access to the data directory. No user can have this name, because it has a colon. */
 export const LOCAL_ISSUER: Issuer = { name: 'local:process' }
@@ -37,6 +39,8 @@ interface Claims extends Right {
   readonly account?: string | undefined
   /** Identifies the issuer's password or API token, so that replacing it ends the token. */
   readonly login?: string | undefined
+  /** Only with a prefix, because the issuer's groups may be denied some of its streams. */
+  readonly oidc?: Identity['oidc']
 }
 
 /** A session has the current rights of its user or API token, so it has none in its claims. */
@@ -62,19 +66,26 @@ export class StreamTokens {
     service: ControllerService,
     issuerOf: (caller: CallContext, right: Right) => Issuer | undefined,
   ): ControllerService {
+    const create = async (
+      rpc: 'createStreamToken' | 'createPrefixToken',
+      request: { scope: string; stream: string; permission: string; ttlMs: number },
+      caller: CallContext = {},
+    ): Promise<{ token: string }> => {
+      const { scope, stream, permission, ttlMs } = request
+      // An internal name would stand for a reader group or a table.
+      const problem =
+        userNameProblem('scope', scope) ??
+        userNameProblem('stream', stream) ??
+        termsProblem(permission, ttlMs)
+      if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
+      const right = rightsOf(rpc, request)[0]!
+      return { token: await this.#issue(right, issuerOf(caller, right), ttlMs) }
+    }
     return {
       ...service,
-      createStreamToken: async (request, caller = {}) => {
-        const { scope, stream, permission, ttlMs } = request
-        // An internal name would stand for a reader group or a table.
-        const problem =
-          userNameProblem('scope', scope) ??
-          userNameProblem('stream', stream) ??
-          termsProblem(permission, ttlMs)
-        if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
-        const right = rightsOf('createStreamToken', request)[0]!
-        return { token: await this.#issue(right, issuerOf(caller, right), ttlMs) }
-      },
+      createStreamToken: (request, caller) => create('createStreamToken', request, caller),
+      createPrefixToken: (request, caller) =>
+        create('createPrefixToken', { ...request, stream: request.prefix }, caller),
     }
   }
 
@@ -83,28 +94,35 @@ export class StreamTokens {
     const secret = await (await this.#secret).find()
     const claims = secret && claimsOf<Claims>(token, sign(secret, token.payload))
     if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
-    const { resource, permission, untilMs, name, account, login } = claims
+    const { resource, permission, untilMs, name, account, login, oidc } = claims
     const issuer = logins.find(name ?? '')
     const isSameLogin = issuer !== undefined && fingerprintOf(secret, issuer.credential) === login
-    const isIssuerEntitled = (spelling?: string): boolean =>
-      login === undefined ||
-      (isSameLogin && includes(issuer.identity.permissionOn(resource, spelling), permission))
+    const current = oidc
+      ? logins.findOidcUser?.({ ...oidc, untilMs })
+      : isSameLogin
+        ? issuer.identity
+        : undefined
+    const isIssuerEntitled = (asked: string, spelling?: string): boolean =>
+      (login ?? oidc) === undefined || includes(current?.permissionOn(asked, spelling), permission)
+    const covers = (asked: string): boolean =>
+      hasPrefix(claims) ? asked.startsWith(resource.slice(0, -1)) : asked === resource
     if (this.#clock.now() >= untilMs)
       throw new ExpiredTokenError('unauthenticated', 'The token has expired or was revoked')
-    if (name === undefined || !isIssuerEntitled()) return logins.refuse({ user: name, from, reason: 'ended' })
+    if (name === undefined || !isIssuerEntitled(resource))
+      return logins.refuse({ user: name, from, reason: 'ended' })
     return {
       name,
       account,
       untilMs,
       // With the login, so that a new token does not share a session with revoked ones.
-      variant: [permission, resource, login].join(' '),
+      variant: [permission, resource, login ?? current?.variant].join(' '),
       isShared: true,
       isStreamToken: true,
       hasDenial: issuer?.identity.hasDenial,
       hasAcls: issuer?.identity.hasAcls,
       hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
       permissionOn: (asked, spelling) =>
-        asked === resource && isIssuerEntitled(spelling) ? permission : undefined,
+        covers(asked) && isIssuerEntitled(asked, spelling) ? permission : undefined,
     }
   }
 
@@ -157,11 +175,21 @@ export class StreamTokens {
       untilMs: Math.min(this.#clock.now() + ttlMs, issuer?.untilMs ?? Infinity),
       name: issuer?.name,
       account: issuer?.account,
+      oidc: hasPrefix(right) ? issuer?.oidc : undefined,
       login: issuer?.credential === undefined ? undefined : fingerprintOf(secret, issuer.credential),
     }
     const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
-    return showStreamToken({ payload, signature: sign(secret, payload) })
+    const token = showStreamToken({ payload, signature: sign(secret, payload) })
+    if (parseStreamToken(token) !== undefined) return token
+    throw new ControllerError(
+      'invalid-argument',
+      'The issuer has too many groups for a token with a prefix. Issue it with an API token',
+    )
   }
+}
+
+function hasPrefix({ resource }: Right): boolean {
+  return resource.endsWith('*')
 }
 
 function sign(secret: string, text: string): string {

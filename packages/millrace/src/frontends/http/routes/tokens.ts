@@ -12,17 +12,24 @@ export function tokenRoutes(app: Router): void {
       schema: {
         operationId: 'createToken',
         tags: ['tokens'],
-        summary: 'Issue a short-lived token for one stream',
+        summary: 'Issue a short-lived token for one stream, or for all with a prefix',
         description: 'The caller needs the permission itself. A stream token cannot issue tokens.',
-        body: object({
-          stream: {
-            type: 'string',
-            pattern: '^([A-Za-z0-9.-]{1,255}/)?[A-Za-z0-9._-]{1,250}$',
-            description: '`scope/stream`. The stream need not exist yet',
+        body: object(
+          {
+            stream: {
+              type: 'string',
+              pattern: '^([A-Za-z0-9.-]{1,255}/)?[A-Za-z0-9._-]{1,250}$',
+              description: '`scope/stream`. The stream need not exist yet',
+            },
+            prefix: {
+              type: 'string',
+              description: 'In place of `stream`: the scope and the start of the names, such as `chat/ada.`',
+            },
+            permission: { type: 'string', enum: ['read', 'write'] },
+            ttlMs: { type: 'integer', minimum: 1, maximum: TOKEN_TTL_MS_MAX },
           },
-          permission: { type: 'string', enum: ['read', 'write'] },
-          ttlMs: { type: 'integer', minimum: 1, maximum: TOKEN_TTL_MS_MAX },
-        }),
+          ['stream', 'prefix'],
+        ),
         response: {
           200: response(
             'Send it as a Bearer token, or as `?access_token=`',
