@@ -28,14 +28,17 @@ const KEYS = 5
 declare const web: typeof Web
 declare const server: string
 declare const tokenFor: (stream: string, permission: string, ttlMs?: number) => () => Promise<string>
-declare const seen: { read: number[]; source: number[]; written: number; retries: number }
+declare const seen: { read: number[]; source: number[]; written: number; retries: number; follows: number }
 declare const document: { body: { textContent: string } }
 
 const pageOf = (url: string): string => `<!doctype html>
 <script type="importmap">{ "imports": { "millrace/web": "/web.js" } }</script>
 <script type="module">
   import * as web from 'millrace/web'
-  const seen = { read: [], source: [], written: 0, retries: 0 }
+  const seen = { read: [], source: [], written: 0, retries: 0, follows: 0 }
+  const send = fetch
+  window.fetch = (url, init) => ((seen.follows += url.endsWith('/api/follow')), send(url, init))
+  window.conversations = Array.from({ length: 50 }, (_, n) => 'chat/ada.' + n)
   const tokenFor = (stream, permission, ttlMs = 600000) => async () => {
     return (await fetch('/token?' + new URLSearchParams({ stream, permission, ttlMs }))).text()
   }
@@ -58,7 +61,7 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   async "the guide's pages show stored and new events"({ store, open }) {
     const orders = store.stream('shop/orders', { key: () => 'one' })
     await orders.write({ customer: 'ada', total: 42 })
-    const pages = [await open('/guide/0'), await open('/guide/1')]
+    const pages = [await open('/guide/0'), await open('/guide/2')]
     for (const page of pages) await until(page, `document.body.textContent.includes('ada')`)
     await orders.write({ customer: 'bob', total: 7 })
     for (const page of pages) await until(page, `document.body.textContent.includes('bob')`)
@@ -114,6 +117,29 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     const stored = await valuesOf(stream.read())
     for (const values of [stored, read, source]) deepStrictEqual(byKey(values), byKey(range(0, EVENTS)))
     ok(retries >= 4, `only ${retries} retries`)
+  },
+
+  async "the guide's page follows 50 streams on one connection, through kill -9"({ store, open, crash }) {
+    const streams = range(0, 50).map((n) => store.stream(`chat/ada.${n}`))
+    const write = (round: number): Promise<unknown> =>
+      Promise.all(streams.map((stream) => stream.write(round)))
+    await write(0)
+    const page = await open('/guide/1')
+    const lines = `document.body.textContent.split(';').slice(0, -1)`
+    await until(page, `${lines}.length >= 50`)
+    // This request would wait forever if the reads took all connections.
+    ok(await page.evaluate(() => fetch(`${server}/healthz`).then((response) => response.ok)))
+    deepStrictEqual(await page.evaluate(() => seen.follows), 1)
+    await write(1)
+    await crash()
+    await write(2)
+    await until(page, `${lines}.length >= 150`)
+    const shown = (await page.evaluate(() => document.body.textContent)).split(';')
+    for (const { name } of streams)
+      deepStrictEqual(
+        shown.filter((line) => line.startsWith(`${name}:`)),
+        range(0, 3).map((round) => `${name}: ${round}`),
+      )
   },
 
   async 'expired tokens are replaced, and end a plain EventSource'({ store, open }) {
@@ -204,7 +230,8 @@ async function runCases(browser: Browser, data: string): Promise<void> {
     const { stream = 'shop/orders', permission = 'read', ttlMs = 600_000 } = Object.fromEntries(searchParams)
     response.setHeader('content-type', pathname.endsWith('.js') ? 'text/javascript' : 'text/html')
     if (!pathname.endsWith('token')) return void response.end(files.get(pathname))
-    store.token({ stream, permission, ttlMs: Number(ttlMs) } as TokenOptions).then(
+    const names = pathname === '/chat-token' ? { prefix: 'chat/ada.' } : { stream }
+    store.token({ ...names, permission, ttlMs: Number(ttlMs) } as TokenOptions).then(
       (token) => response.end(token),
       () => response.destroy(),
     )

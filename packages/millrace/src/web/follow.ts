@@ -1,6 +1,9 @@
-/** Reads server-sent events (HTML standard, section 9.2). `EventSource` can neither change its token nor apply backpressure. */
-import { MillraceError } from '../client/millrace-error.ts'
-import { type Attempt, errorOf, type Transport } from './transport.ts'
+/** One `read()` loop: its position, its buffer, and the retries after errors of its own stream. */
+import { Connection, type Message, type Subscriber } from './connection.ts'
+import { type Attempt, errorOf } from './transport.ts'
+
+/** The characters of JSON that may wait for one loop. */
+const BUFFERED_LENGTH_MAX = 1024 * 1024
 
 /** An event as the server sends it. */
 export interface Received {
@@ -20,61 +23,105 @@ export interface Received {
   readonly position?: string
 }
 
-interface Message {
-  id?: string
-  event?: string
-  data?: string
+interface Read {
+  readonly stream: string
+  /** Changes as events arrive, so that it always asks for the rest. */
+  readonly query: Subscriber['query']
+  readonly signal: AbortSignal | undefined
 }
 
-/** Yields each event once, across any number of connections. */
-export function follow(
-  transport: Transport,
-  { stream, query, signal }: { stream: string; query: URLSearchParams; signal: AbortSignal | undefined },
-): AsyncIterable<Received> {
-  let resume = {}
-  return transport.retrying(stream, signal, async function* (attempt) {
-    const headers = { accept: 'text/event-stream', ...resume }
-    const response = await attempt.fetch(`/api/streams/${stream}/events?${query}`, { headers })
-    if (response.headers.get('content-type')?.startsWith(headers.accept) !== true)
-      throw new MillraceError(
-        'unsupported',
-        `${response.url} sent no events. Is it the URL of a Millrace server?`,
-        { stream },
-      )
-    // With many segments, only some events have a position. A new connection would repeat those after the last one.
-    const held: Received[] = []
-    for await (const { id, event, data } of messagesOf(response, attempt)) {
-      if (event === 'error') throw errorOf(stream, data ?? '')
-      if (event === 'end') return yield* held
-      if (data !== undefined) held.push(JSON.parse(data) as Received)
-      // The first message proves nothing: a server that then fails every time must get ever longer pauses.
-      if (data !== undefined || id === undefined) attempt.succeeded()
-      if (id === undefined) continue
-      resume = { 'last-event-id': id }
-      yield* held.splice(0)
-    }
-    throw new MillraceError('unavailable', 'The server closed the connection', { stream })
-  })
+/** Yields each event once, across any number of requests. */
+export function follow(shared: Connection, read: Read): AsyncIterable<Received> {
+  const { transport } = shared
+  // Each new request resolves 'tail' again, so other reads must not cause one.
+  const connection = 'until' in read.query ? new Connection(transport) : shared
+  return transport.retrying(read.stream, read.signal, (attempt) =>
+    new Subscription(read, attempt).events(connection),
+  )
 }
 
-/** A heartbeat is an empty message. An incomplete message at the end is dropped. */
-async function* messagesOf(response: Response, attempt: Attempt): AsyncGenerator<Message, void> {
-  const reader = response.body!.getReader()
-  const decoder = new TextDecoder()
-  let message: Message = {}
-  for (let rest = ''; ; ) {
-    const { done, value } = await attempt.receive(reader.read())
-    if (done) return
-    // Splits only the new text, because a line can have megabytes.
-    const lines = decoder.decode(value as Uint8Array, { stream: true }).split('\n')
-    lines[0] = rest + lines[0]
-    rest = lines.pop()!
-    for (const line of lines) {
-      const [prefix, field] = /^(id|event|data): /.exec(line) ?? []
-      if (prefix !== undefined) message[field as keyof Message] = line.slice(prefix.length)
-      if (line !== '') continue
-      yield message
-      message = {}
+class Subscription implements Subscriber {
+  readonly stream: string
+  readonly query: Subscriber['query']
+  connection: Connection | undefined
+  readonly #attempt: Attempt
+  readonly #buffered: string[] = []
+  #bufferedLength = 0
+  /** With many segments, only some events have a position. A new request repeats those after the last one. */
+  #held: string[] = []
+  #end: { error?: unknown } | undefined
+  #wake: (() => void) | undefined
+
+  constructor({ stream, query }: Read, attempt: Attempt) {
+    this.stream = stream
+    this.query = query
+    this.#attempt = attempt
+  }
+
+  get isFull(): boolean {
+    return this.#bufferedLength > BUFFERED_LENGTH_MAX
+  }
+
+  get isEmpty(): boolean {
+    return this.#bufferedLength === 0
+  }
+
+  async *events(connection: Connection): AsyncGenerator<Received, void> {
+    const { signal } = this.#attempt
+    const onAbort = (): void => this.finish({ error: signal.reason })
+    signal.addEventListener('abort', onAbort)
+    try {
+      for (;;) {
+        for (const data of this.#buffered.splice(0)) {
+          const wasFull = this.isFull
+          this.#bufferedLength -= data.length
+          if (wasFull && !this.isFull) this.connection?.resume()
+          yield JSON.parse(data) as Received
+        }
+        if (this.#buffered.length > 0) continue
+        if (this.#end !== undefined) break
+        if (this.connection === undefined) connection.add(this)
+        await new Promise<void>((resolve) => (this.#wake = resolve))
+      }
+      if ('error' in this.#end) throw this.#end.error
+    } finally {
+      signal.removeEventListener('abort', onAbort)
+      this.connection?.remove(this)
     }
+  }
+
+  restart(): void {
+    this.#held = []
+  }
+
+  receive({ id, event, data }: Message, tokenNumber: number): void {
+    this.#attempt.answered(tokenNumber, event !== 'failed')
+    if (event === 'failed') return this.finish({ error: errorOf(this.stream, data ?? '') })
+    if (event === 'end') {
+      this.#release()
+      return this.finish({})
+    }
+    if (data !== undefined) {
+      this.#held.push(data)
+      this.#attempt.succeeded()
+    }
+    if (id === undefined) return
+    this.query['from'] = id
+    this.query['last'] = undefined
+    this.#release()
+  }
+
+  finish(end: { error?: unknown }): void {
+    this.#end ??= end
+    this.connection?.remove(this)
+    this.#wake?.()
+  }
+
+  #release(): void {
+    for (const data of this.#held.splice(0)) {
+      this.#buffered.push(data)
+      this.#bufferedLength += data.length
+    }
+    this.#wake?.()
   }
 }

@@ -2,6 +2,7 @@
 import { invalidArgument, type MillraceError, storeClosed } from '../client/millrace-error.ts'
 import { checkOptions } from '../client/options.ts'
 import type { FormOf, Json } from '../client/value-types.ts'
+import { Connection } from './connection.ts'
 import { Outbox } from './outbox.ts'
 import { type Stream, streamOf, type StreamOptions } from './stream.ts'
 import { type Timing, type TokenSource, Transport } from './transport.ts'
@@ -42,6 +43,7 @@ export function createStore(url: string | URL, options: ConnectOptions, timing: 
   const { token, onRetry } = options
   const closing = new AbortController()
   const transport = new Transport({ url: baseOf(url), token, onRetry, closing: closing.signal, timing })
+  const connection = new Connection(transport)
   // Handles of one stream share their order.
   const outboxes = new Map<string, Outbox>()
   return {
@@ -55,7 +57,7 @@ export function createStore(url: string | URL, options: ConnectOptions, timing: 
       // Both spellings name one stream, so their writes share one order.
       const stored = name.replaceAll('_', '.')
       if (!outboxes.has(stored)) outboxes.set(stored, new Outbox(transport, name))
-      return streamOf(name, streamOptions, transport, outboxes.get(stored)!)
+      return streamOf(name, streamOptions, connection, outboxes.get(stored)!)
     },
     async close() {
       const stop = (): void => closing.abort(storeClosed())

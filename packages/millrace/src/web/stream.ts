@@ -3,10 +3,10 @@ import { invalidArgument, isMillraceError, MillraceError } from '../client/millr
 import { checkOptions, checkSynchronous, checkWriteAll } from '../client/options.ts'
 import { checkBy, isUnusableSchema, type StandardSchemaV1 } from '../client/schema.ts'
 import type { Codec, Json } from '../client/value-types.ts'
+import type { Connection } from './connection.ts'
 import { follow } from './follow.ts'
 import { type EventOptions, membersOf, type RawMetadata, rawOf } from './metadata.ts'
 import type { Outbox } from './outbox.ts'
-import type { Transport } from './transport.ts'
 import { decode, encode, reasonOf } from './values.ts'
 
 /** Options of `store.stream()`. */
@@ -116,7 +116,7 @@ export interface Stream<T = Json> {
   read(options: ReadOptions & TombstonesOption): AsyncIterable<Event<T | null>>
   /**
    * Reads events, and then waits for new ones until the stream is sealed. After a broken connection it continues with the
-   * next event. Leaving the loop closes the connection.
+   * next event. A store's reads without `until` share a connection, and a slow loop does not hold up the others.
    *
    * @throws `decode` if an event cannot be decoded, unless `onDecodeError` is `'skip'`.
    */
@@ -126,7 +126,7 @@ export interface Stream<T = Json> {
 export function streamOf<T>(
   name: string,
   options: StreamOptions<T>,
-  transport: Transport,
+  connection: Connection,
   outbox: Outbox,
 ): Stream<T> {
   checkOptions('stream()', options, { key: true, schema: true, codec: true })
@@ -200,10 +200,14 @@ export function streamOf<T>(
       query.set('last', String(given.last))
       if (given.tombstones !== true) query.set('tombstones', 'false')
     } else if (given.key !== undefined && typeof keyOf === 'function') query.set('keyless', 'true')
-    for await (const received of follow(transport, { stream: name, query, signal })) {
+    for await (const received of follow(connection, {
+      stream: name,
+      query: Object.fromEntries(query),
+      signal,
+    })) {
       // A chunk from the network can hold thousands of events.
       signal?.throwIfAborted()
-      transport.closing.throwIfAborted()
+      connection.transport.closing.throwIfAborted()
       const { position, stream, key, headers = {}, time, deleted = false } = received
       let value: T
       try {

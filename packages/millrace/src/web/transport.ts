@@ -45,12 +45,18 @@ export function isTransient(error: unknown): boolean {
 
 /** One try of a request. */
 export interface Attempt {
+  /** Aborts when the call is cancelled, the store closes, or the attempt is over. */
+  readonly signal: AbortSignal
   /** Resolves with a successful response. */
   fetch(path: string, request: { headers: Record<string, string>; body?: string }): Promise<Response>
   /** Waits for the network. Rejects with `unavailable` if that fails, or if it is silent for too long. */
   receive<T>(promise: Promise<T>): Promise<T>
   /** The server has sent something useful, so the next failure starts a new series of retries. */
   succeeded(): void
+  /** Identifies the token with which `fetch` got its response. */
+  tokenNumber(): number
+  /** For work inside another attempt's request: the server has accepted or refused it under this token. */
+  answered(tokenNumber: number, isAccepted: boolean): void
 }
 
 export class Transport {
@@ -83,14 +89,17 @@ export class Transport {
       const ended = new AbortController()
       let tokenNumber = 0
       let retryAfterMs = 0
+      const answered = (number: number, isAccepted: boolean): void => {
+        tokenNumber = number
+        if (isAccepted) refusedAt = Infinity
+      }
       try {
         const attempt = this.#attempt(stream, AbortSignal.any([signal, ended.signal]), (number, response) => {
-          tokenNumber = number
+          answered(number, response.ok)
           retryAfterMs = retryAfterMsOf(response)
-          if (response.ok) refusedAt = Infinity
         })
         const succeeded = (): void => void (delayMs = timing.delayMsFirst)
-        return yield* work({ ...attempt, succeeded })
+        return yield* work({ ...attempt, succeeded, answered, tokenNumber: () => tokenNumber })
       } catch (error) {
         signal.throwIfAborted()
         if (!isMillraceError(error)) throw error
@@ -124,7 +133,7 @@ export class Transport {
     stream: string,
     signal: AbortSignal,
     onResponse: (tokenNumber: number, response: Response) => void,
-  ): Omit<Attempt, 'succeeded'> {
+  ): Pick<Attempt, 'signal' | 'fetch' | 'receive'> {
     const { url, timing } = this.#options
     const unavailable = (reason: string, cause?: unknown): never => {
       throw new MillraceError('unavailable', `Cannot reach ${url}: ${reason}`, { stream, cause })
@@ -170,7 +179,7 @@ export class Transport {
       if (response.ok) return response
       throw errorOf(stream, await receive(response.text()), response.status)
     }
-    return { fetch: send, receive }
+    return { signal, fetch: send, receive }
   }
 
   /** Empty without a token. Concurrent requests share one call of the function. */

@@ -99,7 +99,7 @@ export class EventText {
   /** The memory of the read, the part of it in `#batch` and `#decoded`, and the response that is charged for it. */
   #heldBytes = 0
   #batchBytes = 0
-  #payer: Sender | undefined
+  #payer: Sink | undefined
 
   /** Resolves both ends of the range. Nothing is read before the first call of `next`. */
   static async open(store: Store, range: Range, signal: AbortSignal): Promise<EventText> {
@@ -129,7 +129,7 @@ export class EventText {
   }
 
   /** A shared read outlives its first follower. */
-  chargeTo(sender: Sender | undefined): void {
+  chargeTo(sender: Sink | undefined): void {
     if (sender === this.#payer) return
     this.#payer?.charge(-this.#heldBytes)
     this.#payer = sender
@@ -137,7 +137,7 @@ export class EventText {
   }
 
   /** Returns the text of the next events, which is empty if none of them matches, or undefined after the last one. */
-  async next(signal: AbortSignal, sender: Sender): Promise<Buffer | undefined> {
+  async next(signal: AbortSignal, sender: Sink): Promise<Buffer | undefined> {
     this.chargeTo(sender)
     if (this.#eventsLeft === 0 || this.#scannedBytes >= (this.range.scanBytes ?? Infinity)) return undefined
     while (!this.#batch?.data.length) {
@@ -252,12 +252,23 @@ function recordAt(data: Buffer, { start, valueStart, end }: EventWalker): EventR
   return valueStart > start ? unpack(data, start, end) : bareRecord(data.subarray(start, end), valueStart < 0)
 }
 
+/** Takes the text of one read: a response, or a share of one. `Sender` documents the members. */
+export interface Sink {
+  readonly unsentBytes: number
+  write(text: Buffer | string): void
+  send(text: Buffer): Promise<void>
+  charge(bytes: number): void
+  spend(ms: number): void
+  ready(signal: AbortSignal): Promise<void>
+}
+
 /** A response that is sent piece by piece. */
-export class Sender {
+export class Sender implements Sink {
   readonly #response: ServerResponse
   readonly #transport: FlowSocket
   readonly #reply: FastifyReply
   #isUnframed = false
+  #label = ''
   #gzip: GzipEncoder | undefined
 
   constructor(reply: FastifyReply) {
@@ -337,8 +348,7 @@ export class Sender {
   }
 
   /** Resolves when the client has taken what was written, and other clients have had their turn. */
-  async ready(signal: AbortSignal): Promise<void> {
-    const { unsentBytes } = this
+  async ready(signal: AbortSignal, unsentBytes: number = this.unsentBytes): Promise<void> {
     this.charge(unsentBytes)
     try {
       await nextLoopIteration(nodeClock)
@@ -346,6 +356,33 @@ export class Sender {
       if (this.#transport.flow.isBlocked) await orAborted(whenUnblocked(this.#transport), signal)
     } finally {
       this.charge(-unsentBytes)
+    }
+  }
+
+  /** Returns a sink for one of several reads. `label` is sent whenever the text before was that of another. */
+  share(label: string): Sink {
+    this.#response.setMaxListeners(this.#response.getMaxListeners() + 1)
+    const response = this.#response
+    // Each read is charged only for its own part of the unsent text.
+    let ownBytes = 0
+    const write = (text: Buffer | string): void => {
+      if (text.length === 0) return
+      ownBytes = Math.min(ownBytes, this.unsentBytes) + text.length
+      if (this.#label !== label) this.write((this.#label = label))
+      this.write(text)
+    }
+    return {
+      get unsentBytes() {
+        return response.writableLength
+      },
+      write,
+      send: async (text) => write(text),
+      charge: (bytes) => this.charge(bytes),
+      spend: (ms) => this.spend(ms),
+      ready: async (signal) => {
+        await this.ready(signal, Math.min(ownBytes, this.unsentBytes))
+        ownBytes = 0
+      },
     }
   }
 

@@ -6,13 +6,13 @@
 import { nodeClock } from '../../base/node/clock.ts'
 import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import type { Session } from '../sessions.ts'
-import { EventText, type Sender } from './event-text.ts'
+import { EventText, type Sink } from './event-text.ts'
 
 /** With more unsent text, a follower leaves a shared feed. */
 const UNSENT_BYTES_MAX = 1024 * 1024
 
 interface Follower {
-  readonly sender: Sender
+  readonly sender: Sink
   feed: Feed
   /** With the position at which it fell behind, or undefined at the end of the stream. */
   readonly leave: (position: string | undefined) => void
@@ -31,7 +31,7 @@ export class Feeds {
 
   /** Sends events until the stream is sealed. Takes over `text`, which must have neither `until` nor `limit`. */
   async follow(
-    { session, stream, sender }: { session: Session; stream: string; sender: Sender },
+    { session, stream, sender }: { session: Session; stream: string; sender: Sink },
     first: EventText,
     signal: AbortSignal,
   ): Promise<void> {
@@ -48,7 +48,7 @@ export class Feeds {
 }
 
 function join(
-  sender: Sender,
+  sender: Sink,
   signal: AbortSignal,
   start: (feed: Feed) => Promise<void>,
 ): Promise<string | undefined> {

@@ -31,6 +31,8 @@ const RESERVED_BYTES: Readonly<Partial<Record<Route, number>>> = {
   'GET /api/topics/:scope/:topic/partitions/:partition/records': 8 * MIB,
   'GET /api/tables/:scope/:table/entries': 8 * MIB,
   'GET /registry/:scope/schemas': 8 * MIB,
+  // Each of its reads has its own reservation.
+  'POST /api/follow': 0,
   // Thousands of these wait for one fsync, and their responses are small.
   'POST /api/streams/:scope/:stream/events': 0,
   'POST /api/streams/:scope/:stream/transactions/:transaction/events': 0,
@@ -141,13 +143,28 @@ export class RequestMemory {
   /** Waits for room to build the response, in place of any earlier reservation. Rejects if the connection closes first. */
   reserve(wanted?: number): Promise<void> | undefined {
     this.unreserve()
+    const bytes = wanted ?? RESERVED_BYTES[this.#request.routeOptions.config.route!] ?? RESERVED_BYTES_DEFAULT
+    if (bytes === 0) return undefined
+    const { scope = '' } = this.#request.params as { scope?: string }
+    return this.#acquire(scope, bytes, (release) => (this.#unreserve = release))
+  }
+
+  /** Runs one of several concurrent parts of a request, under a reservation of its own. */
+  async runPart<T>(scope: string, bytes: number | undefined, work: () => Promise<T>): Promise<T> {
+    let release!: () => void
+    await this.#acquire(scope, bytes ?? RESERVED_BYTES_DEFAULT, (given) => (release = given))
+    try {
+      return await work()
+    } finally {
+      release()
+    }
+  }
+
+  #acquire(scope: string, bytes: number, onAcquired: (release: () => void) => void): Promise<void> {
     const { caller, routeOptions } = this.#request
     const route = routeOptions.config.route!
-    const bytes = wanted ?? RESERVED_BYTES[route] ?? RESERVED_BYTES_DEFAULT
-    if (bytes === 0) return undefined
     const [transport, { queues, tenants }] = [this.#transport, this.#shared]
     if (transport.destroyed) return Promise.reject(DISCONNECTED)
-    const { scope = '' } = this.#request.params as { scope?: string }
     // A handler may wait for its scope's read limit. Other scopes must not wait behind it, or for its memory.
     const isLimited = tenants.limitsReads(scope)
     const runningMax = isLimited ? (8 * MIB) / bytes : Infinity
@@ -170,13 +187,13 @@ export class RequestMemory {
         queue.waiting.delete(start)
         queue.running++
         transport.flow.charge('reply', bytes)
-        this.#unreserve = () => {
+        onAcquired(() => {
           transport.flow.charge('reply', -bytes)
           queue.running--
           // Handlers that find all in memory would otherwise follow each other without any response being sent.
           if (queue.waiting.size > 0) setImmediate(advance)
           else advance()
-        }
+        })
         resolve()
         return true
       }

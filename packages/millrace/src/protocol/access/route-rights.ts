@@ -133,6 +133,7 @@ const TABLE = {
   'PATCH /api/scopes/:scope': server('update') as OfPath,
   'GET /api/scopes/:scope/usage': scope('describe') as OfPath,
 
+  'POST /api/follow': 'in-body',
   'GET /api/streams': 'filtered',
   'PUT /api/streams/:scope/:stream': newStream as OfPath,
   'GET /api/streams/:scope/:stream': stream('describe') as OfPath,

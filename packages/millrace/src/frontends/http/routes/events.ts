@@ -1,8 +1,10 @@
-/** `/api/streams/{scope}/{stream}/events`: writes events, reads them, and follows a stream. */
+/** `/api/streams/{scope}/{stream}/events`: writes events, reads them, and follows a stream. `/api/follow` follows many. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { recordOf } from '../../../client/records.ts'
+import { parseStreamName } from '../../../client/metadata/stream-name.ts'
+import { rightOnName } from '../../../protocol/access/route-rights.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
@@ -16,13 +18,20 @@ import {
   WRITE_SCHEMA,
   writeEvents,
 } from '../event-bodies.ts'
-import { EVENT_BYTES_MAX_QUERY, EVENT_STREAM, EventText, type Range, Sender } from '../event-text.ts'
+import {
+  EVENT_BYTES_MAX_QUERY,
+  EVENT_STREAM,
+  EventText,
+  type Range,
+  Sender,
+  type Sink,
+} from '../event-text.ts'
 import { Feeds } from '../feeds.ts'
 import { FILTER_QUERY, filterOf, type FilterQuery, PROGRESS } from '../filter.ts'
 import { BOOLEAN, object, STREAM_PARAMS, type StreamParams, TEXT } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
-import type { Router } from '../rights.ts'
+import { requireRights, type Router } from '../rights.ts'
 import { asJson, COUNT, optional, routesOf, streamOf, TIME } from './resources.ts'
 
 const URL = '/api/streams/:scope/:stream/events'
@@ -32,6 +41,10 @@ const SSE = 'text/event-stream'
 const HEARTBEAT_MS = 15_000
 /** The search for `last` reads events, up to the largest. */
 const SEARCH_BYTES = 8 * 1024 * 1024
+const READS_MAX = 100
+/** The memory of an idle read. A read with its own connection is charged as much for its request. */
+const READ_BYTES = 16 * 1024
+const END = 'event: end\ndata: {}\n\n'
 
 interface Write {
   Params: StreamParams
@@ -140,8 +153,44 @@ const READ = {
   },
 }
 
-export function eventRoutes(app: Router, context: RouteContext): void {
-  const feeds = new Feeds()
+interface Follow {
+  Body: { reads: { stream: string; query?: Read['Querystring'] }[] }
+}
+
+const FOLLOW = {
+  operationId: 'followStreams',
+  tags: ['events'],
+  summary: 'Follow many streams on one connection',
+  description:
+    'Each read starts, fails and ends on its own. To resume one, pass its last `id` as `from`, without `last`.',
+  body: object({
+    reads: {
+      type: 'array',
+      minItems: 1,
+      maxItems: READS_MAX,
+      items: object(
+        {
+          stream: { ...TEXT, description: '`scope/stream`' },
+          query: {
+            type: 'object',
+            additionalProperties: true,
+            description: 'The query parameters of `readEvents`',
+          },
+        },
+        ['query'],
+      ),
+    },
+  }),
+  response: {
+    200: {
+      description: 'The data of an `event: read` is the index of the read to which the next messages belong',
+      content: { [SSE]: { schema: {} } },
+    },
+  },
+}
+
+/** A plugin of its own, because its body parsers and their size limit are only for events. */
+async function writeRoute(app: Router): Promise<void> {
   acceptEvents(app)
 
   app.post<Write>(URL, { schema: WRITE }, (request, reply) =>
@@ -156,43 +205,22 @@ export function eventRoutes(app: Router, context: RouteContext): void {
       })
     }),
   )
+}
+
+export function eventRoutes(app: Router, context: RouteContext): void {
+  const feeds = new Feeds()
+  app.register(writeRoute)
 
   app.get<Read>(URL, { schema: READ }, async (request, reply) => {
     const { params, query, headers } = request
-    const stream = nameOf(params)
     const format = headers.accept?.includes(SSE) === true ? 'sse' : 'ndjson'
-    const filter = filterOf(query)
-    const searchesValues = filter?.searchesValues === true
-    if (query.last !== undefined && (searchesValues || query['match-header'] !== undefined))
-      throw new HttpError(400, 'last can be combined with match-key, but with no other filter')
-    if (query.scanBytes !== undefined && (format === 'sse' || query.last !== undefined))
-      throw new HttpError(400, 'scanBytes cannot be combined with last or with server-sent events')
     const resumed = headers['last-event-id']
-    const last = resumed ? undefined : query.last
-    if (last !== undefined) await request.memory.reserve(SEARCH_BYTES)
-    const until = query.until ?? (format === 'sse' ? undefined : 'tail')
-    const from = positionOf(resumed || (query.from ?? 'head'))
-    const range: Range = {
-      stream,
-      // The clock of a browser may be ahead of ours.
-      from: isFuture(from, context.backend.host.clock.now()) ? 'tail' : from,
-      until: until === undefined ? undefined : positionOf(until),
-      last,
-      filter,
-      tombstones: query.tombstones,
-      scanBytes: query.scanBytes,
-      limit: query.limit,
-      encoding: query.encoding,
-      eventBytesMax: query.eventBytesMax,
-      details: query.details,
-      decoder:
-        query.decode === true
-          ? new Decoder(context.backend, request, searchesValues ? {} : query)
-          : undefined,
-      format,
-    }
+    const range = rangeOf(request, query, { name: params, format, resumed })
+    if (range.last !== undefined) await request.memory.reserve(SEARCH_BYTES)
     await (format === 'sse' ? follow(request, reply, range) : read(request, reply, range))
   })
+
+  app.post<Follow>('/api/follow', { schema: FOLLOW }, followMany)
 
   routesOf(app, 'events')<undefined, { pointer: string; decode?: boolean }>(
     'GET /api/streams/:scope/:stream/event',
@@ -244,6 +272,45 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     },
   )
 
+  function rangeOf(
+    request: FastifyRequest,
+    query: Read['Querystring'],
+    { name, format, resumed }: { name: StreamParams; format: Range['format']; resumed?: string | undefined },
+  ): Range {
+    const filter = filterOf(query)
+    const searchesValues = filter?.searchesValues === true
+    if (query.last !== undefined && (searchesValues || query['match-header'] !== undefined))
+      throw new HttpError(400, 'last can be combined with match-key, but with no other filter')
+    if (query.scanBytes !== undefined && (format === 'sse' || query.last !== undefined))
+      throw new HttpError(400, 'scanBytes cannot be combined with last or with server-sent events')
+    const last = resumed ? undefined : query.last
+    const until = query.until ?? (format === 'sse' ? undefined : 'tail')
+    const from = positionOf(resumed || (query.from ?? 'head'))
+    return {
+      stream: nameOf(name),
+      // The clock of a browser may be ahead of ours.
+      from: isFuture(from, context.backend.host.clock.now()) ? 'tail' : from,
+      until: until === undefined ? undefined : positionOf(until),
+      last,
+      filter,
+      tombstones: query.tombstones,
+      scanBytes: query.scanBytes,
+      limit: query.limit,
+      encoding: query.encoding,
+      eventBytesMax: query.eventBytesMax,
+      details: query.details,
+      decoder:
+        query.decode === true
+          ? new Decoder(
+              context.backend,
+              { session: request.session, params: name },
+              searchesValues ? {} : query,
+            )
+          : undefined,
+      format,
+    }
+  }
+
   async function read(request: FastifyRequest, reply: FastifyReply, range: Range): Promise<void> {
     const signal = anyOf(signalOf(reply), context.closing)
     const sender = new Sender(reply)
@@ -276,27 +343,70 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const text = await EventText.open(session.store, range, signal)
     request.memory.unreserve()
     sender.beginUnframed({ 'content-type': SSE, 'millrace-position': text.position })
-    // With this id, a client that reconnects before the first event misses nothing.
-    sender.write(`id: ${text.position}\n\n`)
     keepAlive(request, sender, signal).catch((error: unknown) => refused.abort(error))
-    const isShared =
-      (range.until ??
-        range.limit ??
-        range.filter ??
-        range.eventBytesMax ??
-        range.details ??
-        range.decoder) === undefined
-    let last = 'event: end\ndata: {}\n\n'
-    try {
-      if (isShared) await feeds.follow({ session, stream: range.stream, sender }, text, signal)
-      else await copy(text, sender, signal)
-    } catch (error) {
-      last = `event: error\ndata: ${describe(error)}\n\n`
-    }
-    if (!isShared) await text.close()
+    const last = await sendEvents(request, { text, sender }, signal).then(
+      () => END,
+      (error: unknown) => `event: error\ndata: ${describe(error)}\n\n`,
+    )
     // Stops the heartbeats: writing after the end would be an error.
     refused.abort(DISCONNECTED)
     sender.end(last)
+  }
+
+  async function followMany(request: FastifyRequest<Follow>, reply: FastifyReply): Promise<void> {
+    const { session, memory, body } = request
+    // A body that stayed in flight for hours would hold back its principal's writes.
+    memory.holdBody(0, 0)
+    memory.holdResponse(body.reads.length * READ_BYTES + JSON.stringify(body).length)
+    const validate = request.compileValidationSchema(READ.querystring, 'querystring')
+    const refused = new AbortController()
+    const signal = anyOf(signalOf(reply), context.closing, refused.signal)
+    const response = new Sender(reply)
+    response.beginUnframed({ 'content-type': SSE })
+    keepAlive(request, response, signal).catch((error: unknown) => refused.abort(error))
+    // Takes the reads out of the body, so that invalid ones, which can be large, are freed.
+    const reads = body.reads.splice(0).map(async ({ stream, query = {} }, index) => {
+      const sender = response.share(`event: read\ndata: ${index}\n\n`)
+      try {
+        const name = parseStreamName(stream)
+        const validity: unknown = validate(query)
+        if (validity !== true) throw (validity as { error: Error }).error
+        await requireRights(context.backend, request, [rightOnName('read', name, 'heads')])
+        const range = rangeOf(request, query, { name, format: 'sse' })
+        const text = await memory.runPart(
+          name.scope,
+          range.last === undefined ? undefined : SEARCH_BYTES,
+          () => EventText.open(session.store, range, signal),
+        )
+        // A signal for each read, because Node warns about many listeners on one.
+        await sendEvents(request, { text, sender }, AbortSignal.any([signal]))
+        sender.write(END)
+      } catch (error) {
+        if (!signal.aborted) sender.write(`event: failed\ndata: ${describe(error)}\n\n`)
+      }
+    })
+    await Promise.all(reads)
+    const last = signal.aborted ? `event: error\ndata: ${describe(signal.reason)}\n\n` : ''
+    refused.abort(DISCONNECTED)
+    response.end(last)
+  }
+
+  /** Sends server-sent events up to the end of the range. Takes over `text`. */
+  async function sendEvents(
+    { session }: FastifyRequest,
+    { text, sender }: { text: EventText; sender: Sink },
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { stream, until, limit, filter, eventBytesMax, details, decoder } = text.range
+    // With this id, a client that reconnects before the first event misses nothing.
+    sender.write(`id: ${text.position}\n\n`)
+    const isShared = (until ?? limit ?? filter ?? eventBytesMax ?? details ?? decoder) === undefined
+    if (isShared) return feeds.follow({ session, stream, sender }, text, signal)
+    try {
+      await copy(text, sender, signal)
+    } finally {
+      await text.close()
+    }
   }
 
   /** Sends heartbeats. Rejects when the caller's credentials stop being valid, which a shared feed would not notice. */
@@ -319,7 +429,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
   }
 }
 
-async function copy(text: EventText, sender: Sender, signal: AbortSignal): Promise<void> {
+async function copy(text: EventText, sender: Sink, signal: AbortSignal): Promise<void> {
   for (;;) {
     await sender.ready(signal)
     const slice = await text.next(signal, sender)
