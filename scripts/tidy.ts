@@ -86,7 +86,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/testing\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
-/** Passwords, tokens, file handles and the GUIDs of schemas need it, and nothing in it depends on the machine. */
+/** Passwords, tokens, file handles, compaction's key table and the GUIDs of schemas need it, and nothing in it depends on the machine. */
 const CRYPTO = 'node:crypto'
 const NODE_FILES =
   /\/base\/node\/|\/flow-socket\.ts$|\/(grpc|http)\/|\/(node-|grpc)[a-z-]*\.ts$|\.test\.ts$|^packages\/millrace\/(bin\/|src\/(server|cli|testing)\/|src\/open\.ts)|^packages\/(?!millrace\/)|^(scripts|bench|interop|examples)\//
@@ -133,7 +133,11 @@ function orderProblem(file: string, target: string): string | undefined {
 function importProblem(file: string, specifier: string): string | undefined {
   if (specifier.startsWith('node:')) {
     if (NODE_ANYWHERE.test(specifier) || NODE_FILES.test(file)) return undefined
-    if (specifier === CRYPTO && /\/src\/(access|gateway|controller\/registry)\//.test(file)) return undefined
+    if (
+      specifier === CRYPTO &&
+      /\/src\/((access|gateway|controller\/registry)\/|kafka\/cleaner\/key-table\.ts)/.test(file)
+    )
+      return undefined
     return `imports ${specifier}, which only hosts and entry points may do`
   }
   if (!specifier.startsWith('.')) {
