@@ -1,13 +1,13 @@
 /**
  * The last offset of each key, for one compaction. A hash table with linear probing that stores 16-byte digests instead of keys.
  *
- * Two keys with one digest would lose a record. The digest is the key's SipHash under a random secret, and never leaves the
+ * Two keys with one digest would lose a record. The digest is half the SHA-256 of a random salt and the key, and never leaves the
  * table. So a client can craft neither a collision nor a long probe sequence. Among a billion keys, the chance of an
  * accidental collision is below 10^-20.
  */
+import { hash } from 'node:crypto'
 import { assert } from '../../base/assert.ts'
 import type { Random } from '../../base/host.ts'
-import { sipHash128 } from './siphash.ts'
 
 /** A slot has the digest, and then the offset plus one as a float64. That is 0 in a free slot. */
 const DIGEST_WORDS = 4
@@ -21,18 +21,19 @@ export function keysFitting(bytes: number): number {
 }
 
 export class KeyTable {
-  readonly #secret: Int32Array
+  readonly #salt: Buffer
   readonly #slots: number
   /** Two views of the same memory. */
   readonly #words: Int32Array
   readonly #offsets: Float64Array
   /** That of the last key that was looked up. */
   readonly #digest = new Int32Array(DIGEST_WORDS)
+  readonly #digestBytes = Buffer.from(this.#digest.buffer)
   #free: number
 
   /** The table never grows, because rehashing would block the event loop. */
   constructor(random: Pick<Random, 'bytes'>, keysMax: number) {
-    this.#secret = new Int32Array(Uint8Array.from(random.bytes(16)).buffer)
+    this.#salt = random.bytes(16)
     this.#slots = Math.max(1, Math.ceil(keysMax / LOAD_MAX))
     this.#words = new Int32Array(this.#slots * SLOT_WORDS)
     this.#offsets = new Float64Array(this.#words.buffer)
@@ -63,7 +64,8 @@ export class KeyTable {
   #find(key: Buffer): number {
     const words = this.#words
     const digest = this.#digest
-    sipHash128(this.#secret, key, digest)
+    // A string is cheaper than a new buffer for each key.
+    this.#digestBytes.write(hash('sha256', Buffer.concat([this.#salt, key]), 'hex'), 'hex')
     for (let at = ((digest[0]! >>> 1) % this.#slots) * SLOT_WORDS; ; at = (at + SLOT_WORDS) % words.length) {
       let same = 0
       while (same < DIGEST_WORDS && words[at + same] === digest[same]) same++
