@@ -1,0 +1,138 @@
+/** Measures the Kafka port with Kafka's own load tools, beside a real Kafka with and without fsync. */
+import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
+import { Child } from '../../../interop/child.ts'
+import { buildJava } from '../../../interop/java.ts'
+import { needKcat } from '../../../interop/kafka/clients.ts'
+import type { Options } from '../../options.ts'
+import { buildPackage } from '../../program.ts'
+import { type Results } from '../../results.ts'
+import { CACHE } from '../../servers/directories.ts'
+import { KAFKA_PROJECT, kafkaLoad, kafkaTool, startKafka } from '../../servers/kafka.ts'
+import { MillraceServer } from '../../servers/millrace.ts'
+import { type Target, writeLines } from '../../servers/target.ts'
+import { withTarget } from '../runs.ts'
+
+const MIB = 1024 ** 2
+const IDLE_MS = 10_000
+const TOOL_MS_MAX = 300_000
+const BACKLOG_RECORDS_MAX = 1_500_000
+const LATENCY_RECORDS = 10_000
+
+const UNITS = {
+  'first record after a cold start': 'ms',
+  'idle memory': 'MiB',
+  '1 KiB over 16 partitions': 'MB/s',
+  'keyed 100 B over 64 partitions': 'MB/s',
+  'consuming a backlog': 'MB/s',
+  'end-to-end mean': 'ms',
+  'end-to-end p99': 'ms',
+} as const
+
+type Figures = Record<keyof typeof UNITS, number>
+type ServerName = 'Millrace' | 'Kafka with fsync' | 'Kafka'
+
+export async function measureKafka(results: Results, options: Options): Promise<void> {
+  await buildJava(KAFKA_PROJECT)
+  await buildPackage()
+  const kcat = await needKcat()
+  const servers: Record<ServerName, () => Promise<Target>> = {
+    Millrace: () => MillraceServer.start({ build: 'package', metrics: false, flags: ['--kafka-port', '0'] }),
+    'Kafka with fsync': () => startKafka({ partitions: 1, synced: true }),
+    Kafka: () => startKafka({ partitions: 1, synced: false }),
+  }
+  const names = Object.keys(servers) as ServerName[]
+  const runs: Record<ServerName, Figures[]> = { Millrace: [], 'Kafka with fsync': [], Kafka: [] }
+  for (let pair = 0; pair < options.pairs; pair++)
+    for (const name of pair % 2 === 0 ? names : names.toReversed()) {
+      console.log(`measuring ${name}, pair ${pair + 1} of ${options.pairs}`)
+      let startedMs = 0
+      const start = (): Promise<Target> => {
+        startedMs = performance.now()
+        return servers[name]()
+      }
+      runs[name].push(await withTarget(start, (server) => measure(server, { kcat, startedMs }, options)))
+    }
+
+  const add = results.figuresOf('kafka')
+  for (const [figure, unit] of Object.entries(UNITS) as [keyof Figures, string][]) {
+    const of = (name: ServerName): number[] => runs[name].map((run) => run[figure])
+    for (const name of names) add(`${figure}, ${name}`, unit, of(name))
+    for (const name of names.slice(1))
+      add(
+        `${figure}, to ${name}`,
+        '',
+        of('Millrace').map((ours, pair) => ours / of(name)[pair]!),
+      )
+  }
+}
+
+async function measure(
+  server: Target,
+  { kcat, startedMs }: { readonly kcat: string; readonly startedMs: number },
+  { warmupMs, measureMs }: Options,
+): Promise<Figures> {
+  const uri = server instanceof MillraceServer ? server.kafka! : server.uri
+  const file = writeLines(join(CACHE, 'kafka-first'), ['first'])
+  await output({ command: kcat, args: ['-b', uri, '-t', 'first', '-P', '-l', file] })
+  const firstMs = performance.now() - startedMs
+  await setTimeout(IDLE_MS)
+  const idleBytes = server.usage().residentBytes
+
+  const tool = (name: string, topic: string, ...args: string[]): Promise<string> =>
+    output(kafkaTool(name, ['--bootstrap-server', uri, '--topic', topic, ...args]))
+  const large = await produce({ uri, stream: 'large', eventBytes: 1024, warmupMs, measureMs }, 16)
+  const records = Math.min(large.events, BACKLOG_RECORDS_MAX)
+  const consumed = await tool('ConsumerPerformance', 'large', '--num-records', `${records}`, '--hide-header')
+  // Its columns end with the MiB and the records per second, without the time to join the group.
+  const [, mibPerSecond] = /, ([\d.]+), [\d.]+$/m.exec(consumed)!
+  const small = await produce({ uri, stream: 'small', eventBytes: 100, warmupMs, measureMs }, 64)
+  const latency = await tool(
+    'EndToEndLatency',
+    'first',
+    '--num-records',
+    `${LATENCY_RECORDS}`,
+    '--producer-acks',
+    'all',
+    '--record-size',
+    '100',
+  )
+  return {
+    'first record after a cold start': firstMs,
+    'idle memory': idleBytes / MIB,
+    '1 KiB over 16 partitions': large.rate,
+    'keyed 100 B over 64 partitions': small.rate,
+    'consuming a backlog': (Number(mibPerSecond) * MIB) / 1e6,
+    'end-to-end mean': Number(/Avg latency: ([\d.]+)/.exec(latency)![1]),
+    // The tool rounds down to milliseconds, and a ratio cannot use 0.
+    'end-to-end p99': Number(/ 99th = (\d+)/.exec(latency)![1]) + 0.5,
+  }
+}
+
+/** In MB/s, with 1 KiB records over 16 partitions. */
+export async function producerRate({ checkout, warmupMs, measureMs }: Options): Promise<number> {
+  await buildJava(KAFKA_PROJECT)
+  await using server = await MillraceServer.start({ checkout, flags: ['--kafka-port', '0'] })
+  return (await produce({ uri: server.kafka!, stream: 'large', eventBytes: 1024, warmupMs, measureMs }, 16))
+    .rate
+}
+
+async function produce(
+  spec: Omit<Parameters<typeof kafkaLoad>[0], 'writers'>,
+  partitions: number,
+): Promise<{ events: number; rate: number }> {
+  const topic = ['--bootstrap-server', spec.uri, '--topic', spec.stream]
+  await output(kafkaTool('TopicCommand', [...topic, '--create', '--partitions', `${partitions}`]))
+  const load = kafkaLoad({ ...spec, writers: 1 }, { isKeyed: spec.eventBytes === 100, isTuned: false })
+  await using child = new Child({ name: "Kafka's load generator", ...load })
+  const { events, megabytesPerSecond } = await child.event('result', TOOL_MS_MAX)
+  return { events: Number(events), rate: Number(megabytesPerSecond) }
+}
+
+export async function output(command: { command: string; args: readonly string[] }): Promise<string> {
+  const lines: string[] = []
+  await new Child({ name: command.command, ...command, onLine: (line) => lines.push(line) }).finish(
+    TOOL_MS_MAX,
+  )
+  return lines.join('\n')
+}

@@ -1,0 +1,119 @@
+/** Measures what topics and metadata cost: bytes stored beside Kafka, our client on a compressed topic, and P2 and P4 with envelopes. */
+import { randomInt, randomUUID } from 'node:crypto'
+import { join } from 'node:path'
+import { connect, type Stream } from 'millrace'
+import { buildJava } from '../../../interop/java.ts'
+import { CODECS } from '../../../interop/kafka/clients.ts'
+import { WORKLOADS } from '../../clients/workload.ts'
+import type { Options } from '../../options.ts'
+import type { Results } from '../../results.ts'
+import { CACHE } from '../../servers/directories.ts'
+import { KAFKA_PROJECT, kafkaTool, startKafka } from '../../servers/kafka.ts'
+import { MillraceServer } from '../../servers/millrace.ts'
+import { writeLines } from '../../servers/target.ts'
+import { output } from './kafka.ts'
+import { runOnce, withTarget } from '../runs.ts'
+
+const RECORDS = 200_000
+/** Many more than a batch holds, so that a codec rarely finds a record twice. */
+const PAYLOADS = 10_000
+
+type Add = ReturnType<Results['figuresOf']>
+
+export async function measureRecords(results: Results, options: Options): Promise<void> {
+  const add = results.figuresOf('records')
+  await measureTopics(add, options)
+  for (const workload of ['P2', 'P4'] as const)
+    await compare(add, `${workload} with metadata`, options, (metadata, pair) =>
+      withTarget(
+        () => MillraceServer.start({ profile: options.profile }),
+        async (server) => {
+          const parameters = { ...WORKLOADS[workload].ts, metadata }
+          const run = await runOnce(server, {
+            workload,
+            parameters,
+            client: 'ts',
+            target: 'millrace',
+            pair,
+            ...options,
+          })
+          if (run.problem !== undefined) throw new Error(run.problem)
+          return run.eventsPerSecond
+        },
+      ),
+    )
+}
+
+async function measureTopics(add: Add, options: Options): Promise<void> {
+  await buildJava(KAFKA_PROJECT)
+  const orders = Array.from({ length: PAYLOADS }, newOrder)
+  const file = writeLines(
+    join(CACHE, 'kafka-orders'),
+    orders.map((order) => JSON.stringify(order)),
+  )
+  await using server = await MillraceServer.start({ flags: ['--kafka-port', '0'] })
+  {
+    await using kafka = await startKafka({ partitions: 1, synced: false })
+    for (const codec of CODECS) {
+      const before = (await server.counts())!.frameBytes
+      await Promise.all([server.kafka!, kafka.uri].map((uri) => produce(uri, codec, file)))
+      const ours = (await server.counts())!.frameBytes - before
+      const logs = await output(
+        kafkaTool('LogDirsCommand', ['--bootstrap-server', kafka.uri, '--describe', '--topic-list', codec]),
+      )
+      add(`bytes stored with ${codec}, to Kafka`, '', ours / Number(/"size":(\d+)/.exec(logs)![1]))
+    }
+  }
+  await using store = await connect(server.uri)
+  const plain = store.stream('default/plain', { create: { scaling: { segments: 1 } } })
+  for (let written = 0; written < RECORDS; written += PAYLOADS) await plain.writeAll(orders)
+  await compare(add, 'reading a zstd topic', options, (isTopic) =>
+    readRate(isTopic ? store.stream('default/zstd') : plain),
+  )
+}
+
+/** `rate` gets false for the plain stream. */
+async function compare(
+  add: Add,
+  name: string,
+  { pairs }: Options,
+  rate: (isNamed: boolean, pair: number) => Promise<number>,
+): Promise<void> {
+  const [named, plain] = [[] as number[], [] as number[]]
+  for (let pair = 0; pair < pairs; pair++)
+    for (const isNamed of [pair % 2 === 1, pair % 2 === 0])
+      (isNamed ? named : plain).push(await rate(isNamed, pair))
+  add(name, '/s', named)
+  add(
+    `${name}, to a plain stream`,
+    '',
+    named.map((one, pair) => one / plain[pair]!),
+  )
+}
+
+/** About 1 KiB as JSON. */
+function newOrder() {
+  const items = Array.from({ length: 9 }, () => ({
+    product: `product-${randomInt(5000)}`,
+    quantity: randomInt(1, 10),
+    cents: randomInt(100_000),
+    warehouse: ['Rotterdam', 'Leipzig', 'Lyon'][randomInt(3)]!,
+    status: 'reserved',
+  }))
+  return { id: randomUUID(), customer: `customer-${randomInt(100_000)}`, currency: 'EUR', items }
+}
+
+/** The topic has the codec's name. */
+function produce(uri: string, codec: string, file: string): Promise<string> {
+  const args = `--bootstrap-server ${uri} --topic ${codec} --num-records ${RECORDS} --throughput -1
+    --command-property batch.size=${128 * 1024} linger.ms=100 compression.type=${codec}`
+  return output(kafkaTool('ProducerPerformance', ['--payload-file', file, ...args.split(/\s+/)]))
+}
+
+async function readRate<T>(stream: Stream<T>): Promise<number> {
+  const startMs = performance.now()
+  let events = 0
+  for await (const batch of stream.read({ until: 'tail' }).batches()) events += batch.length
+  if (events !== RECORDS) throw new Error(`${stream.name} has ${events} of ${RECORDS} events`)
+  return (1000 * events) / (performance.now() - startMs)
+}
