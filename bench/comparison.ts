@@ -65,6 +65,7 @@ function figuresOf(run: RunRecord): readonly Figure[] {
     ['read back', 'MB/s', run.readBack?.megabytesPerSecond],
     ['server, per million events', 's', run.serverCpuSecondsPerMillionEvents],
     ['client, per million events', 's', run.clientCpuSeconds / (run.events / 1e6)],
+    ['both, per million events', 's', (run.serverCpuSeconds + run.clientCpuSeconds) / (run.events / 1e6)],
     ['server, at most', 'MiB', run.serverMiBPeak],
     ['client, at most', 'MiB', run.clientMiBPeak],
     ['syncs, per million events', '', run.syncsPerEvent && run.syncsPerEvent * 1e6],

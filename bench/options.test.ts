@@ -38,7 +38,11 @@ test('only our own client and server can be compared with another commit', () =>
   match(against ?? '', /^[0-9a-f]{12,}$/)
   deepEqual(
     [parts, targets, clients],
-    [['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'ports'], ['millrace'], ['ts']],
+    [
+      ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'small-writes', 'ports'],
+      ['millrace'],
+      ['ts'],
+    ],
   )
   throws(() => readOptions(['P12', '--against', 'HEAD'], resolveCommit), /P12 cannot be compared/)
   throws(() => readOptions(['--client', 'java', '--against', 'HEAD'], resolveCommit), UsageError)

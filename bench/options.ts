@@ -14,6 +14,7 @@ const PARTS = [
   'P8',
   'P9',
   'P10',
+  'small-writes',
   'P11',
   'P12',
   'tables',

@@ -11,10 +11,11 @@ import { pathToFileURL } from 'node:url'
 import type * as Millrace from 'millrace'
 import type { Store, Stream, Writer } from 'millrace'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
-import { EventChecker, EventSource, intendedMsOf, KEYS, keysOf } from './events.ts'
+import { anyKeyOf, EventChecker, EventSource, intendedMsOf, KEYS, keysOf } from './events.ts'
 import { type Latencies, latenciesOf, recordMs } from './latencies.ts'
 import { push, type Pusher, pushersOf } from './pace.ts'
-import { type RunSpec, readArguments, readRunSpec } from './workload.ts'
+import { runTicks } from './ticks.ts'
+import { type RunSpec, readArguments, readRunSpec, streamsOf } from './workload.ts'
 
 /** The result of a run, the same for clients in both languages. */
 export interface ClientResult {
@@ -317,7 +318,9 @@ async function run(spec: RunSpec, profile: string | undefined): Promise<ClientRe
   await stream.create({ scaling: { segments: spec.segments }, ...(spec.metadata && { metadata: true }) })
   const phases = new Phases(spec, profile)
   const readers = Array.from({ length: spec.readers }, () => new TailReader(stream, spec, phases))
-  const outcome = await runLoad(stream, spec, phases)
+  const outcome = await (spec.load === 'ticks'
+    ? runOnMany(store, spec, phases)
+    : runLoad(stream, spec, phases))
   const problems = await Promise.all(readers.map((reader) => reader.finish(outcome.acknowledged)))
   const times = createHistogram()
   for (const reader of readers) times.add(reader.times)
@@ -334,6 +337,16 @@ async function run(spec: RunSpec, profile: string | undefined): Promise<ClientRe
       problems.find((problem) => problem !== undefined) ??
       (outcome.events === 0 ? NOTHING_WRITTEN : undefined),
   }
+}
+
+function runOnMany(store: Store, spec: RunSpec, phases: Phases): Promise<Outcome> {
+  const options = { key: anyKeyOf, codec: BYTES, create: { scaling: { segments: spec.segments } } }
+  const streams = streamsOf(spec).map((name) => store.stream<Buffer>(`${spec.scope}/${name}`, options))
+  return runTicks(
+    streams.map((stream) => (event) => stream.write(event)),
+    spec.eventBytes,
+    phases,
+  )
 }
 
 function runLoad(stream: Stream<Buffer>, spec: RunSpec, phases: Phases): Promise<Outcome> {

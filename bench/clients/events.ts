@@ -28,6 +28,17 @@ export function keysOf(writers: number): (event: Uint8Array) => string {
   return (event) => KEY_NAMES[writerOf(event) * each + (sequenceOf(event) % each)]!
 }
 
+/** Like `keysOf`, for writers that each have their own stream and use all keys. */
+export function anyKeyOf(event: Uint8Array): string {
+  return KEY_NAMES[sequenceOf(event) % KEYS]!
+}
+
+/** Turns an event into that of another writer with the same sequence. */
+export function setWriter(event: Buffer, writer: number): Buffer {
+  event[WRITER * 4] = writer
+  return event
+}
+
 /** Creates the events of a writer. Events with the same body share one buffer. */
 export class EventSource {
   readonly #events: readonly Buffer[]

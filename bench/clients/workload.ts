@@ -2,7 +2,18 @@
 import { EVENT_BYTES_MIN } from './events.ts'
 import type { Part } from '../options.ts'
 
-type StreamWorkloadName = 'P1' | 'P2' | 'P3' | 'P4' | 'P5' | 'P5-1MiB' | 'P6' | 'P8' | 'P10' | 'P10x10'
+type StreamWorkloadName =
+  | 'P1'
+  | 'P2'
+  | 'P3'
+  | 'P4'
+  | 'P5'
+  | 'P5-1MiB'
+  | 'P6'
+  | 'P8'
+  | 'P10'
+  | 'P10x10'
+  | 'small-writes'
 type TableWorkloadName = 'puts' | 'gets'
 export type WorkloadName = StreamWorkloadName | TableWorkloadName
 
@@ -13,9 +24,10 @@ export interface Workload {
   /**
    * `single`: one event at a time. `max`: at full speed. A number: this many events per second, each due at a fixed time, even if earlier
    * ones are delayed. `transactions`: each writer has one transaction open, and begins the next when its events can be read.
+   * `ticks`: each writer has its own stream, and calls `write()` twice every 10 ms.
    * `puts` and `gets`: single entries of a key-value table, 100 in flight. An entry counts as an event, and a partition as a segment.
    */
-  readonly load: 'single' | 'max' | 'transactions' | 'puts' | 'gets' | number
+  readonly load: 'single' | 'max' | 'transactions' | 'ticks' | 'puts' | 'gets' | number
   /** Whether the stream stores keys and times. Only for our client. */
   readonly metadata?: boolean
   /** Events per transaction. */
@@ -43,6 +55,7 @@ export const WORKLOADS: Readonly<
   P8: { ts: { eventBytes: 1024, segments: 1, writers: 1, load: 10_000, readers: 50 } },
   P10: both(transactions({ writers: 1 })),
   P10x10: both(transactions({ writers: 10 })),
+  'small-writes': { ts: { eventBytes: 1024, segments: 10, writers: 100, load: 'ticks', readers: 0 } },
   puts: { java: { eventBytes: 100, segments: 4, writers: 1, load: 'puts', readers: 0 } },
   gets: { java: { eventBytes: 100, segments: 4, writers: 1, load: 'gets', readers: 0 } },
 }
@@ -60,6 +73,7 @@ export const WORKLOADS_OF: Readonly<Partial<Record<Part, readonly WorkloadName[]
   P6: ['P6'],
   P8: ['P8'],
   P10: ['P10', 'P10x10'],
+  'small-writes': ['small-writes'],
   tables: ['puts', 'gets'],
 }
 
@@ -90,6 +104,11 @@ export interface RunSpec extends Workload {
   readonly stream: string
   readonly warmupMs: number
   readonly measureMs: number
+}
+
+/** The names of the streams that a run writes to. */
+export function streamsOf({ stream, load, writers }: RunSpec): string[] {
+  return load === 'ticks' ? Array.from({ length: writers }, (_, writer) => `${stream}-${writer}`) : [stream]
 }
 
 /** Writes the values as arguments `name=value`. */
@@ -123,7 +142,7 @@ export function readRunSpec(args: ReadonlyMap<string, string>): RunSpec {
     return value
   }
   const load = text('load')
-  const isNamed = load === 'single' || load === 'max' || load === 'transactions'
+  const isNamed = load === 'single' || load === 'max' || load === 'ticks' || load === 'transactions'
   return {
     checkout: text('checkout'),
     uri: text('uri'),

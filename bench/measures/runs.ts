@@ -20,6 +20,7 @@ import type { Results, RunRecord } from '../results.ts'
 import {
   AT_FULL_SPEED,
   type RunSpec,
+  streamsOf,
   toArguments,
   type Workload,
   WORKLOADS,
@@ -211,7 +212,7 @@ export async function runOnce(server: Target, run: Run): Promise<RunRecord> {
   const isTable = parameters.load === 'puts' || parameters.load === 'gets'
   const readBack =
     OURS.includes(run.target) && parameters.readers === 0 && !isTable
-      ? await check(spec, acknowledged)
+      ? await check({ ...spec, stream: streamsOf(spec).join(',') }, acknowledged)
       : undefined
   const problem = result.problem ?? readBack?.problem
   return {
