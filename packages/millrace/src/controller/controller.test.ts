@@ -126,7 +126,7 @@ test('controller: a stream whose creation failed on a full disk can be created l
   isFull = false
   const { segmentRanges } = await service.getCurrentSegments(orders)
   strictEqual(segmentRanges.length, 1)
-  strictEqual(fake.segments.size, 2)
+  strictEqual(fake.segments.size, 1)
 })
 
 test('controller: a started call completes even if its caller cancels', async () => {
@@ -195,7 +195,7 @@ test('controller: closing does not wait for a scope deletion, and the next contr
   const fake = new FakeSegments()
   const first = openController(fake)
   await first.service.createScope({ scope: 'shop' })
-  for (let i = 0; i < 20; i++) await first.service.createStream(streamConfig(`shop/s${i}`))
+  for (let i = 0; i < 40; i++) await first.service.createStream(streamConfig(`shop/s${i}`))
   let close = async (): Promise<void> => undefined
   let closed: Promise<void> | undefined
   const connection = fake.connect(({ name }) => {

@@ -84,7 +84,7 @@ test('corruption: streams are created and scaled around a corrupt container', as
     strictEqual(segmentRanges.length, count)
   }
   ok([...fake.segments.keys()].every((segment) => !isIn(corrupt, segment)))
-  strictEqual(fake.segments.size, 1 + 2 + 20 + 2)
+  strictEqual(fake.segments.size, 1 + 2 + 20)
   ok(POSTPONED_TABLES.every((table) => !fake.tables.has(table)))
   deepStrictEqual(fixture.failures, [])
 })

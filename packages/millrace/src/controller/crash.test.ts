@@ -173,9 +173,9 @@ async function commitAll(
   return { status }
 }
 
-const ORDERS = ['_MARKorders/0', 'orders/0', 'orders/1']
-const RETURNS = ['_MARKreturns/0', 'returns/0']
-const GROUP = ['_MARK_RGg/0', '_RGg/0']
+const ORDERS = ['orders/0', 'orders/1']
+const RETURNS = ['returns/0']
+const GROUP = ['_RGg/0']
 
 const prices = tableConfig('shop/prices', { partitionCount: 2 })
 
@@ -226,6 +226,13 @@ const SCENARIOS: readonly Scenario[] = [
     segments: ORDERS,
   },
   {
+    name: 'the first lookup of a mark stream',
+    given: givenOrders,
+    work: (service) =>
+      service.getCurrentSegments({ scope: 'shop', stream: '_MARKorders' }).then(() => ({ status: 0 })),
+    segments: ['_MARKorders/0', ...ORDERS],
+  },
+  {
     name: 'createStream after a deletion',
     given: async (service) => {
       await givenSealedOrders(service)
@@ -233,7 +240,7 @@ const SCENARIOS: readonly Scenario[] = [
     },
     work: (service) => service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(2) })),
     repeated: { status: 2, if: (fake) => hasEntry(fake, 's/orders') },
-    segments: ['_MARKorders/1', 'orders/2', 'orders/3'],
+    segments: ['orders/2', 'orders/3'],
   },
   {
     name: 'updateStream',
@@ -303,14 +310,14 @@ const SCENARIOS: readonly Scenario[] = [
     given: givenScaledOrders,
     work: (service) =>
       service.truncateStream({ streamInfo: orders, cut: cutOf({ '1.2': 60, '1.3': 0, '0.1': 0 }) }),
-    segments: ['_MARKorders/0', 'orders/1', 'orders/2.1', 'orders/3.1'],
+    segments: ['orders/1', 'orders/2.1', 'orders/3.1'],
   },
   {
     name: 'truncateStream that forgets a part of the past',
     given: givenLongPast,
     work: (service) =>
       service.truncateStream({ streamInfo: orders, cut: cutOf({ '12.24': 60, '12.25': 0 }) }),
-    segments: ['_MARKorders/0', 'orders/24.12', 'orders/25.12'],
+    segments: ['orders/24.12', 'orders/25.12'],
     check: (fake) => strictEqual(fake.dump(HISTORIES_TABLES[0]!).size, 8),
   },
   {
@@ -581,7 +588,8 @@ function checkAll(
         expected.set(segmentNameOfId(scope, stream, id), { sealed })
       }
       pages.push(...record.past.map(({ id: page }) => `${table}/s/${stream}/${page}`))
-      if (record.hasMark) ok(fake.dump(table).has(`s/_MARK${stream}`), `${what}: the mark of ${stream}`)
+      if (stream.startsWith('_MARK'))
+        ok(fake.dump(table).has(`s/${stream.slice(5)}`), `${what}: the stream of ${stream}`)
       const subscribers = `${table}/s/${stream}/${firstNumber(record)}/subscribers`
       if (!fake.tables.has(subscribers)) continue
       tables.add(subscribers)

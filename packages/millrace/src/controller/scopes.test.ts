@@ -114,10 +114,7 @@ test('scopes: recursive deletion includes open streams and the subscriptions of 
   deepStrictEqual((await service.listSubscribers(streamInfo('other/kept'))).subscribers, ['shop/billing'])
   strictEqual((await service.deleteScopeRecursive({ scope: 'shop' })).status, DeleteScopeStatus.SUCCESS)
   deepStrictEqual(await service.checkScopeExists({ scope: 'shop' }), { exists: false })
-  deepStrictEqual([...fake.segments.keys()].toSorted(), [
-    'other/_MARKkept/0.#epoch.0',
-    'other/kept/0.#epoch.0',
-  ])
+  deepStrictEqual([...fake.segments.keys()].toSorted(), ['other/kept/0.#epoch.0'])
   deepStrictEqual((await service.listSubscribers(streamInfo('other/kept'))).subscribers, [])
   strictEqual((await service.deleteScopeRecursive({ scope: 'shop' })).status, DeleteScopeStatus.SUCCESS)
   strictEqual((await service.createScope({ scope: 'shop' })).status, CreateScopeStatus.SUCCESS)
@@ -155,9 +152,9 @@ test('scopes: pages are sorted, end with an empty one, and list each stream once
   const { service, fake } = openController()
   fake.pageEntries = 300
   await service.createScope({ scope: 'shop' })
-  const names = Array.from({ length: 600 }, (_, i) => `s${i}`)
+  const names = Array.from({ length: 1200 }, (_, i) => `s${i}`)
   await Promise.all(names.map((name) => service.createStream(streamConfig(`shop/${name}`))))
-  const expected = names.flatMap((name) => [name, `_MARK${name}`]).toSorted()
+  const expected = names.toSorted()
   for (const controller of [service, openController(fake).service]) {
     const listed = await pages(streamPage(controller))
     deepStrictEqual(

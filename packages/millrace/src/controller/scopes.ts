@@ -362,5 +362,10 @@ function tableOf(scope: string, id: string): string {
 
 /** Whether every stream of a scope, or of the store, depends on the table. Such tables are replicated. */
 export function isSharedTable(table: string): boolean {
-  return [SCOPES_TABLE, TRANSACTIONS_TABLE].includes(table) || /\/members\.[0-9a-f]+$/.test(table)
+  return [SCOPES_TABLE, TRANSACTIONS_TABLE].includes(table) || isScopeTable(table)
+}
+
+/** False for the second replica. */
+export function isScopeTable(table: string): boolean {
+  return /\/members\.[0-9a-f]+$/.test(table)
 }

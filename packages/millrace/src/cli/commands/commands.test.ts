@@ -256,7 +256,8 @@ test(
       (await run(['stream', 'list', 'shop', '--tag', 'colour=red', '--json'])).stdout,
       '{"stream":"shop/clicks"}\n',
     )
-    match((await run(['stream', 'list', '--all'])).stdout, /^shop\/_MARKclicks$/m)
+    await run(['group', 'create', 'shop/billing', 'shop/clicks'])
+    match((await run(['stream', 'list', '--all'])).stdout, /^shop\/_RGbilling$/m)
     match((await run(['stream', 'list', '-l'])).stdout, /^shop\/clicks +2 +0 bytes +by events: /m)
 
     const { stdout } = await run(['stream', 'describe', 'shop/clicks'])

@@ -15,7 +15,7 @@ import {
   OR_FIRST_KNOWN,
 } from '../../protocol/controller/service.ts'
 import { overlap } from '../../protocol/key-range.ts'
-import { segmentNameOfId } from '../../protocol/names.ts'
+import { segmentNameOfId, streamOfMarks } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
 import { cutOf, type Frontier, frontierOf, segmentsBetween, tailFrontier } from '../stream/cut.ts'
 import { headOf, isSwitched, matchesIncarnation, type StreamRecord } from '../stream/lifecycle.ts'
@@ -30,9 +30,10 @@ import {
   segmentsOfEpoch,
   successorsOf,
 } from '../stream/history.ts'
+import { openMarks } from '../stream/marks.ts'
 import type { Refused } from '../stream/refusal.ts'
 import type { StreamSegment } from '../stream/segment.ts'
-import type { Streams } from '../stream/streams.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { epochSpan } from './epoch-span.ts'
 
 type SegmentQueries = Pick<
@@ -63,13 +64,20 @@ export function segmentQueries(
   streams: Streams,
   { locate, controllers }: Endpoints,
 ): SegmentQueries {
+  /** Asking for the segments of a mark stream is its first use. */
+  async function openFor({ scope, stream }: StreamInfo): Promise<ScopeTable | undefined> {
+    const [open, marked] = [await scopes.open(scope), streamOfMarks(stream)]
+    if (open !== undefined && marked !== undefined) await openMarks(streams, open, marked)
+    return open
+  }
+
   async function describe({ scope, stream }: StreamInfo): Promise<StreamRecord> {
-    return streams.describe(await scopes.open(scope), { scope, stream })
+    return streams.describe(await openFor({ scope, stream }), { scope, stream })
   }
 
   /** Like `describe`, but loads the history pages that the query needs. */
   async function ask<T>({ scope, stream }: StreamInfo, question: (record: StreamRecord) => T): Promise<T> {
-    const open = await scopes.open(scope)
+    const open = await openFor({ scope, stream })
     const record = await streams.describe(open, { scope, stream })
     assert(open !== undefined, 'A stream that is described is in a scope')
     return streams.ask(open, stream, { record, question })

@@ -51,7 +51,7 @@ slowTest(
       timestampAggregationTimeout: 0n,
       rolloverSizeBytes: 0n,
     }
-    let record = newStream({ settings, firstNumber: 7, hasMark: false, nowMs: 0 })
+    let record = newStream({ settings, firstNumber: 7, nowMs: 0 })
     let stored = await records.put(key, record, undefined)
 
     async function change(event: StreamEvent): Promise<void> {

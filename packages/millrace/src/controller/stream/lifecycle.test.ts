@@ -51,9 +51,9 @@ function settings(
   }
 }
 
-function born(options: { segments?: number; firstNumber?: number; hasMark?: boolean } = {}): StreamRecord {
-  const { segments = 2, firstNumber = 0, hasMark = true } = options
-  return newStream({ settings: settings(segments), firstNumber, hasMark, nowMs: 1000 })
+function born(options: { segments?: number; firstNumber?: number } = {}): StreamRecord {
+  const { segments = 2, firstNumber = 0 } = options
+  return newStream({ settings: settings(segments), firstNumber, nowMs: 1000 })
 }
 
 function halved({ low, high }: KeyRange): KeyRange {
@@ -129,11 +129,7 @@ test('stream lifecycle: events change active and sealed streams as expected', as
 
 test('stream lifecycle: creation creates the segments, then what belongs to the stream', () => {
   const record = born({ firstNumber: 5 })
-  deepStrictEqual(works(record), [
-    ['create-segment 5.0', 'create-segment 6.0'],
-    ['create-mark', 'attach-subscribers'],
-  ])
-  deepStrictEqual(works(born({ segments: 1, hasMark: false })), [['create-segment 0.0'], []])
+  deepStrictEqual(works(record), [['create-segment 5.0', 'create-segment 6.0'], ['attach-subscribers']])
   strictEqual(afterWork(record)?.state.kind, 'active')
 })
 

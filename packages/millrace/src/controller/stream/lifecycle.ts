@@ -132,8 +132,6 @@ export interface StreamRecord extends History {
   readonly state: StreamState
   readonly createdAtMs: number
   readonly settings: StreamSettings
-  /** Whether it has a mark stream, which holds its watermarks. Mark streams have none. */
-  readonly hasMark: boolean
   /** A client has created it under the name of a group's state or of watermarks. Quotas count it like any stream. */
   readonly isOfClient?: boolean
   /** The head of the stream. Undefined if it was never truncated, and during a truncation. */
@@ -255,7 +253,7 @@ export interface Merge {
 
 export type StreamWork =
   | SegmentWork
-  | { readonly kind: 'create-mark' | 'delete-mark' | 'attach-subscribers' | 'detach-subscribers' }
+  | { readonly kind: 'delete-mark' | 'attach-subscribers' | 'detach-subscribers' }
   | { readonly kind: 'continue-subscribers'; readonly to: Continuation }
   | { readonly kind: 'delete-partition' | 'set-partition-tiering'; readonly home: number }
   | { readonly kind: 'delete-staging'; readonly segment: string; readonly transaction: string }
@@ -266,16 +264,14 @@ export type StreamWork =
 export function newStream(options: {
   settings: StreamSettings
   firstNumber: number
-  hasMark: boolean
   nowMs: number
 }): StreamRecord {
-  const { settings, firstNumber, hasMark, nowMs } = options
+  const { settings, firstNumber, nowMs } = options
   const count = settings.scalingPolicy.minNumSegments
   return {
     state: { kind: 'creating' },
     createdAtMs: nowMs,
     settings,
-    hasMark,
     ...firstEpoch({ number: firstNumber, count, startedAtMs: nowMs }),
     truncatedAt: undefined,
   }
@@ -374,10 +370,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
     case 'sealed':
       return []
     case 'creating':
-      return [
-        eachCreation(record, currentSegments(record)),
-        record.hasMark ? [{ kind: 'create-mark' }, { kind: 'attach-subscribers' }] : [],
-      ]
+      return [eachCreation(record, currentSegments(record)), [{ kind: 'attach-subscribers' }]]
     case 'truncating':
       return [
         // Offset 0 keeps the whole segment. Segments at -1 are fully read and are deleted as obsolete below.
@@ -418,7 +411,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
       return [
         // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
         [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record), firstNumber: firstNumber(record) }],
-        [{ kind: 'detach-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
+        [{ kind: 'detach-subscribers' }, { kind: 'delete-mark' }],
         // A home without its order log would look corrupt to a reader.
         ...(record.settings.kind === 'topic' ? [each('delete-segment', [...everySegment(record)])] : []),
         eachPartition('delete-partition', record),
@@ -489,10 +482,10 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
 }
 
 /** A stream that rejoins its source continues as an empty mirror with the same settings. */
-function restarted({ mirror, settings, hasMark, createdAtMs }: StreamRecord): StreamRecord | undefined {
+function restarted({ mirror, settings, createdAtMs }: StreamRecord): StreamRecord | undefined {
   if (mirror?.restart === undefined) return undefined
   const { site, groups } = mirror
-  const empty = newStream({ settings, hasMark, firstNumber: 0, nowMs: createdAtMs })
+  const empty = newStream({ settings, firstNumber: 0, nowMs: createdAtMs })
   return {
     ...empty,
     ...mirror.restart,

@@ -266,7 +266,7 @@ test('stream records: with one corrupt page table, a stream with a long history 
     deepStrictEqual(await service.truncateStream({ streamInfo: orders, cut }), {
       status: UpdateStreamStatus.SUCCESS,
     })
-    strictEqual(stream.fake.segments.size, 2 + 1)
+    strictEqual(stream.fake.segments.size, 2)
     await service.sealStream(orders)
     deepStrictEqual(await service.deleteStream(orders), { status: DeleteStreamStatus.SUCCESS })
     strictEqual(stream.fake.segments.size, 0)

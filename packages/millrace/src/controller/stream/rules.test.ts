@@ -264,7 +264,7 @@ test('stream rules: a refused seal aborts no transaction', async () => {
 test('stream rules: bookkeeping that breaks an invariant fails before the write', async () => {
   const settings = { scalingPolicy: { minNumSegments: 1 }, tags: [] } as never
   const record = {
-    ...newStream({ settings, firstNumber: 0, hasMark: false, nowMs: 0 }),
+    ...newStream({ settings, firstNumber: 0, nowMs: 0 }),
     state: { kind: 'active' },
     term: 1,
   }

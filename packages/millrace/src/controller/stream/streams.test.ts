@@ -165,13 +165,27 @@ test('streams: of several controllers that create the same stream, one succeeds'
   for (const fixture of controllers) deepStrictEqual(await currentNumbers(fixture), [0])
 })
 
-test('streams: every stream has a listed mark stream of one segment, which stays open when the stream is sealed (pravega.md 41)', async () => {
+test('streams: the first lookup creates a listed mark stream of one segment, which is open even if the stream is sealed (pravega.md 41)', async () => {
   const fixture = await openOrders(3)
-  deepStrictEqual(await listedStreams(fixture), ['_MARKorders', 'orders'])
+  deepStrictEqual(await listedStreams(fixture), ['orders'])
   await fixture.service.sealStream(orders)
   const mark = await fixture.service.getCurrentSegments(streamInfo('shop/_MARKorders'))
   strictEqual(mark.segmentRanges.length, 1)
+  deepStrictEqual(await listedStreams(fixture), ['_MARKorders', 'orders'])
   strictEqual(fixture.fake.segments.get('shop/_MARKorders/0.#epoch.0')?.sealed, false)
+})
+
+test('streams: a lookup that races with the deletion of its stream leaves no mark stream', async () => {
+  for (let turns = 0; turns < 200; turns += 10) {
+    const fixture = await openOrders()
+    const { service } = fixture
+    await service.sealStream(orders)
+    const lookup = Promise.allSettled([service.getCurrentSegments(streamInfo('shop/_MARKorders'))])
+    for (let turn = 0; turn < turns; turn++) await Promise.resolve()
+    await Promise.all([lookup, service.deleteStream(orders)])
+    await rejects(service.getCurrentSegments(streamInfo('shop/_MARKorders')), { code: 'not-found' })
+    deepStrictEqual(await listedStreams(fixture), [])
+  }
 })
 
 test('streams: sealed streams that occupy the internal names of a new stream or group are replaced', async () => {
@@ -195,6 +209,7 @@ test('streams: a stream that is created again uses higher segment numbers (prave
   const fixture = await openOrders(3)
   const { service } = fixture
   const recreate = async (segments: number): Promise<void> => {
+    await service.getCurrentSegments(streamInfo('shop/_MARKorders'))
     await service.sealStream(orders)
     deepStrictEqual(await service.deleteStream(orders), { status: DeleteStreamStatus.SUCCESS })
     const config = streamConfig('shop/orders', { scalingPolicy: fixed(segments) })
@@ -337,6 +352,7 @@ test('streams: deletion needs a sealed stream, and includes its mark stream, tag
 test('streams: sealing and deleting a mark stream that was deleted with its stream answers STREAM_NOT_FOUND (pravega.md 69)', async () => {
   const { service } = await openOrders()
   const mark = streamInfo('shop/_MARKorders')
+  await service.getCurrentSegments(mark)
   await service.sealStream(orders)
   await service.deleteStream(orders)
   deepStrictEqual(await service.sealStream(mark), { status: UpdateStreamStatus.STREAM_NOT_FOUND })
@@ -346,6 +362,7 @@ test('streams: sealing and deleting a mark stream that was deleted with its stre
 test('streams: the mark stream can be sealed and deleted before its stream (pravega.md 69)', async () => {
   const { service } = await openOrders()
   const mark = streamInfo('shop/_MARKorders')
+  await service.getCurrentSegments(mark)
   for (const info of [mark, orders]) {
     deepStrictEqual(await service.sealStream(info), { status: UpdateStreamStatus.SUCCESS })
     deepStrictEqual(await service.deleteStream(info), { status: DeleteStreamStatus.SUCCESS })
@@ -455,7 +472,7 @@ test('streams: a segment that a client has deleted does not keep the others from
   strictEqual(fake.segments.get('shop/orders/1.#epoch.0')?.startOffset, 50)
 })
 
-test('streams: creating a stream and its mark stream reads only their two replicas and their tombstones, once each', async () => {
+test('streams: creating a stream reads only its two replicas and its tombstone, once each', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   const { service } = openController(fake, connection, { mayHaveCorruption: () => false })
@@ -464,9 +481,8 @@ test('streams: creating a stream and its mark stream reads only their two replic
   const before = connection.calls.length
   await service.createStream(streamConfig('shop/orders'))
   const reads = connection.calls.slice(before).filter(({ name }) => /^(read|list)/.test(name))
-  const ofEach = ['members', 'members', 'deleted-streams']
   deepStrictEqual(
     reads.map(({ segment }) => /members|deleted-streams|$/.exec(segment)![0]),
-    [...ofEach, ...ofEach],
+    ['members', 'members', 'deleted-streams'],
   )
 })

@@ -270,7 +270,7 @@ export class Streams {
     return this.#directory.page(scope.table, request)
   }
 
-  /** Throws if there is no capacity for a group of this scope to store a larger cut. */
+  /** Throws if there is no capacity for what readers in this scope need: a larger cut, or a mark stream. */
   requireForCut(scope: string): void {
     this.#budget.requireForCut(scope)
   }
@@ -313,7 +313,6 @@ export class Streams {
       const made = newStream({
         settings,
         firstNumber,
-        hasMark: !isMarkStream(stream),
         nowMs: this.#clock.now(),
       })
       const place = { stream: scopedName(scope.scope, stream), containers: this.#containers }
@@ -768,10 +767,9 @@ export class Streams {
     const present = (): StreamSubscribers => this.#subscribers.of(key, record)
     const next = (): StreamSubscribers => this.#subscribers.of(key, undefined)
     switch (work.kind) {
-      case 'create-mark':
-        return this.createInternal({ scope, table }, markStreamOf(stream), { rolloverSizeBytes: 0n })
       case 'delete-mark':
-        await this.end({ scope, table }, markStreamOf(stream), { kind: 'delete', force: true })
+        if (!isMarkStream(stream))
+          await this.end({ scope, table }, markStreamOf(stream), { kind: 'delete', force: true })
         return
       case 'attach-subscribers':
         return next().moveTo(present())

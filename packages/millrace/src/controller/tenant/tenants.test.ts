@@ -85,7 +85,7 @@ test('quotas: bytes warn first, and are refused after a grace period that a cras
     const metrics = new Metrics(server)
     const page = String(await metrics.page())
     await metrics.close()
-    match(page, /^millrace_scope_used\{.*"bytes".*\} 11\d{3}$/m)
+    match(page, /^millrace_scope_used\{.*"bytes".*\} 10[5-9]\d{2}$/m)
     match(page, /^millrace_scope_quota_enforced\{.*"bytes".*\} 1$/m)
 
     await orders.truncate('tail')
@@ -322,6 +322,7 @@ test('quotas: internal names, tables, merges and schemas count and are refused',
     await shop.update({ quota: { bytes: 50_000 } })
     await register('first')
     await rejects(register('second'), OVER_QUOTA.message)
+    await controller.getCurrentSegments({ scope: 'shop', stream: '_MARKorders' })
     for (const name of ['_mine', '_MARKorders']) await rejects(append(store, name, 100), OVER_QUOTA)
     await append(store, '_RGold', 100)
     await rejects(
@@ -369,6 +370,7 @@ test('quotas: the write rate covers internal names and tables, and its debt does
     await orders.create()
     for (const name of ['shop/_mine', 'shop/_RGold'])
       await contextOf(store).controller.createStream(streamConfig(name))
+    await contextOf(store).controller.getCurrentSegments({ scope: 'shop', stream: '_MARKorders' })
     await store.scope('shop').update({ quota: { writeBytesPerSecond: 400_000 } })
     for (const write of [
       ...['_mine', '_MARKorders', '_RGold'].map((name) => () => append(store, name, 200_000)),

@@ -14,6 +14,7 @@ import { markStreamOf, scopedName, segmentNameOfId, type StreamName } from '../.
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { currentEpoch, currentSegments, firstNumber } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
+import { openMarks } from '../stream/marks.ts'
 import type { ScopeMemory, Volume } from '../stream/segment-budget.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { cutCovering, decideWatermark, isInvalidPosition, positionOf } from './decide.ts'
@@ -208,7 +209,7 @@ export class Watermarks {
     const { streams, segments, findScope } = this.#with
     const open = await findScope(stream.scope)
     // In this order, the mark stream cannot belong to a later incarnation, and the history has every writer's segments.
-    const marks = open && (await streams.read(open, markStreamOf(stream.stream)))
+    const marks = open && (await openMarks(streams, open, stream.stream))
     const writers = notesOf(stream)
     const record = open && (await streams.read(open, stream.stream))
     if (open === undefined || marks === undefined || marks.state.kind === 'sealed') return writers

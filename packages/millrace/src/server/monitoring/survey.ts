@@ -3,11 +3,13 @@
  * is maintained on the write path. It yields to the event loop between time slices.
  */
 import { visitInSlices } from '../../base/concurrency/slices.ts'
+import { isScopeTable } from '../../controller/scopes.ts'
 import { isBrokerSegment, owningStreamOf } from '../../protocol/kafka/topics.ts'
-import { groupOfSegment, isInternalName, streamOfMarks } from '../../protocol/names.ts'
+import { groupOfSegment } from '../../protocol/names.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
 import { isComputed, type Segment } from '../../segment-store/state/segment.ts'
+import type { Table } from '../../segment-store/state/table.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { STREAMS_MAX } from '../../segment-store/load/traffic.ts'
 
@@ -52,7 +54,7 @@ export interface Survey {
 interface Scan extends Pick<Survey, 'groups' | 'groupCount'> {
   /** Of all streams with a segment on this node, by name. */
   readonly sizes: Map<string, StreamSize>
-  readonly markCount: number
+  readonly recordCount: number
   /** The time for which the scan has used the event loop. */
   readonly busyMs: number
 }
@@ -60,9 +62,10 @@ interface Scan extends Pick<Survey, 'groups' | 'groupCount'> {
 export async function scan(store: SegmentStore): Promise<Scan> {
   const sizes = new Map<string, StreamSize>()
   const groups = new Highest<GroupName>(GROUPS_MAX)
-  let [groupCount, markCount, busyMs] = [0, 0, 0]
+  let [groupCount, recordCount, busyMs] = [0, 0, 0]
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
+    if (store.isNode && type === 'table' && isScopeTable(name)) recordCount += streamsIn(segment.table!)
     if (type !== 'stream') return
     const stream = owningStreamOf(name)
     if (stream !== undefined) {
@@ -71,21 +74,18 @@ export async function scan(store: SegmentStore): Promise<Scan> {
       return add(size, isBrokerSegment(name) ? { ...nothing(), ...bytesOf(segment) } : sizeOf(segment))
     }
     const group = groupOfSegment(name)
-    if (group === undefined) {
-      if (store.isNode && holdsMarks(name)) markCount++
-      return
-    }
+    if (group === undefined) return
     groupCount++
     groups.add({ group, segment: name }, lastModifiedMs)
   }
   for (const { segments } of store.containers)
     busyMs += await visitInSlices(store.host.clock, segments, visit)
-  return { sizes, groups: groups.take(), groupCount, markCount, busyMs }
+  return { sizes, groups: groups.take(), groupCount, recordCount, busyMs }
 }
 
 export async function surveyOf(store: SegmentStore): Promise<Survey> {
   const { clock } = store.host
-  const { sizes, groups, groupCount, markCount } = await scan(store)
+  const { sizes, groups, groupCount, recordCount } = await scan(store)
   const others = nothing()
   // The controller counts the scales, also of streams that have no segment on its node.
   if (store.isNode)
@@ -98,7 +98,7 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
     largest.add(entry, (entry[1].bytes + 1) * (isKnown ? 2 : 1))
   })
   return {
-    streamCount: store.isNode ? markCount : sizes.size,
+    streamCount: store.isNode ? recordCount : sizes.size,
     hasOthers: sizes.size > STREAMS_MAX,
     streams: new Map(largest.take()),
     others,
@@ -107,10 +107,19 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
   }
 }
 
-/** The segments of a stream are spread over the nodes, but it has exactly one for its watermarks. */
-function holdsMarks(segment: string): boolean {
-  const stream = streamOfMarks(segment.split('/')[1] ?? '')
-  return stream !== undefined && !isInternalName(stream)
+/** The key ranges of a scope's table around the records of user streams: before `s/`, internal streams, and after. */
+const OTHER_KEYS = [
+  ['', 's/'],
+  ['s/_', 's/`'],
+  ['s0', ''],
+] as const
+
+/** The segments of a stream are spread over the nodes, but its record is in one table. The other records are far fewer. */
+function streamsIn(table: Table): number {
+  let count = table.size
+  for (const [first, last] of OTHER_KEYS)
+    for (const _ of table.between(Buffer.from(first), Buffer.from(last))) count--
+  return count
 }
 
 function sizeOf(segment: Segment): StreamSize {
