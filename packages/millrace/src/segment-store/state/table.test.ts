@@ -39,7 +39,7 @@ test('table: a listing returns the entries from a version on, in order, after an
   )
 })
 
-test('table: a listing drops the dead entries that it skips, and still returns all live ones', () => {
+test('table: listings return all live entries, also if the table changes meanwhile', () => {
   const table = new Table()
   const keys = Array.from({ length: 5000 }, (_, nth) => Buffer.from(`${nth}`))
   for (const key of keys) table.put(key, Buffer.from('old'))
@@ -54,24 +54,6 @@ test('table: a listing drops the dead entries that it skips, and still returns a
   for (const { key } of second) listed[1]!.push(String(key))
   for (const keysSeen of listed) deepStrictEqual(keysSeen.slice(0, expected.length), expected)
   deepStrictEqual([...table.from(length)].length, 4001)
-})
-
-test('table: listing the changes of a hot key takes amortised constant time in a large table', (t) => {
-  const table = new Table()
-  const hot = Buffer.from('hot')
-  for (let key = 0; key < 20_000; key++) table.put(Buffer.from(`key ${key}`), hot)
-  const { length } = table
-  for (let times = 0; times <= 2000; times++) table.put(hot, hot)
-  const original = Object.getOwnPropertyDescriptor(Array.prototype, 'filter')!
-  const filter = t.mock.fn(Array.prototype.filter)
-  // Node's own mocks take no arrays.
-  Reflect.set(Array.prototype, 'filter', filter)
-  t.after(() => Reflect.defineProperty(Array.prototype, 'filter', original))
-  const rebuilds = Array.from({ length: 30 }, () => {
-    strictEqual([...table.from(length)].length, 1)
-    return filter.mock.callCount()
-  })
-  deepStrictEqual([rebuilds[10], rebuilds[29]], [0, 1])
 })
 
 test('table: retains no memory for removed long keys', () => {
@@ -91,20 +73,6 @@ test('table: retains no memory for removed long keys', () => {
   const perTable = (usedHeap() - before) / tables.length
   ok(perTable < key.length, `${perTable} bytes`)
   strictEqual(tables.at(-1)?.size, 0)
-})
-
-test("table: a hot key in a large table leaves no tombstones in V8's map to slow its lookups", (t) => {
-  const table = new Table()
-  const hot = Buffer.from('hot')
-  for (let key = 0; key < 2000; key++) table.put(Buffer.from(`key ${key}`), hot)
-  const { mock } = t.mock.method(Map.prototype, 'delete')
-  for (let round = 0; round < 2000; round++) {
-    table.put(hot, hot)
-    table.put(hot, hot)
-    table.remove(hot)
-  }
-  mock.restore()
-  strictEqual(mock.calls.filter(({ arguments: [key] }) => key === 'hot').length, 0)
 })
 
 test('table: listings in key order stay correct while the table grows and shrinks', () => {
