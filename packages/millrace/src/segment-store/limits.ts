@@ -87,7 +87,7 @@ export const ITEM_BYTES = 256
 export const READ_BYTES_FILLED: number = 256 * 1024
 
 export const TABLE_KEY_BYTES_MAX = 8192
-/** A `Map` with over 2^23 keys overflows after a few million changes, and the last request may add `ITEMS_MAX`. */
+/** Keeps the upper level of a table's B-trees short enough to be one array. */
 export const TABLE_KEYS_MAX = 8_000_000
 /** Maximum size of one reply to a table listing. */
 export const TABLE_REPLY_BYTES_MAX: number = 2 * 1024 * 1024
@@ -99,11 +99,11 @@ export const SEGMENT_NAME_BYTES_MAX = 1024
 export const ATTRIBUTES_PER_SEGMENT_MAX = 10_000
 
 /**
- * Heap sizes that `StateMemory` charges, measured with Node 24. `SEGMENT_BYTES` includes the controller's state for the
- * segment. `TABLE_ENTRY_BYTES` excludes key and value.
+ * Heap sizes that `StateMemory` charges, measured with Node 24. `SEGMENT_BYTES` includes the segment's extent, and 512
+ * bytes for its sparse index, whose growth cannot be refused. `TABLE_ENTRY_BYTES` excludes key and value.
  */
-export const SEGMENT_BYTES = 2000
-export const TABLE_ENTRY_BYTES = 400
+export const SEGMENT_BYTES = 1200
+export const TABLE_ENTRY_BYTES = 130
 export const WRITER_BYTES = 110
 export const ATTRIBUTE_BYTES = 100
 export const MERGED_RUN_BYTES = 680

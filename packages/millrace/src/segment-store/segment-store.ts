@@ -6,7 +6,7 @@ import { Histogram } from '../base/collections/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
 import { visitInSlices } from '../base/concurrency/slices.ts'
 import type { StoredBytes } from '../protocol/admin/tenants.ts'
-import { within } from '../base/concurrency/waiting.ts'
+import { nextLoopIteration, within } from '../base/concurrency/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
 import { TABLE_ID } from '../protocol/segment/segment-attributes.ts'
@@ -224,7 +224,10 @@ export class SegmentStore {
       cacheBytes: cache.bytesUsed,
       cacheBytesMax: cache.bytesMax,
       cache: { ...cache.counts },
-      pinnedBytes: cache.bytesPinned,
+      // This visits every block, and most callers want other numbers.
+      get pinnedBytes() {
+        return cache.bytesPinned
+      },
       inFlightBytes: inFlight.bytes,
     }
   }
@@ -326,10 +329,9 @@ export class SegmentStore {
   /** The names of the tables that `store.table()` has created in a scope, in no order. */
   tablesIn(scope: string): string[] {
     return this.containers.flatMap((container) =>
-      container
-        .segmentsIn(scope)
-        .filter((name) => container.find(name)?.attributes.has(TABLE_ID))
-        .flatMap((name) => tableOfStream(name.split('/')[1]!) ?? []),
+      [...container.tables]
+        .filter(({ name, attributes }) => name.startsWith(`${scope}/`) && attributes.has(TABLE_ID))
+        .flatMap(({ name }) => tableOfStream(name.split('/')[1]!) ?? []),
     )
   }
 
@@ -365,6 +367,7 @@ export class SegmentStore {
       }
       await durable(container)
       if (container.failure?.code !== 'moved') done.push(container.id)
+      if (container.segmentCount > DELETES_PER_BATCH) await nextLoopIteration(this.host.clock)
     }
     return done
   }

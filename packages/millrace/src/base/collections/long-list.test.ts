@@ -49,7 +49,8 @@ test('LongList: tracks the last item after removals at the end', () => {
 })
 
 test('LongList: splits a long list into several arrays', () => {
-  const array: number[] = []
+  // A short list replaces its array as it grows.
+  const array = Array<number>(100).fill(0)
   const list = new LongList(array)
   for (let item = 0; item < 100_000; item++) list.push(item)
   ok(array.length <= 4096, `${array.length} items are in one array`)

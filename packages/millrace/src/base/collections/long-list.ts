@@ -2,6 +2,8 @@ import { firstIndexWhere } from './binary-search.ts'
 
 /** Bounds the number of items that one insertion or removal moves within a part. */
 const PART_ITEMS_MAX = 2048
+/** V8 grows an array by at least 16 slots. There may be millions of lists this short, so they keep no spare capacity. */
+const SHORT_ITEMS_MAX = 6
 
 interface Part<T> {
   /** Index of its first item. */
@@ -64,6 +66,7 @@ export class LongList<T> {
   push(item: T): void {
     if (this.#end.length < PART_ITEMS_MAX) this.#end.push(item)
     else this.splice(this.length, 0, [item])
+    if (this.length <= SHORT_ITEMS_MAX) this.#end = this.#end.slice()
   }
 
   /** Like `Array.splice`. `count` may be large, but `items` must be few. */

@@ -18,11 +18,11 @@ import {
   writeType,
 } from '../state/operation.ts'
 import { CHUNK_NUMBERS, Chunks } from '../state/chunks.ts'
-import { SparseIndex } from '../state/sparse-index.ts'
+import { RANGE_NUMBERS, SparseIndex } from '../state/sparse-index.ts'
 import { Table } from '../state/table.ts'
 import { Writers, type WritersCut } from '../state/writers.ts'
 
-const VERSION = 3
+const VERSION = 4
 /** A piece ends when it has this size. */
 const PIECE_BYTES = 64 * 1024
 /** Leaves slack for the item that crosses `PIECE_BYTES`. */
@@ -30,9 +30,6 @@ const PIECE_BUFFER_BYTES: number = PIECE_BYTES + 4 * 1024
 const SEALED = 1
 const HAS_TABLE = 2
 const HAS_CHUNKS = 4
-/** The sparse indexes of all segments are stored as a table with this id, which no segment has. */
-const SPARSE_INDEX_ID = 0
-const SPARSE_INDEX_NAME = '_system/_marks'
 
 export interface CheckpointParts {
   readonly state: ContainerState
@@ -55,14 +52,11 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
   to.integer(operations)
   to.integer(state.lastId)
   to.integer(state.writersTurnedAtMs)
-  to.uint32(state.size + 1)
-  const sparseIndex = new SparseIndexWriter()
+  to.uint32(state.size)
   for (const segment of segments) {
     yield* writeSegment(to, segment)
-    sparseIndex.add(segment)
     if (to.length >= PIECE_BYTES) yield to.take()
   }
-  yield* sparseIndex.finish(to)
   const all = [...extents.values()]
   to.uint32(all.length)
   for (const { id, ranges } of all) {
@@ -87,7 +81,7 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
 
 /** The size that `encodeState` would produce now. Constant time, because it is called often. */
 export function encodedBytes({ state, extents }: CheckpointParts): number {
-  return 109 + state.encodedBytes + 12 * extents.size + 24 * extents.rangeCount
+  return 37 + state.encodedBytes + 12 * extents.size + 24 * extents.rangeCount
 }
 
 /** Fills an empty state and returns the number of its last operation. Throws `FormatError`. */
@@ -98,12 +92,7 @@ export function decodeState(bytes: Buffer, into: CheckpointParts): number {
   const operations = from.integer()
   into.state.restoreLastId(from.integer())
   into.state.writersTurnedAtMs = from.integer()
-  for (let left = countOf(from, 30); left > 0; left--) {
-    const segment = readSegment(from)
-    if (segment.id === SPARSE_INDEX_ID) restoreSparseIndexes(into.state, segment)
-    else into.state.restore(segment)
-  }
-  into.state.recount()
+  for (let left = countOf(from, 58); left > 0; left--) into.state.restore(readSegment(from))
   for (let left = countOf(from, 12); left > 0; left--) {
     const extent = from.integer()
     for (let ranges = countOf(from, 24); ranges > 0; ranges--)
@@ -131,6 +120,8 @@ function* writeSegment(to: BinaryWriter, segment: SegmentCut): Generator<Buffer>
   to.integer(segment.lastModifiedMs)
   writeAttributes(to, segment.attributes)
   yield* writeWriters(to, segment.writers)
+  to.uint32(segment.sparseIndex.length / RANGE_NUMBERS)
+  for (const number of segment.sparseIndex) to.integer(number)
   to.uint32(segment.runs.length)
   for (const run of segment.runs) {
     to.integer(run.start)
@@ -152,7 +143,8 @@ function* writeSegment(to: BinaryWriter, segment: SegmentCut): Generator<Buffer>
   for (const { name, value, version } of table.entries) {
     to.integer(version)
     to.latin1(name)
-    to.bytes(value)
+    if (typeof value === 'string') to.latin1(value)
+    else to.bytes(value)
     if (to.length >= PIECE_BYTES) yield to.take()
   }
 }
@@ -165,8 +157,10 @@ function readSegment(from: Reader): Segment {
   const startOffset = from.integer()
   const length = from.integer()
   const lastModifiedMs = from.integer()
-  const attributes = readValues(from)
+  const attributes = readValues(from) ?? new Map()
   const writers = readWriters(from)
+  const sparseIndex = new SparseIndex()
+  sparseIndex.restore(readNumbers(from, RANGE_NUMBERS))
   const runs: MergedRun[] = repeated(countOf(from, 32), () => ({
     start: from.integer(),
     length: from.integer(),
@@ -175,9 +169,7 @@ function readSegment(from: Reader): Segment {
   }))
   const hasChunks = (flags & HAS_CHUNKS) !== 0
   const localFrom = hasChunks ? from.integer() : startOffset
-  const chunks = hasChunks
-    ? new Chunks(repeated(CHUNK_NUMBERS * countOf(from, 24), () => from.integer()))
-    : undefined
+  const chunks = hasChunks ? new Chunks(readNumbers(from, CHUNK_NUMBERS)) : undefined
   const sealed = (flags & SEALED) !== 0
   const table = (flags & HAS_TABLE) === 0 ? undefined : readTable(from, length)
   return {
@@ -186,7 +178,7 @@ function readSegment(from: Reader): Segment {
     type,
     attributes,
     writers,
-    sparseIndex: new SparseIndex(),
+    sparseIndex,
     table,
     startOffset,
     localFrom,
@@ -205,52 +197,14 @@ function readSegment(from: Reader): Segment {
   }
 }
 
-/** Collects the sparse indexes, which are written after all segments. */
-class SparseIndexWriter {
-  readonly #to = new BinaryWriter(PIECE_BUFFER_BYTES)
-  readonly #pieces: Buffer[] = []
-  readonly #key = Buffer.alloc(8)
-  #count = 0
-
-  add({ id, sparseIndex }: SegmentCut): void {
-    const to = this.#to
-    if (sparseIndex.length === 0) return
-    to.integer(this.#count++)
-    this.#key.writeBigInt64BE(BigInt(id))
-    to.bytes(this.#key)
-    to.uint32(sparseIndex.length * 8)
-    for (const number of sparseIndex) to.integer(number)
-    if (to.length >= PIECE_BYTES) this.#pieces.push(to.take())
-  }
-
-  *finish(to: BinaryWriter): Generator<Buffer> {
-    to.integer(SPARSE_INDEX_ID)
-    to.text(SPARSE_INDEX_NAME)
-    writeType(to, 'table')
-    to.byte(HAS_TABLE)
-    to.integer(0)
-    to.integer(this.#count)
-    to.integer(0)
-    // No attributes, no writers of either generation, no runs.
-    for (let nth = 0; nth < 4; nth++) to.uint32(0)
-    to.uint32(this.#count)
-    yield to.take()
-    yield* this.#pieces
-    yield this.#to.finish()
-  }
-}
-
-function restoreSparseIndexes(state: ContainerState, { table }: Segment): void {
-  for (const { key, value } of table?.from(0) ?? []) {
-    const from = new BinaryReader(value)
-    const segment = state.byId(Number(key.readBigInt64BE()))
-    segment?.sparseIndex.restore(repeated(value.length / 8, () => numberOf(from.long())))
-  }
-}
-
-/** A client can set the event count of a segment to any value. */
-function numberOf(value: Long): number {
-  return Math.min(Number(value), Number.MAX_SAFE_INTEGER)
+/** Not `repeated`: V8 would box every number, since that function also makes arrays of objects. */
+function readNumbers(from: Reader, perItem: number): number[] {
+  const numbers: number[] = []
+  for (let left = perItem * countOf(from, 8 * perItem); left > 0; left--)
+    // A client can set the event count of a segment to any value.
+    numbers.push(Math.min(Number(from.long()), Number.MAX_SAFE_INTEGER))
+  // The copy has no spare capacity.
+  return numbers.slice()
 }
 
 function* writeWriters(to: BinaryWriter, { earlier, recent, recentCount }: WritersCut): Generator<Buffer> {
@@ -279,9 +233,10 @@ function readWriters(from: Reader): Writers {
   return new Writers(readValues(from), readValues(from))
 }
 
-function readValues(from: Reader): Map<string, Long> {
-  const values = new Map<string, Long>()
-  for (const { id, value } of readAttributes(from)) values.set(id, value)
+/** Undefined if there are none: an empty map takes 200 bytes. */
+function readValues(from: Reader): Map<string, Long> | undefined {
+  let values: Map<string, Long> | undefined
+  for (const { id, value } of readAttributes(from)) (values ??= new Map()).set(id, value)
   return values
 }
 

@@ -109,7 +109,7 @@ test('container: checkpoints in steps, and recovers operations accepted between 
     const entries = [{ key: Buffer.from(`${key}`), value: Buffer.from(text), version: LONG_MIN }]
     ok('operation' in container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries }))
   }
-  for (let key = 0; key < 20_000; key++) put(key, 'before')
+  for (let key = 0; key < 30_000; key++) put(key, 'before')
   await allDurable(container)
   const framesBefore = log.frames.length
   log.checkpoint()
@@ -117,7 +117,7 @@ test('container: checkpoints in steps, and recovers operations accepted between 
   let steps = 0
   for (; work[0]!.next().done !== true; steps++) {
     put(steps, 'after')
-    put(19_999 - steps, 'after')
+    put(29_999 - steps, 'after')
     append(container, 'events', Buffer.from('x'), steps + 1)
   }
   ok(steps > 10)

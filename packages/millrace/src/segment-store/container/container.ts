@@ -245,6 +245,10 @@ export class Container implements FrameSource {
     return this.#state.segments
   }
 
+  get tables(): Iterable<Segment> {
+    return this.#state.tables
+  }
+
   /** Lists the segments, except the internal time table. */
   describe(): Pick<Segment, 'name' | 'type' | 'startOffset' | 'length' | 'sealed'>[] {
     return [...this.#state.segments]
@@ -254,9 +258,7 @@ export class Container implements FrameSource {
 
   /** Names of segments that belong to a connection, and are useless after a restart. */
   transientSegments(): string[] {
-    return this.describe()
-      .filter(({ type }) => type === 'transient')
-      .map(({ name }) => name)
+    return [...this.#state.segments].filter(({ type }) => type === 'transient').map(({ name }) => name)
   }
 
   /** Names of all segments in a scope, including those unknown to the controller. */
@@ -267,7 +269,8 @@ export class Container implements FrameSource {
   /** Call periodically to expire idle writers. */
   forgetWriters(): void {
     // A running checkpoint would capture the expiry only in part, and without its time.
-    if (!this.#checkpointing) this.#state.forgetWriters(this.time)
+    const rest = this.#checkpointing ? undefined : this.#state.forgetWriters(this.time)
+    if (rest !== undefined) this.#doLater(rest, 'checkpoint')
   }
 
   get storedTime(): StoredTime {

@@ -155,8 +155,9 @@ export function replayFrame(
     state.apply(operation, effects)
     last = number
   }
+  const movedByExtent = Map.groupBy(moved, ({ extent }) => extent)
   for (const { extent, offset, length } of frame.blocks) {
-    const isMoved = moved.some((one) => one.extent === extent && offset >= one.from && offset < one.to)
+    const isMoved = movedByExtent.get(extent)?.some(({ from, to }) => offset >= from && offset < to) ?? false
     if (!isMoved) extents.add({ extent, from: offset, to: offset + length }, frame.file)
   }
   for (const range of moved) extents.move(range, frame.file)

@@ -1,5 +1,5 @@
 /** Attributes of segments, as in Pravega's Attributes and AttributeUpdateType. Each has an id of 16 bytes and a number. */
-import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
+import * as ids from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 
 export const UpdateType = {
@@ -20,6 +20,13 @@ export interface AttributeUpdate {
 }
 
 export type Attributes = Map<string, Long>
+
+const KNOWN_IDS = new Map(Object.values(ids).flatMap((id) => (typeof id === 'string' ? [[id, id]] : [])))
+
+/** The one instance of a known id, so that recovered segments do not each hold a copy. */
+export function sharedId(id: string): string {
+  return KNOWN_IDS.get(id) ?? id
+}
 
 /** The new value of the attribute, or undefined if the condition of the update does not hold. */
 export function updated(current: Long = LONG_MIN, update: AttributeUpdate): Long | undefined {
@@ -50,6 +57,6 @@ export function sumOf(a: Long, b: Long): Long {
 
 /** A segment's event count, clamped, because clients can set the attribute to any value. */
 export function eventsIn(attributes: Attributes): number {
-  const events = Number(attributes.get(EVENT_COUNT) ?? 0)
+  const events = Number(attributes.get(ids.EVENT_COUNT) ?? 0)
   return Math.min(Math.max(0, events), Number.MAX_SAFE_INTEGER)
 }

@@ -5,6 +5,7 @@
 import { unreachable } from '../../base/assert.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { type BinaryReader, type BinaryWriter, FormatError } from '../binary.ts'
+import { sharedId } from './attributes.ts'
 import { type Chunk, chunkOf, tagOf } from './chunks.ts'
 
 /** The index of a type is its code in the log and in checkpoints. */
@@ -326,7 +327,7 @@ function writeValues(to: BinaryWriter, values: readonly AttributeValue[]): void 
 }
 
 export function readAttributes(from: BinaryReader): AttributeValue[] {
-  return repeated(countOf(from, 24), () => ({ id: from.uuid(), value: from.long() }))
+  return repeated(countOf(from, 24), () => ({ id: sharedId(from.uuid()), value: from.long() }))
 }
 
 /** Recovery reads tens of thousands of lists, and `Array.from` is several times slower. */

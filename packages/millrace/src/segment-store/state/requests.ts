@@ -289,11 +289,11 @@ function acceptPut(segment: Segment, request: Request & { kind: 'table-put' }): 
   const table = openTable(segment, request.tableOffset, request.entries)
   if ('refused' in table) return table
   for (const { key, version } of request.entries) {
-    const entry = table.get(key)
-    if (entry === undefined && table.size >= TABLE_KEYS_MAX)
+    const current = table.versionOf(key)
+    if (current === undefined && table.size >= TABLE_KEYS_MAX)
       return invalid(segment, `A table has at most ${TABLE_KEYS_MAX} keys`)
-    if (versionFits(entry, version)) continue
-    return refuseVersion(segment, entry !== undefined)
+    if (versionFits(current, version)) continue
+    return refuseVersion(segment, current !== undefined)
   }
   return {
     operation: { kind: 'table-put', segment: segment.id, length: table.length, entries: request.entries },
@@ -304,9 +304,9 @@ function acceptRemove(segment: Segment, request: Request & { kind: 'table-remove
   const table = openTable(segment, request.tableOffset, request.keys)
   if ('refused' in table) return table
   for (const { key, version } of request.keys) {
-    const entry = table.get(key)
-    if (versionFits(entry, version)) continue
-    return refuseVersion(segment, entry !== undefined)
+    const current = table.versionOf(key)
+    if (versionFits(current, version)) continue
+    return refuseVersion(segment, current !== undefined)
   }
   const keys = request.keys.map(({ key }) => key)
   return { operation: { kind: 'table-remove', segment: segment.id, length: table.length, keys } }

@@ -48,17 +48,24 @@ export interface Segment {
 export function newSegment(
   birth: Pick<Segment, 'id' | 'name' | 'type'> & { readonly nowMs: number },
 ): Segment {
+  // With a spread, V8 would keep some fields in a second allocation.
+  const { attributes, writers, sparseIndex, table, runs, chunks } = noContents(birth.type)
   return {
     id: birth.id,
     name: birth.name,
     type: birth.type,
-    ...noContents(birth.type),
+    attributes,
+    writers,
+    sparseIndex,
+    table,
     startOffset: 0,
     localFrom: 0,
+    chunks,
     length: 0,
     sealed: false,
     deleted: false,
     lastModifiedMs: birth.nowMs,
+    runs,
     durableLength: 0,
     durablySealed: false,
     cut: 0,
@@ -102,7 +109,7 @@ export function deletedSegment(name: string): Segment {
 }
 
 /**
- * Estimated memory of a segment without its events, including the controller's state for it. Growth that cannot be
+ * Estimated memory of a segment without its events. Growth that cannot be
  * refused is charged in advance: a known writer may end up in both generations, and a commit also turns the gaps
  * between a transaction's runs into runs.
  */
@@ -130,12 +137,12 @@ export function encodedBytesOf({
   chunks,
 }: Segment): number {
   return (
-    54 +
+    58 +
     Buffer.byteLength(name) +
     24 * (attributes.size + writers.size) +
     32 * runs.length +
     (chunks === undefined ? 0 : 12 + 8 * chunks.numbers.length) +
-    (sparseIndex.numbers.length === 0 ? 0 : 24 + 8 * sparseIndex.numbers.length) +
+    8 * sparseIndex.numbers.length +
     (table === undefined ? 0 : 4 + 16 * table.size + table.bytes)
   )
 }

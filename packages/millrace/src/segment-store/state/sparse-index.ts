@@ -23,6 +23,7 @@ export interface IndexedRange {
 
 /** Layout of one range in the flat array. */
 const SIZE = 4
+export const RANGE_NUMBERS: number = SIZE
 const OFFSET = 0
 const EVENTS = 1
 const FROM = 2
@@ -81,8 +82,10 @@ export class SparseIndex {
     }
     numbers.push(offset, events, atMs, untilMs)
     const share = Math.max(RANGES_MIN, Math.floor(RANGES_PER_CONTAINER / segments))
-    if (this.#count % Math.min(JOINED_EVERY, share) !== 0) return
-    this.#join(offset, atMs, Math.min(RANGES_MAX, share))
+    if (this.#count % Math.min(JOINED_EVERY, share) === 0)
+      this.#join(offset, atMs, Math.min(RANGES_MAX, share))
+    // Most indexes stay short, and a copy has no spare capacity.
+    if (this.#count <= 2 * RANGES_MIN) this.#numbers = numbers.slice()
   }
 
   /** Drops ranges that end at or before this offset. */

@@ -35,6 +35,9 @@ import { cutSegment, type SegmentCut } from './segment-cut.ts'
 import { isShared, StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
 
+/** Segments whose writers expire in one time slice, about a millisecond. */
+const AGED_PER_STEP = 2000
+
 /** Side effects of an operation, applied once it is durable. */
 export interface Effects {
   /** Segments whose readers may see a change. */
@@ -50,6 +53,7 @@ export interface Effects {
 export class ContainerState {
   readonly #byName = new ChurnMap<Segment>()
   readonly #byId = new Map<number, Segment>()
+  readonly #tables = new Set<Segment>()
   readonly deletedWriters: DeletedWriters
   #encodedBytes = 0
   #lastId = 0
@@ -74,6 +78,10 @@ export class ContainerState {
 
   get segments(): Iterable<Segment> {
     return this.#byId.values()
+  }
+
+  get tables(): Iterable<Segment> {
+    return this.#tables
   }
 
   get size(): number {
@@ -108,6 +116,7 @@ export class ContainerState {
       this.#byName.delete(segment.name)
     }
     this.#byId.clear()
+    this.#tables.clear()
     this.#keptForCut.clear()
   }
 
@@ -150,14 +159,10 @@ export class ContainerState {
     segment.cut = this.#cut
     this.#byName.set(segment.name, segment)
     this.#byId.set(segment.id, segment)
+    if (segment.table !== undefined) this.#tables.add(segment)
     this.#lastId = Math.max(this.#lastId, segment.id)
     this.#count(segment)
     this.#countForOwners(segment, 1)
-  }
-
-  /** Call after restoring the sparse indexes. */
-  recount(): void {
-    for (const segment of this.#byId.values()) this.#count(segment)
   }
 
   #count(segment: Segment): void {
@@ -188,18 +193,27 @@ export class ContainerState {
 
   /**
    * Expires writers that have been idle for one to two times `WRITERS_KEPT_MS`, or up to three if a segment has very
-   * many.
+   * many. With many segments, returns the remaining steps, which must run before the next checkpoint.
    */
-  forgetWriters(time: Pick<StoreTime, 'now' | 'ageOf'>): void {
+  forgetWriters(time: Pick<StoreTime, 'now' | 'ageOf'>): Iterator<void> | undefined {
     // The clock of an earlier version may have been ahead.
     this.writersTurnedAtMs = Math.min(this.writersTurnedAtMs, time.now())
-    if (time.ageOf(this.writersTurnedAtMs) < WRITERS_KEPT_MS) return
+    if (time.ageOf(this.writersTurnedAtMs) < WRITERS_KEPT_MS) return undefined
+    const steps = this.#ageWriters(time)
+    return steps.next().done === true ? undefined : steps
+  }
+
+  *#ageWriters(time: Pick<StoreTime, 'now'>): Generator<void> {
     this.writersTurnedAtMs = time.now()
+    this.deletedWriters.age()
+    let count = 0
     for (const segment of this.#byId.values()) {
       segment.writers.age()
       this.#count(segment)
+      if (++count % AGED_PER_STEP !== 0) continue
+      yield
+      this.writersTurnedAtMs = time.now()
     }
-    this.deletedWriters.age()
   }
 
   apply(operation: Operation, effects: Effects): void {
@@ -330,6 +344,7 @@ export class ContainerState {
 
   #delete(segment: Segment): void {
     this.#byId.delete(segment.id)
+    this.#tables.delete(segment)
     this.#byName.delete(segment.name)
     this.#countForOwners(segment, -1)
     markDeleted(segment)

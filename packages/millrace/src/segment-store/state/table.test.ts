@@ -106,3 +106,27 @@ test('table: listings in key order stay correct while the table grows and shrink
     )
   }
 })
+
+test('table: a snapshot is unaffected by changes during its iteration', () => {
+  const changes = fc.array(fc.record({ key: fc.nat(20), bytes: fc.constantFrom(-1, 0, 5, 3000) }))
+  fc.assert(
+    fc.property(fc.array(changes, { minLength: 4, maxLength: 20 }), (rounds) => {
+      const table = new Table()
+      const left = [...rounds]
+      const changeSome = (): void => {
+        for (const { key, bytes } of left.shift() ?? [])
+          if (bytes < 0) table.remove(Buffer.from([key]))
+          else table.put(Buffer.from([key]), Buffer.alloc(bytes, 255 - key))
+      }
+      for (let round = 0; round < 3; round++) changeSome()
+      const expected = Array.from(table.from(0), ({ value, version }) => [value.toString('latin1'), version])
+      const { size, entries } = table.cut()
+      changeSome()
+      const found = Array.from(entries, ({ value, version }) => {
+        changeSome()
+        return [value.toString('latin1'), version]
+      })
+      deepStrictEqual([size, found], [expected.length, expected])
+    }),
+  )
+})

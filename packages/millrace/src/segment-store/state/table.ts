@@ -3,12 +3,10 @@
  * follow that model. Each change adds to the table's length, and an entry's version is the length before it was put. So
  * versions only increase, and the changes since a version are the entries from that version on.
  */
-import { firstIndexWhere } from '../../base/collections/binary-search.ts'
-import { ChurnMap } from '../../base/collections/churn-map.ts'
+import { SortedList } from '../../base/collections/sorted-list.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { TABLE_ENTRY_BYTES } from '../limits.ts'
 import { Removals } from './removals.ts'
-import { SortedKeys } from './sorted-keys.ts'
 
 export interface StoredEntry {
   readonly key: Buffer
@@ -27,18 +25,16 @@ export function entryBytes(key: Buffer, value?: Buffer): number {
   return ENTRY_OVERHEAD_BYTES + key.length + (value?.length ?? 0)
 }
 
-interface StoredNamed {
-  /** The key as latin1. */
-  readonly name: string
-  readonly value: Buffer
-  readonly version: number
-}
+/**
+ * Values up to this size are kept as latin1 strings, because a buffer has 200 bytes of overhead. Larger ones stay
+ * buffers, which neither reads nor the garbage collector copy.
+ */
+const STRING_BYTES_MAX = 2048
 
 interface Entry {
-  /** Cleared with the value: keys may be long, and `StateMemory` charges only for live ones. */
-  name: string
-  /** Undefined once the key was overwritten or removed. */
-  value: Buffer | undefined
+  /** The key as latin1. Such strings compare as their bytes do. */
+  readonly name: string
+  readonly value: string | Buffer
   readonly version: number
 }
 
@@ -46,7 +42,7 @@ interface Entry {
 export interface TableCut {
   readonly size: number
   /** In version order. Can be iterated once. */
-  readonly entries: Iterable<StoredNamed>
+  readonly entries: Iterable<Entry>
 }
 
 interface OpenCut {
@@ -54,23 +50,17 @@ interface OpenCut {
   from: number
   readonly to: number
   /** Entries that the snapshot still needs but the table has dropped, and their memory. */
-  readonly old: Map<Entry, StoredNamed>
+  readonly old: SortedList<number, Entry>
   memory: number
 }
 
 export class Table {
-  readonly #entries = new ChurnMap<Entry>()
-  /** In version order, so that a listing can resume. Dead entries are dropped once they are the majority. */
-  #byVersion: Entry[] = []
-  /**
-   * Dead entries that listings have skipped. They are also dropped once skipping has cost as much as dropping would.
-   */
-  #passed = 0
+  readonly #byKey = new SortedList(nameOf)
+  /** Lets a listing resume, and a watcher find the changes. */
+  readonly #byVersion = new SortedList(versionOf)
   #length: number
   #bytes = 0
   #cut: OpenCut | undefined
-  /** Built by the first listing in key order, so that other tables do not pay for it. */
-  #sorted: SortedKeys | undefined
   #removals: Removals | undefined
 
   constructor(length = 0) {
@@ -82,7 +72,7 @@ export class Table {
   }
 
   get size(): number {
-    return this.#entries.size
+    return this.#byKey.size
   }
 
   /** Total size of keys and values. */
@@ -100,8 +90,13 @@ export class Table {
   }
 
   get(key: Buffer): StoredEntry | undefined {
-    const entry = this.#entries.get(mapKeyOf(key.toString('latin1')))
-    return entry?.value === undefined ? undefined : { key, value: entry.value, version: entry.version }
+    const entry = this.#byKey.get(key.toString('latin1'))
+    return entry && storedEntryOf(entry, key)
+  }
+
+  /** Like `get`, but does not copy the value. */
+  versionOf(key: Buffer): number | undefined {
+    return this.#byKey.get(key.toString('latin1'))?.version
   }
 
   put(key: Buffer, value: Buffer): void {
@@ -111,63 +106,47 @@ export class Table {
 
   remove(key: Buffer): void {
     const name = key.toString('latin1')
-    const mapKey = mapKeyOf(name)
-    const entry = this.#entries.get(mapKey)
-    if (entry !== undefined) this.#sorted?.delete(entry.name)
-    this.#entries.delete(mapKey)
+    const entry = this.#byKey.delete(name)
     this.#outdate(entry)
     if (entry !== undefined) this.#removals?.add({ name, version: this.#length }, this.#liveMemory)
     this.#length += entryBytes(key)
   }
 
-  /** Adds an entry from a checkpoint. They must come in the order of their versions. */
+  /** Adds an entry from a checkpoint. */
   restore({ key, value, version }: StoredEntry): void {
-    const text = key.toString('latin1')
-    // Copy the value: a view would keep the whole request buffer alive.
-    const own = Buffer.allocUnsafeSlow(value.length)
-    own.set(value)
-    const mapKey = mapKeyOf(text)
-    const before = this.#entries.get(mapKey)
-    // Reuse the map's existing key string, so that a long key is not held twice.
-    const name = before?.name ?? text
-    if (before === undefined) this.#sorted?.add(name)
-    this.#outdate(before)
-    const entry = { name, value: own, version }
-    this.#entries.set(mapKey, entry)
-    this.#byVersion.push(entry)
-    this.#bytes += name.length + own.length
+    const entry = { name: key.toString('latin1'), value: copyOf(value), version }
+    this.#outdate(this.#byKey.set(entry))
+    this.#byVersion.set(entry)
+    this.#bytes += key.length + value.length
   }
 
   /** A snapshot that can be iterated while the table changes. Invalidates the previous cut. */
   cut(): TableCut {
-    this.#cut = { from: 0, to: this.#length, old: new Map(), memory: 0 }
-    const all = this.#byVersion
-    return { size: this.size, entries: this.#entriesOf(all, all.length, this.#cut) }
+    this.#cut = { from: 0, to: this.#length, old: new SortedList(versionOf), memory: 0 }
+    return { size: this.size, entries: this.#entriesOf(this.#cut) }
   }
 
-  *#entriesOf(all: readonly Entry[], count: number, cut: OpenCut): Generator<StoredNamed> {
-    for (let index = 0; index < count; index++) {
-      const entry = all[index]!
-      const { name, value, version } = entry
-      cut.from = version + 1
-      const stored = value === undefined ? cut.old.get(entry) : { name, value, version }
-      if (stored !== undefined) yield stored
+  /** Merges the entries that are unchanged since the cut with those that were dropped. */
+  *#entriesOf(cut: OpenCut): Generator<Entry> {
+    const unchanged = this.#byVersion.from(0)
+    while (cut.from < cut.to) {
+      const next = unchanged.next().value
+      const end = Math.min(next?.version ?? cut.to, cut.to)
+      const { from } = cut
+      cut.from = end + 1
+      if (cut.old.size > 0)
+        for (const old of cut.old.from(from)) {
+          if (old.version >= end) break
+          yield old
+        }
+      if (end < cut.to) yield next!
     }
     this.#cut = undefined
   }
 
   /** The entries from a version on, in the order of their versions. */
   *from(version: number): Generator<StoredEntry> {
-    const all = this.#byVersion
-    for (
-      let index = firstIndexWhere(all.length, (at) => all[at]!.version >= version);
-      index < all.length;
-      index++
-    ) {
-      const { name, value, version: at } = all[index]!
-      if (value !== undefined) yield { key: Buffer.from(name, 'latin1'), value, version: at }
-      else if (all === this.#byVersion && ++this.#passed >= all.length) this.#dropOld()
-    }
+    for (const entry of this.#byVersion.from(version)) yield storedEntryOf(entry)
   }
 
   /** Keeps removals from the first call on, so that tables without watchers do not pay for them. */
@@ -187,54 +166,52 @@ export class Table {
     for (; !entry.done; entry = entries.next()) yield entry.value
   }
 
-  /**
-   * The entries between two keys, both included, in unsigned byte order. An empty `last` means no upper bound. The table
-   * must not change during the iteration.
-   */
+  /** The entries between two keys, both included, in unsigned byte order. An empty `last` means no upper bound. */
   *between(first: Buffer, last: Buffer): Generator<StoredEntry> {
-    // Strings in latin1 compare as their bytes do.
-    this.#sorted ??= new SortedKeys(
-      this.#byVersion.filter(({ value }) => value !== undefined).map(({ name }) => name),
-    )
     const end = last.toString('latin1')
-    for (const name of this.#sorted.from(first.toString('latin1'))) {
-      if (end !== '' && name > end) return
-      const { value, version } = this.#entries.get(mapKeyOf(name))!
-      yield { key: Buffer.from(name, 'latin1'), value: value!, version }
+    for (const entry of this.#byKey.from(first.toString('latin1'))) {
+      if (end !== '' && entry.name > end) return
+      yield storedEntryOf(entry)
     }
   }
 
   #outdate(entry: Entry | undefined): void {
-    if (entry?.value === undefined) return
+    if (entry === undefined) return
     const { name, value, version } = entry
     const cut = this.#cut
     if (cut !== undefined && version >= cut.from && version < cut.to) {
-      cut.old.set(entry, { name, value, version })
+      cut.old.set(entry)
       cut.memory += name.length + value.length + TABLE_ENTRY_BYTES
     }
     this.#bytes -= name.length + value.length
-    entry.value = undefined
-    entry.name = ''
-    if (this.#byVersion.length > 2 * this.#entries.size + 16) this.#dropOld()
-  }
-
-  /** Replaces the array, so that listings in progress can continue on the old one. */
-  #dropOld(): void {
-    this.#byVersion = this.#byVersion.filter(({ value }) => value !== undefined)
-    this.#passed = 0
+    this.#byVersion.delete(version)
   }
 }
 
-/**
- * Older Node releases hash strings of up to ten digits without a seed, so a client could force collisions. The prefix
- * cannot occur in a latin1 key.
- */
-function mapKeyOf(name: string): string {
-  return name.length <= 10 && /^\d+$/.test(name) ? `\u0100${name}` : name
+function nameOf({ name }: Entry): string {
+  return name
 }
 
-/** Whether the entry has the version that a request requires: LONG_MIN stands for any version, -1 for no entry. */
-export function versionFits(entry: StoredEntry | undefined, wanted: Long): boolean {
-  if (wanted === LONG_MIN) return true
-  return wanted === -1 ? entry === undefined : entry?.version === wanted
+function versionOf({ version }: Entry): number {
+  return version
+}
+
+/** A view would keep the whole request alive. */
+function copyOf(value: Buffer): Entry['value'] {
+  if (value.length <= STRING_BYTES_MAX) return value.toString('latin1')
+  const own = Buffer.allocUnsafeSlow(value.length)
+  own.set(value)
+  return own
+}
+
+function storedEntryOf(
+  { name, value, version }: Entry,
+  key: Buffer = Buffer.from(name, 'latin1'),
+): StoredEntry {
+  return { key, value: typeof value === 'string' ? Buffer.from(value, 'latin1') : value, version }
+}
+
+/** Whether an entry has the version that a request requires: LONG_MIN stands for any version, -1 for no entry. */
+export function versionFits(version: number | undefined, wanted: Long): boolean {
+  return wanted === LONG_MIN || wanted === (version ?? -1)
 }

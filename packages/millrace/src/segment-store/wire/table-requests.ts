@@ -221,7 +221,7 @@ function listChanges({ store }: ClientConnection, table: Table, message: Listing
       return reply('more', version)
     if (key.compare(fromKey) < 0 || key.compare(toKey) > 0) continue
     // The key was put again, and the watcher may have listed that entry already.
-    if (value === undefined && table.get(key) !== undefined) continue
+    if (value === undefined && table.versionOf(key) !== undefined) continue
     const entry = value === undefined ? { key, value: EMPTY, version: ABSENT } : { key, value, version }
     entries.push(entry)
     bytes += bytesInReply(entry)
