@@ -64,8 +64,8 @@ export class FilePreparer {
   #zerosRate = Number.POSITIVE_INFINITY
   /** The log consumes files about as fast as they can be zero-filled, or faster. */
   #isHurried = false
-  /** Size and time of the last file handed to the writer. */
-  #taken: { readonly bytes: number; readonly atMs: number } | undefined
+  /** The last file handed to the writer, and when. */
+  #taken: { readonly file: LogFile; readonly atMs: number } | undefined
   #noSpace = false
   #isStuck = false
   readonly #stopping = new AbortController()
@@ -130,8 +130,8 @@ export class FilePreparer {
     const { clock, sparseFrom } = this.#options
     const atMs = clock.monotonicMs()
     if (this.#taken !== undefined)
-      this.#isHurried = this.#taken.bytes >= (atMs - this.#taken.atMs) * this.#zerosRate * sparseFrom
-    this.#taken = { bytes: file.bytes, atMs }
+      this.#isHurried = this.#taken.file.bytes >= (atMs - this.#taken.atMs) * this.#zerosRate * sparseFrom
+    this.#taken = { file, atMs }
     this.#ready = undefined
     this.#expectedBytes = 0
     this.#waitingBytes = 0
@@ -227,6 +227,7 @@ export class FilePreparer {
       bytes: Math.max(spare?.bytes ?? 0, bytes),
       isSparse,
       spare,
+      hasTime: (filled) => this.#hasTime(filled),
       signal: this.#stopping.signal,
     })
     if (spare === undefined && !isSparse && made.bytes >= fileBytesMax / 2)
@@ -240,6 +241,12 @@ export class FilePreparer {
     this.#fileNumber++
     this.#fileBytes = Math.min(this.#fileBytes * 2, fileBytesMax)
     this.#ready = made
+  }
+
+  /** Whether nothing waits for the next file, and it is on course to be ready when the current one is three quarters full. */
+  #hasTime(filled: number): boolean {
+    const file = this.#taken?.file
+    return file !== undefined && this.#expectedBytes === 0 && file.position / file.bytes < 1 / 4 + filled / 2
   }
 
   /** Keeps the best rate: concurrent writes distort a sample, and there are no new samples once files are sparse. */

@@ -159,6 +159,8 @@ export interface NewLogFile {
   readonly spare?: SpareFile | undefined
   /** Writes frames and an end marker before the file is renamed into place. Resolves with the marker's position. */
   readonly fill?: (file: File) => Promise<number>
+  /** Asked with the fraction of the file that is zero-filled. While it returns true, zeros are written in small steps. */
+  readonly hasTime?: (filled: number) => boolean
   /** Makes `createLogFile` remove the file and reject with the signal's reason. */
   readonly signal?: AbortSignal
 }
@@ -195,7 +197,7 @@ export async function createLogFile(run: LogRun, options: NewLogFile): Promise<L
 async function writeLogFile(
   run: LogRun,
   path: string,
-  { fileNumber, bytes: bytesLeast, isSparse, spare, fill, signal }: NewLogFile,
+  { fileNumber, bytes: bytesLeast, isSparse, spare, fill, hasTime, signal }: NewLogFile,
 ): Promise<{ position: number; bytes: number }> {
   const { disk, directory } = run
   if (spare !== undefined) {
@@ -211,7 +213,7 @@ async function writeLogFile(
     const start = fill === undefined ? position : position + LAST_MARKER_BYTES
     const bytes = Math.max(bytesLeast, spare?.bytes ?? 0, start)
     if (isSparse === true) await file.truncate(bytes)
-    else await writeZeros(file, { start: Math.max(start, spare?.bytes ?? 0), end: bytes, signal })
+    else await writeZeros(file, { start: Math.max(start, spare?.bytes ?? 0), end: bytes, hasTime, signal })
     await file.sync()
     return { position, bytes }
   })
@@ -230,24 +232,28 @@ async function openSlots(run: LogRun, path: string): Promise<File[]> {
 
 const ZEROS: Buffer = Buffer.alloc(1024 * 1024)
 
-/** Zeros are fsynced in chunks of this size, because one large fsync would stall the log's own writes. */
-const SYNC_BYTES = 4 * 1024 * 1024
+/**
+ * The log's own writes queue at the disk behind each fsync of zeros. At 400 MB/s, a small step delays them by about 1 ms,
+ * and a large one by 10 ms. Large steps fill a file sooner.
+ */
+const STEP_BYTES = { small: 512 * 1024, large: 4 * 1024 * 1024 }
 
 async function writeZeros(
   file: File,
-  range: { start: number; end: number; signal?: AbortSignal | undefined },
+  range: { start: number; end: number; hasTime?: NewLogFile['hasTime']; signal?: AbortSignal | undefined },
 ): Promise<void> {
   let unsynced = 0
   for (let at = range.start; at < range.end; ) {
     range.signal?.throwIfAborted()
-    if (unsynced >= SYNC_BYTES) {
+    if (unsynced >= STEP_BYTES.large) {
       await file.sync()
       unsynced = 0
     }
-    const length = Math.min(ZEROS.length, range.end - at)
-    await file.write([ZEROS.subarray(0, length)], at)
-    at += length
-    unsynced += length
+    const isSmall = unsynced === 0 && range.hasTime?.(at / range.end) === true
+    const zeros = ZEROS.subarray(0, Math.min(isSmall ? STEP_BYTES.small : ZEROS.length, range.end - at))
+    await (isSmall ? file.writeDurable([zeros], at) : file.write([zeros], at))
+    at += zeros.length
+    if (!isSmall) unsynced += zeros.length
   }
 }
 

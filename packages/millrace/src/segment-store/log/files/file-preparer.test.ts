@@ -1,0 +1,49 @@
+import { strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Disk } from '../../../base/host.ts'
+import { wrapDisk, wrapFile } from '../../../testing/disks/wrapped-disk.ts'
+import { simulate } from '../../../testing/sim/simulate.ts'
+import { LogStore, putDurably } from '../../../testing/stores/log-store.ts'
+
+const KIB = 1024
+
+/** The most zeros that one fsync of the third log file covers, if the log pauses this long after each frame. */
+async function largestStep(pauseMs: number): Promise<number> {
+  let largest = 0
+  await simulate(1, async (world) => {
+    const { host } = world.node('a')
+    const open: Disk['open'] = async (path, mode) => {
+      const file = await host.disk.open(path, mode)
+      if (!path.endsWith('log-0000000003.new')) return file
+      let unsynced = 0
+      return wrapFile(file, {
+        write(pieces, position) {
+          if (position > 0) largest = Math.max(largest, (unsynced += pieces[0]!.length))
+          return file.write(pieces, position)
+        },
+        async writeDurable(pieces, position) {
+          largest = Math.max(largest, pieces[0]!.length)
+          await world.sleep(500)
+          return file.writeDurable(pieces, position)
+        },
+      })
+    }
+    const store = new LogStore(1)
+    const sizes = { fileBytesFirst: 512 * KIB, fileBytesMax: 2048 * KIB }
+    await store.open({ ...host, disk: wrapDisk(host.disk, { open }) }, sizes)
+    while (store.log.stats.frameBytes < 1600 * KIB) {
+      await putDurably(store.container(0), { lengths: [60_000] })
+      await world.sleep(pauseMs)
+    }
+    await store.container(0).verify()
+  })
+  return largest
+}
+
+test('log: zero-fills the next file in small steps, so that writes do not wait behind a large fsync', async () => {
+  strictEqual(await largestStep(1000), 512 * KIB)
+})
+
+test('log: zero-fills in large steps once the next file would be late', async () => {
+  strictEqual(await largestStep(20), (2048 - 4 - 512) * KIB)
+})
