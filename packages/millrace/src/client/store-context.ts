@@ -10,6 +10,7 @@ import type { HeldWrites } from './write/held-writes.ts'
 import type { KeyHashes } from './write/key-hashes.ts'
 import type { Locations } from './wire/locations.ts'
 import type { Reachability } from './wire/reachability.ts'
+import type { SharedReads } from './wire/read-slot.ts'
 import type { SegmentCalls } from './wire/segment-calls.ts'
 import type { SlabPool } from './write/slabs.ts'
 import { StorePool } from './wire/store-pool.ts'
@@ -45,6 +46,7 @@ export interface StoreContext {
   readonly groupPool: StorePool
   /** Connections for appends. */
   readonly appendPool: StorePool
+  readonly sharedReads: SharedReads
   readonly slabs: SlabPool
   readonly keyHashes: KeyHashes
   readonly report: Report

@@ -333,6 +333,7 @@ class StoreHandle implements Store {
       idleAuthors: [],
       updates: new KeyedQueue(),
       open: new Set(),
+      sharedReads: new Map(),
       tableWatchers: new Set(),
       sinks: new Set(),
     }

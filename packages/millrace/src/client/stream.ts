@@ -931,8 +931,8 @@ export class StreamHandle<T> implements Stream<T> {
 
   /** A dedicated pool, so that bulk reads do not delay other calls. */
   #connections(meter?: Meter): ConnectionParts {
-    const { host, locations } = this.#context
-    return { host, locations, pool: openPool(this.#context), meter }
+    const { host, locations, sharedReads } = this.#context
+    return { host, locations, pool: openPool(this.#context), meter, sharedReads: meter && sharedReads }
   }
 
   #seek(position: Position, options: SeekOptions): Promise<Cuts> {

@@ -14,6 +14,7 @@ import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import { decodeFailed, MillraceError } from '../errors.ts'
+import { ReadSlot } from '../wire/read-slot.ts'
 import { SegmentError, type Wait } from '../wire/segment-calls.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
@@ -116,8 +117,7 @@ export class SegmentReader {
   #session:
     | { readonly connection: StoreConnection; readonly from: number; readonly end: (end: SessionEnd) => void }
     | undefined
-  /** The id of the read in flight. */
-  #requestId: string | undefined
+  readonly #slot: ReadSlot
   /** The corruption error that ended the last session. */
   #corruption: unknown
   /** The offset at which a quarantined container cut the segment off, once that was reported. */
@@ -127,10 +127,7 @@ export class SegmentReader {
   #form: number | undefined
   readonly #backoff: Backoff
   readonly #listener: Listener = {
-    reply: (reply) => {
-      this.#endRequest()
-      this.#handle(reply)
-    },
+    reply: (reply) => this.#handle(reply),
     closed: (error) => {
       if (this.#parts.pool.closing.aborted) this.#end({ kind: 'failed', error })
       else this.#endSession('broken')
@@ -141,6 +138,7 @@ export class SegmentReader {
     this.segment = options.segment
     this.#parts = parts
     this.#options = options
+    this.#slot = new ReadSlot(this.#listener, parts.sharedReads)
     this.#credit = new Credit(options.budget)
     this.#offset = options.offset
     this.#eventOffset = options.offset
@@ -313,7 +311,7 @@ export class SegmentReader {
   /** Starts the next read, unless one is in flight, enough chunks are waiting, or there is no credit. */
   #readOn(): void {
     this.#reportHeld()
-    if (this.#session === undefined || this.#requestId !== undefined || this.#waitsForCredit) return
+    if (this.#session === undefined || this.#slot.isBusy || this.#waitsForCredit) return
     if (this.#eventOffset >= this.#endOffset) return this.#end({ kind: 'limit' })
     // A session that began here has checked the end already.
     if (this.#isAtBreak && this.#session.from < this.#offset) return this.#endSession('at-break')
@@ -325,8 +323,9 @@ export class SegmentReader {
       return
     const wantedBytes = this.#creditToReadOn()
     if (!this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
-    const { connection } = this.#session
-    this.#requestId = connection.open(
+    const { connection, from } = this.#session
+    this.#slot.start(
+      connection,
       {
         kind: connection.readKind,
         segment: this.segment,
@@ -334,9 +333,9 @@ export class SegmentReader {
         suggestedLength: this.#lengthToAskFor(),
         delegationToken: '',
       },
-      this.#listener,
+      // The first read must see a truncation, or a loss of rights, that came before the reader began.
+      { mayShare: from < this.#offset && this.#options.endOffset === undefined },
     )
-    if (this.#requestId !== undefined) connection.ref()
   }
 
   #isTooLong(): boolean {
@@ -374,15 +373,8 @@ export class SegmentReader {
     else this.#readOn()
   }
 
-  #endRequest(): void {
-    if (this.#requestId === undefined || this.#session === undefined) return
-    this.#session.connection.unlisten(this.#requestId)
-    this.#session.connection.unref()
-    this.#requestId = undefined
-  }
-
   #endSession(end: SessionEnd): void {
-    this.#endRequest()
+    this.#slot.cancel()
     // Release the credit while the store is unreachable. After corruption, `#passCorruption` needs the partial event.
     if (end !== 'corrupt') this.#skipTo(this.#eventOffset)
     this.#session?.end(end)

@@ -4,6 +4,7 @@ import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { Meter } from '../stats.ts'
 import type { Location, Locations } from './locations.ts'
 import { ADVERTISE_ADVICE } from './reachability.ts'
+import type { SharedReads } from './read-slot.ts'
 import { type StoreConnection, type WhenMoved, WrongStoreError } from './store-connection.ts'
 import type { StorePool } from './store-pool.ts'
 
@@ -13,6 +14,8 @@ export interface ConnectionParts {
   readonly pool: StorePool
   /** Only for the application's readers. */
   readonly meter?: Meter | undefined
+  /** Only for the application's readers. A front end's reads count towards quotas for each of its clients. */
+  readonly sharedReads?: SharedReads | undefined
   readonly onHeld?: OnHeld | undefined
 }
 
