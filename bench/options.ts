@@ -48,7 +48,7 @@ const PARTS = [
 export type Part = (typeof PARTS)[number]
 
 /** The parts that measure the same in any commit. */
-const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'ports']
+const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'ports', 'open']
 /** The parts that Kafka's own load generator can run. */
 const WITH_KAFKA: readonly Part[] = ['P2', 'P4', 'P5']
 

@@ -2,21 +2,23 @@
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { buildPackage, ownProgram } from '../../program.ts'
-import { ROOT, temporaryDirectory } from '../../servers/directories.ts'
+import { temporaryDirectory } from '../../servers/directories.ts'
+import type { Options } from '../../options.ts'
 import { type Results } from '../../results.ts'
 
 const TIMES = 10
 const MS_MAX = 60_000
-const MODULES: readonly (readonly [path: string, name: string])[] = [
-  ['dist/package/dist/index.js', 'open() to the first value read, packed'],
-  ['packages/millrace/src/index.ts', 'open() to the first value read, from sources'],
-]
+const PACKED = { path: 'dist/package/dist/index.js', name: 'open() to the first value read, packed' }
+const SOURCES = {
+  path: 'packages/millrace/src/index.ts',
+  name: 'open() to the first value read, from sources',
+}
 
-export async function measureOpening(results: Results): Promise<void> {
-  await buildPackage()
-  for (const [path, name] of MODULES) {
+export async function measureOpening(results: Results, { checkout, against }: Options): Promise<void> {
+  if (against === undefined) await buildPackage()
+  for (const { path, name } of against === undefined ? [PACKED, SOURCES] : [SOURCES]) {
     const values: number[] = []
-    for (let time = 0; time < TIMES; time++) values.push(await openOnce(path))
+    for (let time = 0; time < TIMES; time++) values.push(await openOnce(join(checkout, path)))
     results.figuresOf('open')(name, 'ms', values)
   }
 }
@@ -24,7 +26,7 @@ export async function measureOpening(results: Results): Promise<void> {
 async function openOnce(path: string): Promise<number> {
   using directory = temporaryDirectory('open')
   await using child = ownProgram('clients/open-once.ts', [
-    pathToFileURL(join(ROOT, path)).href,
+    pathToFileURL(path).href,
     join(directory.path, 'store'),
   ])
   const { tookMs } = await child.event('read', MS_MAX)
