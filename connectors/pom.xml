@@ -56,7 +56,7 @@
           <!-- Otherwise a second build would shade the shaded jar of the first. -->
           <configuration><forceCreation>true</forceCreation></configuration>
         </plugin>
-        <!-- Packs core into a connector's jar. Only core relocates, because that is slow. -->
+        <!-- Packs core into a connector's jar. Core relocates its own dependencies, because that is slow. -->
         <plugin>
           <artifactId>maven-shade-plugin</artifactId>
           <version>3.6.0</version>

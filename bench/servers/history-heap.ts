@@ -42,7 +42,7 @@ for (let offset = 0; offset * count < HISTORY_BYTES; offset += MIB) {
   for (const { segment, apply } of segments) {
     apply({ kind: 'append', segment, offset, length: MIB, nowMs, ...events })
     if (to % CHUNK_BYTES !== 0) continue
-    const chunk = { from: to - CHUNK_BYTES, to, term: 1, continues: false, isCut: false }
+    const chunk = { from: to - CHUNK_BYTES, to, term: 1, continues: false, isCut: false, bytes: CHUNK_BYTES }
     apply({ kind: 'archived', segment, chunk })
     apply({ kind: 'evict', segment, offset: to })
   }

@@ -25,12 +25,23 @@
     </dependency>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-common</artifactId><version>${hadoop.version}</version><scope>provided</scope></dependency>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-mapreduce-client-core</artifactId><version>${hadoop.version}</version><scope>provided</scope></dependency>
+    <!-- zstd in plain Java. Hadoop's own codec needs a native library that many installations lack. -->
+    <dependency><groupId>io.airlift</groupId><artifactId>aircompressor</artifactId><version>2.0.3</version><optional>true</optional></dependency>
     <dependency><groupId>junit</groupId><artifactId>junit</artifactId><version>4.13.2</version><scope>test</scope></dependency>
   </dependencies>
 
   <build>
     <plugins>
-      <plugin><artifactId>maven-shade-plugin</artifactId></plugin>
+      <plugin>
+        <artifactId>maven-shade-plugin</artifactId>
+        <configuration>
+          <artifactSet><includes combine.children="append"><include>io.airlift:aircompressor</include></includes></artifactSet>
+          <!-- Spark and Hive bring other versions of it. -->
+          <relocations>
+            <relocation><pattern>io.airlift.compress</pattern><shadedPattern>io.millrace.shaded.io.airlift.compress</shadedPattern></relocation>
+          </relocations>
+        </configuration>
+      </plugin>
     </plugins>
   </build>
 </project>

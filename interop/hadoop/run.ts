@@ -10,6 +10,7 @@ import { codecs, connect, type Stream } from 'millrace'
 import { openObjectStore } from '../../packages/millrace/src/base/node/objects/open.ts'
 import type { ObjectStore } from '../../packages/millrace/src/base/object-store.ts'
 import { parseChunkName } from '../../packages/millrace/src/segment-store/archive/chunk-format.ts'
+import { positionOfBlock } from '../../packages/millrace/src/testing/archive/direct-reader.ts'
 import { endOnSignals } from '../child.ts'
 import { startMinio } from '../object-stores/servers.ts'
 import { ServerProcess, withDirectory } from '../server.ts'
@@ -153,7 +154,7 @@ async function check(directory: string, archive: Archive, runJob: RunJob): Promi
   assert.deepEqual(await count({ 'millrace.archive.until': startedAt }), ['0 events'])
 
   const bytes = (await objects.read(continued.name))!
-  bytes[100_000]! ^= 1
+  bytes[positionOfBlock(bytes, 1)]! ^= 1
   await objects.remove(continued.name)
   await objects.create(continued.name, [bytes])
   objects.close()

@@ -2,7 +2,7 @@
 import { deepStrictEqual, notStrictEqual, strictEqual } from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { crc32 } from 'node:zlib'
+import { decodeChunk } from '../../packages/millrace/src/testing/archive/direct-reader.ts'
 import { millrace } from '../../packages/millrace/src/testing/harness/command-line.ts'
 import { endOnSignals } from '../child.ts'
 import { startHdfs } from '../hadoop/cluster.ts'
@@ -80,25 +80,11 @@ class Shop implements AsyncDisposable {
   }
 }
 
-/** Follows docs/formats/chunks.md, and shares no code with the server. */
 async function eventsOf(chunk: Chunk, download: Response): Promise<string[]> {
   const object = Buffer.from(await download.arrayBuffer())
   deepStrictEqual([download.status, object.length], [200, chunk.bytes])
-  strictEqual(object.readUInt32BE(60), crc32(object.subarray(0, 60)))
-  deepStrictEqual(
-    [24, 32].map((at) => Number(object.readBigUInt64BE(at))),
-    [chunk.from, chunk.to],
-  )
-  const blocks: Buffer[] = []
-  for (let at = 64; at < object.length; at += 65_540) {
-    const stored = object.subarray(at, at + 65_540)
-    const offset = Buffer.alloc(8)
-    offset.writeBigUInt64BE(BigInt(chunk.from + 65_536 * blocks.length))
-    blocks.push(stored.subarray(0, -4))
-    const checked = Buffer.concat([object.subarray(8, 24), offset, blocks.at(-1)!])
-    strictEqual(stored.readUInt32BE(stored.length - 4), crc32(checked))
-  }
-  const bytes = Buffer.concat(blocks)
+  const { from, bytes } = decodeChunk(chunk.name, object)
+  deepStrictEqual([from, from + bytes.length], [chunk.from, chunk.to])
   const events: string[] = []
   for (let at = 0; at < bytes.length; at += 8 + bytes.readUInt32BE(at + 4))
     events.push(bytes.toString('utf8', at + 8, at + 8 + bytes.readUInt32BE(at + 4)))

@@ -1,4 +1,5 @@
 import type { ObjectStores } from './object-store.ts'
+import type { Zstd } from './zstd.ts'
 
 /**
  * All access to clock, disk, network, random numbers and processes, so that a simulation can replace it. `node/host.ts` provides the real
@@ -12,6 +13,8 @@ export interface Host {
   readonly random: Random
   readonly processes: Processes
   readonly objectStores: ObjectStores
+  /** Runs off the event loop. */
+  readonly zstd: Zstd
   /** Only the simulator has it: its time stands still while a module is loaded, which takes real time. */
   readonly whileLoading?: <T>(loading: Promise<T>) => Promise<T>
 }

@@ -37,9 +37,9 @@ const MAGIC = 'MILLRACE'
  * A store keeps its version until `millrace upgrade --finish`, and new formats must not be
  * written before that.
  */
-export const VERSION = 8
+export const VERSION = 9
 /** The oldest format that this release opens. Until the first release, raise it together with `VERSION`. */
-export const VERSION_MIN = 8
+export const VERSION_MIN = 9
 const BYTES = 36
 const CONTAINERS_MAX = 4096
 

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { ObjectStoreError } from '../base/object-store.ts'
 import type { Diagnostic } from '../client/diagnostics.ts'
 import { embed } from '../embedded.ts'
+import { positionOfBlock } from '../testing/archive/direct-reader.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { range } from '../testing/harness/values.ts'
 import { sized, slowTest } from '../testing/size.ts'
@@ -145,11 +146,17 @@ test('verify: names the chunks that are corrupt or missing, and the ranges that 
     const names = chunksIn(bucket)
     const [name, last] = [names[0]!, names.at(-1)!]
     const intact = bucket.objects.get(name)!
+    const inSecondBlock = positionOfBlock(intact, 1) + 10
     const flipped = (at: number): Buffer => Buffer.from(intact).fill(intact[at]! ^ 1, at, at + 1)
     for (const [content, problem, from, to] of [
       [undefined, /is missing$/, 0, first!.to],
-      [flipped(70_000), /block at offset 65536 fails/, 65_536, 131_072],
-      [intact.subarray(0, 70_000), /it has 70000 bytes instead of/, 65_536, first!.to],
+      [flipped(inSecondBlock), /block at offset 65536 fails/, 65_536, 131_072],
+      [
+        intact.subarray(0, inSecondBlock),
+        new RegExp(`it has ${inSecondBlock} bytes instead of`),
+        65_536,
+        first!.to,
+      ],
       [flipped(50), /its header is invalid/],
       [Buffer.concat([intact, Buffer.of(0)]), /bytes instead of/],
     ] as const) {
@@ -273,8 +280,14 @@ test('metrics: count the requests to the archive, and what waits for it', () =>
       ],
       [stored, chunks!.last!.to, 2_000_000 - localFrom, 2_000_000 - chunks!.last!.to, 0],
     )
+    const storedBefore = (offset: number): number =>
+      [...chunks!].reduce((sum, { from, bytes }) => sum + (from < offset ? bytes : 0), 0)
+    deepStrictEqual(
+      [up('archive_uncompressed_bytes_total'), up('archive_compressed_bytes_total')],
+      [chunks!.last!.to, storedBefore(Infinity)],
+    )
     ok(
-      Number(up('archive_transferred_bytes_total', 'read')) >= localFrom &&
+      Number(up('archive_transferred_bytes_total', 'read')) >= storedBefore(localFrom) &&
         Number(up('archive_cache_bytes')) > 0,
     )
     ok((up('archive_request_duration_seconds', 'create') as { sum: number }).sum > 0)

@@ -11,7 +11,7 @@ import { openIdentity } from '../segment-store/identity.ts'
 
 /** If a record gets another version, earlier releases must refuse the whole store: raise `VERSION` in identity.ts, and then both here. */
 const RECORDS = { group: 1, names: 1, past: 1, scope: 1, stream: 4, subscriber: 1, transaction: 1 }
-const STORE = 8
+const STORE = 9
 
 test('formats: the store version covers the versions of all its records', async () => {
   const versions = {

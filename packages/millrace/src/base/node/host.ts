@@ -14,6 +14,7 @@ export function nodeHost({ s3 }: { readonly s3?: S3Settings | undefined } = {}):
     network: nodeNetwork,
     random: nodeRandom,
     processes: nodeProcesses,
+    zstd: async (batch) => (await import('./zstd.ts')).nodeZstd(batch),
     objectStores: {
       open: async (url, remembered) =>
         (await import('./objects/open.ts')).openObjectStore(url, s3, remembered),

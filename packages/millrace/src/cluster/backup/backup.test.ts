@@ -6,6 +6,7 @@ import { toArray } from '../../base/concurrency/queues.ts'
 import { fileName } from '../../segment-store/shared-log/names.ts'
 import { startServer } from '../../server/server.ts'
 import { onObjects } from '../../testing/archive/archive-checks.ts'
+import { decodeChunk } from '../../testing/archive/direct-reader.ts'
 import { CheckedCluster } from '../../testing/cluster/checked-cluster.ts'
 import { CausalWrites, storageOn } from '../../testing/cluster/cuts.ts'
 import { CLUSTER_ARCHIVE } from '../../testing/cluster/sim-cluster.ts'
@@ -72,7 +73,7 @@ class Scene {
       for (const { name, bytes } of objectsOf(backup.manifest)) {
         strictEqual(this.stored.get(name)?.length, bytes, `${name} of backup ${number}`)
         used.add(name)
-        text += this.stored.get(name)!.toString('latin1')
+        text += uncompressed(name, this.stored.get(name)!).toString('latin1')
       }
       const count = await this.writes.countIn(backup)
       strictEqual(new Set(text.match(/event \d+ /g)).size, count)
@@ -91,6 +92,10 @@ async function play(scenario: (scene: Scene) => Promise<void>, seed = 1): Promis
     await world.sleep(500)
     await scene.cluster.checking(scenario(scene))
   })
+}
+
+function uncompressed(name: string, object: Buffer): Buffer {
+  return name.startsWith('streams/') ? decodeChunk(name, object).bytes : object
 }
 
 function flipLastBit(objects: Map<string, Buffer>, name: string): () => void {
@@ -131,6 +136,14 @@ test('cluster backup: without keep, as many are kept as the previous run asked f
 
 slowTest('cluster backup: copies archived events once, and after 1% more events at most 5%', () =>
   play(async (scene) => {
+    // The padding of these events would shrink to nothing, and hide a second copy of them.
+    for (const name of 'ab') {
+      await scene.cluster.stop(name)
+      const { host } = scene.world.node(name)
+      await scene.cluster.start(name, {
+        host: { ...host, zstd: async ({ blocks }) => blocks.map(() => undefined) },
+      })
+    }
     await scene.writes.write(394)
     await scene.world.sleep(5000)
     const first = await scene.backUp()
@@ -271,7 +284,7 @@ test('cluster backup: damage in the cluster is named, and does not replace the l
       ['streams/', 'event 7 '],
     ] as const) {
       const [path] = [...objects].findLast(
-        ([name, content]) => name.startsWith(prefix) && content.includes(text),
+        ([name, content]) => name.startsWith(prefix) && uncompressed(name, content).includes(text),
       )!
       const putBack = flipLastBit(objects, path)
       await rejects(scene.backUp(), { code: 'damaged', path })

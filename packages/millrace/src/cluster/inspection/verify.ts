@@ -1,6 +1,7 @@
 /** Checks every object that a running or stopped cluster needs. One damaged object does not hide the others. */
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { parseChunkName, storedBytesOf, STREAMS_PREFIX } from '../../segment-store/archive/chunk-format.ts'
+import { objectBytesMaxOf } from '../../segment-store/archive/chunk-blocks.ts'
+import { parseChunkName, STREAMS_PREFIX } from '../../segment-store/archive/chunk-format.ts'
 import type { NamedChunk } from '../../segment-store/backup/chunks.ts'
 import {
   checkChunks,
@@ -114,14 +115,14 @@ async function requireMounted({ objects }: Storage): Promise<void> {
     throw new ObjectStoreError('invalid', `${objects.store.url} has become empty. Check its mount`)
 }
 
-/** Adds all stored chunks of the containers that cannot name theirs. */
+/** Adds all stored chunks of the containers that cannot name theirs. Their right sizes are unknown, so a quick check reads them too. */
 async function chunksToCheck({ objects }: Storage, { chunks, unknown }: CheckedLog): Promise<NamedChunk[]> {
   if (unknown.size === 0) return chunks
   const all = new Map(chunks.map((chunk) => [chunk.name, chunk]))
   await objects.list(STREAMS_PREFIX, ({ name }) => {
     const chunk = parseChunkName(name)
     if (chunk !== undefined && unknown.has(chunk.container))
-      all.set(name, { name, bytes: storedBytesOf(chunk) })
+      all.set(name, { name, bytes: objectBytesMaxOf(chunk) })
   })
   return [...all.values()]
 }

@@ -6,6 +6,7 @@ import { sleep } from '../../base/concurrency/waiting.ts'
 import type { OnProgress } from '../../base/progress.ts'
 import { STREAMS_PREFIX } from '../../segment-store/archive/chunk-format.ts'
 import { listLosses } from '../../segment-store/archive/losses.ts'
+import { isComplete } from '../../segment-store/archive/pieces.ts'
 import { STORE_NAME } from '../../segment-store/archive/ownership.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
 import { chunksOf } from '../../segment-store/backup/chunks.ts'
@@ -150,9 +151,8 @@ async function requireComplete(storage: Storage, identity: ClusterIdentity, rost
     signal,
   })) {
     if (error !== undefined) throw incomplete(error.path ?? `the state of container ${id}`, error)
-    const absent = chunksOf(segments).find(
-      ({ name, bytes }) => sizes.get(name) !== bytes && !losses.has(name),
-    )
-    if (absent !== undefined) throw incomplete(absent.name)
+    for (const { name, bytes } of chunksOf(segments))
+      if (sizes.get(name) !== bytes && !losses.has(name) && !(await isComplete(objects, name)))
+        throw incomplete(name)
   }
 }

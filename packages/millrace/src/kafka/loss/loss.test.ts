@@ -4,11 +4,9 @@ import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { StreamPolicy } from '../../client/metadata/policy.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
-import {
-  CHUNK_BLOCK_BYTES,
-  parseChunkName,
-  positionOfBlock,
-} from '../../segment-store/archive/chunk-format.ts'
+import { CHUNK_BLOCK_BYTES } from '../../segment-store/archive/chunk-blocks.ts'
+import { positionOfBlock } from '../../testing/archive/direct-reader.ts'
+import { parseChunkName } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
 import { acceptLosses, withDirectory } from '../../server/maintenance/chunk-losses.ts'
 import { isServerFault } from '../../testing/harness/events.ts'
@@ -84,8 +82,8 @@ class Scene extends SimBroker {
   }
 
   corrupt(name: string, block: number): void {
-    const chunk = parseChunkName(name)!
-    this.objects.get(name)![positionOfBlock(chunk, chunk.from + block * CHUNK_BLOCK_BYTES)]! ^= 1
+    const object = this.objects.get(name)!
+    object[positionOfBlock(object, block)]! ^= 1
   }
 
   /** Resolves with the offsets that `repair` names. */

@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ObjectStoreError } from '../../base/object-store.ts'
+import { positionOfBlock } from '../../testing/archive/direct-reader.ts'
 import { failsWith } from '../../testing/harness/client.ts'
 import { range } from '../../testing/harness/values.ts'
 import {
@@ -102,7 +103,7 @@ test('archive: an altered, misplaced or missing chunk is data loss until it is p
     const [name, other] = chunksIn(bucket) as [string, string]
     const intact = bucket.objects.get(name)!
     const altered = Buffer.from(intact)
-    altered[70_000]! ^= 1
+    altered[positionOfBlock(intact, 1)]! ^= 1
     for (const content of [undefined, altered, bucket.objects.get(other), intact.subarray(0, 100)]) {
       if (content === undefined) bucket.objects.delete(name)
       else bucket.objects.set(name, content)
@@ -166,7 +167,7 @@ test('archive: a chunk that is gone or cut short is uploaded again while its byt
     const before = new Map(bucket.objects)
     const [gone, short] = chunksIn(bucket) as [string, string]
     bucket.objects.delete(gone)
-    bucket.objects.set(short, before.get(short)!.subarray(0, 1000))
+    bucket.objects.set(short, before.get(short)!.subarray(0, -1))
     await world.sleep(25 * HOUR)
     for (const name of [gone, short])
       deepStrictEqual(bucket.objects.get(name)?.subarray(64), before.get(name)!.subarray(64))

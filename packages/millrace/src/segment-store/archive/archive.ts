@@ -15,11 +15,11 @@ import type { Segment } from '../state/segment.ts'
 import { Acls } from './acls.ts'
 import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile, updateArchiveFile } from './archive-file.ts'
 import { Archiver } from './archiver.ts'
-import { ChunkFormat, prefixOfChunk, storedBytesOf } from './chunk-format.ts'
+import { ChunkFormat, prefixOfChunk } from './chunk-format.ts'
 import { listLosses, listLossesOf, lostName, readLoss } from './losses.ts'
 import { FIRST_GRACE_MS, Objects, type ObjectsEvent } from './objects.ts'
 import { attach, type Claim, Ownership, refuseCluster, STORE_NAME } from './ownership.ts'
-import { Pieces } from './pieces.ts'
+import { isComplete, Pieces } from './pieces.ts'
 import { recheckStorage } from './probe.ts'
 import { type Had, isNamed, type MissingChunk, Removal, type Survey, SWEEP_MS } from './removal.ts'
 import { fillChunk } from './upload.ts'
@@ -56,6 +56,9 @@ export interface ArchiveStats {
   /** Bytes that are not archived yet, and the age of the oldest of them. */
   readonly waitingBytes: number
   readonly waitingMs: number
+  /** The size of the chunks that this process has uploaded, before and after compression. */
+  readonly contentBytes: number
+  readonly objectBytes: number
   /** Unused chunks that wait for their removal. */
   readonly unusedChunks: number
   /** Memory of the pieces that were read back. */
@@ -147,7 +150,7 @@ export class Archive implements ContainerArchive {
 
   constructor(parts: ArchiveParts) {
     const { host, directory, store, containers, onEvent } = parts
-    const { clock } = host
+    const { clock, zstd } = host
     const tasks = (this.#tasks = parts.tasks?.child() ?? new Tasks(clock))
     const closing = tasks.signal
     const objects = new Objects({ host, store, closing, onEvent })
@@ -157,7 +160,7 @@ export class Archive implements ContainerArchive {
     const { file } = parts
     const ownership =
       typeof file === 'function' ? file(objects) : new Ownership({ host, directory, objects }, file, onLost)
-    const shared = { clock, objects, ownership, closing, tasks }
+    const shared = { clock, zstd, objects, ownership, closing, tasks }
     this.#parts = parts
     this.#mayTakeOver = parts.takeOver === true
     this.objects = objects
@@ -214,6 +217,7 @@ export class Archive implements ContainerArchive {
     return {
       waitingBytes: bytes,
       waitingMs: ms,
+      ...this.#archiver.uploaded,
       unusedChunks: this.#removal.waiting,
       cacheBytes: this.#pieces.bytes,
       isReadOnly: this.#isReadOnly,
@@ -269,9 +273,9 @@ export class Archive implements ContainerArchive {
     const listed: ArchivedChunk[] = []
     let chunk = segment.chunks?.after(after)
     for (; chunk !== undefined && listed.length < LISTED_MAX; chunk = segment.chunks?.after(chunk.to)) {
-      const { from, to, continues } = chunk
+      const { from, to, continues, bytes } = chunk
       const head = segment.startOffset
-      listed.push({ from, to, head, continues, name: format.nameOf(chunk), bytes: storedBytesOf(chunk) })
+      listed.push({ from, to, head, continues, name: format.nameOf(chunk), bytes })
     }
     return listed
   }
@@ -372,8 +376,7 @@ export class Archive implements ContainerArchive {
     const accepted = await listLosses(objects)
     this.#lost = this.#lost.filter((one) => !accepted.has(nameOf(one)))
     for (let first; (first = this.#lost[0]) !== undefined; ) {
-      const to = storedBytesOf(first.chunk)
-      if ((await objects.read(nameOf(first), { from: to - 1, to }))?.length !== 1) {
+      if (!(await isComplete(objects, nameOf(first)))) {
         const problem = `Chunks are missing from ${objects.store.url} or cut short: ${this.#lost.length}, such as ${nameOf(first)}`
         throw new LogError('damaged', `${problem}. Run \`millrace repair\``)
       }
@@ -393,7 +396,7 @@ export class Archive implements ContainerArchive {
     const continues = named.continues && from === named.from && from > startOffset
     const chunk = { ...named, from, continues, term: this.#ownership.file.term }
     try {
-      const object = await fillChunk(container, segment, chunk, format)
+      const object = await fillChunk(this.#parts.host.zstd, container, segment, chunk, format)
       const isSameName = format.nameOf(chunk) === format.nameOf(named)
       if (isSameName) await this.objects.remove(format.nameOf(chunk))
       await this.objects.create(format.nameOf(chunk), [object])
@@ -401,7 +404,8 @@ export class Archive implements ContainerArchive {
       // The lost part keeps its place under a shorter name.
       const loss = from > named.from && (await readLoss(this.objects, format.nameOf(named)))
       if (loss) await this.objects.create(lostName(format.nameOf({ ...named, to: from })), [loss])
-      if ('operation' in container.submit({ kind: 'archived', segment, chunk })) return
+      const uploaded = { ...chunk, bytes: object.length }
+      if ('operation' in container.submit({ kind: 'archived', segment, chunk: uploaded })) return
       this.#removal.schedule(format.nameOf(chunk))
     } catch (error) {
       if (this.closing.aborted || !(error instanceof LogError)) throw error

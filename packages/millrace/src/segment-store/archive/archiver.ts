@@ -7,17 +7,17 @@ import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { nextLoopIteration, pause } from '../../base/concurrency/waiting.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
+import type { Zstd } from '../../base/zstd.ts'
 import { owningStreamOf } from '../../protocol/kafka/topics.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
 import { type DurableLog, LogError } from '../log/durable-log.ts'
-import type { Chunk } from '../state/chunks.ts'
 import { isComputed, type Segment } from '../state/segment.ts'
 import type { StoreTime } from '../store-time.ts'
 import type { ChunkFormat } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
 import type { Claim } from './ownership.ts'
-import { archivedTo, fillChunk, nextChunk, rewritableBytes } from './upload.ts'
+import { archivedTo, fillChunk, nextChunk, type PlannedChunk, rewritableBytes } from './upload.ts'
 
 const ARCHIVE_AFTER_MS = 3_600_000
 /**
@@ -47,6 +47,7 @@ const AVAILABLE_SHARE_MAX = 0.75
 
 export interface ArchiverParts {
   readonly clock: Clock
+  readonly zstd: Zstd
   readonly time: StoreTime
   readonly log: Pick<DurableLog, 'stats' | 'freeBytes'>
   readonly objects: Objects
@@ -64,6 +65,8 @@ export interface ArchiverParts {
 export class Archiver {
   /** The names of the chunks that are being uploaded. */
   readonly uploading: Set<string> = new Set()
+  /** The size of all uploaded chunks, before and after compression. */
+  readonly uploaded: { contentBytes: number; objectBytes: number } = { contentBytes: 0, objectBytes: 0 }
   readonly #parts: ArchiverParts
   /** The segments of user streams that have bytes in the log. */
   readonly #local = new Map<Segment, Container>()
@@ -73,7 +76,7 @@ export class Archiver {
   #busyChunks = 0
   readonly #requests = new ByteBudget({ bytesMax: REQUESTS_MAX })
   /** Chunks that the archive has refused. They are tried again under the same name. */
-  readonly #refused = new WeakMap<Segment, Chunk>()
+  readonly #refused = new WeakMap<Segment, PlannedChunk>()
   readonly #failedAtMs = new WeakMap<Segment, number>()
   /** To make space, all bytes that arrived before this time are archived and evicted, whatever their policy. */
   #cutoffMs = 0
@@ -203,7 +206,7 @@ export class Archiver {
   }
 
   async #upload(container: Container, segment: Segment): Promise<void> {
-    const { objects, ownership, chunkBytes } = this.#parts
+    const { objects, ownership, chunkBytes, zstd } = this.#parts
     // Direct readers would mix the chunks of a fenced copy with those of the owner.
     if (!(await ownership.confirm()) || waitingBytes(segment) === 0) return
     const format = this.#parts.formatOf(container, segment)
@@ -213,7 +216,7 @@ export class Archiver {
     this.#refused.delete(segment)
     const chunk = refused ?? nextChunk(segment, { term: ownership.file.term, chunkBytes, mayRewrite })
     const isTruncated = (): boolean => segment.deleted || segment.startOffset > chunk.from
-    const object = await fillChunk(container, segment, chunk, format).catch((error: unknown) => {
+    const object = await fillChunk(zstd, container, segment, chunk, format).catch((error: unknown) => {
       // The small chunk that it would replace is lost. The next attempt leaves that alone, and need not wait.
       if (error instanceof LogError && error.lost !== undefined) this.#failedAtMs.set(segment, -Infinity)
       else if (!(error instanceof LogError) || !isTruncated()) throw error
@@ -224,7 +227,13 @@ export class Archiver {
     await this.#requests.acquire(1, { signal: this.#parts.closing })
     // Only this process uses this term for the segment, so an object that exists is from an attempt whose answer was lost.
     if (await objects.tryCreate(name, object).finally(() => this.#requests.release(1))) {
-      const outcome = container.submit({ kind: 'archived', segment, chunk })
+      const outcome = container.submit({
+        kind: 'archived',
+        segment,
+        chunk: { ...chunk, bytes: object.length },
+      })
+      this.uploaded.contentBytes += chunk.to - chunk.from
+      this.uploaded.objectBytes += object.length
       this.uploading.delete(name)
       this.#parts.onUploaded(name, 'operation' in outcome)
     } else {

@@ -1,27 +1,35 @@
 /** The names and the bytes of chunks. See docs/formats/chunks.md. */
 import { crc32 } from 'node:zlib'
-import type { ByteRange } from '../../base/object-store.ts'
+import type { Zstd } from '../../base/zstd.ts'
 import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { parseSegmentName, type StreamName } from '../../protocol/names.ts'
 import type { Chunk } from '../state/chunks.ts'
 import { formOf, type Segment } from '../state/segment.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
+import {
+  type BlockEntry,
+  compressBlocks,
+  crcOf,
+  decompressBlocks,
+  entriesOf,
+  HEADER_BYTES,
+  indexEndOf,
+  objectBytesMaxOf,
+  type StoredBlock,
+} from './chunk-blocks.ts'
 
-export const CHUNK_BLOCK_BYTES: number = 64 * 1024
 export const STREAMS_PREFIX = 'streams/'
 
 const MAGIC = 'MRCK'
-const VERSION = 1
-const HEADER_BYTES = 64
+const VERSION = 2
 const CRC_BYTES = 4
-const STORED_BLOCK_BYTES = CHUNK_BLOCK_BYTES + CRC_BYTES
 /** The most containers that a store can have. */
 const CONTAINERS_MAX = 4096
 
 const CHUNK_NAME = /^streams\/[^/]+\/[^/]+\/\d{10}-\d{10}-(\d{16})\/(\d{16})-(\d{16})-(\d{10})(-c)?$/
 
 /** The part of a chunk that is in its name. */
-export type NamedChunk = Omit<Chunk, 'isCut'>
+export type NamedChunk = Omit<Chunk, 'isCut' | 'bytes'>
 
 export function streamPrefix(scope: string, stream: string): string {
   return `${STREAMS_PREFIX}${[scope, stream].map((name) => name.replace(/^\./, '%2E')).join('/')}/`
@@ -44,16 +52,6 @@ export function parseChunkName(name: string): (NamedChunk & { container: number;
   const [segment, from, to, term] = match.slice(1, 5).map(Number) as [number, number, number, number]
   const [container, id] = [segment % CONTAINERS_MAX, Math.floor(segment / CONTAINERS_MAX)]
   return { container, id, from, to, term, continues: match[5] !== undefined }
-}
-
-/** The size of a chunk's object. */
-export function storedBytesOf({ from, to }: ByteRange): number {
-  return HEADER_BYTES + to - from + CRC_BYTES * Math.ceil((to - from) / CHUNK_BLOCK_BYTES)
-}
-
-/** Where the block that starts at this offset of the segment lies in the object. */
-export function positionOfBlock(chunk: ByteRange, offset: number): number {
-  return HEADER_BYTES + ((offset - chunk.from) / CHUNK_BLOCK_BYTES) * STORED_BLOCK_BYTES
 }
 
 function prefixOfSegment(name: string, id: number): string {
@@ -106,15 +104,21 @@ export class ChunkFormat {
     return `${this.prefix}${padded(from, 16)}-${padded(to, 16)}-${padded(term, 10)}${continues ? '-c' : ''}`
   }
 
-  /** Returns the object with its header. Fill each block, then call `seal` for it. */
-  allocate(chunk: NamedChunk, about: { eventsBefore: number; firstMs: number; lastMs: number }): Buffer {
-    const object = Buffer.allocUnsafeSlow(storedBytesOf(chunk))
+  /** Resolves with the chunk's object. `fill` must write all of the chunk's bytes into `content`. */
+  async encode(
+    zstd: Zstd,
+    chunk: NamedChunk,
+    about: { eventsBefore: number; firstMs: number; lastMs: number },
+    fill: (content: Buffer) => unknown,
+  ): Promise<Buffer> {
+    const object = Buffer.allocUnsafeSlow(objectBytesMaxOf(chunk))
     object.set(this.#headerStart(chunk))
     object.writeBigUInt64BE(BigInt(Math.round(about.eventsBefore)), 40)
     object.writeUIntBE(Math.floor(about.firstMs), 48, 6)
     object.writeUIntBE(Math.ceil(about.lastMs), 54, 6)
     object.writeUInt32BE(crc32(object.subarray(0, HEADER_BYTES - CRC_BYTES)), HEADER_BYTES - CRC_BYTES)
-    return object
+    await fill(object.subarray(indexEndOf(chunk)))
+    return compressBlocks(zstd, crc32(this.#identity), chunk, object)
   }
 
   /** Whether the object begins with an intact header of this chunk. */
@@ -127,48 +131,41 @@ export class ChunkFormat {
     )
   }
 
-  /** Turns the intact object of a longer chunk with the same start into that of `chunk`, in place. */
-  shorten(longer: Buffer, chunk: NamedChunk): Buffer {
-    const object = longer.subarray(0, storedBytesOf(chunk))
-    object.set(this.#headerStart(chunk))
-    object.writeUInt32BE(crc32(object.subarray(0, HEADER_BYTES - CRC_BYTES)), HEADER_BYTES - CRC_BYTES)
-    this.seal(object, chunk, chunk.to - 1 - ((chunk.to - 1 - chunk.from) % CHUNK_BLOCK_BYTES))
-    return object
-  }
-
-  /** The part of an object that holds the block at this offset of the segment. */
-  blockOf(object: Buffer, chunk: ByteRange, offset: number): Buffer {
-    const position = positionOfBlock(chunk, offset)
-    return object.subarray(position, position + Math.min(CHUNK_BLOCK_BYTES, chunk.to - offset))
-  }
-
-  seal(object: Buffer, chunk: ByteRange, offset: number): void {
-    const block = this.blockOf(object, chunk, offset)
-    object.writeUInt32BE(this.#crcOf(block, offset), positionOfBlock(chunk, offset) + block.length)
-  }
-
-  /** The part of the object with the blocks of `range`, which starts at a block, and ends at one or with the chunk. */
-  storedRange(chunk: ByteRange, range: ByteRange): ByteRange {
-    return { from: positionOfBlock(chunk, range.from), to: storedBytesOf({ from: chunk.from, to: range.to }) }
+  /** Makes the object of `chunk` from that of a longer chunk with the same start. Undefined if that lacks a block of it. */
+  async shorten(
+    zstd: Zstd,
+    object: Buffer,
+    longer: NamedChunk,
+    chunk: NamedChunk,
+  ): Promise<Buffer | undefined> {
+    const blocks = await decompressBlocks(zstd, this.checkedBlocks(entriesOf(object, longer, chunk), object))
+    if (!blocks.every((block) => block !== undefined)) return undefined
+    const about = {
+      eventsBefore: Number(object.readBigUInt64BE(40)),
+      firstMs: object.readUIntBE(48, 6),
+      lastMs: object.readUIntBE(54, 6),
+    }
+    return this.encode(zstd, chunk, about, (content) => Buffer.concat(blocks).copy(content))
   }
 
   /**
-   * The blocks of `range`, given the bytes of its `storedRange`. A corrupt or missing block is undefined. The last stored
-   * block is short if a repair has put back an earlier version of the chunk.
+   * The blocks of these entries, given the bytes of the object from `position` on. A corrupt or missing block is undefined.
+   * The last intact block is short if a repair has put back an earlier version of the chunk.
    */
-  checkedBlocks(stored: Buffer, range: ByteRange): (Buffer | undefined)[] {
-    const blocks: (Buffer | undefined)[] = []
-    for (
-      let offset = range.from, at = 0;
-      offset < range.to;
-      offset += CHUNK_BLOCK_BYTES, at += STORED_BLOCK_BYTES
-    ) {
-      const end = Math.min(at + Math.min(CHUNK_BLOCK_BYTES, range.to - offset), stored.length - CRC_BYTES)
-      const block = stored.subarray(at, end)
-      const isIntact = end > at && stored.readUInt32BE(end) === this.#crcOf(block, offset)
-      blocks.push(isIntact ? block : undefined)
-    }
-    return blocks
+  checkedBlocks(
+    entries: readonly (BlockEntry | undefined)[],
+    bytes: Buffer,
+    position = 0,
+  ): (StoredBlock | undefined)[] {
+    const seed = crc32(this.#identity)
+    return entries.map((entry) => {
+      if (entry === undefined || entry.to > position + bytes.length) return undefined
+      const block = {
+        stored: bytes.subarray(entry.from - position, entry.to - position),
+        length: entry.length,
+      }
+      return crcOf(seed, entry.offset, block) === entry.crc ? block : undefined
+    })
   }
 
   /** The fields of the header that the name and the segment determine. */
@@ -181,12 +178,6 @@ export class ChunkFormat {
     start.writeBigUInt64BE(BigInt(from), 24)
     start.writeBigUInt64BE(BigInt(to), 32)
     return start
-  }
-
-  #crcOf(block: Buffer, offset: number): number {
-    const position = Buffer.allocUnsafe(8)
-    position.writeBigUInt64BE(BigInt(offset))
-    return crc32(block, crc32(position, crc32(this.#identity)))
   }
 }
 

@@ -2,21 +2,24 @@
  * Reads archived bytes in pieces of up to 4 MiB, with read-ahead. The pieces have their own cache, so that a reader of
  * history does not push the tail out of the block cache.
  */
+import { LruCache } from '../../base/collections/lru.ts'
 import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Clock } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
+import type { Zstd } from '../../base/zstd.ts'
 import type { LostRange } from '../../protocol/wire/coded-message.ts'
 import type { ArchivedPiece } from '../container/reader.ts'
 import { LogError } from '../log/durable-log.ts'
 import type { Segment } from '../state/segment.ts'
 import {
   CHUNK_BLOCK_BYTES,
-  type ChunkFormat,
-  historyOf,
-  type NamedChunk,
-  padded,
-  parseChunkName,
-} from './chunk-format.ts'
+  decompressBlocks,
+  entriesOf,
+  indexEndOf,
+  objectBytesMaxOf,
+  type StoredBlock,
+} from './chunk-blocks.ts'
+import { type ChunkFormat, historyOf, type NamedChunk, padded, parseChunkName } from './chunk-format.ts'
 import { lostRangeOf, readLoss } from './losses.ts'
 import type { Objects } from './objects.ts'
 
@@ -26,6 +29,8 @@ const PIECES_AHEAD = 2
 const REQUESTS_MAX = 32
 /** A segment counts as being read for one to two of these periods after a read. */
 const ACTIVE_MS = 5000
+/** The index of a full chunk has 4 KiB. */
+const INDEXES_MAX = 1024
 
 interface Entry extends ByteRange {
   readonly segment: Segment
@@ -34,6 +39,7 @@ interface Entry extends ByteRange {
 
 export interface PiecesOptions {
   readonly clock: Clock
+  readonly zstd: Zstd
   readonly objects: Objects
   readonly closing: AbortSignal
   /** For loaded pieces and for requests in flight, which get at most half. */
@@ -51,6 +57,8 @@ export class Pieces {
   readonly #unread = new Set<Entry>()
   readonly #read = new Set<Entry>()
   readonly #loading: ByteBudget
+  /** By the name of their chunk. */
+  readonly #indexes = new LruCache<string, Promise<Buffer | undefined>>(INDEXES_MAX)
   #bytes = 0
   #active = { atMs: 0, recent: new Set<Segment>(), earlier: 0 }
 
@@ -124,7 +132,7 @@ export class Pieces {
   }
 
   async #load(segment: Segment, format: ChunkFormat, named: NamedChunk, range: ByteRange): Promise<Loaded> {
-    const { objects, untilPresent, acceptsAll = false } = this.#options
+    const { objects, zstd, untilPresent, acceptsAll = false } = this.#options
     const path = format.nameOf(named)
     const isAccepted = async (): Promise<boolean> =>
       acceptsAll || (await readLoss(objects, path)) !== undefined
@@ -134,17 +142,47 @@ export class Pieces {
       const end =
         range.to + ((CHUNK_BLOCK_BYTES - ((range.to - range.from) % CHUNK_BLOCK_BYTES)) % CHUNK_BLOCK_BYTES)
       const whole = { from: range.from, to: Math.min(end, chunk.to) }
-      const stored = await objects.read(name, format.storedRange(chunk, whole))
+      const stored = await this.#download(format, chunk, whole)
       if (stored !== undefined) {
-        const blocks = format.checkedBlocks(stored, whole)
-        const intactBytes = blocks.reduce((sum, block) => sum + (block?.length ?? 0), 0)
-        return { name, blocks, isAccepted: intactBytes < whole.to - whole.from && (await isAccepted()) }
+        const blocks = await decompressBlocks(zstd, stored)
+        return { name, blocks, isAccepted: !covers(blocks, whole) && (await isAccepted()) }
       }
       await untilPresent()
       chunk = await findSubstitute(objects, format, named)
     }
     const lost = (await isAccepted()) ? lostRangeOf(segment, named) : undefined
     throw chunkError(path, `is missing from ${objects.store.url}`, lost)
+  }
+
+  /** Undefined if the object is missing. */
+  async #download(
+    format: ChunkFormat,
+    chunk: NamedChunk,
+    range: ByteRange,
+  ): Promise<(StoredBlock | undefined)[] | undefined> {
+    const { objects } = this.#options
+    const name = format.nameOf(chunk)
+    if (range.from === chunk.from && range.to === chunk.to) {
+      const object = await objects.read(name, { from: 0, to: objectBytesMaxOf(chunk) })
+      return object && format.checkedBlocks(entriesOf(object, chunk), object)
+    }
+    const readBlocks = async (
+      index: Buffer | undefined,
+    ): Promise<(StoredBlock | undefined)[] | undefined> => {
+      if (index === undefined) return undefined
+      const entries = entriesOf(index, chunk, range)
+      const from = Math.min(...entries.map((entry) => entry?.from ?? Infinity))
+      const to = Math.max(...entries.map((entry) => entry?.to ?? 0))
+      const bytes = from < to ? await objects.read(name, { from, to }) : Buffer.alloc(0)
+      return bytes && format.checkedBlocks(entries, bytes, from)
+    }
+    // A repair may have replaced the object, so only a fresh index proves damage.
+    const cached = this.#indexes.get(name)
+    const blocks = cached && (await cached.then(readBlocks, () => undefined))
+    if (blocks !== undefined && covers(blocks, range)) return blocks
+    const index = objects.read(name, { from: 0, to: indexEndOf(chunk) })
+    this.#indexes.set(name, index)
+    return readBlocks(await index)
   }
 
   #shrink(): void {
@@ -196,6 +234,26 @@ interface Loaded {
   readonly blocks: readonly (Buffer | undefined)[]
   /** Whether the loss of its corrupt blocks is accepted. */
   readonly isAccepted: boolean
+}
+
+function covers(
+  blocks: readonly ({ readonly length: number } | undefined)[],
+  { from, to }: ByteRange,
+): boolean {
+  return blocks.reduce((sum, block) => sum + (block?.length ?? 0), 0) === to - from
+}
+
+/**
+ * Whether a chunk's object exists and is not cut short. A size other than the recorded one does not prove that it is: a repair
+ * may have rebuilt the object with another version of zstd.
+ */
+export async function isComplete(objects: Objects, name: string): Promise<boolean> {
+  const chunk = parseChunkName(name)!
+  const index = await objects.read(name, { from: 0, to: indexEndOf(chunk) })
+  const entries = index === undefined ? [] : entriesOf(index, chunk)
+  if (!covers(entries, chunk)) return false
+  const { to } = entries.at(-1)!
+  return (await objects.read(name, { from: to - 1, to }))?.length === 1
 }
 
 function chunkError(path: string, problem: string, lost: LostRange | undefined): LogError {

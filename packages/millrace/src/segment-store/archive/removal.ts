@@ -13,13 +13,7 @@ import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Container } from '../container/container.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
-import {
-  type NamedChunk,
-  parseChunkName,
-  prefixOfChunk,
-  STREAMS_PREFIX,
-  storedBytesOf,
-} from './chunk-format.ts'
+import { type NamedChunk, parseChunkName, prefixOfChunk, STREAMS_PREFIX } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
 import type { Claim } from './ownership.ts'
 import { canSubstitute } from './pieces.ts'
@@ -131,7 +125,7 @@ export class Removal {
       const segment = container.byId(chunk.id)
       const named = segment?.chunks?.find(chunk.from)
       if (named !== undefined && isSame(chunk, named)) {
-        if (bytes === storedBytesOf(chunk)) missing.delete(keyOf(container, chunk.id, named))
+        if (bytes === named.bytes) missing.delete(keyOf(container, chunk.id, named))
         return void (present = { segment: segment!, from: named.from })
       }
       // After a restore, it may hold the bytes of a named chunk that is gone.

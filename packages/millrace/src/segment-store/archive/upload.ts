@@ -1,9 +1,13 @@
 /** Cuts the next chunk of a segment, and fills it. */
+import type { Zstd } from '../../base/zstd.ts'
 import type { Container } from '../container/container.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
 import { eventsBefore } from '../state/segment-index.ts'
-import { CHUNK_BLOCK_BYTES, type ChunkFormat, historyOf } from './chunk-format.ts'
+import { type ChunkFormat, historyOf } from './chunk-format.ts'
+
+/** A chunk whose object is not built yet. */
+export type PlannedChunk = Omit<Chunk, 'bytes'>
 
 /** The offset from which a segment's bytes are not archived yet. */
 export function archivedTo({ chunks, startOffset }: Segment): number {
@@ -24,7 +28,7 @@ export function rewritableBytes({ chunks, startOffset }: Segment, chunkBytes: nu
 export function nextChunk(
   segment: Segment,
   { term, chunkBytes, mayRewrite }: { term: number; chunkBytes: number; mayRewrite: boolean },
-): Chunk {
+): PlannedChunk {
   const { startOffset, durableLength, sparseIndex } = segment
   const last = segment.chunks?.last
   const start = archivedTo(segment)
@@ -46,29 +50,20 @@ export function nextChunk(
 
 /** Returns the chunk's object. Rejects with `LogError` if its bytes are corrupt, or are truncated meanwhile. */
 export async function fillChunk(
+  zstd: Zstd,
   container: Container,
   segment: Segment,
-  chunk: Chunk,
+  chunk: PlannedChunk,
   format: ChunkFormat,
 ): Promise<Buffer> {
   const { sparseIndex, lastModifiedMs } = segment
   const { time } = container
-  const object = format.allocate(chunk, {
+  const about = {
     eventsBefore: eventsBefore(segment, chunk.from),
     firstMs: time.toWall(sparseIndex.at(chunk.from)?.fromMs ?? 0),
     lastMs: time.toWall(sparseIndex.at(chunk.to - 1)?.untilMs ?? lastModifiedMs),
-  })
-  const filled = new Uint32Array(Math.ceil((chunk.to - chunk.from) / CHUNK_BLOCK_BYTES))
-  await container.gather(segment, chunk, (bytes, offset) => {
-    for (let done = 0; done < bytes.length; ) {
-      const nth = Math.floor((offset + done - chunk.from) / CHUNK_BLOCK_BYTES)
-      const start = chunk.from + nth * CHUNK_BLOCK_BYTES
-      const block = format.blockOf(object, chunk, start)
-      const count = bytes.copy(block, offset + done - start, done)
-      filled[nth]! += count
-      if (filled[nth] === block.length) format.seal(object, chunk, start)
-      done += count
-    }
-  })
-  return object
+  }
+  return format.encode(zstd, chunk, about, (content) =>
+    container.gather(segment, chunk, (bytes, offset) => content.set(bytes, offset - chunk.from)),
+  )
 }

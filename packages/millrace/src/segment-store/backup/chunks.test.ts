@@ -1,8 +1,9 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { blockingZstd } from '../../base/zstd.ts'
 import { play } from '../../testing/stores/archived-store.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { CHUNK_BLOCK_BYTES, ChunkFormat } from '../archive/chunk-format.ts'
+import { ChunkFormat } from '../archive/chunk-format.ts'
 import { lostName } from '../archive/losses.ts'
 import { Objects } from '../archive/objects.ts'
 import { copyChunks } from './chunks.ts'
@@ -11,17 +12,14 @@ const STORE = '0123456789abcdef'
 const prefix = 'streams/shop/orders/0000000000-0000000000-0000000000004097/'
 const FORMAT = new ChunkFormat(STORE, 1, { id: 1, prefix, hasEnvelopes: true })
 
-function chunkOf(from: number, to: number): { name: string; bytes: number; object: Buffer } {
+async function chunkOf(from: number, to: number): Promise<{ name: string; bytes: number; object: Buffer }> {
   const chunk = { from, to, term: 1, continues: false }
-  const object = FORMAT.allocate(chunk, { eventsBefore: 0, firstMs: 0, lastMs: 0 })
-  for (let offset = from; offset < to; offset += CHUNK_BLOCK_BYTES) {
-    FORMAT.blockOf(object, chunk, offset).fill(`${offset}`)
-    FORMAT.seal(object, chunk, offset)
-  }
+  const about = { eventsBefore: 1, firstMs: 2, lastMs: 3 }
+  const object = await FORMAT.encode(blockingZstd, chunk, about, (content) => content.fill(`${from}`))
   return { name: FORMAT.nameOf(chunk), bytes: object.length, object }
 }
 
-const [FIRST, SECOND] = [chunkOf(0, 100_000), chunkOf(100_000, 170_000)]
+const [FIRST, SECOND] = [await chunkOf(0, 100_000), await chunkOf(100_000, 170_000)]
 
 async function setUp(world: World) {
   const { host } = world.node('tool')
@@ -78,7 +76,7 @@ test('backup: an accepted loss is copied, until the chunk is put back', () =>
 test('backup: a chunk that was written again with later bytes is copied without them', () =>
   play(async (world) => {
     const { from, to, copy } = await setUp(world)
-    const longer = chunkOf(100_000, 300_000)
+    const longer = await chunkOf(100_000, 300_000)
     from.delete(SECOND.name)
     from.set(longer.name, longer.object)
     await copy()

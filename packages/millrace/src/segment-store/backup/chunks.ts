@@ -3,14 +3,9 @@ import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import type { Host } from '../../base/host.ts'
 import type { OnProgress } from '../../base/progress.ts'
-import {
-  CHUNK_BLOCK_BYTES,
-  ChunkFormat,
-  padded,
-  parseChunkName,
-  STREAMS_PREFIX,
-  storedBytesOf,
-} from '../archive/chunk-format.ts'
+import { blockingZstd } from '../../base/zstd.ts'
+import { CHUNK_BLOCK_BYTES, entriesOf, objectBytesMaxOf } from '../archive/chunk-blocks.ts'
+import { ChunkFormat, padded, parseChunkName, STREAMS_PREFIX } from '../archive/chunk-format.ts'
 import { listLosses, lostName, readLoss } from '../archive/losses.ts'
 import { type Objects, openObjects } from '../archive/objects.ts'
 import { canSubstitute, findSubstitute } from '../archive/pieces.ts'
@@ -70,8 +65,7 @@ export function chunksOf(segments: Iterable<Pick<StoredSegment, 'container' | 's
   for (const { container, segment } of segments) {
     if (segment.chunks === undefined) continue
     const format = new ChunkFormat('', container, segment)
-    for (const chunk of segment.chunks)
-      chunks.push({ name: format.nameOf(chunk), bytes: storedBytesOf(chunk) })
+    for (const chunk of segment.chunks) chunks.push({ name: format.nameOf(chunk), bytes: chunk.bytes })
   }
   return chunks
 }
@@ -103,7 +97,7 @@ export async function copyChunks(
       signal?.throwIfAborted()
       failed.signal.throwIfAborted()
       const written = await copyChunk(options, name, {
-        hasObject: sizes.has(name),
+        bytes: sizes.get(name),
         hasLoss: losses.has(name),
       })
       copiedBytes += written
@@ -124,11 +118,11 @@ export function faultOfChunk(store: string, name: string, object: Buffer | undef
   if (object === undefined) return 'is missing'
   const chunk = parseChunkName(name)!
   const format = ChunkFormat.ofObject(store, name, object)
-  if (object.length !== storedBytesOf(chunk))
-    return `is corrupt: it has ${object.length} bytes instead of ${storedBytesOf(chunk)}`
   if (!format.hasHeader(object, chunk)) return 'is corrupt: its header is invalid, or that of another chunk'
-  const blocks = format.checkedBlocks(object.subarray(format.storedRange(chunk, chunk).from), chunk)
-  const nth = blocks.indexOf(undefined)
+  const entries = entriesOf(object, chunk)
+  const bytes = entries.at(-1)?.to ?? object.length
+  if (object.length !== bytes) return `is corrupt: it has ${object.length} bytes instead of ${bytes}`
+  const nth = format.checkedBlocks(entries, object).indexOf(undefined)
   if (nth < 0) return undefined
   return `is corrupt: the block at offset ${chunk.from + nth * CHUNK_BLOCK_BYTES} fails its checksum`
 }
@@ -144,7 +138,7 @@ async function copyChunk(
     remedy = "Run 'millrace repair' to see what can be done",
   }: CopyChunksOptions,
   name: string,
-  target: { hasObject: boolean; hasLoss: boolean },
+  target: { bytes: number | undefined; hasLoss: boolean },
 ): Promise<number> {
   const object = (await from.read(name)) ?? (await readSubstitute(from, store, name))
   const fault = faultOfChunk(store, name, object)
@@ -155,10 +149,11 @@ async function copyChunk(
       if (onCorruption === undefined) throw error
       onCorruption(error)
     } else if (!target.hasLoss) await to.create(lostName(name), [loss], signal)
-    if (target.hasObject) return 0
+    if (target.bytes !== undefined) return 0
   }
-  if (object === undefined) return 0
-  if (target.hasObject) await to.remove(name)
+  // A rebuilt object can have another size than the state has recorded.
+  if (object === undefined || (object.length === target.bytes && !target.hasLoss)) return 0
+  if (target.bytes !== undefined) await to.remove(name)
   await to.create(name, [object], signal)
   if (fault === undefined && target.hasLoss) await to.remove(lostName(name))
   return object.length
@@ -172,7 +167,7 @@ async function readSubstitute(from: Objects, store: string, name: string): Promi
   if (longer === undefined) return undefined
   const object = await from.read(format.nameOf(longer))
   if (faultOfChunk(store, format.nameOf(longer), object) !== undefined) return undefined
-  return ChunkFormat.ofObject(store, name, object).shorten(object!, named)
+  return ChunkFormat.ofObject(store, name, object).shorten(blockingZstd, object!, longer, named)
 }
 
 function bytesOf(chunks: readonly NamedChunk[]): number {
@@ -201,7 +196,7 @@ export async function putBackChunks(
 ): Promise<string[]> {
   const done: string[] = []
   const memory = new ByteBudget({ bytesMax: IN_FLIGHT_BYTES_MAX })
-  const chunks = names.map((name) => ({ name, bytes: storedBytesOf(parseChunkName(name)!) }))
+  const chunks = names.map((name) => ({ name, bytes: objectBytesMaxOf(parseChunkName(name)!) }))
   const totalBytes = bytesOf(chunks)
   let doneBytes = 0
   await inParallel(chunks, IN_FLIGHT_MAX, async ({ name, bytes }) => {
@@ -249,8 +244,7 @@ async function putBackEarlier(
     if (present?.equals(object!)) return true
     // Readers use a longer chunk only while the named one is missing.
     if (present === undefined && (await findSubstitute(to, format, named)) !== undefined) return false
-    const blocks =
-      present && format.checkedBlocks(present.subarray(format.storedRange(named, named).from), named)
+    const blocks = present && format.checkedBlocks(entriesOf(present, named), present)
     const bytes = parseChunkName(version)!.to - named.from
     if (blocks?.some((block, nth) => block && nth * CHUNK_BLOCK_BYTES + block.length > bytes)) return false
     await to.remove(name)

@@ -58,10 +58,14 @@ test('checkpoint: tolerates an event count forged by a client', () => {
 })
 
 test('checkpoint: restores chunks and the evicted offset, as does a replay of their operations', () => {
-  const chunk = { from: 0, to: 15, term: 2 ** 31, continues: false, isCut: true }
+  const chunk = { from: 0, to: 15, term: 2 ** 31, continues: false, isCut: true, bytes: 95 }
   const operations: readonly Operation[] = [
     { kind: 'archived', segment: 1, chunk },
-    { kind: 'archived', segment: 1, chunk: { from: 15, to: 30, term: 1, continues: true, isCut: false } },
+    {
+      kind: 'archived',
+      segment: 1,
+      chunk: { from: 15, to: 30, term: 1, continues: true, isCut: false, bytes: 99 },
+    },
     { kind: 'evict', segment: 1, offset: 20 },
     { kind: 'truncate', segment: 1, offset: 10 },
   ]
@@ -143,7 +147,7 @@ test('checkpoint: is a snapshot as of its first piece', () => {
       const last = streams.at(-1)!
       arrive(last, 1)
       if (key % 20 !== 0) continue
-      const chunk = { from: key, to: key + 20, term: 1, continues: false, isCut: false }
+      const chunk = { from: key, to: key + 20, term: 1, continues: false, isCut: false, bytes: 99 }
       state.apply({ kind: 'archived', segment: streams[0]!, chunk }, effects)
       state.apply({ kind: 'evict', segment: streams[0]!, offset: chunk.to }, effects)
       const merge = { copied: false, target: streams[1]!, source: last, nowMs: 0, values: [] }

@@ -3,7 +3,8 @@ import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import type { ByteRange } from '../../base/object-store.ts'
 import type { OnProgress } from '../../base/progress.ts'
-import { CHUNK_BLOCK_BYTES, ChunkFormat, parseChunkName, STREAMS_PREFIX } from '../archive/chunk-format.ts'
+import { CHUNK_BLOCK_BYTES, entriesOf, type StoredBlock } from '../archive/chunk-blocks.ts'
+import { ChunkFormat, parseChunkName, STREAMS_PREFIX } from '../archive/chunk-format.ts'
 import { listLosses, readLoss } from '../archive/losses.ts'
 import type { Objects } from '../archive/objects.ts'
 import { findSubstitute } from '../archive/pieces.ts'
@@ -68,7 +69,7 @@ export async function checkChunks(
 export async function loadChunk(
   { objects, store }: ChunkStore,
   name: string,
-): Promise<{ blocks: () => (Buffer | undefined)[]; fault?: ChunkFault }> {
+): Promise<{ blocks: () => (StoredBlock | undefined)[]; fault?: ChunkFault }> {
   const format = ChunkFormat.ofObject(store, name)
   let object = name
   let content = await objects.read(name)
@@ -79,8 +80,8 @@ export async function loadChunk(
     content = await objects.read((object = format.nameOf(longer)))
   }
   const chunk = parseChunkName(object)!
-  const stored = (content ?? Buffer.alloc(0)).subarray(format.storedRange(chunk, chunk).from)
-  const blocks = (): (Buffer | undefined)[] => format.checkedBlocks(stored, chunk)
+  const stored = content ?? Buffer.alloc(0)
+  const blocks = (): (StoredBlock | undefined)[] => format.checkedBlocks(entriesOf(stored, chunk), stored)
   const what = faultOfChunk(store, object, content)
   if (what === undefined) return { blocks }
   const ranges: { from: number; to: number }[] = []

@@ -1,8 +1,10 @@
 /** Reads and checks the chunks that a snapshot names. It sends only reads and listings. */
 import type { Host } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
+import { blockingZstd } from '../../base/zstd.ts'
 import { type ArchiveFile, readArchiveFile } from '../archive/archive-file.ts'
-import { CHUNK_BLOCK_BYTES, ChunkFormat, type NamedChunk, parseChunkName } from '../archive/chunk-format.ts'
+import { CHUNK_BLOCK_BYTES, decompressBlocks } from '../archive/chunk-blocks.ts'
+import { ChunkFormat, type NamedChunk, parseChunkName } from '../archive/chunk-format.ts'
 import { type Objects, openObjects } from '../archive/objects.ts'
 import { checkIdentity } from '../archive/ownership.ts'
 import { chunksOf } from '../backup/chunks.ts'
@@ -92,14 +94,16 @@ export class ChunkReader {
       const name = new ChunkFormat(store, stored.container, stored.segment).nameOf(chunk)
       const loaded = await loadChunk({ objects: this.#objects, store }, name)
       const [blocks, problem] = [
-        loaded.blocks(),
+        await decompressBlocks(blockingZstd, loaded.blocks()),
         loaded.fault && (await this.#problemOf(stored, loaded.fault)),
       ]
       for (const to = Math.min(chunk.to, localFrom); at < to; ) {
         const start = (at - chunk.from) % CHUNK_BLOCK_BYTES
         const bytes = blocks[(at - chunk.from - start) / CHUNK_BLOCK_BYTES]?.subarray(start, start + to - at)
         if (bytes === undefined || bytes.length === 0)
-          throw new LogError('damaged', problem!.message, { path: problem!.path })
+          throw new LogError('damaged', problem?.message ?? `${name} is corrupt at offset ${at}`, {
+            path: problem?.path ?? name,
+          })
         yield bytes
         at += bytes.length
       }

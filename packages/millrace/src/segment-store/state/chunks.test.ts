@@ -5,7 +5,7 @@ import { type Chunk, Chunks } from './chunks.ts'
 /** `(` and `)` mark an end that may lie inside an event. */
 function parse(text: string): Chunk {
   const [from, to] = text.match(/\d+/g)!.map(Number) as [number, number]
-  return { from, to, term: 7, continues: text.startsWith('('), isCut: text.endsWith(')') }
+  return { from, to, term: 7, bytes: 99, continues: text.startsWith('('), isCut: text.endsWith(')') }
 }
 
 function chunksOf(...texts: string[]): Chunks {

@@ -10,18 +10,20 @@ export interface Chunk {
   readonly continues: boolean
   /** It may end inside an event. The next chunk then `continues`. */
   readonly isCut: boolean
+  /** The size of its object when it was uploaded. */
+  readonly bytes: number
 }
 
-/** A TiB has 65,000 chunks, so each is three plain numbers: `from`, `to`, and its tag. */
-export const CHUNK_NUMBERS = 3
+/** A TiB has 65,000 chunks, so each is four plain numbers: `from`, `to`, its tag, and `bytes`. */
+export const CHUNK_NUMBERS = 4
 
 /** The term and both flags in one number. */
 export function tagOf({ term, continues, isCut }: Chunk): number {
   return 4 * term + (isCut ? 2 : 0) + (continues ? 1 : 0)
 }
 
-export function chunkOf(from: number, to: number, tag: number): Chunk {
-  return { from, to, term: Math.floor(tag / 4), isCut: tag % 4 >= 2, continues: tag % 2 === 1 }
+export function chunkOf(from: number, to: number, tag: number, bytes: number): Chunk {
+  return { from, to, term: Math.floor(tag / 4), isCut: tag % 4 >= 2, continues: tag % 2 === 1, bytes }
 }
 
 /** Ascending, and never empty in a segment. There is a gap only where the bytes are truncated. */
@@ -61,7 +63,11 @@ export class Chunks implements Iterable<Chunk> {
     const replaced = this.#remove(first, this.#firstEndingAfter(chunk.to))
     const head = (replaced[0]?.from ?? chunk.from) < chunk.from ? replaced.shift() : undefined
     const added = head === undefined ? [chunk] : [{ ...head, to: chunk.from, isCut: false }, chunk]
-    this.numbers.splice(first * CHUNK_NUMBERS, 0, ...added.flatMap((one) => [one.from, one.to, tagOf(one)]))
+    this.numbers.splice(
+      first * CHUNK_NUMBERS,
+      0,
+      ...added.flatMap((one) => [one.from, one.to, tagOf(one), one.bytes]),
+    )
     return replaced
   }
 
@@ -85,6 +91,6 @@ export class Chunks implements Iterable<Chunk> {
     const at = index * CHUNK_NUMBERS
     return at < 0 || at >= numbers.length
       ? undefined
-      : chunkOf(numbers[at]!, numbers[at + 1]!, numbers[at + 2]!)
+      : chunkOf(numbers[at]!, numbers[at + 1]!, numbers[at + 2]!, numbers[at + 3]!)
   }
 }

@@ -191,7 +191,8 @@ export function writeOperation(to: BinaryWriter, operation: Operation): void {
       to.integer(operation.segment)
       to.integer(operation.chunk.from)
       to.integer(operation.chunk.to)
-      return to.integer(tagOf(operation.chunk))
+      to.integer(tagOf(operation.chunk))
+      return to.integer(operation.chunk.bytes)
     case 'truncate':
     case 'evict':
       to.integer(operation.segment)
@@ -266,7 +267,7 @@ export function readOperation(from: BinaryReader): Operation {
       return {
         kind: 'archived',
         segment: from.integer(),
-        chunk: chunkOf(from.integer(), from.integer(), from.integer()),
+        chunk: chunkOf(from.integer(), from.integer(), from.integer(), from.integer()),
       }
     case CODES.evict:
       return { kind: 'evict', segment: from.integer(), offset: from.integer() }

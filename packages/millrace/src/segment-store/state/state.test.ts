@@ -233,7 +233,11 @@ test('state: each byte is released once, when it is truncated or its segment is 
 })
 
 function archived(segment: Segment, [from, to]: [number, number], rest: Partial<Chunk> = {}): Request {
-  return { kind: 'archived', segment, chunk: { from, to, term: 1, continues: false, isCut: false, ...rest } }
+  return {
+    kind: 'archived',
+    segment,
+    chunk: { from, to, term: 1, continues: false, isCut: false, bytes: 99, ...rest },
+  }
 }
 
 test('state: only archived bytes are evicted, and each byte and each chunk is released once', () => {

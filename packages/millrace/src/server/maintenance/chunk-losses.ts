@@ -2,6 +2,7 @@
 import type { Host } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
 import type { OnProgress } from '../../base/progress.ts'
+import { blockingZstd } from '../../base/zstd.ts'
 import { CutView } from '../../cluster/inspection/view.ts'
 import { type HeldCut, takeCut } from '../../cluster/maintenance/cut.ts'
 import { openStorage, type StorageOptions } from '../../cluster/maintenance/storage.ts'
@@ -11,7 +12,7 @@ import { type LostOffsets, offsetsLostAt } from '../../kafka/loss/cost.ts'
 import { acceptedLoss, type ReadBytes } from '../../kafka/loss/holes.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { owningStreamOf, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
-import { CHUNK_BLOCK_BYTES, ChunkFormat, parseChunkName } from '../../segment-store/archive/chunk-format.ts'
+import { ChunkFormat, parseChunkName } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
 import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
 import { checkIdentity } from '../../segment-store/archive/ownership.ts'
@@ -188,11 +189,8 @@ export async function rebuildChunks(
       if (bytes === undefined) continue
       // Only a running container can convert its times, so these bounds are wide.
       const times = { firstMs: 0, lastMs: host.clock.now() }
-      const object = format.allocate(chunk, { ...times, eventsBefore: eventsBefore(segment, chunk.from) })
-      for (let at = chunk.from; at < chunk.to; at += CHUNK_BLOCK_BYTES) {
-        bytes.copy(format.blockOf(object, chunk, at), 0, at - chunk.from)
-        format.seal(object, chunk, at)
-      }
+      const about = { ...times, eventsBefore: eventsBefore(segment, chunk.from) }
+      const object = await format.encode(blockingZstd, chunk, about, (content) => content.set(bytes))
       await objects.remove(name)
       await objects.create(name, [object])
       await objects.remove(lostName(name))
@@ -240,6 +238,7 @@ function readerOf(owner: ChunkOwner, stored: StoredSegment, format: ChunkFormat)
   const { segment } = stored
   const pieces = new Pieces({
     clock: host.clock,
+    zstd: blockingZstd,
     objects,
     closing: objects.wait.signal,
     bytesMax: CACHE_BYTES,

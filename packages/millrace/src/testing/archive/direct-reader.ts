@@ -1,6 +1,6 @@
 /** Reads an archive as docs/formats/chunks.md describes it. It shares no code with the store. */
 import { ok, strictEqual } from 'node:assert/strict'
-import { crc32 } from 'node:zlib'
+import { crc32, zstdDecompressSync } from 'node:zlib'
 
 const NAME = /^streams\/([^/]+\/[^/]+)\/(\d{10})-(\d{10})-(\d{16})\/(\d{16})-(\d{16})-\d{10}(-c)?$/
 const BLOCK_BYTES = 65_536
@@ -50,22 +50,20 @@ export function decodeChunk(name: string, object: Buffer): DirectChunk {
       long(24),
       long(32),
     ].join(),
-    ['MRCK', 1, Number(continues), id, from, to].join(),
+    ['MRCK', 2, Number(continues), id, from, to].join(),
   )
   strictEqual(object.readUInt32BE(60), crc32(object.subarray(0, 60)), `The header of ${name} is corrupt`)
   const blocks: Buffer[] = []
-  let position = 64
+  let position = 64 + 16 * Math.ceil((to - from) / BLOCK_BYTES)
   for (let offset = from; offset < to; offset += BLOCK_BYTES) {
-    const block = object.subarray(position, position + Math.min(BLOCK_BYTES, to - offset))
-    const salt = Buffer.from(object.subarray(8, 32))
+    const entry = object.subarray(64 + 16 * blocks.length)
+    strictEqual(entry.readUInt32BE(0), position)
+    const stored = object.subarray(position, (position += entry.readUInt32BE(4)))
+    const salt = Buffer.concat([object.subarray(8, 32), entry.subarray(8, 12)])
     salt.writeBigUInt64BE(BigInt(offset), 16)
-    position += block.length + 4
-    strictEqual(
-      object.readUInt32BE(position - 4),
-      crc32(block, crc32(salt)),
-      `${name} is corrupt at ${offset}`,
-    )
-    blocks.push(block)
+    strictEqual(entry.readUInt32BE(12), crc32(stored, crc32(salt)), `${name} is corrupt at ${offset}`)
+    blocks.push(stored.length < entry.readUInt32BE(8) ? zstdDecompressSync(stored) : stored)
+    strictEqual(blocks.at(-1)!.length, Math.min(BLOCK_BYTES, to - offset))
   }
   strictEqual(object.length, position, `${name} is too long`)
   return {
@@ -76,6 +74,11 @@ export function decodeChunk(name: string, object: Buffer): DirectChunk {
     continues,
     bytes: Buffer.concat(blocks),
   }
+}
+
+/** Where a chunk's object stores the block with this number, counted from 0. */
+export function positionOfBlock(object: Buffer, block: number): number {
+  return object.readUInt32BE(64 + 16 * block)
 }
 
 /** Joins the chunks of one segment. Each run begins at an event. */

@@ -1,5 +1,7 @@
 import { assert } from '../../base/assert.ts'
 import type { Host } from '../../base/host.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
+import { blockingZstd, type ZstdBatch } from '../../base/zstd.ts'
 import { SimProcess, SimClock, START_MS, Timeline } from './sim-clock.ts'
 import { SimDisk } from './sim-disk.ts'
 import { SimNetwork } from './sim-network.ts'
@@ -206,6 +208,7 @@ export class SimNode {
       random: processRandom.fork('host'),
       processes: processTable.attach(process, () => timeline.nowUs / 1000),
       whileLoading: <T>(loading: Promise<T>) => timeline.holdFor(process, loading),
+      zstd: (batch: ZstdBatch) => nextLoopIteration(clock).then(() => blockingZstd(batch)),
       objectStores: simObjectStores(this.#options.bucket, clock),
     }
     return { process, clock, host }

@@ -1,5 +1,7 @@
 package io.millrace.hadoop;
 
+import io.airlift.compress.MalformedInputException;
+import io.airlift.compress.zstd.ZstdDecompressor;
 import java.io.Closeable;
 import java.io.EOFException;
 import java.io.IOException;
@@ -12,22 +14,28 @@ import org.apache.hadoop.io.IOUtils;
 /** An open chunk. It returns only bytes whose checksum is right. See docs/formats/chunks.md. */
 final class ChunkFile implements Closeable {
   private static final int MAGIC = 0x4d52434b; // MRCK
-  private static final int VERSION = 1;
+  private static final int VERSION = 2;
   private static final int ENVELOPES = 2;
   private static final int HEADER_BYTES = 64;
   private static final int BLOCK_BYTES = 65_536;
   private static final int CRC_BYTES = 4;
+  private static final int ENTRY_BYTES = 16;
 
   final Chunk chunk;
   private final FSDataInputStream in;
   private final ByteBuffer header = ByteBuffer.allocate(HEADER_BYTES);
-  private final ByteBuffer block = ByteBuffer.allocate(BLOCK_BYTES + CRC_BYTES);
+  private final ByteBuffer index;
+  private final ByteBuffer stored = ByteBuffer.allocate(BLOCK_BYTES);
+  private final byte[] decompressed = new byte[BLOCK_BYTES];
+  private final ZstdDecompressor zstd = new ZstdDecompressor();
 
   ChunkFile(FileSystem fs, Chunk chunk) throws IOException {
     this.chunk = chunk;
     in = fs.open(chunk.path);
     try {
       readHeader();
+      index = ByteBuffer.allocate(ENTRY_BYTES * (int) ((chunk.to - chunk.from + BLOCK_BYTES - 1) / BLOCK_BYTES));
+      read(HEADER_BYTES, index, index.capacity());
     } catch (IOException error) {
       IOUtils.closeStream(in);
       throw error;
@@ -51,16 +59,33 @@ final class ChunkFile implements Closeable {
 
   /** Returns the bytes from an offset of the segment to the end of its block. They are valid until the next call. */
   ByteBuffer readBlock(long offset) throws IOException {
-    long index = (offset - chunk.from) / BLOCK_BYTES;
-    long start = chunk.from + index * BLOCK_BYTES;
+    int number = (int) ((offset - chunk.from) / BLOCK_BYTES);
+    long start = chunk.from + (long) number * BLOCK_BYTES;
     int length = (int) Math.min(BLOCK_BYTES, chunk.to - start);
-    read(HEADER_BYTES + index * (BLOCK_BYTES + CRC_BYTES), block, length + CRC_BYTES);
+    int entry = number * ENTRY_BYTES;
+    int position = index.getInt(entry);
+    int storedLength = index.getInt(entry + 4);
+    boolean isPossible = position > 0 && position <= HEADER_BYTES + index.capacity() + start - chunk.from
+        && storedLength > 0 && storedLength <= length
+        && index.getInt(entry + 8) == length;
+    if (!isPossible) throw corrupt("block " + number + " has an invalid entry in the index");
+    read(position, stored, storedLength);
     CRC32 crc = new CRC32();
     crc.update(header.array(), 8, 16);
-    crc.update(ByteBuffer.allocate(8).putLong(start).array());
-    crc.update(block.array(), 0, length);
-    if ((int) crc.getValue() != block.getInt(length)) throw corrupt("block " + index + " fails its checksum");
-    return ByteBuffer.wrap(block.array(), (int) (offset - start), (int) (Math.min(start + length, chunk.end) - offset));
+    crc.update(ByteBuffer.allocate(12).putLong(start).putInt(length).array());
+    crc.update(stored.array(), 0, storedLength);
+    if ((int) crc.getValue() != index.getInt(entry + 12)) throw corrupt("block " + number + " fails its checksum");
+    byte[] block = storedLength == length ? stored.array() : decompress(number, storedLength, length);
+    return ByteBuffer.wrap(block, (int) (offset - start), (int) (Math.min(start + length, chunk.end) - offset));
+  }
+
+  private byte[] decompress(int number, int storedLength, int length) throws IOException {
+    try {
+      if (zstd.decompress(stored.array(), 0, storedLength, decompressed, 0, length) == length) return decompressed;
+    } catch (MalformedInputException error) {
+      throw new IOException(corrupt("block " + number + " is not valid zstd").getMessage(), error);
+    }
+    throw corrupt("block " + number + " decompresses to too few bytes");
   }
 
   private void readHeader() throws IOException {

@@ -4,6 +4,7 @@ import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
+import io.airlift.compress.zstd.ZstdCompressor;
 import java.io.ByteArrayOutputStream;
 import java.io.DataOutputStream;
 import java.io.File;
@@ -47,6 +48,8 @@ public class ArchiveInputFormatTest {
   @Before
   public void createSegment() throws IOException {
     new Random(1).nextBytes(segment);
+    // Only the blocks with these bytes are compressed.
+    Arrays.fill(segment, 66_000, 200_000, (byte) 'x');
     for (int at = 0; at < segment.length; at += EVENT) ByteBuffer.wrap(segment).putLong(at, EVENT - 8);
     directory = archive.newFolder("streams", "shop", "%2Eorders", "0000000002-0000000003-0000000000004097");
     job = jobFor("shop/.orders");
@@ -135,11 +138,11 @@ public class ArchiveInputFormatTest {
   public void failsOnACorruptChunk() throws Exception {
     File file = chunk(0, 70_000);
     byte[] intact = Files.readAllBytes(file.toPath());
-    for (int at : new int[] {0, 5, 10, 50, 63, 64, 65_603, 65_604, intact.length - 1}) {
+    for (int at : new int[] {0, 5, 10, 50, 63, 64, 67, 71, 75, 79, 96, 65_631, 65_632, intact.length - 1}) {
       byte[] flipped = intact.clone();
       flipped[at] ^= 1;
       Files.write(file.toPath(), flipped);
-      assertFails(file.getName() + " is corrupt: " + (at < 64 ? "its header" : "block " + (at - 64) / 65_540), this::read);
+      assertFails(file.getName() + " is corrupt: " + (at < 64 ? "its header" : "block " + at / 65_632), this::read);
     }
     Files.write(file.toPath(), Arrays.copyOf(intact, intact.length - 1));
     assertFails("shorter than its name says", this::read);
@@ -195,18 +198,26 @@ public class ArchiveInputFormatTest {
   private File chunk(int from, int to) throws IOException {
     boolean continues = from % EVENT != 0;
     ByteBuffer header = ByteBuffer.allocate(64).put("MRCK".getBytes(StandardCharsets.US_ASCII));
-    header.putShort((short) 1).putShort((short) (continues ? 1 : 0)).putLong(77).putLong(4097);
+    header.putShort((short) 2).putShort((short) (continues ? 1 : 0)).putLong(77).putLong(4097);
     header.putLong(from).putLong(to).putLong(from / EVENT);
     for (int offset : new int[] {from, to - 1}) header.putShort((short) 0).putInt(offset / EVENT * 1000);
     header.putInt(crcOf(Arrays.copyOf(header.array(), 60)));
     ByteArrayOutputStream bytes = new ByteArrayOutputStream();
     DataOutputStream out = new DataOutputStream(bytes);
     out.write(header.array());
+    ByteArrayOutputStream blocks = new ByteArrayOutputStream();
     for (int at = from; at < to; at += 65_536) {
       int length = Math.min(65_536, to - at);
-      out.write(segment, at, length);
-      out.writeInt(crcOf(ByteBuffer.allocate(24 + length).put(header.array(), 8, 16).putLong(at).put(segment, at, length).array()));
+      byte[] frame = new byte[70_000];
+      int frameLength = new ZstdCompressor().compress(segment, at, length, frame, 0, frame.length);
+      byte[] stored = frameLength < length * 15 / 16 ? Arrays.copyOf(frame, frameLength) : Arrays.copyOfRange(segment, at, at + length);
+      out.writeInt(64 + 16 * ((to - from + 65_535) / 65_536) + blocks.size());
+      out.writeInt(stored.length);
+      out.writeInt(length);
+      out.writeInt(crcOf(ByteBuffer.allocate(28 + stored.length).put(header.array(), 8, 16).putLong(at).putInt(length).put(stored).array()));
+      blocks.write(stored);
     }
+    blocks.writeTo(out);
     File file = new File(directory, String.format("%016d-%016d-%010d%s", from, to, term, continues ? "-c" : ""));
     Files.write(file.toPath(), bytes.toByteArray());
     return file;
