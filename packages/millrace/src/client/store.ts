@@ -19,7 +19,7 @@ import {
 } from './metadata/mirror.ts'
 import { parseSpelledName, parseStreamName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
-import { listStreams } from './metadata/listing.ts'
+import { listStreams, resolvePrefix } from './metadata/listing.ts'
 import { Locations } from './wire/locations.ts'
 import { Reachability } from './wire/reachability.ts'
 import { retryingController } from './wire/retrying-controller.ts'
@@ -85,7 +85,7 @@ export interface Store extends Closeable {
    */
   alias(name: string): Alias
   /** Lists the aliases on whose targets the caller has a permission, across all scopes by default. */
-  aliases(options?: Omit<ListOptions, 'tag'>): AsyncIterable<AliasInfo>
+  aliases(options?: Omit<ListOptions, 'tag' | 'prefix'>): AsyncIterable<AliasInfo>
   /**
    * Returns a handle to a set: the streams of a scope that have a prefix or given tags, read as one. This does no I/O.
    *
@@ -174,7 +174,7 @@ export interface Store extends Closeable {
    */
   mirror(name: string): Mirror
   /** Lists the mirrors on which the caller has a permission, with their state and lag, across all scopes by default. */
-  mirrors(options?: Omit<ListOptions, 'tag'>): Promise<readonly MirrorStatus[]>
+  mirrors(options?: Omit<ListOptions, 'tag' | 'prefix'>): Promise<readonly MirrorStatus[]>
   /**
    * Issues a token that lets a browser read or write one stream, or all with a prefix, for a short time. It survives server
    * restarts. It ends early if this client's credentials expire, or if its user or API token is removed or loses the permission.
@@ -201,6 +201,11 @@ export interface Store extends Closeable {
 export interface ListOptions extends Wait {
   /** Lists only this scope. A scope that does not exist has no streams. */
   readonly scope?: string | undefined
+  /**
+   * Lists only streams whose names start with this, such as `chat/ada.`. A prefix without a slash applies to `scope`, or else to
+   * the scope `default`. As in names, `_` equals `.`. A wildcard throws `invalid-argument`.
+   */
+  readonly prefix?: string | undefined
   /** Lists only streams with this tag, written as `name=value`, or as `name` for an empty value. */
   readonly tag?: string | undefined
 }
@@ -350,9 +355,9 @@ class StoreHandle implements Store {
 
   streams(options: ListOptions = {}): AsyncIterable<StreamInfo> {
     this.#closing.signal.throwIfAborted()
-    checkOptions('streams()', options, { scope: true, tag: true, signal: true })
-    const { scope, tag, signal } = options
-    return listStreams(this.#context, { scope, tag, signal })
+    checkOptions('streams()', options, { scope: true, prefix: true, tag: true, signal: true })
+    const { tag, signal } = options
+    return listStreams(this.#context, { ...resolvePrefix(options), tag, signal })
   }
 
   alias(name: string): Alias {
@@ -360,7 +365,7 @@ class StoreHandle implements Store {
     return aliasHandle(this.#context.controller, name)
   }
 
-  aliases(options: Omit<ListOptions, 'tag'> = {}): AsyncIterable<AliasInfo> {
+  aliases(options: Omit<ListOptions, 'tag' | 'prefix'> = {}): AsyncIterable<AliasInfo> {
     this.#closing.signal.throwIfAborted()
     checkOptions('aliases()', options, { scope: true, signal: true })
     return listAliases(this.#context.controller, options)
@@ -411,7 +416,7 @@ class StoreHandle implements Store {
     return mirrorHandle(this.#context.controller, name)
   }
 
-  async mirrors(options: Omit<ListOptions, 'tag'> = {}): Promise<readonly MirrorStatus[]> {
+  async mirrors(options: Omit<ListOptions, 'tag' | 'prefix'> = {}): Promise<readonly MirrorStatus[]> {
     checkOptions('mirrors()', options, { scope: true, signal: true })
     return listMirrors(this.#context.controller, { scope: options.scope }, options)
   }

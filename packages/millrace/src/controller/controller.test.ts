@@ -101,6 +101,8 @@ test('controller: failures of the store reach the caller with a code that says w
   ] as const) {
     const store = breakable(segmentCode)
     await store.service.createScope({ scope: 'shop' })
+    // The startup would report the failure too.
+    await new Promise((resolve) => setImmediate(resolve))
     store.break()
     await rejects(store.service.createStream(streamConfig('shop/orders')), {
       name: 'ControllerError',

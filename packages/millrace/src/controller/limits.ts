@@ -18,8 +18,11 @@ export const RECORD_CACHE_BYTES: number = 64 * 1024 * 1024
 /** Size of the cache that deduplicates retried calls. A response takes about 300 bytes. */
 export const RESPONSE_CACHE_BYTES: number = 4 * 1024 * 1024
 
-/** Size of each cache of names and tags for listings. A name takes about 170 bytes. A scope that needs more than half is scanned again for every page. */
-export const LISTING_CACHE_BYTES: number = 64 * 1024 * 1024
+/** The index entry of a tag, for a stream with the longest name. */
+export const TAG_ENTRY_BYTES = 300
+
+/** Kafka's protocol lists all topics of a scope in one response, which takes about 2 KB of memory for each. */
+export const TOPICS_LISTED_MAX = 100_000
 
 /** Concurrent calls to segment stores for one task. */
 export const CALL_CONCURRENCY = 64

@@ -4,14 +4,13 @@ import type { Random } from '../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { rejection } from '../protocol/controller/rejection.ts'
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
-import { Directory, scanOf } from './records/directory.ts'
+import { firstNames } from './records/listing.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/concurrency/queues.ts'
 import { FirstError } from '../base/concurrency/tasks.ts'
-import { LISTING_CACHE_BYTES } from './limits.ts'
 import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
-import { NoTableError, pagesOf, type RecordKey, type Records } from './records/records.ts'
+import { NoTableError, type RecordKey, type Records } from './records/records.ts'
 import type { LazyRegistry } from './registry/lazy.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
@@ -62,7 +61,6 @@ export class Scopes {
   readonly #closing: AbortSignal
   readonly #deleteRest: (scope: string) => Promise<unknown>
   readonly #workflow: Workflow<ScopeRecord, RecordKey>
-  readonly #directory: Directory
 
   constructor(
     dependencies: {
@@ -98,19 +96,13 @@ export class Scopes {
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
     this.#groups = groupsOf(this)
-    this.#directory = new Directory({ scan: scanOf(records, '') }, { bytesMax: LISTING_CACHE_BYTES })
     this.#workflow = new Workflow(
       { records, queue },
       {
         hasWork: ({ state, tenant }) =>
           state.kind === 'deleted' ? !hasQuota(tenant) : state.kind !== 'active',
         execute: (key, record) => this.#execute(key.key, record),
-        written: ({ key }, record) => {
-          const isListed = exists(record) && record.state.kind !== 'deleting'
-          this.#directory.update(SCOPES_TABLE, key, isListed ? [] : undefined)
-          dependencies.onTenant(key, record)
-        },
-        invalidate: () => this.#directory.forget(SCOPES_TABLE),
+        written: ({ key }, record) => dependencies.onTenant(key, record),
       },
     )
   }
@@ -136,22 +128,15 @@ export class Scopes {
       await unlessCorrupt(work).catch(errors.keep)
       this.#closing.throwIfAborted()
     }
-    // They share one scan, which every startup repeats for every scope.
-    const finishGroupsAndTables = async (open: ScopeTable): Promise<void> => {
-      for await (const entries of pagesOf(this.#segments, open.table))
-        for (const members of [this.#groups, this.tables])
-          await attempt(members.finishAll(open, entries, this.#closing))
-    }
     // The first access to a replicated table resynchronizes its replicas.
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page)
         if (record.state.kind === 'active')
           await attempt(this.#segments.readTable(tableOf(key, record.id), []))
         else await attempt(this.#workflow.read(keyOf(key)))
-    for await (const open of this.everyScope()) {
-      await attempt(this.#streams.finishAll(open, this.#closing))
-      await attempt(finishGroupsAndTables(open))
-    }
+    for await (const open of this.everyScope())
+      for (const members of [this.#streams, this.#groups, this.tables])
+        await attempt(members.finishAll(open, this.#closing))
     errors.throwIfAny()
   }
 
@@ -173,10 +158,10 @@ export class Scopes {
 
   /** A page of sorted names. */
   list(after: string): Promise<readonly string[]> {
-    return this.#directory.page(SCOPES_TABLE, { after })
+    return firstNames(this.#records.list(SCOPES_TABLE, '', after), '')
   }
 
-  /** All active scopes except the system scope, unordered. */
+  /** All active scopes except the system scope. */
   async *everyScope(): AsyncGenerator<ScopeTable> {
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page)
@@ -184,7 +169,7 @@ export class Scopes {
           yield { scope: key, table: tableOf(key, record.id) }
   }
 
-  /** The scopes that have settings, in any state, unordered. */
+  /** The scopes that have settings, in any state. */
   async *everyTenant(): AsyncGenerator<readonly [scope: string, record: TenantScope]> {
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page) if (record.tenant !== undefined) yield [key, record]
@@ -298,14 +283,13 @@ export class Scopes {
   /** False if the table is not empty. */
   async #deleteTable(open: ScopeTable): Promise<boolean> {
     await this.#names.removeAll(open)
+    await this.#streams.removeIndexes(open)
     try {
       await this.#segments.deleteTable(open.table, { mustBeEmpty: true })
     } catch (error) {
       if (!isSegmentError(error, 'not-empty')) throw error
       return (await this.#registry.removeIfAlone(open)) && this.#deleteTable(open)
     }
-    this.#streams.forgetScope(open)
-    this.tables.forgetScope(open)
     return true
   }
 

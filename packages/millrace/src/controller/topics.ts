@@ -33,7 +33,7 @@ import {
   SYSTEM_SCOPE,
 } from '../protocol/names.ts'
 import { settingsOf } from './requests.ts'
-import { CALL_CONCURRENCY } from './limits.ts'
+import { CALL_CONCURRENCY, TOPICS_LISTED_MAX } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
 import { applyCut, planCut, retainedPart } from './retention/requested-cuts.ts'
 import type { Scopes } from './scopes.ts'
@@ -113,11 +113,21 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     return { ...record, topic: { configs: {}, ...record.topic, layout } }
   }
 
+  async function allNames(open: ScopeTable): Promise<string[]> {
+    const names: string[] = []
+    for await (const page of streams.everyRecord(open, { withoutInternal: true }))
+      if (names.push(...page.map(({ stream }) => stream)) > TOPICS_LISTED_MAX)
+        throw new ControllerError(
+          'out-of-range',
+          `Cannot list all topics: scope ${open.scope} has more than ${TOPICS_LISTED_MAX} streams. Name the topics, or keep them in another scope`,
+        )
+    return names
+  }
+
   const describe: TopicCalls['describe'] = async ({ scope, streams: named }) => {
     const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
     if (open === undefined) return { topics: [] }
-    const names = [...(named ?? [])]
-    if (named === undefined) for await (const name of streams.everyName(open)) names.push(name)
+    const names = named ?? (await allNames(open))
     const usable = names.filter((name) => !isInternalName(name) && topicNameProblem(name) === undefined)
     const ofStream = async (stream: string): Promise<Topic[]> => {
       const record = await streams.read(open, stream)

@@ -256,6 +256,7 @@ test(
       (await run(['stream', 'list', 'shop', '--tag', 'colour=red', '--json'])).stdout,
       '{"stream":"shop/clicks"}\n',
     )
+    strictEqual((await run(['stream', 'list', '--prefix', 'shop/or'])).stdout, 'shop/orders\n')
     await run(['group', 'create', 'shop/billing', 'shop/clicks'])
     match((await run(['stream', 'list', '--all'])).stdout, /^shop\/_RGbilling$/m)
     match((await run(['stream', 'list', '-l'])).stdout, /^shop\/clicks +2 +0 bytes +by events: /m)

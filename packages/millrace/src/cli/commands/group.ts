@@ -3,7 +3,7 @@ import { Command, Option } from 'commander'
 import type { Lag } from '../../client/group/lag.ts'
 import { type Position, writtenPosition } from '../../client/read/positions.ts'
 import { fromMessage, type Kept } from '../../client/group/state/configuration.ts'
-import { namePages } from '../../protocol/controller/listing.ts'
+import { groupPages } from '../../protocol/controller/listing.ts'
 import {
   DeleteReaderGroupStatus,
   ReaderGroupConfigResponse,
@@ -12,7 +12,6 @@ import {
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { GroupInfo } from '../../protocol/kafka/service.ts'
 import {
-  groupOfStream,
   isInternalName,
   scopedName,
   type ScopedName,
@@ -152,8 +151,7 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
   await withController(options, async (controller) => {
     for await (const scope of scopesOf(controller, only)) {
       if (only === undefined && isInternalName(scope)) continue
-      for await (const streams of options.kafka === true ? [] : namePages(controller, { scope, noScope })) {
-        const names = streams.map(groupOfStream).filter((group) => group !== undefined)
+      for await (const names of options.kafka === true ? [] : groupPages(controller, { scope, noScope })) {
         const groups = names.map((name) => scopedName(scope, name))
         await terminal.names(options, 'group', groups)
         if (terminal.outputClosed.aborted) return

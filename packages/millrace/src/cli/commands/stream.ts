@@ -4,6 +4,7 @@ import { lastEpochs } from '../../client/metadata/epochs.ts'
 import type { StreamInfo, Tiers } from '../../client/metadata/info.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
 import type { Position } from '../../client/read/positions.ts'
+import { resolvePrefix } from '../../client/metadata/listing.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
@@ -50,6 +51,7 @@ interface DescribeOptions extends VerbOptions {
 const EPOCHS_SHOWN = 20
 
 interface ListOptions extends VerbOptions {
+  readonly prefix?: string | undefined
   readonly tag?: string
   readonly long?: boolean
 }
@@ -112,6 +114,7 @@ export function streamCommand(terminal: Terminal): Command {
     .addHelpText('after', CREATE_HELP)
     .action((name: string, options: Options) => create(terminal, name, options))
   addVerb(command, 'list', ['[scope]'], 'list the streams in a scope, or in all scopes')
+    .option('--prefix <prefix>', 'only streams whose names start with this, such as chat/ada.')
     .option('--tag <tag>', 'only streams with this tag')
     .option('-l, --long', 'also show segments, sizes and policies')
     .option('--all', 'include internal streams')
@@ -176,7 +179,9 @@ async function create(terminal: Terminal, text: string, options: Options): Promi
   await terminal.result(options, { stream, created }, outcome)
 }
 
-async function list(terminal: Terminal, scope: string | undefined, options: ListOptions): Promise<void> {
+async function list(terminal: Terminal, only: string | undefined, given: ListOptions): Promise<void> {
+  const { scope, prefix } = resolvePrefix({ scope: only, prefix: given.prefix })
+  const options = { ...given, prefix }
   if (options.long === true) return listLong(terminal, scope, options)
   await withController(options, async (controller) => {
     for await (const names of pages(controller, scope, options)) {
@@ -189,15 +194,14 @@ async function list(terminal: Terminal, scope: string | undefined, options: List
 async function* pages(
   controller: ControllerService,
   only: string | undefined,
-  { all = false, tag }: ListOptions,
+  { all = false, tag, prefix }: ListOptions,
 ): AsyncGenerator<readonly string[]> {
-  const shown = (name: string): boolean => all || !isInternalName(name)
   for await (const scope of scopesOf(controller, only)) {
-    if (only === undefined && !shown(scope)) continue
-    for await (const names of namePages(controller, { scope, tag, noScope }))
+    if (only === undefined && !all && isInternalName(scope)) continue
+    for await (const names of namePages(controller, { scope, tag, prefix, withoutInternal: !all, noScope }))
       yield await spelledNames(
         controller,
-        names.filter(shown).map((name) => scopedName(scope, name)),
+        names.map((name) => scopedName(scope, name)),
       )
   }
 }
@@ -210,7 +214,7 @@ async function listLong(terminal: Terminal, scope: string | undefined, options: 
   })
   const rows: string[][] = [['STREAM', 'SEGMENTS', 'SIZE', 'SCALING', 'RETENTION']]
   await withStore(options, async (store) => {
-    for await (const info of store.streams({ scope, tag: options.tag })) {
+    for await (const info of store.streams({ scope, prefix: options.prefix, tag: options.tag })) {
       if (options.json === true) await terminal.json(info)
       else rows.push(rowOf(info))
       if (terminal.outputClosed.aborted) return

@@ -1,7 +1,9 @@
 /** Lists the streams of a store, page by page. */
 import { namePages, scopePages } from '../../protocol/controller/listing.ts'
-import { isInternalName, scopedName } from '../../protocol/names.ts'
+import { isInternalName, scopedName, storedName } from '../../protocol/names.ts'
 import { asMillraceError, MillraceError } from '../errors.ts'
+import { invalidArgument } from '../millrace-error.ts'
+import { DEFAULT_SCOPE } from './stream-name.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { StoreContext } from '../store-context.ts'
 import { describeStream, type StreamInfo } from './info.ts'
@@ -10,7 +12,26 @@ import { StreamMetadata } from './metadata.ts'
 interface Selection extends Wait {
   readonly scope: string | undefined
   readonly tag: string | undefined
+  readonly prefix: string | undefined
 }
+
+/** Resolves the `prefix` of `store.streams()` to a scope and the start of stored names. Throws `invalid-argument`. */
+export function resolvePrefix({
+  scope,
+  prefix,
+}: Partial<Pick<Selection, 'scope' | 'prefix'>>): Pick<Selection, 'scope' | 'prefix'> {
+  if (prefix === undefined || prefix === '') return { scope, prefix: undefined }
+  const parts = typeof prefix === 'string' ? PREFIX.exec(prefix) : null
+  if (parts === null)
+    throw invalidArgument(
+      `Invalid prefix '${prefix}': expected the start of a stream's name without '*', such as chat/ada.`,
+    )
+  const [, own = scope ?? DEFAULT_SCOPE, start] = parts
+  if (own !== (scope ?? own)) throw invalidArgument(`The prefix '${prefix}' is not in the scope ${scope}`)
+  return { scope: own, prefix: storedName(start!) }
+}
+
+const PREFIX = /^(?:([a-z\d.-]{1,255})\/)?((?!_)[\w.-]{0,255})$/i
 
 /**
  * Omits internal names (leading `_`) and streams with corrupt metadata. Concurrently deleted streams may be missing.
@@ -22,7 +43,6 @@ export async function* listStreams(context: StoreContext, selection: Selection):
     for await (const scope of scopes) {
       if (isInternalName(scope)) continue
       for await (const name of namesIn(context, scope, selection)) {
-        if (isInternalName(name)) continue
         const info = await describeOrSkip(context, scope, name, { signal })
         if (info !== undefined) yield info
       }
@@ -56,11 +76,12 @@ export async function* scopesOf(
   for await (const scopes of scopePages(controller, { signal })) yield* scopes
 }
 
-/** A scope that does not exist has no streams. */
+/** Omits internal streams. A scope that does not exist has no streams. */
 export async function* namesIn(
   { controller }: Pick<StoreContext, 'controller'>,
   scope: string,
-  { tag, signal }: Partial<Selection>,
+  { tag, prefix, signal }: Partial<Selection>,
 ): AsyncGenerator<string> {
-  for await (const names of namePages(controller, { scope, tag, signal })) yield* names
+  for await (const names of namePages(controller, { scope, tag, prefix, withoutInternal: true, signal }))
+    yield* names
 }

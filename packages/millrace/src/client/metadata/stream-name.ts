@@ -15,7 +15,7 @@ import { invalidArgument } from '../errors.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { type CallContext, type ControllerService } from '../../protocol/controller/service.ts'
 
-const DEFAULT_SCOPE = 'default'
+export const DEFAULT_SCOPE = 'default'
 const LOOKUPS_AT_ONCE = 16
 
 /** Throws `invalid-argument` unless the name is valid for a user's stream or table. Returns the stored name. */

@@ -7,9 +7,16 @@ import {
   type StreamsInScopeResponse,
 } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
-import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+  WITH_PREFIX,
+  WITHOUT_INTERNAL,
+} from '../../protocol/controller/service.ts'
 import { anyNameProblem, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
+import { withTag } from '../stream/indexes.ts'
 import type { Streams } from '../stream/streams.ts'
 
 type ScopeCalls = Pick<
@@ -27,11 +34,17 @@ export function scopeCalls(scopes: Scopes, streams: Streams): ScopeCalls {
   async function listStreams(
     scope: string,
     page: { token: ContinuationToken | undefined; tag?: string },
+    { metadata }: CallContext = {},
   ): Promise<StreamsInScopeResponse> {
     const open = await scopes.open(scope)
     if (open === undefined) return { streams: [], status: ListInScopeStatus.SCOPE_NOT_FOUND }
     const after = page.token?.token ?? ''
-    const names = await streams.list(open, { after, tag: page.tag })
+    const names = await streams.list(open, {
+      after,
+      prefix: metadata?.[WITH_PREFIX],
+      index: page.tag === undefined ? undefined : withTag(page.tag),
+      withoutInternal: metadata?.[WITHOUT_INTERNAL] === 'true',
+    })
     return {
       streams: names.map((stream) => ({ scope, stream })),
       continuationToken: { token: names.at(-1) ?? after },
@@ -78,11 +91,11 @@ export function scopeCalls(scopes: Scopes, streams: Streams): ScopeCalls {
       return { scopes: names, continuationToken: { token: names.at(-1) ?? after } }
     },
 
-    listStreamsInScope: ({ scope, continuationToken }) =>
-      listStreams(scope.scope, { token: continuationToken }),
+    listStreamsInScope: ({ scope, continuationToken }, call) =>
+      listStreams(scope.scope, { token: continuationToken }, call),
 
-    listStreamsInScopeForTag: ({ scope, tag, continuationToken }) =>
-      listStreams(scope.scope, { token: continuationToken, tag }),
+    listStreamsInScopeForTag: ({ scope, tag, continuationToken }, call) =>
+      listStreams(scope.scope, { token: continuationToken, tag }, call),
   }
 }
 

@@ -1,6 +1,5 @@
 /** Creates, updates and deletes reader groups: their records, their state streams and their subscriptions. */
 import { unreachable } from '../../base/assert.ts'
-import type { TableEntry } from '../../client/wire/segment-calls.ts'
 import {
   GroupRetention,
   type ReaderGroupConfiguration,
@@ -150,15 +149,15 @@ export class Groups {
     })
   }
 
-  /** Completes the operations that a restart interrupted, among these entries of the scope's table. */
-  async finishAll(scope: ScopeTable, entries: readonly TableEntry[], signal: AbortSignal): Promise<void> {
-    await this.#workflow.finishAll([this.#records.among(entries, GROUP_PREFIX)], {
+  /** Completes the operations that a restart interrupted. */
+  async finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
+    await this.#workflow.finishAll(this.#records.list(scope.table, GROUP_PREFIX), {
       keyOf: (key) => keyOf(scope, key.slice(GROUP_PREFIX.length)),
       signal,
     })
   }
 
-  /** Names of all groups in the scope, in no order. */
+  /** Names of all groups in the scope. */
   async *list(scope: ScopeTable): AsyncGenerator<string> {
     for await (const page of this.#records.list(scope.table, GROUP_PREFIX))
       for (const { key } of page) yield key.slice(GROUP_PREFIX.length)

@@ -1,6 +1,7 @@
 /** Assembles the parts of mirroring, and answers its admin calls. */
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { MirrorService, MirrorStatus } from '../../protocol/admin/mirrors.ts'
+import { WITH_SITE } from '../stream/indexes.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { AliasCopies } from './aliases.ts'
 import { Copiers } from './copying/copiers.ts'
@@ -117,7 +118,7 @@ export class Mirroring {
     const { scopes, streams } = this.#with
     const found: [ScopeTable, string][] = []
     for await (const open of scopes.everyScope())
-      for await (const page of streams.everyRecord(open))
+      for await (const page of streams.everyRecord(open, { index: WITH_SITE }))
         for (const { stream, record } of page) {
           if (record.mirror !== undefined) found.push([open, stream])
           if (record.promotesNext !== undefined) this.#failover.promoteNext(open, stream)

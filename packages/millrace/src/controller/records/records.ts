@@ -31,6 +31,17 @@ export interface StoredRecord<T> {
   readonly version: Long
 }
 
+/** An entry in the table of a record that helps to find it. */
+export interface IndexEntry {
+  readonly key: Buffer
+  readonly value: Buffer
+  readonly condition: 'any'
+}
+
+function withoutValue({ key, condition }: IndexEntry): Omit<IndexEntry, 'value'> {
+  return { key, condition }
+}
+
 /** The table does not exist, or was deleted. */
 export class NoTableError extends Error {
   override readonly name = 'NoTableError'
@@ -81,12 +92,14 @@ export class Records<T> {
 
   /**
    * Compare-and-set: writes the record if the entry still has the version of `expected`, or is absent if `expected` is
-   * undefined. Resolves with undefined on a conflict. Rejects with `NoTableError` if the table does not exist.
+   * undefined. Resolves with undefined on a conflict. Rejects with `NoTableError` if the table does not exist. The entries
+   * of `index` are written atomically with the record.
    */
   async put(
     key: RecordKey,
     record: T,
     expected: StoredRecord<T> | undefined,
+    index: readonly IndexEntry[] = [],
   ): Promise<StoredRecord<T> | undefined> {
     const id = idOf(key)
     const writeId = this.#random.bytes(WRITE_ID_BYTES).toString('hex')
@@ -95,7 +108,7 @@ export class Records<T> {
     this.#reads.delete(id)
     let stored: StoredRecord<T> | undefined
     try {
-      const version = await this.#write(key, { value, writeId, expected })
+      const version = await this.#write(key, { value, writeId, expected, index })
       if (version !== undefined) stored = { record, version }
       return stored
     } finally {
@@ -133,9 +146,14 @@ export class Records<T> {
   /** Resolves with the new version, or undefined on a conflict. */
   async #write(
     key: RecordKey,
-    write: { value: Buffer; writeId: string; expected: StoredRecord<T> | undefined },
+    write: {
+      value: Buffer
+      writeId: string
+      expected: StoredRecord<T> | undefined
+      index: readonly IndexEntry[]
+    },
   ): Promise<Long | undefined> {
-    const { value, writeId, expected } = write
+    const { value, writeId, expected, index } = write
     const update = {
       key: bytesOf(key),
       value,
@@ -143,7 +161,7 @@ export class Records<T> {
     }
     for (;;) {
       try {
-        const [version] = await this.#segments.updateTable(key.table, [update])
+        const [version] = await this.#segments.updateTable(key.table, [update, ...index])
         assert(version !== undefined, 'A table update returns a version')
         return version
       } catch (error) {
@@ -160,10 +178,14 @@ export class Records<T> {
     }
   }
 
-  /** Removes the entry if it still has the version of `expected`. Resolves with false on a conflict. */
-  async remove(key: RecordKey, expected: StoredRecord<T>): Promise<boolean> {
+  /** Removes the entry, and those of `index`, if it still has the version of `expected`. Resolves with false on a conflict. */
+  async remove(
+    key: RecordKey,
+    expected: StoredRecord<T>,
+    index: readonly IndexEntry[] = [],
+  ): Promise<boolean> {
     try {
-      return await this.#remove(key, expected)
+      return await this.#remove(key, expected, index)
     } finally {
       // Invalidate last, because a concurrent read may cache the entry while it is being removed.
       this.#forget(idOf(key))
@@ -184,10 +206,13 @@ export class Records<T> {
     for (const id of this.#cache.keys()) if (id.startsWith(prefix)) this.#forget(id)
   }
 
-  async #remove(key: RecordKey, expected: StoredRecord<T>): Promise<boolean> {
+  async #remove(key: RecordKey, expected: StoredRecord<T>, index: readonly IndexEntry[]): Promise<boolean> {
     for (;;) {
       try {
-        await this.#segments.removeFromTable(key.table, [{ key: bytesOf(key), condition: expected.version }])
+        await this.#segments.removeFromTable(key.table, [
+          { key: bytesOf(key), condition: expected.version },
+          ...index.map(withoutValue),
+        ])
         return true
       } catch (error) {
         if (isSegmentError(error, 'no-such-segment') || isSegmentError(error, 'no-such-key')) return true
@@ -200,30 +225,17 @@ export class Records<T> {
     }
   }
 
-  /** Yields unordered pages of the records whose key starts with `prefix`. Bypasses the cache. */
+  /** Yields the records whose key starts with `prefix` and sorts after `after`, in key order. Bypasses the cache. */
   async *list(
     table: string,
     prefix: string,
+    after?: string,
   ): AsyncGenerator<readonly (StoredRecord<T> & { readonly key: string })[]> {
-    for await (const entries of pagesOf(this.#segments, table)) {
-      const found = this.among(entries, prefix)
-      if (found.length > 0) yield found
-    }
-  }
-
-  /** Decodes the entries whose key starts with `prefix`. */
-  among(
-    entries: readonly TableEntry[],
-    prefix: string,
-  ): readonly (StoredRecord<T> & { readonly key: string })[] {
-    const found: (StoredRecord<T> & { readonly key: string })[] = []
-    for (const entry of entries) {
-      const key = entry.key.toString('utf8')
-      if (!key.startsWith(prefix)) continue
-      const { record } = decodeRecord(this.#codec, { key, value: entry.value })
-      found.push({ key, record, version: entry.version })
-    }
-    return found
+    for await (const entries of sortedPagesOf(this.#segments, table, { prefix, after }))
+      yield entries.map(({ key: bytes, value, version }) => {
+        const key = bytes.toString('utf8')
+        return { key, record: decodeRecord(this.#codec, { key, value }).record, version }
+      })
   }
 
   async #read(
@@ -263,6 +275,23 @@ export async function* pagesOf(segments: SegmentCalls, table: string): AsyncGene
     yield page.entries
     continuationToken = page.continuationToken
   } while (continuationToken !== undefined)
+}
+
+/** Yields the entries whose key starts with `prefix` and sorts after `after`, in key order. No page is empty. */
+export async function* sortedPagesOf(
+  segments: SegmentCalls,
+  table: string,
+  { prefix, after = '' }: { readonly prefix: string; readonly after?: string | undefined },
+): AsyncGenerator<readonly TableEntry[]> {
+  // UTF-8 never has this byte.
+  const toKey = Buffer.concat([Buffer.from(prefix), Buffer.of(0xff)])
+  let fromKey = Buffer.from(after < prefix ? prefix : `${after}\0`)
+  while (fromKey.compare(toKey) < 0) {
+    const page = await unlessMissing(segments.listTable(table, { count: PAGE_ENTRIES, fromKey, toKey }))
+    if (page === undefined || page.entries.length === 0) return
+    fromKey = Buffer.concat([page.entries.at(-1)!.key, Buffer.of(0)])
+    yield page.entries
+  }
 }
 
 /** One string for table and key, unique among all records. */

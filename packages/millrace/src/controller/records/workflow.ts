@@ -69,7 +69,7 @@ export class Workflow<T, K extends RecordKey> {
    * at the end. Corruption is left for the next call on that record.
    */
   async finishAll(
-    pages: AsyncIterable<Page<T>> | Iterable<Page<T>>,
+    pages: AsyncIterable<Page<T>>,
     { keyOf, signal }: { readonly keyOf: (key: string) => K; readonly signal: AbortSignal },
   ): Promise<void> {
     const errors = new FirstError()

@@ -29,6 +29,7 @@ import {
   isSealed,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
+import type { StreamSelection } from '../stream/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -67,7 +68,10 @@ export interface RetainableStreams {
 }
 
 /** Selects streams of a scope by name and tags. */
-export type Selection = (stream: string, tags: readonly string[]) => boolean
+export interface Selection {
+  readonly among: StreamSelection
+  selects(stream: string, tags: readonly string[]): boolean
+}
 
 interface Controlled {
   readonly scopes: Pick<Scopes, 'open'>
@@ -109,16 +113,16 @@ export function retainableStreams(
         truncated: byTime.truncated || bySize.truncated,
       }
     },
-    async enforceScope(scope, bytes, only = () => true) {
+    async enforceScope(scope, bytes, only) {
       const open = await scopes.open(scope)
       const found: RetainedStream[] = []
       if (open !== undefined)
-        for await (const page of streams.everyRecord(open))
+        for await (const page of streams.everyRecord(open, only?.among))
           for (const { stream, record } of page)
             if (
               !isInternalName(stream) &&
               !record.settings.tags.includes(STATE_TAG) &&
-              only(stream, record.settings.tags) &&
+              only?.selects(stream, record.settings.tags) !== false &&
               losesOldEvents(record)
             )
               found.push(new RetainedStream(controlled, { open, stream, record }))

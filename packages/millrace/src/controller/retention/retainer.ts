@@ -45,7 +45,7 @@ export type Retained =
 /** The size limit of a set. */
 export interface SetSize {
   readonly bytes: number
-  readonly selects: Selection
+  readonly members: Selection
 }
 
 export type RetentionEvent = Retained & { readonly kind: 'truncated' }
@@ -82,6 +82,8 @@ const REPORTS_FRACTION = 0.01
 const REPORTS_MS_MAX = 300_000
 /** Spacing between the initial checks of all retained streams after startup. */
 const START_PAUSE_MS = 5
+/** With a million streams those checks take over an hour. A stream that grows meanwhile does not wait for its turn. */
+const ANY_GROWTH = { bytes: 0, inMs: 0 }
 
 /**
  * A check that runs longer releases its concurrency slot. On a full disk it may be waiting for space that another check
@@ -190,7 +192,9 @@ export class Retainer {
       const first = Math.floor(clock.now()) % page.length
       for (const { scope, stream } of [...page.slice(first), ...page.slice(0, first)]) {
         if (this.#parts.tasks.signal.aborted) return
+        if (this.#watched.has(scopedName(scope, stream))) continue
         const watched = this.#watch({ scope, stream })
+        watched.growth = ANY_GROWTH
         this.#checkIn(watched, (delayMs += START_PAUSE_MS))
       }
     }
@@ -333,7 +337,7 @@ export class Retainer {
       result = await streams.enforceScope(name.scope, scopeSizes.get(name.scope)!)
     else {
       const size = await this.#parts.sizeOfSet?.({ scope: name.scope, set: name.set })
-      if (size !== undefined) result = await streams.enforceScope(name.scope, size.bytes, size.selects)
+      if (size !== undefined) result = await streams.enforceScope(name.scope, size.bytes, size.members)
       else if (!watched.isOutdated) {
         this.#watched.delete(keyOf(name))
         this.#sets.get(name.scope)?.delete(name.set)

@@ -6,6 +6,8 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { SET_MEMBERS_MAX, type SetSettings } from '../../protocol/admin/sets.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Names } from '../names/names.ts'
+import { withTag } from '../stream/indexes.ts'
+import type { StreamSelection } from '../stream/records.ts'
 import { matchesIncarnation, type StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { selects } from './settings.ts'
@@ -24,16 +26,18 @@ export async function setsOf(names: Names, open: ScopeTable): Promise<ReadonlyMa
 
 /** Sorted by name. It takes no lock, and does not wait for a member that is being created. */
 export async function membersOf(streams: Streams, open: ScopeTable, set: SetSettings): Promise<Member[]> {
-  const { prefix = '', tags = {} } = set
+  const members: Member[] = []
+  for await (const page of streams.everyRecord(open, candidatesOf(set)))
+    for (const { stream, record } of page)
+      if (record.state.kind !== 'deleting' && selects(set, stream, record.settings.tags))
+        members.push({ open, stream, record })
+  return members
+}
+
+/** Includes all members. */
+export function candidatesOf({ prefix, tags = {} }: SetSettings): StreamSelection {
   const [tag] = tagsOf(tags)
-  const candidates: string[] = []
-  for (let after = prefix.slice(0, -1); after <= prefix || after.startsWith(prefix); ) {
-    const page = await streams.list(open, { after, tag })
-    if (page.length === 0) break
-    candidates.push(...page.filter((stream) => stream.startsWith(prefix)))
-    after = page.at(-1)!
-  }
-  return membersAmong(streams, open, { set, candidates })
+  return { prefix, index: tag === undefined ? undefined : withTag(tag), withoutInternal: true }
 }
 
 /** The candidates that are members. Its cost does not depend on the size of the set. */

@@ -35,7 +35,7 @@ import { haveSameRetention, type StreamRecord, withSettings } from '../stream/li
 import type { NamedRoles } from '../stream/rules.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
-import { type Member, membersAmong, membersOf, setsOf } from './members.ts'
+import { candidatesOf, type Member, membersAmong, membersOf, setsOf } from './members.ts'
 import {
   groupWithin,
   joinedAtStart,
@@ -225,7 +225,10 @@ export class Sets {
     const open = await this.#with.scopes.open(scope)
     const settings = open && (await setsOf(this.#with.names, open)).get(set)
     if (settings?.bytesMax === undefined) return undefined
-    return { bytes: settings.bytesMax, selects: (stream, tags) => selects(settings, stream, tags) }
+    return {
+      bytes: settings.bytesMax,
+      members: { among: candidatesOf(settings), selects: (stream, tags) => selects(settings, stream, tags) },
+    }
   }
 
   /** Does what an earlier controller has left undone. */

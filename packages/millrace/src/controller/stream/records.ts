@@ -15,9 +15,19 @@ import { CALL_CONCURRENCY } from '../limits.ts'
 import { firstNumber, type History } from './history.ts'
 import { pageOf, PastContent, type PastPage, UnreadPages } from './past-page.ts'
 import { encodeRecord } from '../records/codec.ts'
-import { type RecordKey, Records, type StoredRecord, untilKnown, WRITE_ID_BYTES } from '../records/records.ts'
+import {
+  type IndexEntry,
+  NoTableError,
+  type RecordKey,
+  Records,
+  sortedPagesOf,
+  type StoredRecord,
+  untilKnown,
+  WRITE_ID_BYTES,
+} from '../records/records.ts'
 import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
-import type { StreamRecord } from './lifecycle.ts'
+import { entriesOf, type Index, INDEXES, removeUnchanged, WorkIndex } from './indexes.ts'
+import { hasWork, type StreamRecord } from './lifecycle.ts'
 import type { Epoch } from './segment.ts'
 import { PAST_CODEC, STREAM_CODEC } from './codec.ts'
 import type { RecordStore } from '../records/workflow.ts'
@@ -26,8 +36,25 @@ export const HISTORIES_TABLES: readonly string[] = withFallbacks('_system/_table
 
 const PAGES_REMOVED = 500
 
+export const STREAM_PREFIX = 's/'
+
+export interface StreamSelection {
+  /** The start of the names. */
+  readonly prefix?: string | undefined
+  /** Continues after this name. */
+  readonly after?: string | undefined
+  readonly index?: Index | undefined
+  readonly withoutInternal?: boolean | undefined
+}
+
+type Pages = AsyncGenerator<readonly { readonly key: string; readonly record: StreamRecord }[]>
+
+/** The keys of internal streams start with the first, and sort before the second. */
+const INTERNAL_KEYS = [`${STREAM_PREFIX}_`, `${STREAM_PREFIX}_~`] as const
+
 export class StreamRecords implements RecordStore<StreamRecord> {
   readonly limits: HistoryLimits
+  readonly work: WorkIndex
   readonly #segments: SegmentCalls
   readonly #containers: number
   readonly #records: Records<StreamRecord>
@@ -38,6 +65,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     options: { cacheBytesMax: number; limits?: HistoryLimits | undefined },
   ) {
     this.limits = options.limits ?? HISTORY_LIMITS
+    this.work = new WorkIndex(dependencies)
     this.#segments = dependencies.segments
     this.#containers = dependencies.containers
     const cacheBytesMax = options.cacheBytesMax / 2
@@ -80,7 +108,36 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     record: StreamRecord,
     expected: StoredRecord<StreamRecord> | undefined,
   ): Promise<StoredRecord<StreamRecord> | undefined> {
-    return this.#records.put(key, await this.#withPast(key, record), expected)
+    const before = expected?.record
+    const paged = await this.#withPast(key, record)
+    // A crash may have left the entries of an unacknowledged change on one replica. Its completion or retry writes them again.
+    const isIndexed = before?.settings === record.settings && before.state.kind !== 'creating'
+    const index = entriesOf(key, record, isIndexed ? before : undefined)
+    if (hasWork(record)) index.push(this.work.take(key))
+    const stored = await this.#records.put(key, paged, expected, index).catch((error: unknown) => {
+      const isRefused = error instanceof NoTableError || error instanceof ControllerError
+      if (isRefused && (before === undefined || !hasWork(before))) this.work.release(key)
+      throw error
+    })
+    if (stored === undefined) return undefined
+    if (!hasWork(record)) this.work.release(key)
+    // The change is made, and an obsolete entry is harmless.
+    await this.#unindex(key.table, entriesOf(key, before, record)).catch(() => undefined)
+    return stored
+  }
+
+  /** The removal is conditional, because a delayed request must not remove an entry that a later change has put back. */
+  async #unindex(table: string, obsolete: readonly IndexEntry[]): Promise<void> {
+    if (obsolete.length === 0) return
+    const found = await this.#segments.readTable(
+      table,
+      obsolete.map(({ key }) => key),
+    )
+    await removeUnchanged(
+      this.#segments,
+      table,
+      found.filter((entry) => entry !== undefined),
+    )
   }
 
   /** Throws as `put` would if the record is too large. */
@@ -99,7 +156,9 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     // The last change may have written a page and then failed, leaving an orphan.
     const { pages } = splitPast(record, { ...this.limits, kept: 0 })
     await this.removePages(key, [...record.past.map(({ id }) => id), ...pages.map(pageId)])
-    return this.#records.remove(key, expected)
+    const isRemoved = await this.#records.remove(key, expected, entriesOf(key, record))
+    if (isRemoved) this.work.release(key)
+    return isRemoved
   }
 
   /** Idempotent. */
@@ -114,8 +173,44 @@ export class StreamRecords implements RecordStore<StreamRecord> {
       }
   }
 
-  list(table: string, prefix: string): ReturnType<Records<StreamRecord>['list']> {
-    return this.#records.list(table, prefix)
+  /** Yields the selected records in key order. A page can be empty. */
+  async *list(
+    table: string,
+    { prefix = '', after = '', index, withoutInternal }: StreamSelection = {},
+  ): Pages {
+    const pagesAfter = (key: string): Pages =>
+      index === undefined
+        ? this.#records.list(table, STREAM_PREFIX + prefix, key)
+        : this.#indexed(table, index, { prefix: STREAM_PREFIX + prefix, after: key })
+    if (!withoutInternal) return yield* pagesAfter(STREAM_PREFIX + after)
+    const isInternal = ({ key }: { key: string }): boolean => key.startsWith(INTERNAL_KEYS[0])
+    for await (const page of pagesAfter(STREAM_PREFIX + after)) {
+      yield page.filter((one) => !isInternal(one))
+      // A scope may have a group for each of its streams.
+      if (page.length > 0 && isInternal(page.at(-1)!)) return yield* pagesAfter(INTERNAL_KEYS[1])
+    }
+  }
+
+  async *#indexed(table: string, index: Index, { prefix, after }: { prefix: string; after: string }): Pages {
+    const range = { prefix: index.prefix + prefix, after: index.prefix + after }
+    // A record can have a megabyte.
+    for await (const entries of sortedPagesOf(this.#segments, table, range))
+      for (let first = 0; first < entries.length; first += CALL_CONCURRENCY) {
+        const found = entries.slice(first, first + CALL_CONCURRENCY).map(async (entry) => {
+          const key = entry.key.toString().slice(index.prefix.length)
+          const record = (await this.get({ table, key }))?.record
+          return record !== undefined && index.has(record) ? [{ key, record }] : []
+        })
+        yield (await Promise.all(found)).flat()
+      }
+  }
+
+  /** Removes the index entries of a scope if it has no streams. Those of a stream that is created meanwhile have newer versions. */
+  async removeIndexes(table: string): Promise<void> {
+    for await (const entries of sortedPagesOf(this.#segments, table, { prefix: INDEXES })) {
+      if ((await this.list(table).next()).done !== true) return
+      if (!(await removeUnchanged(this.#segments, table, entries))) return this.removeIndexes(table)
+    }
   }
 
   /** Moves old segments to pages. Strips the page content, which has its own cache. */

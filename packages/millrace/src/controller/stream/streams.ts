@@ -13,9 +13,11 @@ import {
   type StreamName,
   SUBSCRIBERS_SUFFIX,
 } from '../../protocol/names.ts'
-import { Directory, scanOf } from '../records/directory.ts'
+import { FirstError } from '../../base/concurrency/tasks.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
+import { firstNames } from '../records/listing.ts'
 import { type KeyedQueue, inParallel } from '../../base/concurrency/queues.ts'
-import { CALL_CONCURRENCY, LISTING_CACHE_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
+import { CALL_CONCURRENCY, TAG_ENTRY_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
   afterWork,
@@ -45,7 +47,7 @@ import {
 } from './lifecycle.ts'
 import { drainFor, type DrainHooks } from './draining.ts'
 import type { PostponedWork } from './postponed-work.ts'
-import type { StreamRecords } from './records.ts'
+import { STREAM_PREFIX, type StreamRecords, type StreamSelection } from './records.ts'
 import { cutOf, frontierOf, withEndsOf } from './cut.ts'
 import { currentEpoch, currentSegments, sameHomesNow, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
 import { checkRecord } from './invariants.ts'
@@ -125,8 +127,6 @@ export interface SetHooks {
 /** Called under the stream's lock, so it must take no lock. */
 type NamedRolesOf = (scope: ScopeTable, stream: string, record: StreamRecord) => Promise<NamedRoles>
 
-const STREAM_PREFIX = 's/'
-
 export class Streams {
   readonly #segments: SegmentWorker
   readonly #clock: Clock
@@ -149,7 +149,6 @@ export class Streams {
   /** Records with new settings, until they are written. */
   readonly #configured = new WeakSet<StreamRecord>()
   readonly #workflow: Workflow<StreamRecord, StreamKey>
-  readonly #directory: Directory
 
   constructor(dependencies: {
     segments: SegmentCalls
@@ -198,10 +197,6 @@ export class Streams {
     this.#topics = dependencies.topics
     this.#sets = dependencies.sets
     this.#retention = dependencies.retention
-    this.#directory = new Directory(
-      { scan: scanOf(records, STREAM_PREFIX, ({ settings }) => settings.tags) },
-      { bytesMax: LISTING_CACHE_BYTES },
-    )
     this.#workflow = new Workflow(
       { records, queue },
       {
@@ -212,8 +207,6 @@ export class Streams {
         written: (key, record) => {
           this.#tenants().onStream(key, record)
           if (record?.state.kind === 'scaling') dependencies.onScale?.(`${key.scope}/${key.stream}`)
-          const isListed = record !== undefined && record.state.kind !== 'deleting'
-          this.#directory.update(key.table, key.stream, isListed ? record.settings.tags : undefined)
           if (
             record === undefined ||
             retentionInForce(record) === undefined ||
@@ -224,7 +217,6 @@ export class Streams {
             this.#sets?.onChange(key, key.stream, record.settings.tags)
         },
         invalidate: (key) => {
-          this.#directory.forget(key.table)
           this.#tenants().invalidate(key)
           this.#sets?.onChange(key, key.stream, undefined)
         },
@@ -265,9 +257,9 @@ export class Streams {
     return this.#records.ask<T>(keyOf(scope, stream), asked.record, asked.question)
   }
 
-  /** A page of sorted names, including those of internal streams. */
-  list(scope: ScopeTable, request: { after: string; tag?: string | undefined }): Promise<readonly string[]> {
-    return this.#directory.page(scope.table, request)
+  /** A page of sorted names. */
+  list(scope: ScopeTable, selection: StreamSelection): Promise<readonly string[]> {
+    return firstNames(this.#records.list(scope.table, selection), STREAM_PREFIX)
   }
 
   /** Throws if there is no capacity for what readers in this scope need: a larger cut, or a mark stream. */
@@ -690,35 +682,33 @@ export class Streams {
   }
 
   /** Finishes the changes that an earlier controller began in the scope. */
-  finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
-    return this.#workflow.finishAll(this.#records.list(scope.table, STREAM_PREFIX), {
-      keyOf: (key) => keyOf(scope, key.slice(STREAM_PREFIX.length)),
-      signal,
+  async finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
+    const errors = new FirstError()
+    await this.#records.work.resume(scope.table, async (key) => {
+      signal.throwIfAborted()
+      const finished = this.hold(scope, key.slice(STREAM_PREFIX.length), async () => true)
+      return (await unlessCorrupt(finished).catch(errors.keep)) === true
     })
+    errors.throwIfAny()
   }
 
-  /** Names of all streams in the scope, in no order, including streams that are being deleted. */
+  /** The sorted names of all streams in the scope, including streams that are being deleted. */
   async *everyName(scope: ScopeTable): AsyncGenerator<string> {
-    // A record that changes during the scan is listed again.
-    const seen = new Set<string>()
-    for await (const page of this.#records.list(scope.table, STREAM_PREFIX))
-      for (const { key } of page) {
-        if (!seen.has(key)) yield key.slice(STREAM_PREFIX.length)
-        seen.add(key)
-      }
+    for await (const page of this.everyRecord(scope)) for (const { stream } of page) yield stream
   }
 
-  /** All stream records in the scope, unordered, without waiting for pending work. */
+  /** The selected records, sorted by name, without waiting for pending work. */
   async *everyRecord(
     scope: ScopeTable,
+    selection?: StreamSelection,
   ): AsyncGenerator<readonly { readonly stream: string; readonly record: StreamRecord }[]> {
-    for await (const page of this.#records.list(scope.table, STREAM_PREFIX))
+    for await (const page of this.#records.list(scope.table, selection))
       yield page.map(({ key, record }) => ({ stream: key.slice(STREAM_PREFIX.length), record }))
   }
 
-  /** Drops the cached names of a deleted scope. */
-  forgetScope(scope: ScopeTable): void {
-    this.#directory.forget(scope.table)
+  /** See `StreamRecords.removeIndexes`. */
+  removeIndexes(scope: ScopeTable): Promise<void> {
+    return this.#records.removeIndexes(scope.table)
   }
 
   async #execute(key: StreamKey, record: StreamRecord): Promise<StreamRecord | undefined> {
@@ -806,6 +796,7 @@ function keyOf({ scope, table }: ScopeTable, stream: string): StreamKey {
 
 /** The growth of the tags, measured in segments. Uses their stored size, where a character can take six bytes. */
 function tagsAsSegments(settings: StreamSettings, before?: StreamSettings): number {
-  const bytesOf = (tags: readonly string[] = []): number => Buffer.byteLength(JSON.stringify(tags))
+  const bytesOf = (tags: readonly string[] = []): number =>
+    Buffer.byteLength(JSON.stringify(tags)) + tags.length * TAG_ENTRY_BYTES
   return Math.ceil(Math.max(0, bytesOf(settings.tags) - bytesOf(before?.tags)) / TEXT_BYTES_PER_SEGMENT)
 }

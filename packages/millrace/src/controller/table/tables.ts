@@ -7,12 +7,12 @@
 import { unreachable } from '../../base/assert.ts'
 import { greatestOf } from '../../base/collections/extremes.ts'
 import { inParallel, type KeyedQueue } from '../../base/concurrency/queues.ts'
-import { type SegmentCalls, type TableEntry, unlessMissing } from '../../client/wire/segment-calls.ts'
+import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { scopedName, segmentName, type StreamName, tableStreamOf } from '../../protocol/names.ts'
-import { CALL_CONCURRENCY, LISTING_CACHE_BYTES } from '../limits.ts'
-import { Directory, scanOf } from '../records/directory.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
+import { firstNames } from '../records/listing.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { RecordKey, Records } from '../records/records.ts'
 import { Workflow } from '../records/workflow.ts'
@@ -46,22 +46,12 @@ const CLIENT_SEGMENT = 0
 export class Tables {
   readonly #dependencies: Dependencies
   readonly #workflow: Workflow<TableRecord, TableKey>
-  readonly #directory: Directory
 
   constructor(dependencies: Dependencies) {
     this.#dependencies = dependencies
-    this.#directory = new Directory(
-      { scan: scanOf(dependencies.records, TABLE_PREFIX) },
-      { bytesMax: LISTING_CACHE_BYTES },
-    )
     this.#workflow = new Workflow(dependencies, {
       hasWork: (record) => record.state.kind !== 'active',
       execute: (key, record) => this.#execute(key, record),
-      written: (key, record) => {
-        const isListed = record !== undefined && record.state.kind !== 'deleting'
-        this.#directory.update(key.table, key.name, isListed ? [] : undefined)
-      },
-      invalidate: (key) => this.#directory.forget(key.table),
     })
   }
 
@@ -105,26 +95,24 @@ export class Tables {
 
   /** A page of sorted names. */
   list(scope: ScopeTable, after: string): Promise<readonly string[]> {
-    return this.#directory.page(scope.table, { after })
+    return firstNames(
+      this.#dependencies.records.list(scope.table, TABLE_PREFIX, TABLE_PREFIX + after),
+      TABLE_PREFIX,
+    )
   }
 
-  /** Names of all tables in the scope, in no order, including tables that are being deleted. */
+  /** Names of all tables in the scope, including tables that are being deleted. */
   async *everyName(scope: ScopeTable): AsyncGenerator<string> {
     for await (const page of this.#dependencies.records.list(scope.table, TABLE_PREFIX))
       for (const { key } of page) yield key.slice(TABLE_PREFIX.length)
   }
 
-  /** Completes the operations that a restart interrupted, among these entries of the scope's table. */
-  async finishAll(scope: ScopeTable, entries: readonly TableEntry[], signal: AbortSignal): Promise<void> {
-    await this.#workflow.finishAll([this.#dependencies.records.among(entries, TABLE_PREFIX)], {
+  /** Completes the operations that a restart interrupted. */
+  async finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
+    await this.#workflow.finishAll(this.#dependencies.records.list(scope.table, TABLE_PREFIX), {
       keyOf: (key) => keyOf(scope, key.slice(TABLE_PREFIX.length)),
       signal,
     })
-  }
-
-  /** Drops the cached names of a deleted scope. */
-  forgetScope(scope: ScopeTable): void {
-    this.#directory.forget(scope.table)
   }
 
   /** Two tables of one name would share their permissions, but not their entries. */

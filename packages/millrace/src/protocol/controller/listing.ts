@@ -1,6 +1,7 @@
 /** Lists names page by page, so that a list of any length needs only the memory of one page. No page is empty. */
+import { groupOfStream, groupStreamOf, isInternalName } from '../names.ts'
 import { ListInScopeStatus, type ScopesResponse, type StreamsInScopeRequest } from './messages.ts'
-import { ControllerError, type ControllerService } from './service.ts'
+import { ControllerError, type ControllerService, WITH_PREFIX, WITHOUT_INTERNAL } from './service.ts'
 
 interface Paging {
   /** Continues after this name. Only for our controller, whose token is the last name of a page. */
@@ -14,6 +15,9 @@ export interface Selection extends Paging {
   readonly kind?: 'stream' | 'table' | 'java-table'
   /** Only for streams. */
   readonly tag?: string | undefined
+  /** The start of the stored names. */
+  readonly prefix?: string | undefined
+  readonly withoutInternal?: boolean | undefined
   /** Creates the error for a scope that does not exist. Without it, such a scope has no names. */
   readonly noScope?: (scope: string) => Error
 }
@@ -33,9 +37,13 @@ export async function* scopePages(
 
 export async function* namePages(
   controller: ControllerService,
-  { scope, kind = 'stream', tag, noScope, after = '', signal }: Selection,
+  { scope, kind = 'stream', tag, prefix = '', withoutInternal, noScope, after = '', signal }: Selection,
 ): AsyncGenerator<readonly string[]> {
-  const call = { signal }
+  const metadata = {
+    ...(prefix !== '' && { [WITH_PREFIX]: prefix }),
+    ...(withoutInternal && { [WITHOUT_INTERNAL]: 'true' }),
+  }
+  const call = { signal, metadata }
   for (let token: string | undefined = after; token !== undefined; ) {
     const request: StreamsInScopeRequest = { scope: { scope }, continuationToken: { token } }
     const page = await (kind === 'table'
@@ -51,7 +59,21 @@ export async function* namePages(
     const names =
       'streams' in page ? page.streams.map((one) => one.stream) : page.kvtables.map((one) => one.kvtName)
     if (names.length === 0) return
-    yield names
+    // Pravega's controller ignores the metadata.
+    const selected = names.filter(
+      (name) => name.startsWith(prefix) && !(withoutInternal && isInternalName(name)),
+    )
+    if (selected.length > 0) yield selected
     token = page.continuationToken?.token
   }
+}
+
+/** No call lists reader groups, but each has an internal stream for its state. */
+export async function* groupPages(
+  controller: ControllerService,
+  { after, ...selection }: Paging & Pick<Selection, 'scope' | 'noScope'>,
+): AsyncGenerator<readonly string[]> {
+  const range = { prefix: groupStreamOf(''), after: after && groupStreamOf(after) }
+  for await (const streams of namePages(controller, { ...selection, ...range }))
+    yield streams.map((stream) => groupOfStream(stream)!)
 }

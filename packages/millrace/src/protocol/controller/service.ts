@@ -46,6 +46,12 @@ export function withoutSeal(error: unknown, call: CallContext): CallContext {
   return { ...call, metadata: { ...call.metadata, [WITHOUT_SEAL]: 'true' } }
 }
 
+/** Metadata key: a listing of streams has only the names that start with its value. */
+export const WITH_PREFIX = 'millrace-prefix'
+
+/** Metadata key: a listing of streams omits the internal ones. */
+export const WITHOUT_INTERNAL = 'millrace-without-internal'
+
 /** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 

@@ -62,10 +62,11 @@ interface Scan extends Pick<Survey, 'groups' | 'groupCount'> {
 export async function scan(store: SegmentStore): Promise<Scan> {
   const sizes = new Map<string, StreamSize>()
   const groups = new Highest<GroupName>(GROUPS_MAX)
+  const scopeTables: Table[] = []
   let [groupCount, recordCount, busyMs] = [0, 0, 0]
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
-    if (store.isNode && type === 'table' && isScopeTable(name)) recordCount += streamsIn(segment.table!)
+    if (store.isNode && type === 'table' && isScopeTable(name)) scopeTables.push(segment.table!)
     if (type !== 'stream') return
     const stream = owningStreamOf(name)
     if (stream !== undefined) {
@@ -80,6 +81,8 @@ export async function scan(store: SegmentStore): Promise<Scan> {
   }
   for (const { segments } of store.containers)
     busyMs += await visitInSlices(store.host.clock, segments, visit)
+  for (const table of scopeTables)
+    busyMs += await visitInSlices(store.host.clock, streamKeysIn(table), () => recordCount++)
   return { sizes, groups: groups.take(), groupCount, recordCount, busyMs }
 }
 
@@ -107,19 +110,22 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
   }
 }
 
-/** The key ranges of a scope's table around the records of user streams: before `s/`, internal streams, and after. */
-const OTHER_KEYS = [
-  ['', 's/'],
-  ['s/_', 's/`'],
-  ['s0', ''],
-] as const
+const KEYS_AT_ONCE = 256
 
-/** The segments of a stream are spread over the nodes, but its record is in one table. The other records are far fewer. */
-function streamsIn(table: Table): number {
-  let count = table.size
-  for (const [first, last] of OTHER_KEYS)
-    for (const _ of table.between(Buffer.from(first), Buffer.from(last))) count--
-  return count
+/** The segments of a stream are spread over the nodes, but its record is in one table. That may change between two batches. */
+function* streamKeysIn(table: Table): Generator<Buffer> {
+  // The gap has the internal streams.
+  for (const [first, last] of [
+    ['s/', 's/_'],
+    ['s/`', 's0'],
+  ] as const)
+    for (let from = Buffer.from(first); ; ) {
+      const keys: Buffer[] = []
+      for (const { key } of table.between(from, Buffer.from(last))) if (keys.push(key) === KEYS_AT_ONCE) break
+      yield* keys
+      if (keys.length < KEYS_AT_ONCE) break
+      from = Buffer.concat([keys.at(-1)!, Buffer.of(0)])
+    }
 }
 
 function sizeOf(segment: Segment): StreamSize {

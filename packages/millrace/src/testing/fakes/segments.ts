@@ -196,8 +196,15 @@ export class FakeSegments {
           const table = this.#table(name)
           return keys.map((key) => table.get(hex(key)))
         }),
-      listTable: (name, { count, continuationToken }) =>
+      listTable: (name, { count, continuationToken, fromKey, toKey }) =>
         run('listTable', name, () => {
+          if (fromKey !== undefined) {
+            const [first, last] = [hex(fromKey), toKey && hex(toKey)]
+            const table = this.#table(name)
+            const ids = [...table.keys()].filter((id) => id >= first && id <= (last ?? id)).sort()
+            const entries = ids.slice(0, Math.min(count, this.pageEntries)).map((id) => table.get(id)!)
+            return { entries, continuationToken: undefined }
+          }
           // Real tables list their entries in no useful order.
           const entries = [...this.#table(name).entries()].toSorted(([a], [b]) =>
             scatter(a) < scatter(b) ? -1 : 1,

@@ -9,12 +9,11 @@ import { inParallel, type KeyedQueue, mapInParallel, toArray } from '../../../ba
 import { fromMessage, newGroupConfig, startOf, toMessage } from '../../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
 import { type SegmentCalls, unlessMissing, type Wait } from '../../../client/wire/segment-calls.ts'
-import { namePages } from '../../../protocol/controller/listing.ts'
+import { groupPages } from '../../../protocol/controller/listing.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../../protocol/controller/service.ts'
 import { type KeyRange, shareKeys } from '../../../protocol/key-range.ts'
 import {
-  groupOfStream,
   groupStreamOf,
   parseScopedName,
   scopedName,
@@ -312,14 +311,13 @@ export function partOf(state: GroupState, chain: Chain): Part {
   return { unassigned, future, ranges }
 }
 
-/** No call lists groups, but each has a stream for its state, and the listing of streams includes those. */
 export async function listGroups(
   controller: ControllerService,
   scope: string,
   { signal }: Wait,
 ): Promise<string[]> {
-  const pages = await toArray(namePages(controller, { scope, signal }))
-  return pages.flat().flatMap((stream) => groupOfStream(stream) ?? [])
+  const pages = await toArray(groupPages(controller, { scope, signal }))
+  return pages.flat()
 }
 
 export async function fetchGroup(

@@ -1,6 +1,5 @@
 /** Schemas, errors and listings that several of Pravega's routes share. */
-import { setImmediate } from 'node:timers/promises'
-import { namePages } from '../../../protocol/controller/listing.ts'
+import { namePages, type Selection } from '../../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
 import { object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -51,15 +50,10 @@ export function controllerFailed(action: string): Error {
   return new Error(`The controller failed to ${action}`)
 }
 
-/** The streams that the caller may see, internal ones included. */
-export async function streamNames(
+/** The streams that the caller may see. */
+export async function* streamNames(
   controller: ControllerService,
-  { scope, tag, signal }: { scope: string; tag?: string | undefined; signal: AbortSignal },
-): Promise<string[]> {
-  const names: string[] = []
-  for await (const page of namePages(controller, { scope, tag, signal, noScope: scopeNotFound })) {
-    names.push(...page)
-    await setImmediate()
-  }
-  return names
+  selection: Selection,
+): AsyncGenerator<string> {
+  for await (const page of namePages(controller, { ...selection, noScope: scopeNotFound })) yield* page
 }

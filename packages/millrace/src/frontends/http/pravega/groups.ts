@@ -4,12 +4,22 @@ import { shownReader } from '../../../client/group/reader/reader-id.ts'
 import { configOf, fetchGroup } from '../../../client/group/state/access.ts'
 import { contextOf, type Store } from '../../../client/store.ts'
 import { DeleteReaderGroupStatus } from '../../../protocol/controller/messages.ts'
-import { anyNameProblem, groupOfStream, scopedName } from '../../../protocol/names.ts'
+import { anyNameProblem, scopedName } from '../../../protocol/names.ts'
 import { showUuid } from '../../../protocol/uuid.ts'
 import { signalOf } from '../context.ts'
+import { toArray } from '../../../base/concurrency/queues.ts'
+import { groupPages } from '../../../protocol/controller/listing.ts'
 import { arrayOf, object, response, TEXT } from '../openapi.ts'
 import type { Router } from '../rights.ts'
-import { IN_SCOPE, type InScope, noContent, operation, PATH_NAME, SCOPE_PATH, streamNames } from './common.ts'
+import {
+  IN_SCOPE,
+  type InScope,
+  noContent,
+  operation,
+  PATH_NAME,
+  SCOPE_PATH,
+  scopeNotFound,
+} from './common.ts'
 
 interface OfGroup {
   readonly Params: { readonly scopeName: string; readonly readerGroupName: string }
@@ -33,8 +43,8 @@ export function groupRoutes(app: Router): void {
       response: { 200: response('`readerGroups` is absent if there are none', GROUPS) },
     }),
     async ({ session, params: { scopeName: scope } }, reply) => {
-      const streams = await streamNames(session.controller, { scope, signal: signalOf(reply) })
-      const names = streams.flatMap((stream) => groupOfStream(stream) ?? [])
+      const pages = groupPages(session.controller, { scope, noScope: scopeNotFound, signal: signalOf(reply) })
+      const names = (await toArray(pages)).flat()
       return names.length === 0 ? {} : { readerGroups: names.map((readerGroupName) => ({ readerGroupName })) }
     },
   )

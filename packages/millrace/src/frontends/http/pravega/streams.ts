@@ -11,7 +11,7 @@ import {
 } from '../../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerErrorCode } from '../../../protocol/controller/service.ts'
 import { INT32_MAX, SEGMENTS_MAX } from '../../../protocol/limits.ts'
-import { isInternalName, scopedName } from '../../../protocol/names.ts'
+import { scopedName } from '../../../protocol/names.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, INTEGER, object, response, type Schema, STRICT_NAME, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -122,8 +122,9 @@ export function streamRoutes(app: Router): void {
       const wantsInternal = query.filter_type === 'showInternalStreams'
       const streams: string[] = []
       let length = 0
-      for (const stream of await streamNames(controller, { scope, tag, signal })) {
-        if (tag === undefined && isInternalName(stream) !== wantsInternal) continue
+      const selection =
+        tag !== undefined ? { tag } : wantsInternal ? { prefix: '_' } : { withoutInternal: true }
+      for await (const stream of streamNames(controller, { ...selection, scope, signal })) {
         const reading = controller.getStreamConfiguration({ scope, stream }, { signal })
         // As in `store.streams()`, one deleted or corrupt stream does not hide the others.
         const config = await unless(['not-found', 'data-loss'], reading)

@@ -3,15 +3,9 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { rawStream } from '../../../client/records.ts'
 import type { StreamHandle } from '../../../client/stream.ts'
 import type { Route } from '../../../protocol/access/route-rights.ts'
-import { namePages, scopePages } from '../../../protocol/controller/listing.ts'
+import { groupPages, namePages, scopePages, type Selection } from '../../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
-import {
-  groupOfStream,
-  groupStreamOf,
-  isInternalName,
-  parseScopedName,
-  scopedName,
-} from '../../../protocol/names.ts'
+import { isInternalName, parseScopedName, scopedName } from '../../../protocol/names.ts'
 import {
   arrayOf,
   BOOLEAN,
@@ -208,7 +202,8 @@ interface Shown {
 }
 
 export interface Listing extends Partial<Paging> {
-  readonly scope?: string
+  readonly scope?: string | undefined
+  readonly prefix?: string | undefined
   readonly tag?: string
 }
 
@@ -224,13 +219,13 @@ type Kind = 'stream' | 'set' | 'group' | 'table'
 export async function* namesOf(
   controller: ControllerService,
   kind: Kind,
-  { scope: only, tag, after }: Listing,
+  { scope: only, tag, prefix, after }: Listing,
 ): AsyncGenerator<string> {
   const last = after === undefined ? undefined : parseScopedName(after)
   if (last !== undefined && only !== undefined && last.scope !== only)
     throw new HttpError(400, `after must be the \`next\` of a page of the scope ${only}, not '${after}'`)
   const first = only ?? last?.scope
-  if (first !== undefined) yield* namesIn(controller, kind, { scope: first, tag, after: last?.name })
+  if (first !== undefined) yield* namesIn(controller, kind, { scope: first, tag, prefix, after: last?.name })
   if (only !== undefined) return
   for await (const scope of scopesAfter(controller, first))
     yield* namesIn(controller, kind, { scope, tag, after: undefined })
@@ -244,20 +239,18 @@ export async function* scopesAfter(controller: ControllerService, after = ''): A
 async function* namesIn(
   controller: ControllerService,
   kind: Kind,
-  { scope, tag, after = '' }: { scope: string; tag: string | undefined; after: string | undefined },
+  { scope, tag, prefix, after = '' }: Omit<Selection, 'kind'>,
 ): AsyncGenerator<string> {
   if (kind === 'set')
     return yield* (await controller.listSets({ scope })).sets.filter(
       (set) => parseScopedName(set).name > after,
     )
-  // A group is listed as the internal stream that holds its state.
-  const first = kind === 'group' && after !== '' ? groupStreamOf(after) : after
-  const selection = { scope, tag, after: first, kind: kind === 'group' ? 'stream' : kind }
-  for await (const names of namePages(controller, selection))
-    for (const found of names) {
-      const name = kind === 'group' ? groupOfStream(found) : found
-      if (name !== undefined && !isInternalName(name)) yield scopedName(scope, name)
-    }
+  const pages =
+    kind === 'group'
+      ? groupPages(controller, { scope, after })
+      : namePages(controller, { scope, kind, tag, prefix, after, withoutInternal: true })
+  for await (const names of pages)
+    for (const name of names) if (!isInternalName(name)) yield scopedName(scope, name)
 }
 
 /** Adds the route that lists the names of all groups or tables. */

@@ -1,4 +1,5 @@
 /** `/api/streams`, except events and transactions. */
+import { resolvePrefix } from '../../../client/metadata/listing.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { lastEpochs } from '../../../client/metadata/epochs.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
@@ -147,13 +148,20 @@ export function streamRoutes(app: Router): void {
       summary: 'List streams',
       querystring: optional({
         ...LISTING,
+        prefix: {
+          type: 'string',
+          pattern: '^([A-Za-z0-9.-]{1,255}/)?([A-Za-z0-9.-][A-Za-z0-9._-]{0,254})?$',
+          description:
+            'The start of the names, such as `chat/ada.`. Without a slash, it applies to `scope`, or else to `default`',
+        },
         tag: { ...TEXT, description: '`name=value`, or `name` for an empty value' },
       }),
       response: page('Sorted by scope, then by name. Streams with corrupt metadata are omitted', INFO),
     },
     ({ session, query }, reply) => {
       const signal = signalOf(reply)
-      return pageOf(reply, namesOf(session.controller, 'stream', query), async (name) => {
+      const names = namesOf(session.controller, 'stream', { ...query, ...resolvePrefix(query) })
+      return pageOf(reply, names, async (name) => {
         try {
           return {
             json: JSON.stringify(await session.store.stream(name, { key: null }).info({ signal })),
