@@ -10,7 +10,7 @@
 import type { Clock, Timer } from '../base/host.ts'
 import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
 import { DeadlineError, type Flow, type FlowHandler } from './flow.ts'
-import { type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
+import { addTo, type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
 import { Scheduler, type Task } from './scheduler.ts'
 import { type Capacity, Tenants } from './tenants.ts'
 
@@ -210,7 +210,7 @@ class OpenFlow implements Flow, Holder, Task {
 
   charge(pool: Pool, bytes: number): void {
     if (bytes === 0 || (this.#isClosed && pool === 'session')) return
-    this.bytes[pool] += bytes
+    addTo(this.bytes, pool, bytes)
     this.#pools.add(this.#principal, pool, bytes)
     if (pool === 'session') {
       if (bytes > 0) this.#pools.shed()

@@ -30,6 +30,12 @@ export function noUsage(): Usage {
   return { receive: 0, inFlight: 0, reply: 0, session: 0 }
 }
 
+/** Each append changes `inFlight` twice, and a computed key costs several times as much as a fixed one. */
+export function addTo(usage: Usage, pool: Pool, bytes: number): void {
+  if (pool === 'inFlight') usage.inFlight += bytes
+  else usage[pool] += bytes
+}
+
 /** A flow, as the pools see it. */
 export interface Holder {
   readonly bytes: Usage
@@ -102,8 +108,8 @@ export class Pools {
   }
 
   add(principal: Principal, pool: Pool, bytes: number): void {
-    principal.bytes[pool] += bytes
-    if (principal !== this.system) this.used[pool] += bytes
+    addTo(principal.bytes, pool, bytes)
+    if (principal !== this.system) addTo(this.used, pool, bytes)
     if (principal.flows.size === 0) this.#forgetIfIdle(principal)
   }
 
@@ -119,7 +125,8 @@ export class Pools {
     if (principal === this.system) return true
     if (principal === this.anonymous && principal.bytes.inFlight >= ANONYMOUS_IN_FLIGHT_BYTES_MAX)
       return false
-    if (this.hasCapacity(principal, 'inFlight')) return true
+    if (isWithinShare(principal, principal.bytes.inFlight, this.budget.inFlight - this.used.inFlight))
+      return true
     // Light flows may overdraw the pool. Otherwise writers that wait for the disk would hold up every reader.
     return held <= LIGHT_BYTES && this.used.inFlight < this.budget.inFlight + OVERDRAFT_BYTES
   }

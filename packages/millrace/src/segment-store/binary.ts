@@ -10,12 +10,14 @@ export class FormatError extends Error {
 
 export class BinaryWriter {
   readonly #capacity: number
+  readonly #allocate: (bytes: number) => Buffer
   #buffer: Buffer
   #length = 0
 
-  constructor(capacity = 1024, first: Buffer = Buffer.allocUnsafe(capacity)) {
+  constructor(capacity = 1024, allocate = (bytes: number): Buffer => Buffer.allocUnsafe(bytes)) {
+    this.#allocate = allocate
     this.#capacity = capacity
-    this.#buffer = first
+    this.#buffer = allocate(capacity)
   }
 
   get length(): number {
@@ -93,7 +95,7 @@ export class BinaryWriter {
   #reserve(count: number): void {
     const needed = this.#length + count
     if (needed <= this.#buffer.length) return
-    const larger = Buffer.allocUnsafeSlow(Math.max(needed, this.#buffer.length * 2))
+    const larger = this.#allocate(Math.max(needed, this.#buffer.length * 2))
     this.#buffer.copy(larger, 0, 0, this.#length)
     this.#buffer = larger
   }

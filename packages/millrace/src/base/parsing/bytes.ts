@@ -7,7 +7,13 @@ const TWO_32 = 0x1_0000_0000
 
 /** Reads a big-endian int64 whose value is a safe integer; `undefined` if it is not. */
 export function readSafeInt64(buffer: Buffer, position: number): number | undefined {
-  const value = buffer.readInt32BE(position) * TWO_32 + buffer.readUInt32BE(position + 4)
+  if (position < 0 || position + 8 > buffer.length)
+    throw new RangeError(`There are no 8 bytes at ${position} of ${buffer.length}`)
+  const high = readWord(buffer, position)
+  const low = readWord(buffer, position + 4)
+  // Without floating-point arithmetic, V8 can store the result in an object without boxing it.
+  if (high === 0 && low >= 0) return low
+  const value = high * TWO_32 + (low >>> 0)
   return Number.isSafeInteger(value) ? value : undefined
 }
 
@@ -22,11 +28,18 @@ export function writeSafeInt64(buffer: Buffer, value: number, position: number):
   return position + 8
 }
 
-function writeWord(buffer: Buffer, word: number, position: number): void {
+/** Reads a big-endian int32. The caller checks the bounds. */
+export function readWord(buffer: Buffer, at: number): number {
+  return (buffer[at]! << 24) | (buffer[at + 1]! << 16) | (buffer[at + 2]! << 8) | buffer[at + 3]!
+}
+
+/** Writes 32 bits, big-endian, and returns the position after them. The caller checks the bounds. */
+export function writeWord(buffer: Buffer, word: number, position: number): number {
   buffer[position] = word >>> 24
   buffer[position + 1] = word >>> 16
   buffer[position + 2] = word >>> 8
   buffer[position + 3] = word
+  return position + 4
 }
 
 /** Reads 8 bytes as a latin1 string, four times faster than `toString`. Called three times per append. */

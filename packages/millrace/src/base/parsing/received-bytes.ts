@@ -29,6 +29,15 @@ export class ReceivedBytes {
     return this.#length
   }
 
+  /** The piece that has the next byte, at `position`. */
+  get piece(): Buffer {
+    return this.#pieces[0] ?? EMPTY
+  }
+
+  get position(): number {
+    return this.#position
+  }
+
   push(chunk: Buffer): void {
     assert(!this.#hasChunk, 'What is left of a chunk is kept before the next one comes')
     if (chunk.length === 0) return

@@ -67,11 +67,12 @@ export class BlockCache {
 
   /** A block with space for the extent's next byte, at `offset`. `wanted` is a size hint. */
   tail(extent: Extent, offset: number, wanted: number): CacheBlock {
-    const { last } = extent.blocks
+    const last = extent.tail ?? extent.blocks.last
     if (last !== undefined && last.end === offset && last.length < last.buffer.length) {
-      this.#use(last)
+      last.hasGrown = true
       return last
     }
+    if (last?.hasGrown === true) this.#use(last)
     assert(last === undefined || last.end <= offset, 'Extents grow at their end only')
     // Blocks grow with their extent, so a quiet segment takes little memory. They stay small while the cache is over
     // budget: on a slow disk, tens of thousands of segments may each pin a block for a few bytes in flight.
@@ -80,6 +81,7 @@ export class BlockCache {
     const capacity = Math.min(Math.max(wanted, grown, BLOCK_BYTES_MIN), BLOCK_BYTES_MAX)
     const block = new CacheBlock(extent, { offset, buffer: this.#allocate(capacity) })
     extent.blocks.push(block)
+    extent.tail = block
     this.#add(block)
     return block
   }
@@ -146,7 +148,8 @@ export class BlockCache {
   #shrink(): void {
     let passed = 0
     while (this.#oldest !== undefined && this.#bytesUsed > this.bytesMax && passed < PASSED_MAX) {
-      if (this.#oldest.pins === 0) this.#evict(this.#oldest)
+      if (this.#oldest.hasGrown) this.#use(this.#oldest)
+      else if (this.#oldest.pins === 0) this.#evict(this.#oldest)
       else {
         this.#use(this.#oldest)
         passed++
@@ -173,6 +176,7 @@ export class BlockCache {
   #forget(block: CacheBlock): void {
     this.#unlink(block)
     block.cached = false
+    if (block.extent.tail === block) block.extent.tail = undefined
     if (block.pins === 0) this.#recycle(block)
   }
 
@@ -189,6 +193,7 @@ export class BlockCache {
   }
 
   #use(block: CacheBlock): void {
+    block.hasGrown = false
     if (this.#newest === block) return
     this.#unlink(block)
     this.#link(block)

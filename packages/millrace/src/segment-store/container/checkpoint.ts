@@ -2,6 +2,7 @@
  * Encodes and decodes a container's state: segments with their attributes, merged runs and table entries, and the files
  * that hold each extent. See docs/formats/operations.md.
  */
+import { parentSegmentName } from '../../protocol/names.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { type BinaryReader as Reader, BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
 import type { ContainerState } from '../state/state.ts'
@@ -17,6 +18,7 @@ import {
   writeAttributes,
   writeType,
 } from '../state/operation.ts'
+import { Attributes } from '../state/attributes.ts'
 import { CHUNK_NUMBERS, Chunks } from '../state/chunks.ts'
 import { RANGE_NUMBERS, SparseIndex } from '../state/sparse-index.ts'
 import { Table } from '../state/table.ts'
@@ -157,7 +159,7 @@ function readSegment(from: Reader): Segment {
   const startOffset = from.integer()
   const length = from.integer()
   const lastModifiedMs = from.integer()
-  const attributes = readValues(from) ?? new Map()
+  const attributes = new Attributes(readValues(from))
   const writers = readWriters(from)
   const sparseIndex = new SparseIndex()
   sparseIndex.restore(readNumbers(from, RANGE_NUMBERS))
@@ -175,6 +177,7 @@ function readSegment(from: Reader): Segment {
   return {
     id,
     name,
+    hasParent: parentSegmentName(name) !== undefined,
     type,
     attributes,
     writers,
@@ -194,6 +197,8 @@ function readSegment(from: Reader): Segment {
     cut: 0,
     counted: 0,
     encoded: 0,
+    traffic: undefined,
+    measure: undefined,
   }
 }
 

@@ -671,7 +671,7 @@ export class Container implements FrameSource {
   #onDurable(frame: FrameBuilder, file: FileNumber): void {
     assert(frame.firstOperation === this.#durable + 1, 'Frames become durable in order')
     for (const { block, start, end } of frame.pieces)
-      this.#extents.add({ extent: block.extent.id, from: block.offset + start, to: block.offset + end }, file)
+      this.#extents.append(block.extent, block.offset + start, block.offset + end, file)
     for (const move of frame.moves) this.#extents.move(rangeOfMove(move), file)
     if (frame.released.length > 0) {
       const releasing = this.#releaseAll(frame.released)

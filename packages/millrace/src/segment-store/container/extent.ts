@@ -12,6 +12,8 @@ export interface Extent {
   readonly ranges: Ranges
   /** Cached bytes, ascending by offset. */
   readonly blocks: LongList<CacheBlock>
+  /** The block that took the last append, while it is cached. */
+  tail: CacheBlock | undefined
   /** This extent's last piece in the frame being built, while the next append can still extend it. */
   openPiece: { readonly block: CacheBlock; end: number } | undefined
 }
@@ -34,6 +36,8 @@ export class CacheBlock {
   /** References from the log and from sockets. The buffer must not be reused while any remain. */
   pins = 0
   cached = true
+  /** It has grown since it last moved in the LRU list. Moving it for each append would cost more than the copy. */
+  hasGrown = false
   /** Neighbours in the LRU list. */
   older: CacheBlock | undefined
   newer: CacheBlock | undefined

@@ -57,7 +57,13 @@ export class Extents {
   ensure(id: number): Extent {
     let extent = this.#extents.get(id)
     if (extent === undefined) {
-      extent = { id, ranges: new Ranges(), blocks: new LongList<CacheBlock>([]), openPiece: undefined }
+      extent = {
+        id,
+        ranges: new Ranges(),
+        blocks: new LongList<CacheBlock>([]),
+        tail: undefined,
+        openPiece: undefined,
+      }
       this.#extents.set(id, extent)
     }
     return extent
@@ -67,18 +73,16 @@ export class Extents {
    * Records that a file holds these bytes, the newest of their extent. This overrides any earlier record from that
    * offset on: recovery replays the last frames, and may have rewritten them to another file.
    */
-  add({ extent: id, from, to }: ExtentRange, file: FileNumber): void {
-    const extent = this.ensure(id)
-    const { ranges } = extent
-    let { last } = ranges
-    if (last !== undefined && last.to > from) {
-      this.#assign(extent, { from, to: Number.POSITIVE_INFINITY })
-      last = ranges.last
-    }
-    if (last?.file === file && last.to === from) {
-      ranges.extend(to)
-      this.#held.get(file)!.bytes += to - from
-    } else {
+  add({ extent, from, to }: ExtentRange, file: FileNumber): void {
+    const found = this.ensure(extent)
+    if ((found.ranges.last?.to ?? 0) > from) this.#assign(found, { from, to: Number.POSITIVE_INFINITY })
+    this.append(found, from, to, file)
+  }
+
+  /** Like `add`, for bytes that follow all others of their extent. */
+  append({ ranges }: Extent, from: number, to: number, file: FileNumber): void {
+    if (ranges.extend(from, to, file)) this.#held.get(file)!.bytes += to - from
+    else {
       const range = { from, to, file }
       ranges.push(range)
       this.#count(range, 1)

@@ -38,7 +38,7 @@ export class FrameBuilder implements Effects {
   shown: readonly Shown[] = []
   readonly #pieces: Piece[] = []
   readonly #movedBlocks: Block[] = []
-  readonly #writer = new BinaryWriter(FIRST_BYTES, shortLived(FIRST_BYTES))
+  readonly #writer = new BinaryWriter(FIRST_BYTES, shortLived)
   #operations = 0
   #blockBytes = 0
   #releasesCounted = 0

@@ -46,8 +46,6 @@ export class SegmentLoads {
   /** Tracking slots, by scope. */
   readonly #places: FairShare<string>
   readonly #measures = new Map<Segment, Measure>()
-  /** Segments that are not to be measured, so that their names are parsed only once. */
-  readonly #ignored = new WeakSet<Segment>()
   /** Time of the last update of the rates. */
   #updatedAtMs: number
   /** Time of the first append after the caller stopped polling. */
@@ -117,10 +115,11 @@ export class SegmentLoads {
 
   /** Undefined if the segment is not measured, or its scope has no free slot. */
   #measureOf(segment: Segment): Measure | undefined {
-    const known = this.#measures.get(segment)
-    if (known !== undefined || this.#ignored.has(segment)) return known
+    // Null marks a segment that is never measured, so that its name is parsed only once.
+    const known = segment.measure as Measure | null | undefined
+    if (known !== undefined) return known ?? undefined
     if (!canScale(segment)) {
-      this.#ignored.add(segment)
+      segment.measure = null
       return undefined
     }
     const nowMs = this.#clock.monotonicMs()
@@ -130,6 +129,7 @@ export class SegmentLoads {
     const measure = new Measure({ scope, segment: segment.name }, nowMs)
     this.#places.take(scope, 1)
     this.#measures.set(segment, measure)
+    segment.measure = measure
     return measure
   }
 
@@ -184,6 +184,7 @@ export class SegmentLoads {
   #forget(segment: Segment): void {
     this.#places.take(this.#measures.get(segment)!.scope, -1)
     this.#measures.delete(segment)
+    segment.measure = undefined
   }
 }
 

@@ -22,18 +22,22 @@ export interface Traffic extends Volumes {
   scales: number
 }
 
+/** What segments keep, so that their names are parsed only once. It is cleared when streams get other counters. */
+interface Link {
+  traffic: Traffic | undefined
+}
+
 export class StreamTraffic {
   /** Totals of the streams without their own counters. */
   readonly others: Traffic = noTraffic()
   readonly #byStream = new Map<string, Traffic>()
   readonly #scaledMs = new WeakMap<Traffic, number>()
-  /** Cache, so that names are parsed only once. */
-  #bySegment = new WeakMap<Segment, Traffic>()
+  readonly #links = new Map<Traffic, Link>()
   #recent: RecentTraffic | undefined
 
   /** Counts events before they are added to a segment. */
   appended(segment: Segment, events: number, bytes: number): void {
-    const traffic = this.#bySegment.get(segment) ?? this.#find(segment)
+    const traffic = this.#find(segment)
     traffic.writtenEvents += events
     traffic.writtenBytes += bytes
     if (traffic !== INTERNAL) this.#recent?.written(segment.name, events, bytes)
@@ -42,7 +46,7 @@ export class StreamTraffic {
   /** Counts a reply to a reader. */
   read(segment: Segment, offset: number, bytes: number): void {
     if (bytes === 0) return
-    const traffic = this.#bySegment.get(segment) ?? this.#find(segment)
+    const traffic = this.#find(segment)
     if (traffic === INTERNAL) return
     const events = Math.max(0, eventsBefore(segment, offset + bytes) - eventsBefore(segment, offset))
     traffic.readEvents += events
@@ -67,7 +71,7 @@ export class StreamTraffic {
   }
 
   retried(segment: Segment): void {
-    const traffic = this.#bySegment.get(segment) ?? this.#find(segment)
+    const traffic = this.#find(segment)
     traffic.retries++
   }
 
@@ -100,12 +104,17 @@ export class StreamTraffic {
       this.#byStream.set(stream, noTraffic())
       isChanged = true
     }
-    if (isChanged) this.#bySegment = new WeakMap()
+    if (!isChanged) return
+    for (const link of this.#links.values()) link.traffic = undefined
+    this.#links.clear()
   }
 
   #find(segment: Segment): Traffic {
+    const known = (segment.traffic as Link | undefined)?.traffic
+    if (known !== undefined) return known
     const traffic = this.#countersOf(segment)
-    this.#bySegment.set(segment, traffic)
+    if (!this.#links.has(traffic)) this.#links.set(traffic, { traffic })
+    segment.traffic = this.#links.get(traffic)
     return traffic
   }
 

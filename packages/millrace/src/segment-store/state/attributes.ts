@@ -19,7 +19,55 @@ export interface AttributeUpdate {
   readonly expected: Long
 }
 
-export type Attributes = Map<string, Long>
+/**
+ * The attributes of one segment. An append counts its events, and asks for several of Millrace's own attributes, which most
+ * segments lack. Neither touches the map: with many segments, it is rarely in the processor's cache.
+ */
+export class Attributes implements Iterable<[id: string, value: Long]> {
+  // Not `#` fields, which a comparison of two segments would skip.
+  private events: Long | undefined
+  private readonly others = new Map<string, Long>()
+  private ownCount = 0
+
+  constructor(entries: Iterable<readonly [string, Long]> = []) {
+    for (const [id, value] of entries) this.set(id, value)
+  }
+
+  get size(): number {
+    return this.others.size + (this.events === undefined ? 0 : 1)
+  }
+
+  get(id: string): Long | undefined {
+    if (this.ownCount === 0 && ids.isOwnAttribute(id)) return undefined
+    return id === ids.EVENT_COUNT ? this.events : this.others.get(id)
+  }
+
+  has(id: string): boolean {
+    return this.get(id) !== undefined
+  }
+
+  set(id: string, value: Long): void {
+    if (id === ids.EVENT_COUNT) this.events = value
+    else {
+      if (ids.isOwnAttribute(id) && !this.others.has(id)) this.ownCount++
+      this.others.set(id, value)
+    }
+  }
+
+  delete(id: string): void {
+    if (id === ids.EVENT_COUNT) this.events = undefined
+    else if (this.others.delete(id) && ids.isOwnAttribute(id)) this.ownCount--
+  }
+
+  toMap(): Map<string, Long> {
+    const all = new Map(this.others)
+    return this.events === undefined ? all : all.set(ids.EVENT_COUNT, this.events)
+  }
+
+  [Symbol.iterator](): Iterator<[string, Long]> {
+    return this.toMap().entries()
+  }
+}
 
 const KNOWN_IDS = new Map(Object.values(ids).flatMap((id) => (typeof id === 'string' ? [[id, id]] : [])))
 

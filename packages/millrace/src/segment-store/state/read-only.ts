@@ -37,6 +37,6 @@ export function sourceOfStream(
   container: { find(name: string): Segment | undefined },
   segment: Segment,
 ): string | undefined {
-  const parent = parentSegmentName(segment.name)
+  const parent = segment.hasParent ? parentSegmentName(segment.name) : undefined
   return readOnlySourceOf((parent === undefined ? undefined : container.find(parent)) ?? segment)
 }

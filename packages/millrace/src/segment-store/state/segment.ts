@@ -1,10 +1,10 @@
 /** The in-memory state of a segment. `Extents` tracks where its bytes are. */
 import { FIXED_KEY_BYTES_MAX } from '../../protocol/limits.ts'
-import { isTransactionSegment } from '../../protocol/names.ts'
+import { isTransactionSegment, parentSegmentName } from '../../protocol/names.ts'
 import { EVENT_COUNT, FORM, Form, KEY_LENGTH } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
-import type { Attributes } from './attributes.ts'
+import { Attributes } from './attributes.ts'
 import type { Chunks } from './chunks.ts'
 import { SparseIndex } from './sparse-index.ts'
 import type { MergedRun } from './merged-runs.ts'
@@ -15,6 +15,8 @@ import { Writers } from './writers.ts'
 export interface Segment {
   readonly id: number
   readonly name: string
+  /** Whether it belongs to a transaction or a large event. See `parentSegmentName`. */
+  readonly hasParent: boolean
   readonly type: SegmentType
   readonly attributes: Attributes
   readonly writers: Writers
@@ -43,6 +45,9 @@ export interface Segment {
   counted: number
   /** Its size in the next checkpoint, as last counted. */
   encoded: number
+  /** Kept here by `StreamTraffic` and `SegmentLoads`, so that an append needs no lookup. They are not stored. */
+  traffic: unknown
+  measure: unknown
 }
 
 export function newSegment(
@@ -53,6 +58,7 @@ export function newSegment(
   return {
     id: birth.id,
     name: birth.name,
+    hasParent: parentSegmentName(birth.name) !== undefined,
     type: birth.type,
     attributes,
     writers,
@@ -71,6 +77,8 @@ export function newSegment(
     cut: 0,
     counted: 0,
     encoded: 0,
+    traffic: undefined,
+    measure: undefined,
   }
 }
 
@@ -79,7 +87,7 @@ function noContents(
   type: SegmentType,
 ): Pick<Segment, 'attributes' | 'writers' | 'sparseIndex' | 'table' | 'runs' | 'chunks'> {
   return {
-    attributes: new Map(),
+    attributes: new Attributes(),
     writers: new Writers(),
     sparseIndex: new SparseIndex(),
     table: type === 'table' ? new Table() : undefined,

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
 import { slowTest } from '../../testing/size.ts'
-import { UpdateType } from './attributes.ts'
+import { Attributes, UpdateType } from './attributes.ts'
 import type { Chunk } from './chunks.ts'
 import { ContainerState, type Effects } from './state.ts'
 import { accept, type Refusal, type Request } from './requests.ts'
@@ -168,7 +168,7 @@ test('state: a refused request changes nothing', () => {
   const store = new Store()
   const a = store.create('a')
   store.append('a', 10)
-  const before = { ...a, attributes: new Map(a.attributes) }
+  const before = { ...a, attributes: new Attributes(a.attributes) }
   strictEqual(store.submit(truncate('a', 11)), 'truncated')
   strictEqual(store.submit(merge('a', 'a')), 'invalid')
   strictEqual(store.submit(attribute('a', 3)), 'attribute')

@@ -222,29 +222,33 @@ export class ContainerState {
     if (operation.kind === 'move') return
     const segment = this.#toChange(operation.segment)
     effects.changed.add(segment)
+    if (operation.kind === 'append') return this.#append(segment, operation)
     this.#change(segment, operation, effects)
     this.#count(segment)
   }
 
+  #append(segment: Segment, operation: Operation & { kind: 'append' }): void {
+    checkNext(segment, operation.offset)
+    const { attributes, sparseIndex, writers } = segment
+    const events = attributes.get(EVENT_COUNT)
+    const indexLength = sparseIndex.numbers.length
+    // An append without events only records its writer's number.
+    if (operation.length > 0 || operation.eventCount > 0)
+      sparseIndex.arrive(segment.length, eventsIn(attributes), operation.nowMs, this.size)
+    segment.length += operation.length
+    segment.lastModifiedMs = operation.nowMs
+    const isNewWriter = writers.set(operation.writerId, operation.eventNumber)
+    attributes.set(EVENT_COUNT, sumOf(events ?? 0, operation.eventCount))
+    if (isNewWriter || events === undefined || sparseIndex.numbers.length !== indexLength)
+      this.#count(segment)
+  }
+
   #change(
     segment: Segment,
-    operation: Exclude<Operation, { kind: 'create' | 'merge' | 'move' }>,
+    operation: Exclude<Operation, { kind: 'append' | 'create' | 'merge' | 'move' }>,
     effects: Effects,
   ): void {
     switch (operation.kind) {
-      case 'append': {
-        checkNext(segment, operation.offset)
-        const { attributes } = segment
-        const events = attributes.get(EVENT_COUNT) ?? 0
-        // An append without events only records its writer's number.
-        if (operation.length > 0 || operation.eventCount > 0)
-          segment.sparseIndex.arrive(segment.length, eventsIn(attributes), operation.nowMs, this.size)
-        segment.length += operation.length
-        segment.lastModifiedMs = operation.nowMs
-        segment.writers.set(operation.writerId, operation.eventNumber)
-        attributes.set(EVENT_COUNT, sumOf(events, operation.eventCount))
-        return
-      }
       case 'attributes':
         return setAttributes(segment, operation.values)
       case 'seal':

@@ -20,19 +20,23 @@ export interface WritersCut {
  * and when the recent generation is full.
  */
 export class Writers {
-  #recent: Map<string, Long> | undefined
+  /** The recent generation: none, one writer with `#onlyNumber`, or many. Most segments have one, and need no map. */
+  #recent: Map<string, Long> | string | undefined
+  #onlyNumber: Long = 0
   #earlier: ReadonlyMap<string, Long>
   #inBoth = 0
 
   constructor(earlier: ReadonlyMap<string, Long> = NONE, recent?: Map<string, Long>) {
     this.#earlier = earlier
-    this.#recent = recent
+    if (recent?.size === 1)
+      for (const [writerId, eventNumber] of recent) this.#setRecent(writerId, eventNumber)
+    else if (recent?.size !== 0) this.#recent = recent
     if (earlier.size > 0) for (const writerId of this.recent.keys()) if (earlier.has(writerId)) this.#inBoth++
   }
 
   /** Writers of both generations; some may be in both. */
   get size(): number {
-    return this.recent.size + this.#earlier.size
+    return this.#recentSize + this.#earlier.size
   }
 
   /** Number of distinct writers. */
@@ -41,7 +45,12 @@ export class Writers {
   }
 
   get recent(): ReadonlyMap<string, Long> {
-    return this.#recent ?? NONE
+    const recent = this.#recent
+    return typeof recent === 'string' ? new Map([[recent, this.#onlyNumber]]) : (recent ?? NONE)
+  }
+
+  get #recentSize(): number {
+    return typeof this.#recent === 'string' ? 1 : (this.#recent?.size ?? 0)
   }
 
   get earlier(): ReadonlyMap<string, Long> {
@@ -49,24 +58,35 @@ export class Writers {
   }
 
   get(writerId: string): Long | undefined {
-    return this.#recent?.get(writerId) ?? this.#earlier.get(writerId)
+    const recent = this.#recent
+    if (recent === writerId) return this.#onlyNumber
+    return (typeof recent === 'object' ? recent.get(writerId) : undefined) ?? this.#earlier.get(writerId)
   }
 
-  set(writerId: string, eventNumber: Long): void {
-    if (this.recent.size >= WRITERS_PER_GENERATION_MAX) this.#turn()
-    const recent = (this.#recent ??= new Map())
-    const { size } = recent
-    recent.set(writerId, eventNumber)
-    if (recent.size > size && this.#earlier.has(writerId)) this.#inBoth++
+  /** Returns whether the writer is new in the recent generation. Otherwise no size has changed. */
+  set(writerId: string, eventNumber: Long): boolean {
+    if (this.#recentSize >= WRITERS_PER_GENERATION_MAX) this.#turn()
+    const size = this.#recentSize
+    this.#setRecent(writerId, eventNumber)
+    if (this.#recentSize === size) return false
+    if (this.#earlier.has(writerId)) this.#inBoth++
+    return true
+  }
+
+  #setRecent(writerId: string, eventNumber: Long): void {
+    const recent = (this.#recent ??= writerId)
+    if (recent === writerId) this.#onlyNumber = eventNumber
+    else if (typeof recent === 'object') recent.set(writerId, eventNumber)
+    else this.#recent = new Map(this.recent).set(writerId, eventNumber)
   }
 
   cut(): WritersCut {
-    return { earlier: this.#earlier, recent: this.recent, recentCount: this.recent.size }
+    return { earlier: this.#earlier, recent: this.recent, recentCount: this.#recentSize }
   }
 
   /** Expires only writers that have been idle since the last call, or for a whole generation of other writers. */
   age(): void {
-    if (this.#earlier.size < WRITERS_PER_GENERATION_MAX || this.recent.size >= WRITERS_PER_GENERATION_MAX)
+    if (this.#earlier.size < WRITERS_PER_GENERATION_MAX || this.#recentSize >= WRITERS_PER_GENERATION_MAX)
       return this.#turn()
     // A full generation may have been rotated a moment ago, so keep it until the next call.
     this.#markEarlierAsAged()
@@ -82,9 +102,8 @@ export class Writers {
     for (const [writerId, eventNumber] of earlier) {
       if (earlier.size < WRITERS_PER_GENERATION_MAX) break
       earlier.delete(writerId)
-      this.#recent ??= new Map()
-      if (this.#recent.has(writerId)) this.#inBoth--
-      else this.#recent.set(writerId, eventNumber)
+      if (this.recent.has(writerId)) this.#inBoth--
+      else this.#setRecent(writerId, eventNumber)
     }
     this.#earlier = earlier
   }

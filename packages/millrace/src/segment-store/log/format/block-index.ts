@@ -5,7 +5,7 @@
 import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/assert.ts'
 import { firstIndexWhere } from '../../../base/collections/binary-search.ts'
-import { readSafeInt64, writeSafeInt64 } from '../../../base/parsing/bytes.ts'
+import { readSafeInt64, writeSafeInt64, writeWord } from '../../../base/parsing/bytes.ts'
 import { BLOCK_BYTES_MAX, FILE_BLOCKS_MAX, FRAME_BLOCKS_MAX, type LogError } from '../durable-log.ts'
 import { ENTRY_BYTES, readEntry } from './frame.ts'
 import { PREFACE_BYTES, writePreface } from './preface.ts'
@@ -98,27 +98,28 @@ export class MemoryIndex {
     let crc = 0
     let piece = Buffer.allocUnsafe(PIECE_BYTES)
     let filled = 0
-    for (const [container, extent, index] of this.#sorted()) {
-      if (filled === PIECE_BYTES) {
-        crc = crc32(piece, crc)
-        yield piece
-        yield PAUSE
-        piece = Buffer.allocUnsafe(PIECE_BYTES)
-        filled = 0
+    for (const key of this.#sortedExtents())
+      for (const index of this.#chain(key.last)) {
+        if (filled === PIECE_BYTES) {
+          crc = crc32(piece, crc)
+          yield piece
+          yield PAUSE
+          piece = Buffer.allocUnsafe(PIECE_BYTES)
+          filled = 0
+        }
+        filled = writeIndexEntry(piece, filled, key, this.#entry(index))
       }
-      filled = writeIndexEntry(piece, filled, { container, extent }, this.#entry(index))
-    }
     const rest = Buffer.allocUnsafe(filled + FOOTER_BYTES)
     piece.copy(rest, 0, 0, filled)
     rest.writeUInt32BE(crc32(rest.subarray(0, filled), crc), filled)
     yield rest
   }
 
-  *#sorted(): Generator<[container: number, extent: number, index: number]> {
+  *#sortedExtents(): Generator<{ container: number; extent: number; last: number }> {
     for (const container of [...this.#last.keys()].toSorted((left, right) => left - right)) {
       const extents = this.#last.get(container)!
       for (const extent of Float64Array.from(extents.keys()).sort())
-        for (const index of this.#chain(extents.get(extent)!)) yield [container, extent, index]
+        yield { container, extent, last: extents.get(extent)! }
     }
   }
 
@@ -181,12 +182,12 @@ function writeIndexEntry(
   key: Omit<BlockKey, 'offset'>,
   entry: IndexEntry,
 ): number {
-  let at = target.writeUInt32BE(key.container, position)
+  let at = writeWord(target, key.container, position)
   at = writeSafeInt64(target, key.extent, at)
   at = writeSafeInt64(target, entry.offset, at)
-  at = target.writeUInt32BE(entry.position, at)
-  at = target.writeUInt32BE(entry.length, at)
-  return target.writeUInt32BE(entry.crc, at)
+  at = writeWord(target, entry.position, at)
+  at = writeWord(target, entry.length, at)
+  return writeWord(target, entry.crc, at)
 }
 
 /** An index as it is stored on disk. */

@@ -7,7 +7,7 @@
  */
 import { crc32 } from 'node:zlib'
 import { AssertionError, assert } from '../../../base/assert.ts'
-import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from '../../../base/parsing/bytes.ts'
+import { readSafeInt64, roundUp, shortLived, writeSafeInt64, writeWord } from '../../../base/parsing/bytes.ts'
 import { blockCrc } from './block-crc.ts'
 import { BLOCK_BYTES_MAX, type Frame, FRAME_BLOCKS_MAX, FRAME_BYTES_MAX } from '../durable-log.ts'
 
@@ -103,8 +103,8 @@ export function encodeHead(
   for (const block of blocks) {
     at = writeSafeInt64(head, block.extent, at)
     at = writeSafeInt64(head, block.offset, at)
-    at = head.writeUInt32BE(block.bytes.length, at)
-    at = head.writeUInt32BE(blockCrc(place.container, block), at)
+    at = writeWord(head, block.bytes.length, at)
+    at = writeWord(head, blockCrc(place.container, block), at)
   }
   writeHeader(head, options.storeId, place, {
     kind: 'frame',
