@@ -75,7 +75,7 @@ class SinkConnection {
       const previousEventNumber = this.#acknowledged.get(writerId) ?? LONG_MIN
       this.#acknowledged.set(writerId, eventNumber)
       const reply = { writerId, eventNumber, previousEventNumber, requestId, segmentWriteOffset: 0 }
-      this.#connection.write(encodeDataAppended(reply))
+      this.#connection.write(encodeDataAppended([reply]))
     }
     this.#arrived.clear()
   }

@@ -306,6 +306,7 @@ export interface Stream<T = Json> {
 }
 
 const WRITE_OPTIONS = { ...EVENT_OPTIONS, idempotencyKey: true, ifTail: true, signal: true } as const
+const NO_OPTIONS = {}
 const BYTES_MAX = 16 * 1024 * 1024
 
 /**
@@ -345,6 +346,9 @@ export class StreamHandle<T> implements Stream<T> {
   /** Registering a schema creates the stream before the held writes reach a sink. */
   #holdsMetadata = false
   readonly #isAskedToCreate: boolean
+  readonly #rethrow = (error: unknown): never => {
+    throw asMillraceError(error, this.name)
+  }
   readonly #onGap = (gap: Gap): void =>
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
@@ -391,7 +395,7 @@ export class StreamHandle<T> implements Stream<T> {
     this.#isAskedToCreate = typeof options.create === 'object'
   }
 
-  write(value: T, options: Wait & WriteOptions = {}): Promise<void> {
+  write(value: T, options: Wait & WriteOptions = NO_OPTIONS): Promise<void> {
     const { heldWrites } = this.#context
     const { values: form } = this.#form
     if (!heldWrites.mustHold(this.name, form)) return this.#write(value, options)
@@ -429,21 +433,30 @@ export class StreamHandle<T> implements Stream<T> {
       Object.values(headers ?? {}).some((one) => one !== undefined)
   }
 
+  /** Not through `#call`, which would take several more promises for each event. */
   #write(value: T, options: Wait & WriteOptions): Promise<void> {
-    return this.#call(async () => {
-      if (!hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
-      options.signal?.throwIfAborted()
-      if (isAtomic(options)) return await this.#writeAtomically([value], options)
-      const completion = new Completion(undefined, this.#guard)
-      const release = this.#holdTime(completion)
-      try {
-        const queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
-        if (queued !== undefined) await queued
-        await orAborted(completion.done(), options.signal)
-      } finally {
-        release?.()
-      }
-    })
+    try {
+      return this.#push(value, options).catch(this.#rethrow)
+    } catch (error) {
+      return Promise.reject(asMillraceError(error, this.name))
+    }
+  }
+
+  #push(value: T, options: Wait & WriteOptions): Promise<void> {
+    if (options !== NO_OPTIONS && !hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
+    const { signal } = options
+    signal?.throwIfAborted()
+    if (isAtomic(options)) return this.#writeAtomically([value], options)
+    const completion = new Completion(undefined, this.#guard)
+    const release = this.#holdTime(completion)
+    let queued: Promise<void> | undefined
+    try {
+      queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
+    } finally {
+      if (queued === undefined) release?.()
+    }
+    if (queued !== undefined) return queued.finally(release).then(() => orAborted(completion.done(), signal))
+    return signal === undefined ? completion.done() : orAborted(completion.done(), signal)
   }
 
   #writeAll(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {

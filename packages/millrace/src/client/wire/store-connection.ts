@@ -18,9 +18,11 @@ import {
 } from '../../base/host.ts'
 import { orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
+import { type AppendHead, encodeAppendBlockEnd, readDataAppended } from '../../protocol/wire/bulk.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/wire/codec.ts'
 import {
   type AnyMessage,
+  COMMANDS,
   type Message,
   WIRE_VERSION,
   WIRE_VERSION_OLDEST,
@@ -28,8 +30,9 @@ import {
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
 import { encodeHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
 import { asPoolingAdvice, type PoolingAdvice } from '../../protocol/wire/pooling-advice.ts'
-import { requestIdOf } from '../../protocol/wire/request-id.ts'
+import { requestIdOf, sequenceOf } from '../../protocol/wire/request-id.ts'
 import type { Wait } from './segment-calls.ts'
+import { type SlabRange, SMALL_APPEND_BYTES_MAX, SmallAppends } from './small-appends.ts'
 import { TOKEN_ENDED, type Tokens } from './tokens.ts'
 
 /** The default timeout for connecting and receiving the store's hello. */
@@ -87,6 +90,8 @@ export type WhenMoved = (callback: () => void) => () => void
 /** Receives all replies to one request. */
 export interface Listener {
   reply(message: Reply): void
+  /** If present, most `data-appended` replies come here instead, which saves decoding them. */
+  appended?(eventNumber: number): void
   /** The connection is closed or broken, or the request has to be repeated. Called once, and last. */
   closed(error: NetworkError): void
 }
@@ -173,7 +178,10 @@ export class StoreConnection {
   readonly #onAdvice: ConnectionOptions['onAdvice']
   #hasAnswered = false
   readonly #frames: FrameReader = new FrameReader({ beforeHello: true })
-  readonly #listeners = new Map<string, Listener>()
+  /** By the sequence of the request. */
+  readonly #listeners = new Map<number | undefined, Listener>()
+  readonly #smallAppends = new SmallAppends((frames, release) => this.#connection.write(frames, release))
+  #receivedMs = 0
   readonly #pendingBytes: ByteBudget = new ByteBudget({ bytesMax: PENDING_BYTES_MAX })
   readonly #onClosed = new Set<(reason: NetworkError) => void>()
   #bulkBytes = 0
@@ -248,6 +256,11 @@ export class StoreConnection {
     return this.#hasAnswered
   }
 
+  /** When the latest bytes arrived, by the monotonic clock. */
+  get receivedMs(): number {
+    return this.#receivedMs
+  }
+
   get closed(): boolean {
     return this.#closed !== undefined
   }
@@ -285,7 +298,7 @@ export class StoreConnection {
         [signal],
       )
     } finally {
-      this.#listeners.delete(requestId)
+      this.#listeners.delete(sequenceOf(requestId))
       this.#pendingBytes.release(frame.length)
       this.unref()
     }
@@ -307,7 +320,7 @@ export class StoreConnection {
   }
 
   unlisten(requestId: string): void {
-    this.#listeners.delete(requestId)
+    this.#listeners.delete(sequenceOf(requestId))
   }
 
   /**
@@ -315,6 +328,7 @@ export class StoreConnection {
    * before `release` is called, or ever if there is none.
    */
   sendPiece(piece: Uint8Array, release?: () => void): void {
+    this.#smallAppends.flush()
     if (piece.length > this.#largestBytes) this.#largestBytes = piece.length
     this.#connection.write(piece, release)
   }
@@ -325,6 +339,22 @@ export class StoreConnection {
    */
   get congested(): boolean {
     return this.#bulkBytes > BULK_BYTES_MAX
+  }
+
+  /** Pins the slab for as long as it needs the events. A small append never counts as bulk. */
+  sendAppend(head: AppendHead, events: SlabRange, isBulk: boolean): void {
+    if (events.end - events.start <= SMALL_APPEND_BYTES_MAX) this.#smallAppends.add(head, events)
+    else this.#sendInPlace(head, events, isBulk)
+  }
+
+  #sendInPlace(head: AppendHead, { slab, start, end }: SlabRange, isBulk: boolean): void {
+    const data = slab.pin().bytes.subarray(start, end)
+    const release = (): void => slab.unpin()
+    for (const piece of encodeAppendBlockEnd(head, [data])) {
+      if (piece !== data) this.sendPiece(piece)
+      else if (isBulk) this.sendBulk(data, release)
+      else this.sendPiece(data, release)
+    }
   }
 
   /** Like `sendPiece`, for bulk. */
@@ -382,7 +412,7 @@ export class StoreConnection {
       listener.closed(this.#closed)
       return false
     }
-    this.#listeners.set(requestId, listener)
+    this.#listeners.set(sequenceOf(requestId), listener)
     this.sendPiece(frame)
     return true
   }
@@ -407,18 +437,26 @@ export class StoreConnection {
     this.#unanswered = undefined
     this.#stopSuspecting?.()
     this.#stopSuspecting = undefined
-    let next: Buffer | undefined = chunk
+    this.#receivedMs = this.#host.clock.monotonicMs()
+    if (!this.closed) this.#frames.push(chunk)
     while (!this.closed) {
-      const message = this.#decode(next)
-      next = undefined
+      if (this.#frames.nextInPlace(COMMANDS['data-appended'].id, this.#onAppended)) continue
+      const message = this.#decode()
       if (message === undefined) return
       this.#dispatch(message)
     }
   }
 
-  #decode(chunk: Buffer | undefined): AnyMessage | undefined {
+  readonly #onAppended = (bytes: Buffer, start: number, end: number): true | undefined => {
+    const reply = readDataAppended(bytes, start, end)
+    const listener = reply && this.#listeners.get(reply.sequence)
+    if (listener?.appended === undefined) return undefined
+    listener.appended(reply!.eventNumber)
+    return true
+  }
+
+  #decode(): AnyMessage | undefined {
     try {
-      if (chunk !== undefined) this.#frames.push(chunk)
       const frame = this.#frames.next()
       if (frame?.kind === 'hello') this.#peerStoreId = storeIdOfHello(frame)
       return frame && decodeMessage(frame)
@@ -443,13 +481,13 @@ export class StoreConnection {
     else if (message.kind === 'auth-token-check-failed' && this.#tokens?.renewAfter(message) === true)
       this.#retryWithNewToken(message)
     // Replies to aborted requests have no listener any more.
-    else if ('requestId' in message) this.#listeners.get(message.requestId)?.reply(message)
+    else if ('requestId' in message) this.#listeners.get(sequenceOf(message.requestId))?.reply(message)
   }
 
   /** Has the request retried with a new token. Other requests are unaffected, unless the token has expired. */
   #retryWithNewToken({ requestId, errorCode }: Message<'auth-token-check-failed'>): void {
-    const listener = this.#listeners.get(requestId)
-    this.#listeners.delete(requestId)
+    const listener = this.#listeners.get(sequenceOf(requestId))
+    this.#listeners.delete(sequenceOf(requestId))
     listener?.closed(new StaleTokenError('closed', `${this.#name} rejected a stale token`))
     if (errorCode === TOKEN_ENDED) this.close()
   }

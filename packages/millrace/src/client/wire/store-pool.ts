@@ -51,6 +51,7 @@ export class StorePool {
   readonly #connectionKeys = new Map<string, string>()
   readonly #distinctKeys = new Set<string>()
   readonly #closing: AbortController = new AbortController()
+  readonly #senders: { send(): void }[] = []
 
   /**
    * `keepAliveMs` is the keep-alive interval. A connection times out after three times that long without a response.
@@ -82,6 +83,15 @@ export class StorePool {
     let waiting = 0
     for (const { connection } of this.#stores.values()) waiting += connection?.waiting ?? 0
     return waiting
+  }
+
+  /** Calls `send` at the end of this event-loop iteration. All senders share one callback, and so one write to each socket. */
+  sendSoon(sender: { send(): void }): void {
+    if (this.#senders.push(sender) === 1) this.#host.clock.defer(this.#sendAll)
+  }
+
+  readonly #sendAll = (): void => {
+    for (const sender of this.#senders.splice(0)) sender.send()
   }
 
   /** Segments of one store share a connection if they have the same key. */

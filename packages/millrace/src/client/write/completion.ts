@@ -11,7 +11,10 @@ export class Completion {
   #pending = 0
   #stored = 0
   #error: Error | undefined
-  #waiters: { resolve: () => void; reject: (error: Error) => void }[] = []
+  /** The promise of `done`, while it is pending. */
+  #done: Promise<void> | undefined
+  #resolve: (() => void) | undefined
+  #reject: ((error: Error) => void) | undefined
   #onSettled: (() => void) | undefined
   readonly #onFailed: ((error: Error) => void) | undefined
 
@@ -57,13 +60,14 @@ export class Completion {
     assert(this.#pending >= 0, 'An event is settled once')
     if (this.#pending > 0) return
     this.#onSettled?.()
-    for (const { resolve } of this.#waiters.splice(0)) resolve()
+    this.#resolve?.()
+    this.#done = this.#resolve = this.#reject = undefined
   }
 
   fail(error: Error, events: number): void {
     this.#error ??= error
     this.#onFailed?.(error)
-    for (const { reject } of this.#waiters.splice(0)) reject(this.#error)
+    this.#reject?.(this.#error)
     this.#settle(events)
   }
 
@@ -79,8 +83,9 @@ export class Completion {
   done(): Promise<void> {
     if (this.#error !== undefined) return Promise.reject(this.#error)
     if (this.#pending === 0) return Promise.resolve()
-    return new Promise((resolve, reject) => {
-      this.#waiters.push({ resolve, reject })
-    })
+    return (this.#done ??= new Promise((resolve, reject) => {
+      this.#resolve = resolve
+      this.#reject = reject
+    }))
   }
 }

@@ -5,8 +5,7 @@
  * The events are grouped into batches. A batch lies in one slab and is sent as one frame. Invariants:
  * 1. Event numbers rise by one from event to event, across batches too.
  * 2. The first `#sent` batches have been sent. Only the last batch grows, and only while it has not been sent.
- * 3. For each event three rings hold its hash and metadata, needed if the segment ends and the event has to move to another one, and
- *    the completion to tell. Event number n has index n modulo the length of the rings, which is a power of two.
+ * 3. A batch has at least one event. It keeps each event's hash and metadata, which are needed if the event moves to another segment.
  * 4. An event has an envelope if the queue has envelopes, or if it needs one. Writers keep the latter from plain segments.
  */
 import { assert } from '../../base/assert.ts'
@@ -37,40 +36,76 @@ const SLAB_BYTES_MIN = 16 * 1024
 const SLAB_BYTES_MAX = 1024 * 1024
 /** A slab takes further batches only while it is at most this many times the size of the queue. */
 const SLAB_EXCESS_MAX = 4
-const RING_LENGTH_MIN = 64
-/** Longer rings shrink when they are this many times as long as they have to be. */
-const RING_LENGTH_KEPT = 1024
-const RING_EXCESS_MAX = 16
 
 /** A text of up to this many characters reserves three bytes for each, which always suffices, instead of being measured first. */
 const UNMEASURED_LENGTH_MAX = 4096
 
-interface Batch {
+export class Batch {
   readonly slab: Slab
   /** Where the batch lies in the slab. */
   start: number
   end: number
-  /** Number of the first event. */
-  firstNumber: number
-}
+  eventCount = 0
+  lastEventNumber = 0
+  /** When it was last sent, by the monotonic clock. */
+  sentMs = 0
+  next: Batch | undefined
+  /** One item for each event. They begin with room for one, because most batches of a quiet segment get no more. */
+  hashes: number[] = [Number.NaN]
+  completions: (Completion | undefined)[] = [undefined]
+  metadata: EventMetadata[] = [undefined]
 
-export interface SentBatch {
-  readonly slab: Slab
+  constructor(slab: Slab, start: number) {
+    this.slab = slab
+    this.start = start
+    this.end = start
+  }
+
+  get bytes(): number {
+    return this.end - this.start
+  }
+
   /** The events, in the slab's memory: pin the slab for as long as the data is needed. */
-  readonly data: Buffer
-  readonly eventCount: number
-  readonly lastEventNumber: number
+  get data(): Buffer {
+    return this.slab.bytes.subarray(this.start, this.end)
+  }
+
+  remember(hash: number, completion: Completion, metadata: EventMetadata): void {
+    const index = this.eventCount++
+    this.hashes[index] = hash
+    this.completions[index] = completion
+    this.metadata[index] = metadata
+  }
+
+  /** Tells the completions of the first events, with one call for neighbours that share a completion. */
+  succeed(events: number): void {
+    const { completions } = this
+    for (let index = 0; index < events; ) {
+      const first = index
+      while (index < events && completions[index] === completions[first]) index++
+      completions[first]!.succeed(index - first)
+    }
+  }
+
+  removeFirst(events: number): void {
+    for (let left = events; left > 0; left--)
+      this.start += EVENT_HEADER_BYTES + this.slab.bytes.readInt32BE(this.start + 4)
+    this.hashes = this.hashes.slice(events)
+    this.completions = this.completions.slice(events)
+    this.metadata = this.metadata.slice(events)
+    this.eventCount -= events
+  }
 }
 
 export class EventQueue {
   readonly #slabs: SlabPool
-  #batches: Batch[] = []
+  /** A linked list, so that an empty queue holds no memory. */
+  #first: Batch | undefined
+  #firstUnsent: Batch | undefined
+  #last: Batch | undefined
   #sent = 0
   #nextNumber: number
   #bytes = 0
-  #hashes: Float64Array = new Float64Array(RING_LENGTH_MIN)
-  #completions: (Completion | undefined)[] = emptyRing(RING_LENGTH_MIN)
-  #metadata: EventMetadata[] = emptyRing(RING_LENGTH_MIN)
   readonly #envelopeClock: Clock | undefined
 
   /** With `envelopeClock`, every event gets an envelope, and by default the time of that clock. */
@@ -81,7 +116,7 @@ export class EventQueue {
   }
 
   get events(): number {
-    return this.#nextNumber - this.#firstNumberOf(0)
+    return this.#nextNumber - this.#firstNumberOf(this.#first)
   }
 
   /** The number that the next event to be pushed will get. */
@@ -91,7 +126,7 @@ export class EventQueue {
 
   /** The number of the first event that has not been sent, or `nextNumber` if all have been. */
   get nextNumberToSend(): number {
-    return this.#firstNumberOf(this.#sent)
+    return this.#firstNumberOf(this.#firstUnsent)
   }
 
   /** How many batches have been sent and are not durable yet. */
@@ -100,7 +135,7 @@ export class EventQueue {
   }
 
   get eventsInFlight(): number {
-    return this.nextNumberToSend - this.#firstNumberOf(0)
+    return this.nextNumberToSend - this.#firstNumberOf(this.#first)
   }
 
   /** Size of all events, headers included. */
@@ -108,10 +143,9 @@ export class EventQueue {
     return this.#bytes
   }
 
-  get bytesInFlight(): number {
-    let bytes = 0
-    for (let index = 0; index < this.#sent; index++) bytes += sizeOf(this.#batches[index]!)
-    return bytes
+  /** The oldest batch. */
+  get first(): Batch | undefined {
+    return this.#first
   }
 
   /** Returns the event's size in the queue. `text` has at most `EVENT_BYTES_MAX` bytes. */
@@ -120,8 +154,8 @@ export class EventQueue {
     const batch = this.#batchFor(this.#headBytesMax(metadata) + bytesMax)
     const at = this.#begin(batch, metadata)
     const end = at + batch.slab.bytes.write(text, at)
-    this.#remember(hash, completion, metadata)
-    return this.#add(batch, end)
+    batch.remember(hash, completion, metadata)
+    return this.#add(batch, end, completion)
   }
 
   /** Copies the value, which has at most `EVENT_BYTES_MAX` bytes. Returns the event's size in the queue. */
@@ -129,8 +163,8 @@ export class EventQueue {
     const batch = this.#batchFor(this.#headBytesMax(metadata) + value.length)
     const at = this.#begin(batch, metadata)
     batch.slab.bytes.set(value, at)
-    this.#remember(hash, completion, metadata)
-    return this.#add(batch, at + value.length)
+    batch.remember(hash, completion, metadata)
+    return this.#add(batch, at + value.length, completion)
   }
 
   #hasEnvelope(metadata: EventMetadata): boolean {
@@ -150,45 +184,63 @@ export class EventQueue {
 
   /** Describes the batch that `send` takes next; undefined if all have been sent. */
   peek(): { readonly bytes: number; readonly growing: boolean } | undefined {
-    const batch = this.#batches[this.#sent]
-    return batch && { bytes: sizeOf(batch), growing: this.#sent === this.#batches.length - 1 }
+    const batch = this.#firstUnsent
+    return batch && { bytes: batch.bytes, growing: batch === this.#last }
   }
 
-  send(): SentBatch {
-    const batch = this.#batches[this.#sent++]
+  send(): Batch {
+    const batch = this.#firstUnsent
     assert(batch !== undefined, 'There is a batch to send')
-    const { slab, start, end, firstNumber } = batch
-    const endNumber = this.nextNumberToSend
-    return {
-      slab,
-      data: slab.bytes.subarray(start, end),
-      eventCount: endNumber - firstNumber,
-      lastEventNumber: endNumber - 1,
-    }
+    this.#firstUnsent = batch.next
+    this.#sent++
+    return batch
   }
 
   /** Marks every batch as not sent, so that all of them are sent again. */
   rewind(): void {
+    this.#firstUnsent = this.#first
     this.#sent = 0
   }
 
   /** Makes one batch of all, if together they are no more than a full one and none is in flight. */
   join(): void {
-    if (this.#sent > 0 || this.#batches.length < 2 || this.#bytes > BATCH_BYTES_FULL) return
-    const slab = this.#slabs.take(this.#bytes)
-    let end = 0
-    for (const batch of this.#batches) {
-      end += batch.slab.bytes.copy(slab.bytes, end, batch.start, batch.end)
-      batch.slab.unpin()
+    if (this.#sent > 0 || this.#first === this.#last || this.#bytes > BATCH_BYTES_FULL) return
+    const joined = new Batch(this.#slabs.take(this.#bytes), 0)
+    for (const { slab, data, hashes, completions, metadata } of this.#batches()) {
+      joined.end += data.copy(joined.slab.bytes, joined.end)
+      hashes.forEach((hash, index) => joined.remember(hash, completions[index]!, metadata[index]))
+      slab.unpin()
     }
-    this.#batches = [{ slab, start: 0, end, firstNumber: this.#firstNumberOf(0) }]
+    joined.lastEventNumber = this.#nextNumber - 1
+    this.#first = this.#firstUnsent = this.#last = joined
   }
 
   /** Removes all events up to this number, since they are durable. Returns their size. */
   acknowledge(eventNumber: number): number {
-    const endNumber = eventNumber + 1
-    this.#succeedUntil(endNumber)
-    return this.#removeUntil(endNumber)
+    let bytes = 0
+    while (this.#first !== undefined && this.#first.lastEventNumber <= eventNumber) {
+      const batch: Batch = this.#first
+      this.#first = batch.next
+      // A dead batch in V8's old generation would keep all later ones alive until the next full collection.
+      batch.next = undefined
+      if (this.#sent > 0) this.#sent--
+      else this.#firstUnsent = this.#first
+      bytes += batch.bytes
+      batch.slab.unpin()
+      batch.succeed(batch.eventCount)
+    }
+    const rest = this.#first
+    const stored = eventNumber + 1 - this.#firstNumberOf(rest)
+    if (rest === undefined) this.#last = undefined
+    // The store may have only the first events of a batch that was sent, rewound, and has grown since.
+    else if (stored > 0) {
+      const { start } = rest
+      rest.succeed(stored)
+      rest.removeFirst(stored)
+      bytes += rest.start - start
+    }
+    this.#bytes -= bytes
+    return bytes
   }
 
   /**
@@ -214,42 +266,19 @@ export class EventQueue {
     return failedBytes
   }
 
-  #removeUntil(endNumber: number): number {
-    let bytes = 0
-    let done = 0
-    while (done < this.#batches.length && this.#firstNumberOf(done + 1) <= endNumber) {
-      const batch = this.#batches[done++]!
-      bytes += sizeOf(batch)
-      batch.slab.unpin()
-    }
-    this.#batches.splice(0, done)
-    this.#sent = Math.max(this.#sent - done, 0)
-    const next = this.#batches[0]
-    // The store may have only the first events of a batch that was sent, rewound, and has grown since.
-    for (; next !== undefined && next.firstNumber < endNumber; next.firstNumber++) {
-      const eventBytes = EVENT_HEADER_BYTES + next.slab.bytes.readInt32BE(next.start + 4)
-      next.start += eventBytes
-      bytes += eventBytes
-    }
-    this.#bytes -= bytes
-    this.#shrinkRings()
-    return bytes
-  }
-
   /** Hands every event to `each`, in order, and empties the queue. `value` is valid only during the call. */
   moveAll(
     each: (value: Buffer, hash: number, completion: Completion, metadata: EventMetadata) => void,
   ): void {
-    const mask = this.#hashes.length - 1
-    let number = this.#firstNumberOf(0)
-    for (const { slab, start, end } of this.#batches) {
-      for (let at = start; at < end; number++) {
+    for (const batch of this.#batches()) {
+      const { slab, start, end } = batch
+      for (let at = start, index = 0; at < end; index++) {
         const eventStart = at + EVENT_HEADER_BYTES
         at = eventStart + slab.bytes.readInt32BE(at + 4)
-        const completion = this.#completions[number & mask]!
-        const metadata = this.#metadata[number & mask]
+        const completion = batch.completions[index]!
+        const metadata = batch.metadata[index]
         const valueStart = this.#hasEnvelope(metadata) ? valueStartOf(slab.bytes, eventStart, at) : eventStart
-        each(slab.bytes.subarray(valueStart, at), this.#hashes[number & mask]!, completion, metadata)
+        each(slab.bytes.subarray(valueStart, at), batch.hashes[index]!, completion, metadata)
         completion.markMoved()
       }
       slab.unpin()
@@ -259,40 +288,32 @@ export class EventQueue {
 
   /** Fails every event and empties the queue. Returns the size of the events. */
   fail(error: Error): number {
-    const mask = this.#completions.length - 1
-    for (let number = this.#firstNumberOf(0); number < this.#nextNumber; number++)
-      this.#completions[number & mask]!.fail(error, 1)
-    for (const { slab } of this.#batches) slab.unpin()
+    for (const { slab, completions } of this.#batches()) {
+      for (const completion of completions) completion!.fail(error, 1)
+      slab.unpin()
+    }
     const bytes = this.#bytes
     this.#clear()
     return bytes
   }
 
-  #add(batch: Batch, end: number): number {
+  #add(batch: Batch, end: number, completion: Completion): number {
     const { view } = batch.slab
     const size = end - batch.end
     view.setInt32(batch.end, 0)
     view.setInt32(batch.end + 4, size - EVENT_HEADER_BYTES)
     batch.end = end
+    batch.lastEventNumber = this.#nextNumber++
+    completion.add()
     this.#bytes += size
     return size
   }
 
-  #remember(hash: number, completion: Completion, metadata: EventMetadata): void {
-    if (this.events === this.#hashes.length) this.#resizeRings(this.#hashes.length * 2)
-    const index = this.#nextNumber++ & (this.#hashes.length - 1)
-    this.#hashes[index] = hash
-    this.#completions[index] = completion
-    this.#metadata[index] = metadata
-    completion.add()
-  }
-
   /** The batch for the next event, with this many bytes free at its end. */
   #batchFor(bytes: number): Batch {
-    const index = this.#batches.length - 1
-    const last = this.#batches[index]
+    const last = this.#last
     const fits = last !== undefined && last.end + bytes <= last.slab.bytes.length
-    if (fits && index >= this.#sent && sizeOf(last) + bytes <= BATCH_BYTES_MAX) return last
+    if (fits && this.#firstUnsent !== undefined && last.bytes + bytes <= BATCH_BYTES_MAX) return last
     // Size slabs by the queue, because a stream can have a thousand segments with a few events each. Small events must
     // not share a large event's slab: they would pin it until the queue empties, which may never happen.
     const queued = this.#bytes + bytes
@@ -300,72 +321,27 @@ export class EventQueue {
     const slab = isShared
       ? last.slab.pin()
       : this.#slabs.take(Math.max(bytes, SLAB_BYTES_MIN, Math.min(queued, SLAB_BYTES_MAX)))
-    const start = isShared ? last.end : 0
-    const batch = { slab, start, end: start, firstNumber: this.#nextNumber }
-    this.#batches.push(batch)
+    const batch = new Batch(slab, isShared ? last.end : 0)
+    if (last === undefined) this.#first = batch
+    else last.next = batch
+    this.#last = batch
+    this.#firstUnsent ??= batch
     return batch
   }
 
-  /** Number of a batch's first event; after the last batch, the number of the next event to be pushed. */
-  #firstNumberOf(index: number): number {
-    return this.#batches[index]?.firstNumber ?? this.#nextNumber
+  *#batches(): Generator<Batch> {
+    for (let batch = this.#first; batch !== undefined; batch = batch.next) yield batch
   }
 
-  /** Tells the completions of all events before this number, with one call for neighbours that share a completion. */
-  #succeedUntil(endNumber: number): void {
-    const mask = this.#completions.length - 1
-    for (let number = this.#firstNumberOf(0); number < endNumber; ) {
-      const first = number
-      const completion = this.#completions[first & mask]!
-      while (number < endNumber && this.#completions[number & mask] === completion) {
-        this.#metadata[number & mask] = undefined
-        this.#completions[number++ & mask] = undefined
-      }
-      completion.succeed(number - first)
-    }
+  /** Number of a batch's first event; without a batch, the number of the next event to be pushed. */
+  #firstNumberOf(batch: Batch | undefined): number {
+    return batch === undefined ? this.#nextNumber : batch.lastEventNumber + 1 - batch.eventCount
   }
 
   /** Forgets all events. Their slabs have been unpinned. */
   #clear(): void {
-    this.#batches = []
+    this.#first = this.#firstUnsent = this.#last = undefined
     this.#sent = 0
     this.#bytes = 0
-    this.#completions.fill(undefined)
-    this.#metadata.fill(undefined)
-    this.#shrinkRings()
   }
-
-  #shrinkRings(): void {
-    const { events } = this
-    let { length } = this.#hashes
-    if (length <= Math.max(RING_LENGTH_KEPT, events * RING_EXCESS_MAX)) return
-    // Not to the least length, since that would have to grow again soon.
-    while (length > Math.max(RING_LENGTH_KEPT, events * 8)) length /= 2
-    this.#resizeRings(length)
-  }
-
-  #resizeRings(length: number): void {
-    const hashes = this.#hashes
-    const completions = this.#completions
-    const metadata = this.#metadata
-    this.#metadata = emptyRing(length)
-    this.#hashes = new Float64Array(length)
-    this.#completions = emptyRing(length)
-    for (let number = this.#firstNumberOf(0); number < this.#nextNumber; number++) {
-      this.#hashes[number & (length - 1)] = hashes[number & (hashes.length - 1)]!
-      this.#completions[number & (length - 1)] = completions[number & (hashes.length - 1)]
-      this.#metadata[number & (length - 1)] = metadata[number & (hashes.length - 1)]
-    }
-  }
-}
-
-/** `Array.from` takes twenty times as long. */
-function emptyRing(length: number): undefined[] {
-  const ring: undefined[] = []
-  ring.length = length
-  return ring.fill(undefined)
-}
-
-function sizeOf({ start, end }: Batch): number {
-  return end - start
 }

@@ -12,9 +12,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { type Clock, type Host, NetworkError } from '../../base/host.ts'
-import { Fifo } from '../../base/concurrency/queues.ts'
 import { Backoff } from '../../base/concurrency/waiting.ts'
-import { encodeAppendBlockEnd } from '../../protocol/wire/bulk.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { LONG_MIN, type Long, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { BATCH_BYTES_FULL, EventQueue } from './event-queue.ts'
@@ -23,7 +21,7 @@ import type { Locations } from '../wire/locations.ts'
 import { connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { SlabPool } from './slabs.ts'
-import type { Reply, StoreConnection } from '../wire/store-connection.ts'
+import type { Listener, Reply, StoreConnection } from '../wire/store-connection.ts'
 import type { StorePool } from '../wire/store-pool.ts'
 
 /** At most this much is in flight to one segment. */
@@ -57,7 +55,7 @@ export interface SegmentWriterOwner {
   /** Whether the segment's stream stores keys, headers and times. */
   readonly hasEnvelopes?: boolean
   /** Events have become durable; `bytes` is their size, headers included. */
-  onDurable(bytes: number): void
+  readonly onDurable: (bytes: number) => void
   /**
    * The segment accepts no more events, so the owner moves queued and future ones. `isOutcomeUnknown` means that the
    * segment was deleted, and may have stored some of them.
@@ -79,7 +77,6 @@ export class SegmentWriter {
   readonly #parts: SegmentWriterParts
   readonly #owner: SegmentWriterOwner
   readonly #writerId: string
-  readonly #backoff: Backoff
   /** `#run` is in progress. */
   #running = false
   #ended = false
@@ -101,7 +98,6 @@ export class SegmentWriter {
     )
     const id = source === undefined ? host.random.bytes(16) : hashOf(`${source.name} ${segment}`)
     this.#writerId = id.toString('latin1')
-    this.#backoff = new Backoff(parts.host)
   }
 
   /** The segment takes no more events, or the writer was closed. */
@@ -113,12 +109,15 @@ export class SegmentWriter {
   wake(): void {
     if (this.#awake || this.#ended) return
     this.#awake = true
-    this.#parts.host.clock.defer(() => {
-      this.#awake = false
-      if (this.#ended) return
-      if (!this.#running) void this.#run()
-      this.#session?.sendOn()
-    })
+    this.#parts.pool.sendSoon(this)
+  }
+
+  /** Called by the pool after `wake`. */
+  send(): void {
+    this.#awake = false
+    if (this.#ended) return
+    if (!this.#running) void this.#run()
+    this.#session?.sendOn()
   }
 
   /** Stops sending. The events stay in the queue. */
@@ -136,10 +135,13 @@ export class SegmentWriter {
   /** Runs sessions for as long as the queue has events. */
   async #run(): Promise<void> {
     this.#running = true
+    const backoff = new Backoff(this.#parts.host)
     try {
       while (!this.#ended && this.queue.events > 0) {
+        const firstNumber = this.queue.nextNumber - this.queue.events
         const end = await this.#attempt()
         if (this.#ended) return
+        if (this.queue.nextNumber - this.queue.events > firstNumber) backoff.reset()
         if (end === 'ended' || end === 'unknown-outcome') {
           this.#end()
           if (end === 'ended') this.#parts.meter?.retried(this.queue.eventsInFlight)
@@ -148,7 +150,7 @@ export class SegmentWriter {
         else if (end !== 'advised') {
           this.#parts.locations.forget(this.segment)
           // After a broken connection the pool itself pauses before it connects again.
-          if (end === 'moved') await this.#backoff.wait(this.#parts.pool.closing)
+          if (end === 'moved') await backoff.wait(this.#parts.pool.closing)
         }
       }
     } catch (error) {
@@ -179,12 +181,10 @@ export class SegmentWriter {
           segment: this.segment,
           writerId: this.#writerId,
           queue: this.queue,
-          mustMove: () => pool.connectionKeyOf(this.segment) !== connectionKey,
+          pool,
+          connectionKey,
           onSetUp: () => (this.#isSetUp = true),
-          onDurable: (bytes) => {
-            this.#backoff.reset()
-            this.#owner.onDurable(bytes)
-          },
+          onDurable: this.#owner.onDurable,
           onEnd: (end) => {
             this.#session = undefined
             resolve(end)
@@ -206,8 +206,9 @@ interface SessionParts {
   readonly segment: string
   readonly writerId: string
   readonly queue: EventQueue
-  /** Whether the segment belongs on another connection by now. */
-  mustMove(): boolean
+  readonly pool: StorePool
+  /** The session ends when the pool has another one for the segment. */
+  readonly connectionKey: string
   onSetUp(): void
   /** Events have become durable and left the queue. */
   onDurable(bytes: number): void
@@ -215,7 +216,7 @@ interface SessionParts {
   onEnd(end: SessionEnd): void
 }
 
-class Session {
+class Session implements Listener {
   readonly #parts: SessionParts
   #requestId: string | undefined
   /** Appends are sent once the store has answered the setup. */
@@ -226,12 +227,7 @@ class Session {
    * when an append follows one that failed, so with two in flight every session might end before the failure is read.
    */
   #proven = false
-  /** The batches of this session that wait for their acknowledgement. */
-  readonly #sent = new Fifo<{
-    readonly lastEventNumber: number
-    readonly bytes: number
-    readonly atMs: number
-  }>()
+  #bytesInFlight = 0
   readonly #onWritable = (): void => this.sendOn()
 
   constructor(parts: SessionParts) {
@@ -241,28 +237,20 @@ class Session {
   begin(): void {
     const { connection, segment, writerId } = this.#parts
     this.#keepAlive(true)
-    this.#requestId = connection.open(
-      { kind: 'setup-append', writerId, segment, delegationToken: '' },
-      {
-        reply: (reply) => this.#onReply(reply),
-        closed: () => {
-          this.#parts.meter?.lost(connection)
-          this.end('broken')
-        },
-      },
-    )
+    this.#requestId = connection.open({ kind: 'setup-append', writerId, segment, delegationToken: '' }, this)
   }
 
   /** Sends as many batches as may be in flight. */
   sendOn(): void {
     if (this.#state !== 'open') return
-    const { connection, queue } = this.#parts
-    if (this.#parts.mustMove()) return queue.batchesInFlight === 0 ? this.end('advised') : undefined
+    const { connection, queue, pool, segment, connectionKey } = this.#parts
+    if (pool.connectionKeyOf(segment) !== connectionKey)
+      return queue.batchesInFlight === 0 ? this.end('advised') : undefined
     this.#keepAlive(queue.events > 0)
     for (let next = queue.peek(); next !== undefined; next = queue.peek()) {
       const inFlight = queue.batchesInFlight
       if (inFlight >= SMALL_BATCHES_MAX && next.growing && next.bytes < BATCH_BYTES_FULL) return
-      if (inFlight > 0 && (!this.#proven || queue.bytesInFlight + next.bytes > WINDOW_BYTES)) return
+      if (inFlight > 0 && (!this.#proven || this.#bytesInFlight + next.bytes > WINDOW_BYTES)) return
       // Small batches go first. On a slow link they would otherwise wait behind other segments' bulk data.
       const isBulk = inFlight > 0 || next.bytes > PROMPT_BYTES_MAX
       if (isBulk && connection.congested) return connection.whenWritable(next.bytes, this.#onWritable)
@@ -275,31 +263,38 @@ class Session {
     this.#state = 'ended'
     if (this.#requestId !== undefined) this.#parts.connection.unlisten(this.#requestId)
     this.#keepAlive(false)
-    for (let batch = this.#sent.shift(); batch !== undefined; batch = this.#sent.shift())
-      this.#parts.meter?.addInFlight(-batch.bytes)
+    this.#addInFlight(-this.#bytesInFlight)
     this.#parts.onEnd(end)
   }
 
   #send(isBulk: boolean): void {
-    const { connection, queue, writerId, clock, meter } = this.#parts
+    const { connection, queue, writerId, clock } = this.#parts
     assert(this.#requestId !== undefined, 'Appends follow the setup')
-    const { slab, data, eventCount, lastEventNumber } = queue.send()
-    const head = { writerId, eventCount, lastEventNumber, requestId: this.#requestId }
-    this.#sent.push({ lastEventNumber, bytes: data.length, atMs: clock.monotonicMs() })
-    meter?.addInFlight(data.length)
-    const release = (): void => slab.unpin()
-    slab.pin()
-    for (const piece of encodeAppendBlockEnd(head, [data])) {
-      if (piece !== data) connection.sendPiece(piece)
-      else if (isBulk) connection.sendBulk(data, release)
-      else connection.sendPiece(data, release)
-    }
+    const batch = queue.send()
+    const { eventCount, lastEventNumber } = batch
+    batch.sentMs = clock.monotonicMs()
+    this.#addInFlight(batch.bytes)
+    connection.sendAppend(
+      { writerId, eventCount, lastEventNumber, requestId: this.#requestId },
+      batch,
+      isBulk,
+    )
   }
 
-  #onReply(reply: Reply): void {
+  #addInFlight(bytes: number): void {
+    this.#bytesInFlight += bytes
+    this.#parts.meter?.addInFlight(bytes)
+  }
+
+  closed(): void {
+    this.#parts.meter?.lost(this.#parts.connection)
+    this.end('broken')
+  }
+
+  reply(reply: Reply): void {
     const { kind } = reply
     if (kind === 'append-setup') this.#onSetup(reply.lastEventNumber)
-    else if (kind === 'data-appended') this.#onAppended(reply.eventNumber)
+    else if (kind === 'data-appended') this.appended(reply.eventNumber)
     else if (kind === 'segment-is-sealed') this.end('ended')
     else if (kind === 'no-such-segment') this.#onMissing(reply.serverStackTrace)
     else if (kind === 'wrong-host' || kind === 'invalid-event-number') this.end('moved')
@@ -328,28 +323,30 @@ class Session {
     this.sendOn()
   }
 
-  #onAppended(eventNumber: Long): void {
+  appended(eventNumber: Long): void {
     const { queue } = this.#parts
     const wasSent = queue.batchesInFlight > 0 && eventNumber < queue.nextNumberToSend
     if (typeof eventNumber === 'bigint' || !wasSent) return this.#distrust()
     this.#proven = true
-    const { clock, meter } = this.#parts
-    const nowMs = clock.monotonicMs()
-    while ((this.#sent.next?.lastEventNumber ?? Infinity) <= eventNumber) {
-      const { bytes, atMs } = this.#sent.shift()!
-      meter?.addInFlight(-bytes)
-      meter?.acknowledged(nowMs - atMs)
-    }
-    this.#acknowledge(eventNumber)
+    const { connection, meter } = this.#parts
+    for (
+      let batch = queue.first;
+      batch !== undefined && batch.lastEventNumber <= eventNumber;
+      batch = batch.next
+    )
+      meter?.acknowledged(connection.receivedMs - batch.sentMs)
+    this.#addInFlight(-this.#acknowledge(eventNumber))
     this.sendOn()
   }
 
-  #acknowledge(eventNumber: number): void {
+  /** Returns the size of the events. */
+  #acknowledge(eventNumber: number): number {
     const { queue, meter } = this.#parts
     const { events } = queue
     const bytes = queue.acknowledge(eventNumber)
     meter?.count(events - queue.events, bytes)
     this.#parts.onDurable(bytes)
+    return bytes
   }
 
   /** The store has acknowledged events that it was never sent, so nothing else it says on this connection can be trusted. */

@@ -2,12 +2,22 @@
  * The sinks behind `stream.write`, shared by all handles of a stream. A sink per handle would be simpler, but segment
  * stores remember every writer for weeks or forever.
  */
+import { Fifo } from '../../base/concurrency/queues.ts'
 import type { Random } from '../../base/host.ts'
 import type { EventSink } from './event-sink.ts'
 import type { Source } from './segment-writer.ts'
 
 /** When this many are open, an idle one is closed before another one is made. */
 const SINKS_MAX = 1000
+/** Sinks that are looked at for each new one. All may be busy, after a burst of writes to many streams. */
+const VISITS_MAX = 8
+
+interface Entry {
+  readonly name: string
+  readonly sink: EventSink
+  /** Whether it was asked for again since its creation, or since eviction last passed it. */
+  isUsed: boolean
+}
 
 export class SinkPool {
   readonly #id: string
@@ -15,8 +25,9 @@ export class SinkPool {
   readonly #free: Source[] = []
   #sources = 0
   readonly #numbers = { next: 0 }
-  /** The least recently used sink first. */
-  readonly #sinks = new Map<string, EventSink>()
+  readonly #sinks = new Map<string, Entry>()
+  /** Eviction by second chance, because keeping an LRU order would cost every write. */
+  readonly #evictionOrder = new Fifo<Entry>()
 
   constructor(random: Random) {
     this.#id = random.bytes(16).toString('hex')
@@ -24,13 +35,16 @@ export class SinkPool {
 
   /** Returns the sink with this name, creating it if needed. A recreated sink keeps its writer identity. */
   get(name: string, make: (source: Source) => EventSink): EventSink {
-    let sink = this.#sinks.get(name)
-    if (sink === undefined) {
-      if (this.#sinks.size >= SINKS_MAX) this.#closeIdle()
-      sink = make(this.#source(name))
-    } else this.#sinks.delete(name)
-    this.#sinks.set(name, sink)
-    return sink
+    const known = this.#sinks.get(name)
+    if (known !== undefined) {
+      known.isUsed = true
+      return known.sink
+    }
+    this.#closeIdle()
+    const entry = { name, sink: make(this.#source(name)), isUsed: false }
+    this.#sinks.set(name, entry)
+    this.#evictionOrder.push(entry)
+    return entry.sink
   }
 
   /**
@@ -51,11 +65,15 @@ export class SinkPool {
   }
 
   #closeIdle(): void {
-    for (const [name, sink] of this.#sinks) {
-      if (!sink.idle) continue
-      sink.close()
-      this.#sinks.delete(name)
-      return
+    for (let left = VISITS_MAX; left > 0 && this.#sinks.size >= SINKS_MAX; left--) {
+      const entry = this.#evictionOrder.shift()!
+      if (entry.isUsed || !entry.sink.idle) {
+        entry.isUsed = false
+        this.#evictionOrder.push(entry)
+      } else {
+        entry.sink.close()
+        this.#sinks.delete(entry.name)
+      }
     }
   }
 }

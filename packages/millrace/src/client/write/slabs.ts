@@ -73,7 +73,7 @@ export class SlabPool {
       this.#freeBytes += size
       free.push(slab)
     }
-    if (this.#pinnedBytes === 0) this.#shrink()
+    if (this.#pinnedBytes === 0 && this.#freeBytes > IDLE_BYTES_MAX) this.#shrink()
   }
 
   /** Drops the largest slabs first, because they are cheap to reallocate. */

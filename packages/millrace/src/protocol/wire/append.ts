@@ -7,7 +7,7 @@
  *     partial    = int32 -2, int32 length, bytes
  *     block end  = sizeOfWholeEvents, the remainder of the partial event
  */
-import { readLatin16, readLatin8, readSafeInt64 } from '../../base/parsing/bytes.ts'
+import { readLatin16, readLatin8, readSafeInt64, readWord } from '../../base/parsing/bytes.ts'
 import { cut, totalLength } from '../../base/parsing/received-bytes.ts'
 import { EVENT_HEADER_BYTES } from '../limits.ts'
 import { ProtocolError } from '../protocol-error.ts'
@@ -35,7 +35,10 @@ export interface Append {
 /** Undefined for other commands. Throws `ProtocolError`, for example if a block and its end do not match. */
 export function decodeAppend(frame: WireFrame): Append | undefined {
   if (frame.kind === 'append-block-end') {
-    const plain = frame.block === undefined && frame.payload.length === 1 && plainAppend(frame.payload[0]!)
+    const plain =
+      frame.block === undefined &&
+      frame.payload.length === 1 &&
+      plainAppend(frame.payload[0]!, 0, frame.payload[0]!.length)
     if (plain) return plain
     const { message, data } = withoutData(frame, 'append-block-end', WRITER_BYTES + 4)
     const { writerId, requestId, eventCount, lastEventNumber: eventNumber } = message
@@ -75,18 +78,18 @@ function countEvents(data: readonly Buffer[]): number {
 }
 
 /** Fast path for nearly all appends: a block end without a block, in one buffer. Four times faster than the table. */
-function plainAppend(payload: Buffer): Append | undefined {
-  const dataAt = WRITER_BYTES + 8
-  if (payload.length < dataAt) return undefined
-  const dataEnd = dataAt + payload.readInt32BE(dataAt - 4)
+export function plainAppend(payload: Buffer, start: number, end: number): Append | undefined {
+  const dataAt = start + WRITER_BYTES + 8
+  if (end < dataAt) return undefined
+  const dataEnd = dataAt + readWord(payload, dataAt - 4)
   const numberAt = dataEnd + 4
-  if (dataEnd < dataAt || payload.length !== numberAt + 16) return undefined
+  if (dataEnd < dataAt || end !== numberAt + 16) return undefined
   return {
     kind: 'append',
-    writerId: readLatin16(payload, 0),
+    writerId: readLatin16(payload, start),
     requestId: readLatin8(payload, numberAt + 8),
     eventNumber: readSafeInt64(payload, numberAt) ?? payload.readBigInt64BE(numberAt),
-    eventCount: payload.readInt32BE(dataEnd),
+    eventCount: readWord(payload, dataEnd),
     expectedOffset: -1,
     data: [payload.subarray(dataAt, dataEnd)],
   }

@@ -3,6 +3,7 @@
  * to be passed to `Connection.write` one by one, and must not change until they are sent.
  */
 import { assert } from '../../base/assert.ts'
+import { readSafeInt64, writeWord } from '../../base/parsing/bytes.ts'
 import { totalLength } from '../../base/parsing/received-bytes.ts'
 import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../serialization/primitives.ts'
 import { checkedPayloadLength } from './codec.ts'
@@ -55,44 +56,75 @@ function writeReadHead(target: Buffer, head: SegmentReadHead, dataLength: number
   return position
 }
 
+export type AppendHead = Omit<Message<'append-block-end'>, 'kind' | 'sizeOfWholeEvents' | 'data'>
+
+/** The length of an `append-block-end` frame without its data. */
+export const APPEND_FRAME_BYTES: number = FRAME_HEADER_BYTES + 44
+
 /** An `append-block-end` frame in pieces. It is sent without an `append-block` before it, so its data must be whole events. */
-export function encodeAppendBlockEnd(
-  head: Omit<Message<'append-block-end'>, 'kind' | 'sizeOfWholeEvents' | 'data'>,
-  data: readonly Buffer[],
-): Buffer[] {
-  const dataLength = totalLength(data)
-  const buffer = frameHead('append-block-end', 24, dataLength, 20)
-  let position = writeUuid(buffer, FRAME_HEADER_BYTES, head.writerId)
-  position = buffer.writeInt32BE(dataLength, position)
-  const dataAt = buffer.writeInt32BE(dataLength, position)
-  position = buffer.writeInt32BE(head.eventCount, dataAt)
-  position = writeLong(buffer, position, head.lastEventNumber)
-  writeId64(buffer, position, head.requestId)
+export function encodeAppendBlockEnd(head: AppendHead, data: readonly Buffer[]): Buffer[] {
+  const buffer = Buffer.allocUnsafe(APPEND_FRAME_BYTES)
+  const dataAt = writeAppendStart(buffer, 0, head, totalLength(data))
+  writeAppendEnd(buffer, dataAt, head)
   return [buffer.subarray(0, dataAt), ...data, buffer.subarray(dataAt)]
 }
 
-/** Returns the same bytes as `encodeMessage`, faster because it does not look up the fields. */
-export function encodeDataAppended(reply: Omit<Message<'data-appended'>, 'kind'>): Buffer {
-  const buffer = frameHead('data-appended', 48, 0, 0)
-  let position = writeUuid(buffer, FRAME_HEADER_BYTES, reply.writerId)
-  position = writeLong(buffer, position, reply.eventNumber)
-  position = writeLong(buffer, position, reply.previousEventNumber)
-  position = writeId64(buffer, position, reply.requestId)
-  position = writeLong(buffer, position, reply.segmentWriteOffset)
+/** Like `encodeAppendBlockEnd`, but copies the frame into `target`. Returns the position after it. */
+export function writeAppendBlockEnd(
+  target: Buffer,
+  at: number,
+  head: AppendHead,
+  { source, start, end }: { source: Buffer; start: number; end: number },
+): number {
+  const dataAt = writeAppendStart(target, at, head, end - start)
+  return writeAppendEnd(target, dataAt + source.copy(target, dataAt, start, end), head)
+}
+
+function writeAppendStart(target: Buffer, at: number, head: AppendHead, dataLength: number): number {
+  const length = checkedPayloadLength(
+    'append-block-end',
+    APPEND_FRAME_BYTES - FRAME_HEADER_BYTES + dataLength,
+  )
+  let position = writeWord(target, length, writeWord(target, COMMANDS['append-block-end'].id, at))
+  position = writeUuid(target, position, head.writerId)
+  return writeWord(target, dataLength, writeWord(target, dataLength, position))
+}
+
+function writeAppendEnd(target: Buffer, at: number, head: AppendHead): number {
+  const position = writeLong(target, writeWord(target, head.eventCount, at), head.lastEventNumber)
+  return writeId64(target, position, head.requestId)
+}
+
+export type DataAppended = Omit<Message<'data-appended'>, 'kind'>
+
+const APPENDED = { eventNumberAt: 16, requestIdAt: 32, bytes: 48 }
+
+/** Returns the frames of `encodeMessage` in one buffer. */
+export function encodeDataAppended(replies: readonly DataAppended[]): Buffer {
+  const buffer = Buffer.allocUnsafe(replies.length * (FRAME_HEADER_BYTES + APPENDED.bytes))
+  let position = 0
+  for (const reply of replies) {
+    position = writeWord(buffer, APPENDED.bytes, writeWord(buffer, COMMANDS['data-appended'].id, position))
+    position = writeUuid(buffer, position, reply.writerId)
+    position = writeLong(buffer, position, reply.eventNumber)
+    position = writeLong(buffer, position, reply.previousEventNumber)
+    position = writeId64(buffer, position, reply.requestId)
+    position = writeLong(buffer, position, reply.segmentWriteOffset)
+  }
   assert(position === buffer.length, 'data-appended has the length that was measured')
   return buffer
 }
 
-/** A buffer for everything in a frame except its data, with the header already written. */
-function frameHead(
-  kind: 'append-block-end' | 'data-appended',
-  beforeData: number,
-  dataLength: number,
-  afterData: number,
-): Buffer {
-  const buffer = Buffer.allocUnsafe(FRAME_HEADER_BYTES + beforeData + afterData)
-  writeHeader(buffer, kind, beforeData + dataLength + afterData)
-  return buffer
+/** Reads what a writer needs from the payload of `data-appended`. Undefined if it takes `decodeMessage` to do so. */
+export function readDataAppended(
+  bytes: Buffer,
+  start: number,
+  end: number,
+): { readonly sequence: number; readonly eventNumber: number } | undefined {
+  if (end - start !== APPENDED.bytes) return undefined
+  const sequence = readSafeInt64(bytes, start + APPENDED.requestIdAt)
+  const eventNumber = readSafeInt64(bytes, start + APPENDED.eventNumberAt)
+  return sequence === undefined || eventNumber === undefined ? undefined : { sequence, eventNumber }
 }
 
 function writeHeader(target: Buffer, kind: CommandKind, payloadLength: number): void {

@@ -304,7 +304,7 @@ test('wire codec: frames in pieces have the bytes of whole frames, and do not co
     requestId: requestIdOf(3),
     segmentWriteOffset: 12,
   }
-  deepStrictEqual(encodeDataAppended(appended), encodeMessage({ kind: 'data-appended', ...appended }))
+  deepStrictEqual(encodeDataAppended([appended]), encodeMessage({ kind: 'data-appended', ...appended }))
 })
 
 test('wire codec: a payload longer than 16 MiB - 1 is not encoded', () => {

@@ -1,3 +1,4 @@
+import { readWord } from '../../base/parsing/bytes.ts'
 import { cut, ReceivedBytes } from '../../base/parsing/received-bytes.ts'
 import { ProtocolError } from '../protocol-error.ts'
 import type { WireFrame } from './codec.ts'
@@ -91,6 +92,25 @@ export class FrameReader {
   /** Frees the buffered bytes. Nothing may be read afterwards. */
   discard(): void {
     this.#bytes = new ReceivedBytes()
+  }
+
+  /**
+   * A shortcut for frequent commands. If the next frame has this id and lies in one piece, `decode` gets the place of its
+   * payload. Undefined if it does not, or if `decode` declines: the frame is then left for `next`.
+   */
+  nextInPlace<T>(
+    id: number,
+    decode: (bytes: Buffer, start: number, end: number) => T | undefined,
+  ): T | undefined {
+    const { piece, position } = this.#bytes
+    const start = position + FRAME_HEADER_BYTES
+    if (this.#command !== undefined || this.#helloExpected || start > piece.length) return undefined
+    const length = readWord(piece, position + 4) >>> 0
+    const fits = length <= PLAIN_PAYLOAD_BYTES_MAX && start + length <= piece.length
+    const decoded =
+      fits && readWord(piece, position) === id ? decode(piece, start, start + length) : undefined
+    if (decoded !== undefined) this.#bytes.skip(FRAME_HEADER_BYTES + length)
+    return decoded
   }
 
   /** Undefined until the next frame is complete. Throws `ProtocolError`. */

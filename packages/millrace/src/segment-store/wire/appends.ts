@@ -87,6 +87,10 @@ export class Appends {
     this.#shared = shared
   }
 
+  get isCreating(): boolean {
+    return this.#creating.size > 0
+  }
+
   /** Whether further messages of this writer have to wait until its segment is created. */
   isCreatingFor(writerId: string): boolean {
     return this.#creating.has(writerId)

@@ -4,10 +4,12 @@ import type { Tenants } from '../../admission/tenants.ts'
 import type { Container } from '../container/container.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import type { SegmentStore } from '../segment-store.ts'
+import type { Acknowledgements } from './acknowledgements.ts'
 
 export interface ClientConnection {
   readonly store: SegmentStore
   readonly flow: Flow
+  readonly acknowledgements: Acknowledgements
   readonly tenants: Tenants
   /** The client's address. */
   readonly remote: string
@@ -37,8 +39,6 @@ export interface ClientConnection {
   reportGroupWrite(segment: string, events: readonly Uint8Array[], outcome: { isOvertaken: boolean }): void
   /** Deletes the segment when the connection closes. Returns false if the connection has too many of them. */
   trackTransient(name: string): boolean
-  /** Calls the session's `flush` after the current batch of appends has become durable. */
-  acknowledgeSoon(session: { flush(): void }): void
   /** Returns a function that tells whether the token of a writer or a read is still valid. */
   stillAuthorized(token: string): () => boolean
   /** Charges the `inFlight` pool for a request. A negative number releases it. */

@@ -13,10 +13,11 @@ import { type Connection, showAddress, type Timer } from '../../base/host.ts'
 import { totalLength } from '../../base/parsing/received-bytes.ts'
 import { needsToken, segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
-import { type Append, decodeAppend, withOwnData } from '../../protocol/wire/append.ts'
+import { type Append, decodeAppend, plainAppend, withOwnData } from '../../protocol/wire/append.ts'
 import { decodeHead, decodeMessage, type WireFrame } from '../../protocol/wire/codec.ts'
 import {
   type AnyMessage,
+  COMMANDS,
   type Message,
   WIRE_VERSION,
   WIRE_VERSION_OLDEST,
@@ -26,6 +27,7 @@ import { encodeHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
 import type { Container } from '../container/container.ts'
 import { ITEM_BYTES, OPERATION_BYTES, TRANSIENTS_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
+import { Acknowledgements } from './acknowledgements.ts'
 import type { Authorizer } from './authorizer.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -95,6 +97,7 @@ export type ClosedBy = 'client' | 'network' | 'server'
 export class ServerConnection implements ClientConnection {
   readonly store: SegmentStore
   readonly flow: Flow
+  readonly acknowledgements: Acknowledgements = new Acknowledgements((frames) => this.reply(frames))
   readonly #group: ConnectionGroup
   readonly #connection: Connection
   /** Absent for a client inside the process, such as the controller, which has all rights. */
@@ -107,7 +110,6 @@ export class ServerConnection implements ClientConnection {
   readonly #transients = new Set<string>()
   /** A message that waits for disk space, or for its writer's segment to be created. It is handled next. */
   #held: { readonly message: () => AnyMessage | Append; readonly mustWait: () => boolean } | undefined
-  #toAcknowledge: { flush(): void }[] = []
   /** The length of the latest request. */
   #requestBytes = 0
   /** Input that is charged to the `session` pool. */
@@ -292,12 +294,6 @@ export class ServerConnection implements ClientConnection {
     return true
   }
 
-  acknowledgeSoon(session: { flush(): void }): void {
-    // Not queueMicrotask, which fake-timer libraries replace.
-    if (this.#toAcknowledge.length === 0) void Promise.resolve().then(() => this.#acknowledge())
-    this.#toAcknowledge.push(session)
-  }
-
   charge(bytes: number): void {
     this.flow.charge('inFlight', bytes)
     // Bytes that became durable can also change the answer of `diskSpace`.
@@ -425,6 +421,13 @@ export class ServerConnection implements ClientConnection {
   }
 
   #nextMessage(): AnyMessage | Append | undefined {
+    const plain = this.#frames.nextInPlace(COMMANDS['append-block-end'].id, plainAppend)
+    if (plain === undefined) return this.#decodeNext()
+    this.#requestBytes = totalLength(plain.data)
+    return plain
+  }
+
+  #decodeNext(): AnyMessage | Append | undefined {
     const frame = this.#frames.next()
     if (frame === undefined) return undefined
     this.#requestBytes = totalLength(frame.payload) + totalLength(frame.block ?? [])
@@ -464,6 +467,8 @@ export class ServerConnection implements ClientConnection {
 
   #handle(message: AnyMessage | Append): void {
     if (this.#closed || this.#ending) return
+    if (message.kind === 'append' && !this.#appends.isCreating && this.store.moving.size === 0)
+      return this.#appends.append(message)
     if ('writerId' in message && this.#appends.isCreatingFor(message.writerId)) {
       const { writerId } = message
       const own = message.kind === 'append' ? withOwnData(message) : message
@@ -573,12 +578,6 @@ export class ServerConnection implements ClientConnection {
       }
     }
     this.reply(unsupportedReply(requestId, message.kind))
-  }
-
-  #acknowledge(): void {
-    const sessions = this.#toAcknowledge
-    this.#toAcknowledge = []
-    for (const session of sessions) session.flush()
   }
 
   #onRepliesSent(): void {

@@ -2,8 +2,6 @@
  * One writer of one segment on a connection. An acknowledgement covers all events up to its number, so plain appends that become
  * durable together get one acknowledgement. Each conditional append gets an answer of its own.
  */
-import { Fifo } from '../../base/concurrency/queues.ts'
-import { encodeDataAppended } from '../../protocol/wire/bulk.ts'
 import { groupOfSegment } from '../../protocol/names.ts'
 import type { AnyMessage, Long } from '../../protocol/wire/commands.ts'
 import type { Container, Waiting } from '../container/container.ts'
@@ -21,7 +19,8 @@ export type SessionAppend = AppendRequest & { readonly requestId: string }
 /** An append that the container has taken: its data is no longer valid. */
 type TakenAppend = Omit<SessionAppend, 'data'>
 
-interface PendingAppend {
+interface PendingAppend extends Waiting {
+  readonly session: WriterSession
   readonly append: TakenAppend
   /** By the container, or with this reply before it got there. */
   readonly refused: Refusal | AnyMessage | undefined
@@ -49,7 +48,7 @@ export interface WriterCounts {
  */
 const SEALED_PAUSE_MS = 5
 
-export class WriterSession implements Waiting {
+export class WriterSession {
   readonly writerId: string
   readonly segment: Segment
   readonly container: Container
@@ -61,18 +60,12 @@ export class WriterSession implements Waiting {
   connectionKey: string | undefined
   readonly #connection: ClientConnection
   readonly #policySegment: Segment
-  /** Appends without an answer, oldest first. */
-  readonly #pending = new Fifo<PendingAppend>()
   /** Set after a refused append: later ones are ignored until the client sets up the writer again. */
   #ended = false
   /** Number of the last event that was acknowledged. */
   #acknowledged: Long
-  /** Number of the last event that is durable. */
-  #durable: Long
-  #durableOffset = 0
-  #requestId = ''
-  /** Whether the connection will call `flush`. */
-  #acknowledgesSoon = false
+  /** See `Acknowledgements.add`. */
+  #place = 0
   /** See `ClientConnection`. */
   readonly stillAuthorized: () => boolean
   readonly #sealedBefore: boolean
@@ -108,7 +101,6 @@ export class WriterSession implements Waiting {
     this.#policySegment = policySegmentOf(options.container, options.segment)
     this.#sealedBefore = options.segment.sealed
     this.#acknowledged = options.lastEventNumber
-    this.#durable = options.lastEventNumber
   }
 
   get remote(): string {
@@ -186,13 +178,12 @@ export class WriterSession implements Waiting {
     const { receivedMs } = this.#connection
     this.counts.appendedMs = receivedMs
     if (refused === undefined) this.counts.inFlightBytes += append.length
-    this.#pending.push({ append, refused, endOffset: this.segment.length, receivedMs })
-    this.container.whenDurable(this)
+    const pending = { session: this, append, refused, endOffset: this.segment.length, receivedMs, settle }
+    this.container.whenDurable(pending)
   }
 
-  /** Answers the oldest append that has no answer. */
-  settle(failure: LogError | undefined): void {
-    const { append, refused, endOffset, receivedMs } = this.#pending.shift()!
+  /** The container calls this in the order of the appends. */
+  answer({ append, refused, endOffset, receivedMs }: PendingAppend, failure: LogError | undefined): void {
     this.#connection.charge(-costOf(append))
     if (refused === undefined) this.counts.inFlightBytes -= append.length
     if (failure !== undefined) this.#connection.fail(failure)
@@ -203,37 +194,28 @@ export class WriterSession implements Waiting {
       this.counts.bytes += append.length
       this.acknowledge(append, endOffset)
     } else {
-      this.flush()
+      this.#connection.acknowledgements.flush()
       this.#refuse(append, refused)
     }
   }
 
-  acknowledge(append: TakenAppend, endOffset: number): void {
-    const isConditional = append.expectedOffset >= 0
-    if (isConditional) this.flush()
-    this.#durable = append.eventNumber
-    this.#durableOffset = endOffset
-    this.#requestId = append.requestId
-    if (isConditional) return this.flush()
-    if (this.#acknowledgesSoon) return
-    this.#acknowledgesSoon = true
-    this.#connection.acknowledgeSoon(this)
-  }
-
-  /** Acknowledges the durable events that are not acknowledged yet. */
-  flush(): void {
-    this.#acknowledgesSoon = false
-    if (this.#durable === this.#acknowledged) return
-    this.#connection.reply(
-      encodeDataAppended({
+  acknowledge({ eventNumber, requestId, expectedOffset }: TakenAppend, segmentWriteOffset: number): void {
+    const { acknowledgements } = this.#connection
+    const isConditional = expectedOffset >= 0
+    const previousEventNumber = this.#acknowledged
+    this.#acknowledged = eventNumber
+    this.#place = acknowledgements.add(
+      {
+        session: this,
         writerId: this.writerId,
-        eventNumber: this.#durable,
-        previousEventNumber: this.#acknowledged,
-        requestId: this.#requestId,
-        segmentWriteOffset: this.#durableOffset,
-      }),
+        eventNumber,
+        previousEventNumber,
+        requestId,
+        segmentWriteOffset,
+      },
+      isConditional ? undefined : this.#place,
     )
-    this.#acknowledged = this.#durable
+    if (isConditional) acknowledgements.flush()
   }
 
   #refuse({ requestId, eventNumber }: TakenAppend, refused: Refusal | AnyMessage): void {
@@ -262,6 +244,10 @@ export class WriterSession implements Waiting {
       }
     }
   }
+}
+
+function settle(this: PendingAppend, failure: LogError | undefined): void {
+  this.session.answer(this, failure)
 }
 
 function costOf(append: TakenAppend): number {
