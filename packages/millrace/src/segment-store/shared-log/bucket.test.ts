@@ -1,6 +1,8 @@
+import { ok, strictEqual } from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import {
@@ -62,3 +64,23 @@ for (const [name, run, sizes] of [
   membershipSuite(name, run, sizes)
 }
 livenessSuite('simulated bucket', simulated({}, 1))
+
+test("bucket: removing many files leaves some of the S3 client's 50 connections to records", async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('a')
+    const bucket = world.bucket('s3://a')
+    const store = bucket.connect(host.clock)
+    let [removing, most] = [0, 0]
+    const remove = (name: string): Promise<void> => {
+      most = Math.max(most, ++removing)
+      return store.remove(name).finally(() => removing--)
+    }
+    const objects = new Objects({ host, store: { ...store, remove }, closing: new AbortController().signal })
+    const { journals } = bucketBackend({ host, objects, intervalMs: 0 })
+    const journal = journals.open(1)
+    for (let nth = 1; nth <= 320; nth++) await journal.append(Buffer.alloc(1), { isLast: nth % 40 === 0 })
+    await Promise.all((await journals.list()).map((file) => journals.remove(file)))
+    strictEqual(bucket.objects.size, 0)
+    ok(most + journals.pace.inFlightMax < 50, `${most} removals at once`)
+  })
+})

@@ -4,6 +4,7 @@
  */
 import { crc32 } from 'node:zlib'
 import type { Host } from '../../base/host.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import type { Objects } from '../archive/objects.ts'
@@ -35,7 +36,8 @@ import {
 const ENVELOPE_BYTES = 21
 const MIB = 1024 * 1024
 const AHEAD = { records: 32, bytes: 32 * MIB }
-const REMOVALS_MAX = 16
+/** Of all files together. Records share the S3 client's 50 connections with removals, and must not wait for one. */
+const REMOVALS_MAX = 32
 /** A fence gives up after losing so many races against the writer. */
 const RACES_MAX = 3
 /** A repair fills at most so many versions of lost rosters. */
@@ -78,6 +80,7 @@ class BucketJournals implements Journals {
   readonly pace: Pace
   readonly #options: BucketOptions
   readonly #objects: Objects
+  readonly #removing = new Mutex()
 
   constructor(options: BucketOptions) {
     const { intervalMs } = options
@@ -176,7 +179,9 @@ class BucketJournals implements Journals {
   /** Rule F2: an end object stays, because its writer may be paused for any length of time. */
   async remove(file: FileNumber): Promise<void> {
     const records = (await this.#list(`${fileName(file)}/`)).filter(({ bytes }) => bytes > 0)
-    await inParallel(records, REMOVALS_MAX, (record) => this.#objects.remove(recordName(record)))
+    await this.#removing.run(() =>
+      inParallel(records, REMOVALS_MAX, (record) => this.#objects.remove(recordName(record))),
+    )
   }
 
   /** Whether the journal gets another record within a few seconds. */
