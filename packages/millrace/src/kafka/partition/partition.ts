@@ -414,6 +414,7 @@ export class Partition {
     const { log, follower } = this
     const { state } = log
     if (log.isCopy) return this.#countHeld(-Infinity)
+    log.container.expedite()
     await log.durable()
     for (const until = Math.min(log.visible.stable, state.heldTo); state.copiedTo < until; ) {
       const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }
@@ -440,6 +441,7 @@ export class Partition {
       }
       if (state.copiedTo < end) log.append({ kind: Kind.copied, mark: end })
       if (state.copiedTo >= state.heldTo) this.#countHeld(-Infinity)
+      log.container.expedite()
       await log.durable()
     }
   }

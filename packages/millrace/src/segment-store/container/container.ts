@@ -47,6 +47,7 @@ import {
   LogError,
   type RecoveredFrame,
 } from '../log/durable-log.ts'
+import { isUrgent, PendingChanges, type Revealed } from './pending.ts'
 import type { SegmentLoads } from '../load/segment-loads.ts'
 import type { StateMemory } from '../state/state-memory.ts'
 import type { StoredTime, StoreTime } from '../store-time.ts'
@@ -160,6 +161,7 @@ export class Container implements FrameSource {
   #timeRecord: Buffer | undefined
   /** Frames that the log has not taken yet. */
   readonly #frames: FrameBuilder[] = []
+  readonly #pending = new PendingChanges()
   /** Set during `inOneFrame`. */
   #sharedFrame: FrameBuilder | undefined
   readonly #waiting = new Fifo<{ readonly operation: number; readonly waiter: Waiting }>()
@@ -307,6 +309,16 @@ export class Container implements FrameSource {
     else this.#waiting.push({ operation: this.#accepted, waiter })
   }
 
+  /** Whether an answer that reveals only this need not wait for `whenDurable`. */
+  isDurable(revealed: Revealed): boolean {
+    return this.#failure === undefined && !this.#pending.affect(revealed)
+  }
+
+  /** Marks the operations that wait for the log as urgent. See `isUrgent`. */
+  expedite(): void {
+    if (this.#frames.length > 0) this.#log?.expedite?.()
+  }
+
   #onceDurable(action: () => void): void {
     this.whenDurable({
       settle: (failure) => {
@@ -368,6 +380,7 @@ export class Container implements FrameSource {
     let { operation } = outcome
     const frame = this.#sharedFrame ?? this.#openFrame()
     const costBefore = frame.cost
+    if (isUrgent(request)) this.expedite()
     if (request.kind === 'append') {
       this.#addBytes(frame, { extent: request.segment.id, offset: request.segment.length }, request.data)
       this.#loads?.appended(request)
@@ -628,6 +641,7 @@ export class Container implements FrameSource {
 
   #add(frame: FrameBuilder, operation: Operation): void {
     frame.add(operation)
+    this.#pending.add(frame, operation)
     this.#accepted++
   }
 
@@ -666,6 +680,7 @@ export class Container implements FrameSource {
     for (const { block } of frame.pieces) this.#cache.unpin(block)
     this.#inFlight.bytes -= frame.cost
     this.#onMemoryReleased()
+    this.#pending.remove(frame)
   }
 
   #onDurable(frame: FrameBuilder, file: FileNumber): void {

@@ -76,6 +76,8 @@ export interface FrameSource {
 export interface ContainerLog {
   /** Tells the log that a frame is queued. Repeated calls cost nothing. */
   wake(): void
+  /** Asks a log that waits between its writes to take the queued frames early. */
+  expedite?(): void
   /** Call when the container has no live bytes left in the file, and the operations that removed them are durable. */
   unpin(file: FileNumber): void
   /**

@@ -36,7 +36,7 @@ export interface Pace {
   /** A record takes no more frames once it has this size. One frame can have 32 MiB. */
   readonly recordBytes: number
   readonly inFlightMax: number
-  /** A record starts while another is in flight, or before its interval has passed, only if this many bytes wait. */
+  /** A record starts while another is in flight, or before its interval has passed, if this many bytes wait or it is urgent. */
   readonly eagerBytes: number
   /** The mean time between records under a light load. Short bursts may be faster. */
   readonly intervalMs: number

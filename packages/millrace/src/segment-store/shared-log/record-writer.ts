@@ -2,14 +2,15 @@
 import type { Clock, Timer } from '../../base/host.ts'
 import { FILE_BLOCKS_MAX, type FrameSource, LogError } from '../log/durable-log.ts'
 import { FILES_PER_MEMBER, type JournalWriter, type MemberId, type Pace, type Position } from './backend.ts'
+import { Pacer } from './pacer.ts'
 import { bytesOfFrame, encodeRecord, type FrameCounts, type TakenFrame } from './record.ts'
 
 /** An idle node appends an empty record this often. It proves to the node and to its peers that the journal is open. */
 const IDLE_MS = 2000
 /** A node whose last acknowledged record was begun longer ago may have been fenced without knowing it. */
 const CURRENT_MS = 5000
-/** So many records may follow each other without the interval, because one controller call makes up to 20 writes. */
-const BURST = 50
+/** An urgent record need not wait for the one in flight. More would only make the records smaller. */
+const URGENT_IN_FLIGHT = 2
 
 export interface WriterSource extends Pick<FrameSource, 'take'> {
   readonly id: number
@@ -62,8 +63,8 @@ export class RecordWriter {
   /** When the last acknowledged record was begun. */
   #proven: { readonly monotonicMs: number; readonly wallMs: number }
   #begunMs = 0
-  /** The time until which earlier records have used up the intervals. */
-  #pacedMs = Number.NEGATIVE_INFINITY
+  readonly #pacer: Pacer
+  #isUrgent = false
   #pauses = 0
   #isDeferred = false
   #paceTimer: Timer | undefined
@@ -71,6 +72,7 @@ export class RecordWriter {
 
   constructor(parts: RecordWriterParts) {
     this.#parts = parts
+    this.#pacer = new Pacer(parts.pace.intervalMs)
     this.position = { file: parts.member * FILES_PER_MEMBER, record: 0 }
     this.#proven = { monotonicMs: parts.clock.monotonicMs(), wallMs: parts.clock.now() }
     this.#whenIdle(IDLE_MS)
@@ -92,6 +94,12 @@ export class RecordWriter {
 
   wake(source: WriterSource): void {
     this.#woken.add(source)
+    this.resume()
+  }
+
+  /** See `ContainerLog.expedite`. */
+  expedite(): void {
+    this.#isUrgent = true
     this.resume()
   }
 
@@ -137,12 +145,15 @@ export class RecordWriter {
     while (this.#woken.size > 0 && this.#failure === undefined && this.#pauses === 0 && !isBlocked()) {
       const { records, bytes } = this.#inFlight
       const isEager = inFlight.bytes - bytes >= pace.eagerBytes
-      if (records >= (isEager ? pace.inFlightMax : 1)) return
+      const smallMax = this.#isUrgent ? URGENT_IN_FLIGHT : 1
+      if (records >= (isEager ? pace.inFlightMax : smallMax)) return
       const nowMs = clock.monotonicMs()
-      if (!isEager && this.#pacedMs > nowMs) return this.#pumpAfter(this.#pacedMs - nowMs)
+      const waitMs = this.#pacer.nextMs(this.#isUrgent) - nowMs
+      if (!isEager && waitMs > 0) return this.#pumpAfter(waitMs)
       const frames = this.#take()
+      if (this.#woken.size === 0) this.#isUrgent = false
       if (frames.length === 0) return
-      if (!isEager) this.#pacedMs = Math.max(this.#pacedMs, nowMs - BURST * pace.intervalMs) + pace.intervalMs
+      if (!isEager) this.#pacer.take(nowMs)
       void this.#append(frames, false)
     }
   }

@@ -240,6 +240,7 @@ export class SharedLog implements DurableLog {
     owned.source = source
     return {
       wake: () => writer.wake(owned),
+      expedite: () => writer.expedite(),
       unpin: (file) => this.#unpin(owned, file),
       beginCheckpoint: () => {
         const save = this.#beginCheckpoint(owned, writer)

@@ -217,7 +217,10 @@ export class ContainerState {
   }
 
   apply(operation: Operation, effects: Effects): void {
-    if (operation.kind === 'create') return this.#create(operation)
+    if (operation.kind === 'create') {
+      this.#create(operation)
+      return void effects.changed.add(this.byId(operation.id)!)
+    }
     if (operation.kind === 'merge') return this.#merge(operation, effects)
     if (operation.kind === 'move') return
     const segment = this.#toChange(operation.segment)

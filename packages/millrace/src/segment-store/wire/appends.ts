@@ -208,13 +208,11 @@ export class Appends {
     this.#shared.writers.set(key, session)
     this.#connection.flow.charge('session', bytesOf(session))
     this.#advise(session)
-    this.#connection.answer(container, {
-      kind: 'append-setup',
-      requestId,
-      segment: name,
-      writerId,
-      lastEventNumber,
-    })
+    const reply = { kind: 'append-setup', requestId, segment: name, writerId, lastEventNumber } as const
+    // The answers to the appends of an earlier session must come first.
+    if (earlier === undefined && found !== undefined && container.isDurable(found))
+      this.#connection.reply(reply)
+    else this.#connection.answer(container, reply)
   }
 
   async #createAndSetUp(message: Message<'setup-append'>): Promise<void> {

@@ -100,6 +100,30 @@ export function finalAnswer(container: Container, message: AnyMessage): AnyMessa
   return asksIndex ? attribute(container, message) : undefined
 }
 
+/** Whether the answer depends on no pending operation, and so need not wait for the writes to other segments or keys. */
+export function isDurableAnswer(container: Container, request: AnyMessage, answer: AnyMessage): boolean {
+  // The answers of the index also depend on the store's time.
+  if (request.kind === 'get-segment-attribute' && queryOfAttribute(request.attributeId) !== undefined)
+    return false
+  if (!('segment' in request)) return false
+  switch (answer.kind) {
+    case 'no-such-segment':
+      return container.isDurable('absence')
+    case 'table-read': {
+      const segment = container.find(request.segment)!
+      if (container.isDurable(segment)) return true
+      return answer.entries.every(({ version }) => version === -1) && container.isDurable('absence')
+    }
+    case 'stream-segment-info':
+    case 'segment-attribute':
+    case 'segment-already-exists':
+    case 'table-entries-read':
+      return container.isDurable(container.find(request.segment)!)
+    default:
+      return false
+  }
+}
+
 /** Submits a change. Returns `done`, or the reply that says why the change was refused. */
 export function change(
   container: Container,

@@ -47,7 +47,7 @@ import {
   wrongHostReply,
 } from './replies.ts'
 import { addsToMemory, waitsForDiskSpace, isDiskFull } from './disk-full.ts'
-import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
+import { answerSegmentRequest, finalAnswer, isDurableAnswer } from './segment-requests.ts'
 import { serverOwnedReply } from './server-owned.ts'
 import { answerTableRequest } from './table-requests.ts'
 
@@ -574,7 +574,9 @@ export class ServerConnection implements ClientConnection {
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)
       if (answer !== undefined) {
         this.#authorizer?.auditChange(message, answer)
-        return this.answer(container, answer, chargeEntries(this, message, answer))
+        const pauseMs = chargeEntries(this, message, answer)
+        if (pauseMs === 0 && isDurableAnswer(container, message, answer)) return this.reply(answer)
+        return this.answer(container, answer, pauseMs)
       }
     }
     this.reply(unsupportedReply(requestId, message.kind))
