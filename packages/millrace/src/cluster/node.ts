@@ -201,6 +201,11 @@ export class ClusterNode {
     rosters.onChange((roster, before) => this.#onRoster(roster, before))
   }
 
+  /** See `Pace`. */
+  get journalIntervalMs(): number {
+    return this.#opened.backend.journals.pace.intervalMs
+  }
+
   get roster(): Roster {
     return this.#opened.rosters.current
   }

@@ -39,7 +39,7 @@ export interface Lag {
     readonly id: string
     /**
      * The reader's last heartbeat, by its own clock. A lone reader sends one every 30 s, and a Java reader only while
-     * its application is reading.
+     * its application is reading. In a cluster on a bucket, an idle reader sends one every minute.
      */
     readonly lastSeen: Date
     /** Unread events in the segments that are assigned to this reader. No other reader can get them meanwhile. */

@@ -15,6 +15,7 @@
  *   open long after a power cut. Only Linux reports reachability, and a proxy hides the machines behind it.
  * - Large group, or one whose readers lose their races: the server writes all heartbeats in one unconditional append per
  *   second. The readers' own conditional appends would keep conflicting, especially at high latency or on a slow log.
+ * - A log that bills each write: the server writes the heartbeats of all groups at the same time, so that they share one.
  * - A Java reader that has not written since the server began to watch the group gets 5 minutes. A Millrace reader in
  *   that situation is left to its peers.
  *
@@ -24,6 +25,7 @@
 import type { Connection, Host, Timer } from '../../base/host.ts'
 import { isMillraceError } from '../../client/errors.ts'
 import {
+  HEARTBEAT_MS,
   heartbeatFor,
   MUTE_MS_MAX,
   removalOf,
@@ -43,6 +45,8 @@ const GONE_MS = 500
 /** The server writes a heartbeat for a reader after this much silence, well before its peers time out. */
 const BUSY_MS = 3000
 const ROUND_MS = 1000
+/** Leaves half a second for a slow write, before readers write their own heartbeats. */
+const BATCHED_ROUND_MS = HEARTBEAT_MS - 500
 /** A group is ignored after this many consecutive failures: a client can make its log unreadable permanently. */
 const FAILURES_MAX = 5
 /** Events and updates inspected per write. A real client writes for one reader at a time. */
@@ -107,11 +111,14 @@ export class ReaderWatch {
   readonly #groups = new Map<string, WatchedGroup>()
   readonly #connections = new Map<ClientConnection, Set<Member>>()
   readonly #timers = new Set<Timer>()
+  readonly #isBatched: boolean
   #memberCount = 0
   #isRoundScheduled = false
   #isClosed = false
 
-  constructor(host: Host, replicas: GroupReplicas) {
+  /** With `isBatched`, the server writes the heartbeats of all groups. */
+  constructor(host: Host, replicas: GroupReplicas, { isBatched = false }: { isBatched?: boolean } = {}) {
+    this.#isBatched = isBatched
     this.#host = host
     this.#replicas = replicas
   }
@@ -320,15 +327,23 @@ export class ReaderWatch {
   #scheduleRound(): void {
     if (this.#isRoundScheduled) return
     this.#isRoundScheduled = true
-    this.#after(ROUND_MS, () => {
-      this.#isRoundScheduled = false
-      for (const group of this.#groups.values()) {
-        const silent = this.#silentIn(group)
-        if (silent.length === 0) continue
-        group.isWritingHeartbeats = true
-        void this.#writeHeartbeats(group, silent).finally(() => (group.isWritingHeartbeats = false))
-      }
-    })
+    // The readers of a large group apply changes late, so they have no time to spare.
+    const isSlow =
+      this.#isBatched && [...this.#groups.values()].every(({ members }) => members.size <= SMALL_GROUP)
+    this.#after(isSlow ? BATCHED_ROUND_MS : ROUND_MS, () => this.#round())
+  }
+
+  /** Checks all readers before the first append, so that the appends share a write of the log. */
+  async #round(): Promise<void> {
+    this.#isRoundScheduled = false
+    const nowMs = this.#host.clock.monotonicMs()
+    const silent = [...this.#groups.values()].flatMap((group) => this.#silentIn(group))
+    const isAlive = await Promise.all(silent.map((member) => this.#isAlive(member)))
+    const alive = silent.filter(({ group }, index) => isAlive[index] && !group.isWritingHeartbeats)
+    for (const [group, members] of Map.groupBy(alive, (member) => member.group)) {
+      group.isWritingHeartbeats = true
+      void this.#writeHeartbeats(group, members, nowMs).finally(() => (group.isWritingHeartbeats = false))
+    }
   }
 
   /** Returns the members that need a heartbeat now. Schedules the next round while the group expects heartbeats. */
@@ -345,24 +360,20 @@ export class ReaderWatch {
     const isContended =
       ours.length > SMALL_GROUP || ours.some(({ attemptedMs, wroteMs }) => attemptedMs > wroteMs)
     return ours.filter(({ connection, attemptedMs, wroteMs, heartbeatMs }) => {
-      const isDue = isContended || nowMs - Math.max(wroteMs, heartbeatMs) >= BUSY_MS
+      const isDue = this.#isBatched || isContended || nowMs - Math.max(wroteMs, heartbeatMs) >= BUSY_MS
       return connection !== undefined && isDue && nowMs - Math.max(attemptedMs, sinceMs) < MUTE_MS_MAX
     })
   }
 
   /** Uses one append for all of them, because every append makes the readers' conditional appends fail. */
-  async #writeHeartbeats(group: WatchedGroup, silent: readonly Member[]): Promise<void> {
-    const nowMs = this.#host.clock.monotonicMs()
-    const isAlive = await Promise.all(silent.map((member) => this.#isAlive(member)))
-    const alive = silent.filter((_, index) => isAlive[index])
-    if (alive.length === 0) return
+  async #writeHeartbeats(group: WatchedGroup, alive: readonly Member[], nowMs: number): Promise<void> {
     for (const member of alive) member.heartbeatMs = nowMs
     await this.#withReplica(group, async (replica) => {
       // On a slow log, a fetch before each append would halve the rate of heartbeats.
       const isKnown = alive.every(({ reader }) => replica.state?.isReaderOnline(reader) === true)
       const known = isKnown ? replica.state! : await replica.fetch()
       const updates = alive.flatMap(({ reader }) =>
-        known.isReaderOnline(reader) ? [heartbeatFor(reader)] : [],
+        known.isReaderOnline(reader) ? [heartbeatFor(reader, { isBatched: this.#isBatched })] : [],
       )
       const [state] = await Promise.all([
         isKnown ? replica.fetch() : known,

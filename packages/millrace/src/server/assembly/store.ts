@@ -80,6 +80,9 @@ export async function openStore(context: Context): Promise<OpenStore> {
   return { ...ports, store: node.store, node }
 }
 
+/** A journal with such an interval is assumed to be in a bucket that bills each upload. */
+const BILLED_INTERVAL_MS = 50
+
 /** The controller is a client of the store and starts after it, so `plane` is called only for requests. */
 export async function serveStore(
   { options, host, admission, shutdown, secret, onBroken }: Context,
@@ -92,7 +95,9 @@ export async function serveStore(
 ): Promise<ServedStore> {
   const { store, node } = opened
   const groupReplicas = new GroupReplicas(host, new Locations(STORE_ADDRESS))
-  const readers = new ReaderWatch(host, groupReplicas)
+  const readers = new ReaderWatch(host, groupReplicas, {
+    isBatched: (node?.journalIntervalMs ?? 0) >= BILLED_INTERVAL_MS,
+  })
   const validator = validatorOf(host, () => plane().forLocal)
   const segmentServer = await startSegmentServer({
     validator,

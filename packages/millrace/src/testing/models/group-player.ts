@@ -56,6 +56,7 @@ export class KnownRuns {
 
 export interface PlayerOptions {
   readonly bounds?: ReadingBounds
+  readonly isBatched?: boolean
   /** The heartbeats that the player has seen; none by default. */
   readonly heartbeats?: Heartbeats
   /** What the player's wall clock shows at 0 ms. */
@@ -93,6 +94,7 @@ export class Player {
         bounds: this.#options.bounds,
         timers: this.timers,
         isHeard: true,
+        isBatched: this.#options.isBatched ?? false,
         writeMs: 0,
         dead: this.#heartbeats.dead(state),
         isAlive: (other) => this.#heartbeats.aliveSince(other, this.#joinedMs),

@@ -411,3 +411,15 @@ test('decisions: a reader that stops at a cut waits for one that may be dead and
   )
   strictEqual(state.readers.length, 1)
 })
+
+test('decisions: with batched heartbeats, a checkpoint is skipped unless a position has moved or Java reads', () => {
+  const state = newGroupState(1)
+  const anna = new Player(markedReader('anna'), { isBatched: true })
+  const checkpointsAt = (nowMs: number): boolean =>
+    anna.play(state, nowMs).kinds.includes('create-checkpoint')
+  deepStrictEqual([0, 31_000, 62_000].map(checkpointsAt), [false, true, false])
+  for (const assignment of anna.assignments.values()) assignment.ack(7)
+  deepStrictEqual([70_000, 93_000, 124_000].map(checkpointsAt), [false, true, false])
+  state.apply({ kind: 'add-reader', reader: 'java' })
+  ok(checkpointsAt(155_000))
+})

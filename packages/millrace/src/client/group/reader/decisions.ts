@@ -9,6 +9,7 @@
  *   Millrace readers release at any time, at the last acknowledged event.
  * - Millrace readers record the position of a segment that they keep by releasing and reacquiring it in one write.
  */
+import { GroupRetention } from '../../../protocol/controller/messages.ts'
 import { isSilentCheckpoint } from '../../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate, RangedOffset } from '../../../protocol/reader-group/group-updates.ts'
@@ -233,7 +234,9 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
   const records = changed.length > 0 && (updates.length > 0 || nowMs >= timers.recordMs)
   const recorded = records ? changed.map((assignment) => ({ assignment, offset: assignment.position })) : []
   for (const { assignment, offset } of recorded) updates.push(...record(reader, assignment.segment, offset))
-  const startsCheckpoint = nowMs >= timers.checkpointMs && !state.checkpoints.ongoing
+  const maySkip = member.isBatched === true && updates.length === 0 && changed.length === 0
+  const startsCheckpoint =
+    nowMs >= timers.checkpointMs && !state.checkpoints.ongoing && !(maySkip && isCheckpointed(state))
   const beats = !member.isHeard || (nowMs >= timers.heartbeatMs && needsHeartbeats(state, reader))
   // Starting a checkpoint does not name the reader, so it would not count as a heartbeat by itself.
   const beat =
@@ -269,6 +272,18 @@ function record(reader: string, segment: string, offset: number): readonly Group
     { kind: 'release-segment', reader, segment, offset },
     { kind: 'acquire-segment', reader, segment },
   ]
+}
+
+/** Whether another checkpoint would repeat the last one. Java's readers record positions and rebalance only at checkpoints. */
+function isCheckpointed(state: GroupState): boolean {
+  const { last, lastPublished } = state.checkpoints
+  if (state.config.retention === GroupRetention.AUTOMATIC && !lastPublished) return false
+  if (last?.size !== state.segmentCount || state.unassigned.size > 0) return false
+  return state.readers.every(
+    (reader) =>
+      isMarked(reader) &&
+      [...state.segmentsOf(reader)!].every(([segment, offset]) => last.get(segment) === offset),
+  )
 }
 
 /** The group forgets all earlier checkpoints, as in Java. */

@@ -23,6 +23,7 @@
  *
  * Heartbeats are conditional appends, so in a large group with high latency they keep conflicting. There, a Millrace
  * server writes one unconditional heartbeat for all readers every second, and the readers write few of their own.
+ * A server whose log bills each write does so for all groups at once. Idle readers then write once a minute.
  *
  * A reader delivers events only while it holds a lease. The lease lasts `LEASE_MS` from its last heartbeat, its own or
  * the server's, or from its last read of the state while alone. It ends early if the connection of the last write
@@ -48,6 +49,8 @@ const OWN_WRITES_PER_READER = 6
 const OWN_MS_MAX = 60_000
 /** The server's heartbeats are reports for this checkpoint, which never exists. Java's readers ignore them too. */
 const NO_CHECKPOINT = '_SILENT_millrace-heartbeat'
+/** The same, from a server that writes the heartbeats of all groups together. */
+const BATCHED = '_SILENT_millrace-batched-heartbeat'
 /** How often a reader polls for the heartbeats of others. */
 export const WATCH_MS = 1000
 /** The session timeout. A dead reader is removed within 10 s, because others may have seen its last heartbeat late. */
@@ -92,6 +95,9 @@ export class Heartbeats {
   /** Since when this process has read the state without a long gap. */
   #watchedSinceMs = Number.NEGATIVE_INFINITY
   #cutOffMs = Number.NEGATIVE_INFINITY
+  /** When a new reader was last seen. */
+  #joinedMs = Number.NEGATIVE_INFINITY
+  #isBatched = false
 
   constructor(processes: Pick<Processes, 'stateOf'>) {
     this.#processes = processes
@@ -100,6 +106,11 @@ export class Heartbeats {
   /** All updates written before this time have been seen. */
   get knownMs(): number {
     return this.#knownMs
+  }
+
+  /** Whether the server writes all heartbeats, because each write to its log is billed. */
+  get isBatched(): boolean {
+    return this.#isBatched && this.#readers.size > 1
   }
 
   /** All updates written before `startMs` have been applied by `nowMs`. */
@@ -122,6 +133,7 @@ export class Heartbeats {
   loaded(state: GroupState, nowMs: number): void {
     for (const reader of this.#readers.keys()) if (!state.isReaderOnline(reader)) this.#readers.delete(reader)
     for (const reader of state.readers.filter(isMarked)) {
+      if (!this.#readers.has(reader)) this.#joinedMs = nowMs
       const known = this.#readers.get(reader) ?? { ...NEVER, expectedMs: nowMs }
       this.#readers.set(reader, { ...known, beat: state.distanceToTail.get(reader) })
     }
@@ -137,6 +149,7 @@ export class Heartbeats {
         return void this.#readers.delete(update.reader)
       case 'add-reader':
         if (!isMarked(update.reader)) return
+        this.#joinedMs = nowMs
         this.#readers.set(update.reader, {
           expectedMs: nowMs,
           spokeMs: nowMs,
@@ -157,7 +170,8 @@ export class Heartbeats {
       case 'complete-segment':
         return this.#record(update.reader, nowMs)
       case 'report-checkpoint': {
-        const isFromServer = update.checkpoint === NO_CHECKPOINT
+        const isFromServer = update.checkpoint === NO_CHECKPOINT || update.checkpoint === BATCHED
+        if (isFromServer) this.#isBatched = update.checkpoint === BATCHED
         return this.#record(
           update.reader,
           nowMs,
@@ -204,7 +218,9 @@ export class Heartbeats {
   sparedUntilMs(reader: string, writeMs = 0): number {
     const { spokeMs, seenMs } = this.#readers.get(reader) ?? NEVER
     const perReaderMs = Math.max(OWN_MS_PER_READER, OWN_WRITES_PER_READER * writeMs)
-    const ownMs = Math.min(this.#readers.size * perReaderMs, OWN_MS_MAX)
+    // A new reader may be waiting for a heartbeat that this one has written itself. See `aliveSince`.
+    const isSettled = this.isBatched && spokeMs >= this.#joinedMs + SILENT_MS
+    const ownMs = isSettled ? OWN_MS_MAX : Math.min(this.#readers.size * perReaderMs, OWN_MS_MAX)
     return seenMs > spokeMs ? Math.min(seenMs + HEARTBEAT_MS, spokeMs + ownMs) : Number.NEGATIVE_INFINITY
   }
 
@@ -231,8 +247,16 @@ export function needsHeartbeats(state: GroupState, reader: string): boolean {
 }
 
 /** The heartbeat that a server writes for a reader. It changes no state, so it is valid whatever others write first. */
-export function heartbeatFor(reader: string): GroupUpdate {
-  return { kind: 'report-checkpoint', checkpoint: NO_CHECKPOINT, reader, positions: new Map() }
+export function heartbeatFor(
+  reader: string,
+  { isBatched = false }: { isBatched?: boolean } = {},
+): GroupUpdate {
+  return {
+    kind: 'report-checkpoint',
+    checkpoint: isBatched ? BATCHED : NO_CHECKPOINT,
+    reader,
+    positions: new Map(),
+  }
 }
 
 /** Removes a dead reader. Others continue from its recorded positions, which also count as its report for checkpoints. */

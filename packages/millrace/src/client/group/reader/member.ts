@@ -27,6 +27,8 @@ export interface Member {
   readonly timers: Timers
   /** Whether the connection that carried the last heartbeat is still open. */
   readonly isHeard: boolean
+  /** See `Heartbeats.isBatched`. */
+  readonly isBatched?: boolean
   /** Other readers that are due for removal. */
   readonly dead: readonly string[]
   /** Whether another reader has written something itself since this one joined. */

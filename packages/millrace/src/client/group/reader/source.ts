@@ -440,6 +440,7 @@ export class GroupSource implements EventSource {
       isSet: this.#parts.isSet,
       timers: { ...this.#timers, heartbeatMs },
       isHeard: this.#isHeard,
+      isBatched: group.heartbeats.isBatched,
       dead: group.heartbeats.dead(group.state),
       isAlive: (other) => group.heartbeats.aliveSince(other, this.#joinedMs),
       ignored: this.#ignored,
