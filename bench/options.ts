@@ -23,6 +23,7 @@ const PARTS = [
   'archive',
   'history',
   'cluster',
+  'bucket',
   'recovery',
   'users',
   'watermarks',

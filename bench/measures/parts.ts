@@ -5,6 +5,7 @@ import type { Results } from '../results.ts'
 import { checkOut } from '../../interop/checkout.ts'
 import { measureArchive, measureHistory } from './storage/archive.ts'
 import { measureBacklog } from './server/backlog.ts'
+import { measureBucket } from './scale/bucket.ts'
 import { measureCluster } from './cluster/cluster.ts'
 import { measureConnectors } from './protocols/connectors.ts'
 import { measureConsole } from './protocols/console.ts'
@@ -46,6 +47,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   archive: measureArchive,
   history: measureHistory,
   cluster: measureCluster,
+  bucket: measureBucket,
   recovery: measureRecovery,
   users: measureUsers,
   watermarks: measureWatermarks,

@@ -1,0 +1,37 @@
+/** A proxy that delays the requests to an S3 server, and counts them by their price class. */
+import { once } from 'node:events'
+import { Agent, createServer, request } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+export type RequestCounts = Record<'PUT' | 'GET' | 'LIST', number>
+
+export interface SlowBucket extends Disposable {
+  readonly endpoint: string
+  /** Since the start. Deletions are free. */
+  readonly counts: Readonly<RequestCounts>
+}
+
+export async function startSlowBucket(target: string, delayMs: number): Promise<SlowBucket> {
+  const counts = { PUT: 0, GET: 0, LIST: 0 }
+  const agent = new Agent({ keepAlive: true })
+  const server = createServer(async (incoming, response) => {
+    const { method, url: path = '', headers } = incoming
+    if (method === 'PUT' || method === 'POST') counts.PUT++
+    else if (method !== 'DELETE') counts[path.includes('list-type=') ? 'LIST' : 'GET']++
+    await sleep(delayMs)
+    const outgoing = request(target, { method, path, headers, agent }, (answer) =>
+      answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+    )
+    incoming.pipe(outgoing).on('error', () => response.destroy())
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return {
+    endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    counts,
+    [Symbol.dispose]() {
+      server.close().closeAllConnections()
+      agent.destroy()
+    },
+  }
+}
