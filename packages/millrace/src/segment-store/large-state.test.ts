@@ -59,6 +59,42 @@ slowTest('large state: checkpoints write less than the log, and replay is bounde
   })
 })
 
+test('large state: an idle store checkpoints once, so that a start replays little', async () => {
+  await simulate('idle', async (world) => {
+    const node = world.node('server')
+    const open = {
+      directory: 'data',
+      containers: 1,
+      log: { fileBytesFirst: 512 * KB, fileBytesMax: 512 * KB },
+    }
+    const container = (await openSegmentStore({ host: node.host, ...open })).containers[0]!
+    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+    const putAll = async (): Promise<void> => {
+      for (let key = 0; key < 24; key++) {
+        const entries = [{ key: Buffer.from([key]), value: Buffer.alloc(200 * KB), version: LONG_MIN }]
+        container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries })
+        await allDurable(container)
+        await world.sleep(2000)
+      }
+    }
+    const checkpointNumber = async (): Promise<number> =>
+      Number(/checkpoint-0-(\d+)/.exec((await node.host.disk.list('data/log')).join())![1])
+    await putAll()
+    container.checkpointDue()
+    await world.sleep(60_000)
+    const before = await checkpointNumber()
+    await putAll()
+    strictEqual(await checkpointNumber(), before)
+    await world.sleep(600_000)
+    strictEqual(await checkpointNumber(), before + 1)
+    node.crash()
+    let read = Infinity
+    const onProgress = ({ totalBytes }: { totalBytes: number }): void => void (read = totalBytes)
+    await (await openSegmentStore({ host: node.restart(), ...open, onProgress })).close()
+    ok(read <= 1024 * KB, `A start reads ${read} bytes of the log`)
+  })
+})
+
 for (const how of ['fails', 'has only zeros'])
   test(`large state: accepts events on a volume whose report of free space ${how}`, async () => {
     await simulate('unknown room', async (world) => {

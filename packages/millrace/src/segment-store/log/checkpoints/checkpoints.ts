@@ -32,6 +32,16 @@ import { writeTwice } from '../files/two-copies.ts'
  */
 const LOG_PER_CHECKPOINT = 4
 /**
+ * Replaying a million streams takes several times as long as loading them. So a large state also checkpoints after
+ * much less log, once an interval adds only a small part to that log. Under steady load this takes 43 minutes.
+ */
+const WHEN_IDLE = {
+  stateBytesMin: 4 * 1024 * 1024,
+  logPerCheckpoint: 1 / 4,
+  intervalMs: 10_000,
+  growthMax: 1 / 256,
+}
+/**
  * A container also checkpoints when its state has grown by this fraction of the free space. On a full volume, the only
  * space for a new checkpoint may be what the previous one occupies.
  */
@@ -113,6 +123,7 @@ export class Checkpoints {
   readonly #headroom: CheckpointHeadroom
   #headroomTimer: Timer | undefined
   #copyTimer: Timer | undefined
+  #idleTimer: Timer | undefined
   /** Manifests held by running backups. */
   readonly #held = new Set<Manifest>()
   /** Superseded checkpoints that are kept only for running backups. */
@@ -184,6 +195,7 @@ export class Checkpoints {
     if (refusal() !== undefined) return
     if (hasChanged) onDiskSpace()
     this.#watchCopies()
+    this.#watchIdle()
     if (!this.keepsHeadroom || this.#headroomTimer !== undefined) return
     const again = (): void => {
       this.#headroomTimer = undefined
@@ -207,6 +219,31 @@ export class Checkpoints {
       if (refusal() === undefined) onRetry()
     }
     this.#copyTimer = clock.setTimer(COPY_CHECK_MS, () => void again(), { weak: true })
+  }
+
+  /** Polls while the replay is long. See `WHEN_IDLE`. */
+  #watchIdle(): void {
+    if (this.#idleTimer !== undefined || this.#longReplayBytes() === 0) return
+    const { clock, writer, refusal } = this.#options
+    const before = writer.counts.frameBytes
+    const check = (): void => {
+      this.#idleTimer = undefined
+      if (refusal() !== undefined) return
+      if (writer.counts.frameBytes - before < this.#longReplayBytes() * WHEN_IDLE.growthMax)
+        for (const entry of this.#entries.values())
+          if (this.#keepsFiles(entry) && !this.#isPaused(entry)) entry.container.source?.checkpointDue()
+      this.#watchIdle()
+    }
+    this.#idleTimer = clock.setTimer(WHEN_IDLE.intervalMs, check, { weak: true })
+  }
+
+  /** The sealed log that recovery would read, or 0 if it does not justify checkpoints even in an idle store. */
+  #longReplayBytes(): number {
+    let stateBytes = 0
+    for (const { nextBytes } of this.#entries.values()) stateBytes += nextBytes
+    if (stateBytes < WHEN_IDLE.stateBytesMin || !this.hasAmpleSpace) return 0
+    const bytes = this.#options.bytesFrom(this.#oldestNeeded)
+    return bytes < stateBytes * WHEN_IDLE.logPerCheckpoint ? 0 : bytes
   }
 
   #lacksCopy(container: number): boolean {
@@ -371,6 +408,7 @@ export class Checkpoints {
     await this.#manifest.settle()
     this.#headroomTimer?.cancel()
     this.#copyTimer?.cancel()
+    this.#idleTimer?.cancel()
     for (const { retryTimer } of this.#entries.values()) retryTimer?.cancel()
   }
 
