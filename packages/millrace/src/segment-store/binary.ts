@@ -143,9 +143,14 @@ export class BinaryReader {
     return this.#buffer.toString('utf8', at, at + length)
   }
 
+  /** Reads bytes as a latin1 string. */
+  latin1(length: number = this.uint32()): string {
+    const at = this.#take(length)
+    return this.#buffer.toString('latin1', at, at + length)
+  }
+
   /** A view, not a copy. */
-  bytes(): Buffer {
-    const length = this.uint32()
+  bytes(length: number = this.uint32()): Buffer {
     const at = this.#take(length)
     return this.#buffer.subarray(at, at + length)
   }

@@ -99,10 +99,10 @@ export const SEGMENT_NAME_BYTES_MAX = 1024
 export const ATTRIBUTES_PER_SEGMENT_MAX = 10_000
 
 /**
- * Heap sizes that `StateMemory` charges, measured with Node 24. `SEGMENT_BYTES` includes the segment's extent, and 512
- * bytes for its sparse index, whose growth cannot be refused. `TABLE_ENTRY_BYTES` excludes key and value.
+ * Heap sizes that `StateMemory` charges, measured with Node 24. `SEGMENT_BYTES` includes the segment's extent and a short
+ * sparse index, whose growth cannot be refused. `TABLE_ENTRY_BYTES` excludes key and value.
  */
-export const SEGMENT_BYTES = 1200
+export const SEGMENT_BYTES = 900
 export const TABLE_ENTRY_BYTES = 130
 export const WRITER_BYTES = 110
 export const ATTRIBUTE_BYTES = 100

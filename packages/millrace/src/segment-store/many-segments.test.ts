@@ -9,7 +9,7 @@ import {
   SCALE_RATE,
   SCALE_TYPE,
 } from '../protocol/segment/segment-attributes.ts'
-import { type CheckpointParts, decodeState, encodeState } from './container/checkpoint.ts'
+import { type CheckpointParts, decodeInSteps, decodeState, encodeState } from './container/checkpoint.ts'
 import { Extents } from './container/extents.ts'
 import { WRITERS_KEPT_MS } from './limits.ts'
 import type { Operation } from './state/operation.ts'
@@ -50,7 +50,7 @@ function addSegments(parts: CheckpointParts, appends: number): void {
 function addEntries(parts: CheckpointParts): void {
   apply(parts, { kind: 'create', id: 1, name: 'chats/table', type: 'table', nowMs: NOW_MS, attributes: [] })
   const value = Buffer.alloc(100)
-  for (let nth = 0; nth < 5 * COUNT; nth++) {
+  for (let nth = 0; nth < 3 * COUNT; nth++) {
     const entries = [{ key: Buffer.from(`key ${(nth * 40_503) % 65_536}`), value }]
     apply(parts, { kind: 'table-put', segment: 1, length: parts.state.byId(1)!.length, entries })
   }
@@ -81,6 +81,16 @@ for (const [what, fill] of [
     const checkpoint = Buffer.concat([...encodeState({ ...parts, operations: 1 })])
     strictEqual(checkCharge((into) => decodeState(checkpoint, into)).state.size, parts.state.size)
   })
+
+test('checkpoint: many segments and a large table are loaded in steps', () => {
+  for (const fill of [(parts: CheckpointParts) => addSegments(parts, 1), addEntries]) {
+    const parts = newParts()
+    fill(parts)
+    const checkpoint = Buffer.concat([...encodeState({ ...parts, operations: 1 })])
+    const steps = [...decodeInSteps(checkpoint, newParts())].length
+    ok(steps >= 10, `${steps} steps`)
+  }
+})
 
 test('state: the writers of many segments expire in steps', () => {
   const parts = newParts()

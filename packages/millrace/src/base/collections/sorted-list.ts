@@ -12,13 +12,19 @@ const PAGE_ITEMS_MIN = PAGE_ITEMS_MAX / 4
 export class SortedList<Key extends string | number, Item> {
   readonly #keyOf: (item: Item) => Key
   /** In ascending order. There is at least one page, and only a sole page may be empty. */
-  readonly #pages: Item[][] = [[]]
+  readonly #pages: Item[][]
   /** The keys of page `n` are below bound `n`, and those of later pages are not. The last page has no bound. */
-  readonly #bounds: Key[] = []
-  #size = 0
+  readonly #bounds: Key[]
+  #size: number
 
-  constructor(keyOf: (item: Item) => Key) {
+  /** The keys of `sorted` must be strictly ascending. */
+  constructor(keyOf: (item: Item) => Key, sorted: readonly Item[] = []) {
     this.#keyOf = keyOf
+    this.#size = sorted.length
+    const count = Math.max(1, Math.floor(sorted.length / (PAGE_ITEMS_MAX / 2)))
+    const startOf = (page: number): number => Math.floor((page * sorted.length) / count)
+    this.#pages = Array.from({ length: count }, (_, page) => sorted.slice(startOf(page), startOf(page + 1)))
+    this.#bounds = this.#pages.slice(1).map((page) => keyOf(page[0]!))
   }
 
   get size(): number {

@@ -10,18 +10,11 @@ import type { Segment } from '../state/segment.ts'
 import type { SegmentCut } from '../state/segment-cut.ts'
 import type { MergedRun } from '../state/merged-runs.ts'
 import type { Extents } from './extents.ts'
-import {
-  countOf,
-  readAttributes,
-  readType,
-  repeated,
-  writeAttributes,
-  writeType,
-} from '../state/operation.ts'
-import { Attributes } from '../state/attributes.ts'
+import { countOf, readType, repeated, writeType } from '../state/operation.ts'
 import { CHUNK_NUMBERS, Chunks } from '../state/chunks.ts'
 import { RANGE_NUMBERS, SparseIndex } from '../state/sparse-index.ts'
-import { Table } from '../state/table.ts'
+import { Attributes } from '../state/attributes.ts'
+import { copyOf, type Entry, STRING_BYTES_MAX, Table } from '../state/table.ts'
 import { Writers, type WritersCut } from '../state/writers.ts'
 
 const VERSION = 4
@@ -29,6 +22,8 @@ const VERSION = 4
 const PIECE_BYTES = 64 * 1024
 /** Leaves slack for the item that crosses `PIECE_BYTES`. */
 const PIECE_BUFFER_BYTES: number = PIECE_BYTES + 4 * 1024
+/** Segments, extents or table entries that one step decodes, in a few milliseconds. */
+const DECODED_PER_STEP = 2000
 const SEALED = 1
 const HAS_TABLE = 2
 const HAS_CHUNKS = 4
@@ -88,17 +83,29 @@ export function encodedBytes({ state, extents }: CheckpointParts): number {
 
 /** Fills an empty state and returns the number of its last operation. Throws `FormatError`. */
 export function decodeState(bytes: Buffer, into: CheckpointParts): number {
+  for (const steps = decodeInSteps(bytes, into); ; ) {
+    const step = steps.next()
+    if (step.done === true) return step.value
+  }
+}
+
+/** Like `decodeState`, for a node that serves other containers meanwhile. */
+export function* decodeInSteps(bytes: Buffer, into: CheckpointParts): Generator<void, number> {
   const from = new BinaryReader(bytes)
   const version = from.byte()
   if (version !== VERSION) throw new FormatError(`Unknown checkpoint version ${version}`)
   const operations = from.integer()
   into.state.restoreLastId(from.integer())
   into.state.writersTurnedAtMs = from.integer()
-  for (let left = countOf(from, 58); left > 0; left--) into.state.restore(readSegment(from))
+  for (let left = countOf(from, 58); left > 0; left--) {
+    into.state.restore(yield* readSegment(from))
+    if (left % DECODED_PER_STEP === 0) yield
+  }
   for (let left = countOf(from, 12); left > 0; left--) {
     const extent = from.integer()
     for (let ranges = countOf(from, 24); ranges > 0; ranges--)
       into.extents.add({ extent, from: from.integer(), to: from.integer() }, from.integer())
+    if (left % DECODED_PER_STEP === 0) yield
   }
 
   for (let left = countOf(from, 12); left > 0; left--)
@@ -120,7 +127,7 @@ function* writeSegment(to: BinaryWriter, segment: SegmentCut): Generator<Buffer>
   to.integer(segment.startOffset)
   to.integer(segment.length)
   to.integer(segment.lastModifiedMs)
-  writeAttributes(to, segment.attributes)
+  yield* writeNumbers(to, segment.attributes, segment.attributes.size)
   yield* writeWriters(to, segment.writers)
   to.uint32(segment.sparseIndex.length / RANGE_NUMBERS)
   for (const number of segment.sparseIndex) to.integer(number)
@@ -151,7 +158,7 @@ function* writeSegment(to: BinaryWriter, segment: SegmentCut): Generator<Buffer>
   }
 }
 
-function readSegment(from: Reader): Segment {
+function* readSegment(from: Reader): Generator<void, Segment> {
   const id = from.integer()
   const name = from.text()
   const type = readType(from)
@@ -159,7 +166,7 @@ function readSegment(from: Reader): Segment {
   const startOffset = from.integer()
   const length = from.integer()
   const lastModifiedMs = from.integer()
-  const attributes = new Attributes(readValues(from))
+  const attributes = readValues(from, new Attributes())
   const writers = readWriters(from)
   const sparseIndex = new SparseIndex()
   sparseIndex.restore(readNumbers(from, RANGE_NUMBERS))
@@ -173,7 +180,7 @@ function readSegment(from: Reader): Segment {
   const localFrom = hasChunks ? from.integer() : startOffset
   const chunks = hasChunks ? new Chunks(readNumbers(from, CHUNK_NUMBERS)) : undefined
   const sealed = (flags & SEALED) !== 0
-  const table = (flags & HAS_TABLE) === 0 ? undefined : readTable(from, length)
+  const table = (flags & HAS_TABLE) === 0 ? undefined : yield* readTable(from, length)
   return {
     id,
     name,
@@ -220,7 +227,7 @@ function* writeWriters(to: BinaryWriter, { earlier, recent, recentCount }: Write
 /** Writes the first `count` entries. */
 function* writeNumbers(
   to: BinaryWriter,
-  numbers: ReadonlyMap<string, Long>,
+  numbers: Iterable<[string, Long]>,
   count: number,
 ): Generator<Buffer> {
   to.uint32(count)
@@ -235,21 +242,27 @@ function* writeNumbers(
 }
 
 function readWriters(from: Reader): Writers {
-  return new Writers(readValues(from), readValues(from))
+  const earlier = countOf(from, 24)
+  if (earlier === 0) return readValues(from, new Writers())
+  return new Writers(readValues(from, new Map(), earlier), readValues(from, new Map()))
 }
 
-/** Undefined if there are none: an empty map takes 200 bytes. */
-function readValues(from: Reader): Map<string, Long> | undefined {
-  let values: Map<string, Long> | undefined
-  for (const { id, value } of readAttributes(from)) (values ??= new Map()).set(id, value)
-  return values
+function readValues<T extends Pick<Attributes, 'set'>>(from: Reader, into: T, count = countOf(from, 24)): T {
+  for (let left = count; left > 0; left--) into.set(from.uuid(), from.long())
+  return into
 }
 
-function readTable(from: Reader, length: number): Table {
-  const table = new Table(length)
+function* readTable(from: Reader, length: number): Generator<void, Table> {
+  const entries: Entry[] = []
   for (let left = countOf(from, 16); left > 0; left--) {
     const version = from.integer()
-    table.restore({ version, key: from.bytes(), value: from.bytes() })
+    const name = from.latin1()
+    if (entries.length > 0 && name <= entries.at(-1)!.name)
+      throw new FormatError('The keys of a table are not in ascending order')
+    const bytes = from.uint32()
+    const value = bytes <= STRING_BYTES_MAX ? from.latin1(bytes) : copyOf(from.bytes(bytes))
+    entries.push({ name, value, version })
+    if (left % DECODED_PER_STEP === 0) yield
   }
-  return table
+  return new Table(length, entries)
 }

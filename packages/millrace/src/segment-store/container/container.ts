@@ -15,7 +15,7 @@ import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, runInline, type WorkKind } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
-import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
+import { decodeInSteps, encodedBytes, encodeState } from './checkpoint.ts'
 import type { TopicHooks } from './computed.ts'
 import { FrameBuilder, replayFrame, rangeOfMove } from './frame.ts'
 import { type ArchivedPiece, ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
@@ -534,7 +534,7 @@ export class Container implements FrameSource {
     this.#onceDurable(() => void this.#saveCheckpoint(checkpoint, state, stateBytes))
   }
 
-  #encodeState(): Iterable<Buffer> {
+  #encodeState(): Generator<Buffer> {
     return encodeState({ state: this.#state, extents: this.#extents, operations: this.#accepted })
   }
 
@@ -560,7 +560,7 @@ export class Container implements FrameSource {
   /** Restores the container from its checkpoint and frames. */
   recovery(): ContainerRecovery {
     return {
-      checkpoint: (state) => this.#attempt(() => this.#restore(state)),
+      checkpoint: (state) => this.#attemptAll(this.#restore(state)),
       frame: (frame) => this.#attempt(() => this.#replay(frame)),
       end: () =>
         this.#attempt(() => {
@@ -570,7 +570,7 @@ export class Container implements FrameSource {
           this.#durable = this.#accepted
           return [...this.#extents.files]
         }),
-      state: () => this.#attempt(() => [...this.#encodeState()]),
+      state: () => this.#attemptAll(this.#encodeState()),
       corrupt: (error) => {
         this.#showAll()
         this.fail(error)
@@ -839,8 +839,12 @@ export class Container implements FrameSource {
     }
   }
 
-  #restore(bytes: Buffer): void {
-    this.#accepted = decodeState(bytes, { state: this.#state, extents: this.#extents })
+  #attemptAll<T>(steps: Iterator<T>): Iterable<T> {
+    return { [Symbol.iterator]: () => ({ next: () => this.#attempt(() => steps.next()) }) }
+  }
+
+  *#restore(bytes: Buffer): Generator<void> {
+    this.#accepted = yield* decodeInSteps(bytes, { state: this.#state, extents: this.#extents })
   }
 
   #replay(frame: RecoveredFrame): void {

@@ -99,7 +99,7 @@ export class Extents {
   release({ extent, from, to }: ExtentRange): void {
     const found = this.#extents.get(extent)
     if (found === undefined) return
-    this.#assign(found, { from, to })
+    if (from < to && from < (found.ranges.last?.to ?? 0)) this.#assign(found, { from, to })
     if (found.ranges.length === 0 && found.blocks.length === 0) this.#extents.delete(extent)
   }
 

@@ -55,7 +55,10 @@ export function recoverInto(
       }
     }
     return {
-      checkpoint: (state) => apply(() => decodeState(state, parts)),
+      checkpoint: (state) => {
+        apply(() => decodeState(state, parts))
+        return []
+      },
       frame: (frame) => apply(() => replayFrame(frame, parts, operations).last),
       end: () => {
         parts.extents.keepOnly(parts.state.liveRanges())

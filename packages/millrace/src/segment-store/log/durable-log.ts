@@ -222,8 +222,8 @@ export interface DurableLog {
  * `LogError` `damaged` if the container cannot be rebuilt from its input.
  */
 export interface ContainerRecovery {
-  /** The last saved checkpoint; not called if there is none. */
-  checkpoint(state: Buffer): void
+  /** The last saved checkpoint; not called if there is none. Iterating the result loads it, in short steps. */
+  checkpoint(state: Buffer): Iterable<void>
   /**
    * A frame taken after the checkpoint began. The first frames may repeat operations that the checkpoint includes. They
    * still matter, because they give the current file of those operations' bytes.
@@ -231,8 +231,8 @@ export interface ContainerRecovery {
   frame(frame: RecoveredFrame): void
   /** Replay is complete. Returns the files in which the container has live bytes. */
   end(): Iterable<FileNumber>
-  /** The state after `end`, encoded for a checkpoint. */
-  state(): readonly Buffer[]
+  /** The state after `end`, encoded for a checkpoint as the result is iterated. */
+  state(): Iterable<Buffer>
   /**
    * Acknowledged operations of this container are lost. This is the last call, and may follow some frames. The
    * container is quarantined. Other containers are unaffected.

@@ -45,6 +45,8 @@ export interface ReplayParts {
   readonly onSkipped?: ((error: LogError) => void) | undefined
   /** Checked before each step that touches a container. */
   readonly signal: AbortSignal
+  /** Lets a node serve requests while it loads a large checkpoint. Rejects if the signal has aborted. */
+  readonly betweenSteps?: () => Promise<void>
   /** Returns an empty container to rebuild. */
   recover(id: number): ContainerRecovery
 }
@@ -101,7 +103,7 @@ async function restore(parts: ReplayParts, one: Replayed, newest: CheckpointId |
   one.from = header.replayFrom
   one.framesBefore = header.framesBefore
   one.pins = header.pins
-  if (state.length > 0) one.recovery.checkpoint(state)
+  if (state.length > 0) for (const _ of one.recovery.checkpoint(state)) await parts.betweenSteps?.()
 }
 
 function savedOf({ saved }: ReplayParts, container: number): CheckpointId {

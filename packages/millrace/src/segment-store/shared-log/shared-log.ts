@@ -6,7 +6,7 @@ import { assert } from '../../base/assert.ts'
 import { Histogram } from '../../base/collections/histogram.ts'
 import type { Host } from '../../base/host.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { sleep } from '../../base/concurrency/waiting.ts'
+import { nextLoopIteration, sleep } from '../../base/concurrency/waiting.ts'
 import {
   type Block,
   type BlockAddress,
@@ -167,9 +167,14 @@ export class SharedLog implements DurableLog {
     how: Pick<ReplayParts, 'ended' | 'saved' | 'recover' | 'signal'>,
     attempts: number = ADOPTION.attempts,
   ): Promise<void> {
+    // A node that blocks for seconds on a large state would be evicted, and so would the next owner.
+    const betweenSteps = async (): Promise<void> => {
+      await nextLoopIteration(this.#parts.host.clock)
+      how.signal.throwIfAborted()
+    }
     for (let attempt = 1, left = adoptions; left.length > 0; attempt++) {
       if (attempt > 1) await sleep(this.#parts.host.clock, ADOPTION.pauseMs, how.signal)
-      const replayed = await replay({ ...this.#parts, ...how }, left)
+      const replayed = await replay({ ...this.#parts, ...how, betweenSteps }, left)
       const again = replayed.filter(({ error }) => error?.code === 'not-found' && attempt < attempts)
       await inParallel(replayed, SAVES_MAX, async (one) => {
         const { id, term, recovery, error, pins } = one
@@ -180,6 +185,8 @@ export class SharedLog implements DurableLog {
           return recovery.corrupt(
             new LogError('damaged', error.message, { cause: error, ...(error.path && { path: error.path }) }),
           )
+        const state: Buffer[] = []
+        for (const piece of recovery.state()) if (state.push(piece) > 1) await betweenSteps()
         const take = (): ReturnType<FrameSource['take']> => owned.source?.take()
         const owned: Owned = { id, term, pins: new Set(), source: undefined, checkpoints: 0, bytes: 0, take }
         this.#owned.set(id, owned)
@@ -187,7 +194,7 @@ export class SharedLog implements DurableLog {
           if (!this.#files.has(file)) this.#grow(file, { bytes, cost })
           this.#pin(owned, file)
         }
-        await this.#beginCheckpoint(owned, this.#writer)(recovery.state())
+        await this.#beginCheckpoint(owned, this.#writer)(state)
       })
       left = again.map(({ id, term }) => ({ id, term }))
     }

@@ -1,5 +1,11 @@
 /** Attributes of segments, as in Pravega's Attributes and AttributeUpdateType. Each has an id of 16 bytes and a number. */
-import * as ids from '../../protocol/segment/segment-attributes.ts'
+import {
+  CREATION_TIME,
+  EVENT_COUNT,
+  ROLLOVER_BYTES,
+  SCALE_RATE,
+  SCALE_TYPE,
+} from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 
 export const UpdateType = {
@@ -19,27 +25,45 @@ export interface AttributeUpdate {
   readonly expected: Long
 }
 
+/** Nearly every segment has these. The last byte of each id is its index. */
+const USUAL = [
+  { id: CREATION_TIME, field: 'createdMs' },
+  { id: EVENT_COUNT, field: 'events' },
+  { id: SCALE_TYPE, field: 'scaleType' },
+  { id: SCALE_RATE, field: 'scaleRate' },
+  { id: ROLLOVER_BYTES, field: 'rolloverBytes' },
+] as const
+
+function fieldOf(id: string): (typeof USUAL)[number]['field'] | undefined {
+  const usual = USUAL[id.charCodeAt(15)]
+  return usual?.id === id ? usual.field : undefined
+}
+
 /**
- * The attributes of one segment. An append counts its events, and asks for several of Millrace's own attributes, which most
- * segments lack. Neither touches the map: with many segments, it is rarely in the processor's cache.
+ * The attributes of one segment. The usual ones are fields. A map for each segment would take four times the memory, and
+ * would rarely be in the processor's cache when an append counts its events.
  */
 export class Attributes implements Iterable<[id: string, value: Long]> {
-  // Not `#` fields, which a comparison of two segments would skip.
+  // Not `#` fields, which cannot be indexed, and which a comparison of two segments would skip.
+  private createdMs: Long | undefined
   private events: Long | undefined
-  private readonly others = new Map<string, Long>()
-  private ownCount = 0
+  private scaleType: Long | undefined
+  private scaleRate: Long | undefined
+  private rolloverBytes: Long | undefined
+  private usualCount = 0
+  private others: Map<string, Long> | undefined
 
   constructor(entries: Iterable<readonly [string, Long]> = []) {
     for (const [id, value] of entries) this.set(id, value)
   }
 
   get size(): number {
-    return this.others.size + (this.events === undefined ? 0 : 1)
+    return this.usualCount + (this.others?.size ?? 0)
   }
 
   get(id: string): Long | undefined {
-    if (this.ownCount === 0 && ids.isOwnAttribute(id)) return undefined
-    return id === ids.EVENT_COUNT ? this.events : this.others.get(id)
+    const field = fieldOf(id)
+    return field === undefined ? this.others?.get(id) : this[field]
   }
 
   has(id: string): boolean {
@@ -47,33 +71,29 @@ export class Attributes implements Iterable<[id: string, value: Long]> {
   }
 
   set(id: string, value: Long): void {
-    if (id === ids.EVENT_COUNT) this.events = value
-    else {
-      if (ids.isOwnAttribute(id) && !this.others.has(id)) this.ownCount++
-      this.others.set(id, value)
-    }
+    const field = fieldOf(id)
+    if (field === undefined) return void (this.others ??= new Map()).set(id, value)
+    if (this[field] === undefined) this.usualCount++
+    this[field] = value
   }
 
   delete(id: string): void {
-    if (id === ids.EVENT_COUNT) this.events = undefined
-    else if (this.others.delete(id) && ids.isOwnAttribute(id)) this.ownCount--
+    const field = fieldOf(id)
+    if (field === undefined) return void this.others?.delete(id)
+    if (this[field] !== undefined) this.usualCount--
+    this[field] = undefined
   }
 
-  toMap(): Map<string, Long> {
-    const all = new Map(this.others)
-    return this.events === undefined ? all : all.set(ids.EVENT_COUNT, this.events)
+  copy(): Attributes {
+    const copy: Attributes = Object.assign(new Attributes(), this)
+    copy.others &&= new Map(copy.others)
+    return copy
   }
 
-  [Symbol.iterator](): Iterator<[string, Long]> {
-    return this.toMap().entries()
+  *[Symbol.iterator](): Iterator<[string, Long]> {
+    for (const { id, field } of USUAL) if (this[field] !== undefined) yield [id, this[field]]
+    if (this.others !== undefined) yield* this.others
   }
-}
-
-const KNOWN_IDS = new Map(Object.values(ids).flatMap((id) => (typeof id === 'string' ? [[id, id]] : [])))
-
-/** The one instance of a known id, so that recovered segments do not each hold a copy. */
-export function sharedId(id: string): string {
-  return KNOWN_IDS.get(id) ?? id
 }
 
 /** The new value of the attribute, or undefined if the condition of the update does not hold. */
@@ -105,6 +125,6 @@ export function sumOf(a: Long, b: Long): Long {
 
 /** A segment's event count, clamped, because clients can set the attribute to any value. */
 export function eventsIn(attributes: Attributes): number {
-  const events = Number(attributes.get(ids.EVENT_COUNT) ?? 0)
+  const events = Number(attributes.get(EVENT_COUNT) ?? 0)
   return Math.min(Math.max(0, events), Number.MAX_SAFE_INTEGER)
 }

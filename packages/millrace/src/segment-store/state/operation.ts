@@ -5,7 +5,6 @@
 import { unreachable } from '../../base/assert.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { type BinaryReader, type BinaryWriter, FormatError } from '../binary.ts'
-import { sharedId } from './attributes.ts'
 import { type Chunk, chunkOf, tagOf } from './chunks.ts'
 
 /** The index of a type is its code in the log and in checkpoints. */
@@ -311,14 +310,6 @@ export function readOperation(from: BinaryReader): Operation {
   }
 }
 
-export function writeAttributes(to: BinaryWriter, attributes: ReadonlyMap<string, Long>): void {
-  to.uint32(attributes.size)
-  for (const [id, value] of attributes) {
-    to.uuid(id)
-    to.long(value)
-  }
-}
-
 function writeValues(to: BinaryWriter, values: readonly AttributeValue[]): void {
   to.uint32(values.length)
   for (const { id, value } of values) {
@@ -327,8 +318,8 @@ function writeValues(to: BinaryWriter, values: readonly AttributeValue[]): void 
   }
 }
 
-export function readAttributes(from: BinaryReader): AttributeValue[] {
-  return repeated(countOf(from, 24), () => ({ id: sharedId(from.uuid()), value: from.long() }))
+function readAttributes(from: BinaryReader): AttributeValue[] {
+  return repeated(countOf(from, 24), () => ({ id: from.uuid(), value: from.long() }))
 }
 
 /** Recovery reads tens of thousands of lists, and `Array.from` is several times slower. */

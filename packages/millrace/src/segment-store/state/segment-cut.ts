@@ -1,5 +1,4 @@
 /** A snapshot of a segment, for a checkpoint that is written while the segment changes. */
-import type { Long } from '../../protocol/wire/commands.ts'
 import type { Segment } from './segment.ts'
 import type { TableCut } from './table.ts'
 import type { WritersCut } from './writers.ts'
@@ -13,10 +12,10 @@ type Fixed =
   | 'length'
   | 'sealed'
   | 'lastModifiedMs'
+  | 'attributes'
   | 'runs'
 
 export interface SegmentCut extends Readonly<Pick<Segment, Fixed>> {
-  readonly attributes: ReadonlyMap<string, Long>
   readonly writers: WritersCut
   /** See `SparseIndex.numbers`. */
   readonly sparseIndex: readonly number[]
@@ -38,7 +37,7 @@ export function cutSegment(segment: Segment): SegmentCut {
     length,
     sealed,
     lastModifiedMs,
-    attributes: segment.attributes.toMap(),
+    attributes: segment.attributes.copy(),
     runs: segment.runs.slice(),
     writers: writers.cut(),
     sparseIndex: segment.sparseIndex.numbers.slice(),

@@ -119,7 +119,10 @@ test('table: a snapshot is unaffected by changes during its iteration', () => {
           else table.put(Buffer.from([key]), Buffer.alloc(bytes, 255 - key))
       }
       for (let round = 0; round < 3; round++) changeSome()
-      const expected = Array.from(table.from(0), ({ value, version }) => [value.toString('latin1'), version])
+      const expected = Array.from(table.between(Buffer.alloc(0), Buffer.alloc(0)), ({ value, version }) => [
+        value.toString('latin1'),
+        version,
+      ])
       const { size, entries } = table.cut()
       changeSome()
       const found = Array.from(entries, ({ value, version }) => {

@@ -3,6 +3,7 @@
  * follow that model. Each change adds to the table's length, and an entry's version is the length before it was put. So
  * versions only increase, and the changes since a version are the entries from that version on.
  */
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { SortedList } from '../../base/collections/sorted-list.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { TABLE_ENTRY_BYTES } from '../limits.ts'
@@ -29,9 +30,9 @@ export function entryBytes(key: Buffer, value?: Buffer): number {
  * Values up to this size are kept as latin1 strings, because a buffer has 200 bytes of overhead. Larger ones stay
  * buffers, which neither reads nor the garbage collector copy.
  */
-const STRING_BYTES_MAX = 2048
+export const STRING_BYTES_MAX = 2048
 
-interface Entry {
+export interface Entry {
   /** The key as latin1. Such strings compare as their bytes do. */
   readonly name: string
   readonly value: string | Buffer
@@ -41,30 +42,35 @@ interface Entry {
 /** A snapshot of a table. */
 export interface TableCut {
   readonly size: number
-  /** In version order. Can be iterated once. */
+  /** In key order. Can be iterated once. */
   readonly entries: Iterable<Entry>
 }
 
 interface OpenCut {
-  /** The range of versions not yet iterated. */
-  from: number
-  readonly to: number
+  /** The iteration has taken the entries up to this key. */
+  passed: string | undefined
+  /** Entries from this version on are newer than the snapshot. */
+  readonly end: number
   /** Entries that the snapshot still needs but the table has dropped, and their memory. */
-  readonly old: SortedList<number, Entry>
+  readonly old: SortedList<string, Entry>
   memory: number
 }
 
 export class Table {
-  readonly #byKey = new SortedList(nameOf)
+  readonly #byKey: SortedList<string, Entry>
   /** Lets a listing resume, and a watcher find the changes. */
-  readonly #byVersion = new SortedList(versionOf)
+  readonly #byVersion: SortedList<number, Entry>
   #length: number
   #bytes = 0
   #cut: OpenCut | undefined
   #removals: Removals | undefined
 
-  constructor(length = 0) {
+  /** `entries` must be in key order. */
+  constructor(length = 0, entries: readonly Entry[] = []) {
     this.#length = length
+    this.#byKey = new SortedList(nameOf, entries)
+    this.#byVersion = new SortedList(versionOf, sortedByVersion(entries))
+    for (const { name, value } of entries) this.#bytes += name.length + value.length
   }
 
   get length(): number {
@@ -100,7 +106,10 @@ export class Table {
   }
 
   put(key: Buffer, value: Buffer): void {
-    this.restore({ key, value, version: this.#length })
+    const entry = { name: key.toString('latin1'), value: copyOf(value), version: this.#length }
+    this.#outdate(this.#byKey.set(entry))
+    this.#byVersion.set(entry)
+    this.#bytes += key.length + value.length
     this.#length += entryBytes(key, value)
   }
 
@@ -112,35 +121,26 @@ export class Table {
     this.#length += entryBytes(key)
   }
 
-  /** Adds an entry from a checkpoint. */
-  restore({ key, value, version }: StoredEntry): void {
-    const entry = { name: key.toString('latin1'), value: copyOf(value), version }
-    this.#outdate(this.#byKey.set(entry))
-    this.#byVersion.set(entry)
-    this.#bytes += key.length + value.length
-  }
-
   /** A snapshot that can be iterated while the table changes. Invalidates the previous cut. */
   cut(): TableCut {
-    this.#cut = { from: 0, to: this.#length, old: new SortedList(versionOf), memory: 0 }
+    this.#cut = { passed: undefined, end: this.#length, old: new SortedList(nameOf), memory: 0 }
     return { size: this.size, entries: this.#entriesOf(this.#cut) }
   }
 
   /** Merges the entries that are unchanged since the cut with those that were dropped. */
   *#entriesOf(cut: OpenCut): Generator<Entry> {
-    const unchanged = this.#byVersion.from(0)
-    while (cut.from < cut.to) {
-      const next = unchanged.next().value
-      const end = Math.min(next?.version ?? cut.to, cut.to)
-      const { from } = cut
-      cut.from = end + 1
-      if (cut.old.size > 0)
-        for (const old of cut.old.from(from)) {
-          if (old.version >= end) break
-          yield old
+    const { old } = cut
+    for (const entry of this.#byKey.from('')) {
+      if (entry.version >= cut.end) continue
+      cut.passed = entry.name
+      if (old.size > 0)
+        for (const { name } of old.from('')) {
+          if (name > entry.name) break
+          yield old.delete(name)!
         }
-      if (end < cut.to) yield next!
+      yield entry
     }
+    yield* old.from('')
     this.#cut = undefined
   }
 
@@ -179,7 +179,7 @@ export class Table {
     if (entry === undefined) return
     const { name, value, version } = entry
     const cut = this.#cut
-    if (cut !== undefined && version >= cut.from && version < cut.to) {
+    if (cut !== undefined && version < cut.end && (cut.passed === undefined || name > cut.passed)) {
       cut.old.set(entry)
       cut.memory += name.length + value.length + TABLE_ENTRY_BYTES
     }
@@ -196,8 +196,17 @@ function versionOf({ version }: Entry): number {
   return version
 }
 
-/** A view would keep the whole request alive. */
-function copyOf(value: Buffer): Entry['value'] {
+/** Several times faster than a sort with a comparator, which visits the entries all over the heap. */
+function sortedByVersion(entries: readonly Entry[]): Entry[] {
+  const versions = new Float64Array(entries.map(versionOf)).sort()
+  const sorted = entries.slice()
+  for (const entry of entries)
+    sorted[firstIndexWhere(versions.length, (at) => versions[at]! >= entry.version)] = entry
+  return sorted
+}
+
+/** A view would keep the whole request or checkpoint alive. */
+export function copyOf(value: Buffer): Entry['value'] {
   if (value.length <= STRING_BYTES_MAX) return value.toString('latin1')
   const own = Buffer.allocUnsafeSlow(value.length)
   own.set(value)

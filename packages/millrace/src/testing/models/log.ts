@@ -97,6 +97,7 @@ export class ModelContainer implements FrameSource {
       checkpoint: (bytes) => {
         ok(!ended && previous === undefined && this.#state.through === 0, 'The checkpoint comes first')
         this.#state = decodeState(bytes)
+        return []
       },
       frame: (frame) => {
         ok(!ended, 'Frames come before the end')

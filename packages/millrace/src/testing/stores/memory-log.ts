@@ -173,7 +173,7 @@ export class MemoryLog implements DurableLog {
 
   #recover(container: number, recovery: ContainerRecovery): number[] {
     const checkpoint = this.#checkpoints.get(container)
-    if (checkpoint !== undefined) recovery.checkpoint(checkpoint.state)
+    if (checkpoint !== undefined) for (const _ of recovery.checkpoint(checkpoint.state));
     const frames = this.frames.filter((frame) => frame.container === container)
     for (const frame of frames.slice(checkpoint?.framesBefore)) {
       const blocks = frame.blocks.map(({ extent, offset, bytes }) => ({

@@ -81,6 +81,44 @@ test('state memory: a scope that fills its limit leaves some for others, keeps i
   })
 })
 
+test('state memory: streams beyond the limit leave nothing behind, and a full store restarts and deletes', async () => {
+  await simulate('one stream too many', async (world) => {
+    const node = world.node('server')
+    await serve(node, 200_000)
+    const store = connect(world.node('client').host)
+    const streamOf = (name: string) => store.stream<string>(`chats/${name}`, { key: null })
+    await streamOf('first').write('kept')
+    const created: string[] = []
+    const createUntilFull = (client: string): Promise<unknown> =>
+      failureOf(async (number) => {
+        await streamOf(`${client}${number}`).create()
+        created.push(`${client}${number}`)
+      })
+    for (const error of await Promise.all(['a', 'b', 'c', 'd'].map(createUntilFull)))
+      ok(isMillraceError(error) && error.code === 'memory-full', String(error))
+
+    node.crash()
+    node.restart()
+    // The limit may even be below what is stored.
+    const server = await serve(node, 150_000)
+    await rejects(streamOf('late').write('refused'), { code: 'memory-full' })
+    const expected = [...created, 'first'].toSorted()
+    const segments = server.store.containers[0]!.segmentsIn('chats')
+    deepStrictEqual(segments.map((name) => name.split('/')[1]!).toSorted(), expected)
+    strictEqual((await Array.fromAsync(store.streams({ scope: 'chats' }))).length, expected.length)
+    deepStrictEqual(await Array.fromAsync(streamOf('first').read({ until: 'tail' }), ({ value }) => value), [
+      'kept',
+    ])
+    for (const name of created) {
+      await streamOf(name).seal()
+      await streamOf(name).delete()
+    }
+    await streamOf('late').write('accepted')
+    await store.close()
+    await server.close()
+  })
+})
+
 test('state memory: a recursive scope deletion removes tables unknown to the controller', async () => {
   await simulate('unknown tables', async (world) => {
     const server = await serve(world.node('server'))

@@ -83,7 +83,7 @@ export class RecoveringContainers {
         const id = { container, number: checkpoint }
         const state = await readCheckpoint(source, id, source.onCorruption)
         one.checkpointBytes = state.length
-        one.recovery.checkpoint(state)
+        for (const _ of one.recovery.checkpoint(state));
         one.hasCopy = await hasCopy(source, id)
       } catch (error) {
         if (!(error instanceof LogError && error.code === 'damaged')) throw error
@@ -131,7 +131,7 @@ export class RecoveringContainers {
         // Reopening a container writes a new manifest, which would hide the possible loss of unknown containers.
         if (one.quarantinedAt !== undefined && unexplained !== undefined) throw unexplained
         one.files = [...one.recovery.end()]
-        if (one.quarantinedAt !== undefined) one.state = one.recovery.state()
+        if (one.quarantinedAt !== undefined) one.state = [...one.recovery.state()]
       })
       if (one.corruption === undefined) continue
       one.quarantinedAt ??= end
