@@ -6,7 +6,7 @@ import { readArguments, readRunSpec, type RunSpec, toArguments, WORKLOADS } from
 test('by default all parts are measured, three times, for 15 seconds each', () => {
   const options = readOptions([])
   deepEqual([options.parts[0], options.parts.at(-1)], ['P1', 'crash'])
-  deepEqual(options.targets, ['millrace', 'tls', 'locked', 'guessed', 'pravega', 'kafka', 'sink'])
+  deepEqual(options.targets, ['millrace', 'tls', 'locked', 'guessed', 'pravega', 'kafka', 'nats', 'sink'])
   deepEqual([options.pairs, options.warmupMs, options.measureMs], [3, 5000, 10_000])
 })
 
@@ -58,6 +58,11 @@ test('Kafka runs the parts at full speed, with its own load generator', () => {
   )
   throws(() => readOptions(['--client', 'ts', '--target', 'kafka']), UsageError)
   deepEqual(readOptions(['P1', '--target', 'kafka', '--target', 'millrace']).parts, ['P1'])
+})
+
+test('options: NATS alone runs only its parts', () => {
+  deepEqual(readOptions(['--target', 'nats']).parts, ['P1', 'P4', 'small-writes'])
+  throws(() => readOptions(['P2', '--target', 'nats']), /P2 cannot run with NATS/)
 })
 
 test('the page of results is written without a measurement', () => {

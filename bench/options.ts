@@ -29,6 +29,9 @@ const PARTS = [
   'watermarks',
   'groups',
   'scale-out',
+  'by-streams',
+  'by-partitions',
+  'by-groups',
   'tenants',
   'schemas',
   'mirrors',
@@ -52,9 +55,19 @@ export type Part = (typeof PARTS)[number]
 const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'ports', 'open']
 /** The parts that Kafka's own load generator can run. */
 const WITH_KAFKA: readonly Part[] = ['P2', 'P4', 'P5']
+export const WITH_NATS: readonly Part[] = ['P1', 'P4', 'small-writes']
 
-export type TargetName = 'millrace' | 'tls' | 'locked' | 'guessed' | 'pravega' | 'kafka' | 'sink'
-const TARGETS: readonly TargetName[] = ['millrace', 'tls', 'locked', 'guessed', 'pravega', 'kafka', 'sink']
+export type TargetName = 'millrace' | 'tls' | 'locked' | 'guessed' | 'pravega' | 'kafka' | 'nats' | 'sink'
+const TARGETS: readonly TargetName[] = [
+  'millrace',
+  'tls',
+  'locked',
+  'guessed',
+  'pravega',
+  'kafka',
+  'nats',
+  'sink',
+]
 
 export type ClientName = 'ts' | 'java'
 const CLIENTS: readonly ClientName[] = ['ts', 'java']
@@ -77,6 +90,12 @@ const KAFKA_ALONE: Range = {
   clients: ['java'],
   limit: `cannot run with Kafka, only ${WITH_KAFKA.join(', ')}`,
 }
+const NATS_ALONE: Range = {
+  parts: WITH_NATS,
+  clients: ['ts'],
+  limit: `cannot run with NATS, only ${WITH_NATS.join(', ')}`,
+}
+const ALONE: Readonly<Partial<Record<TargetName, Range>>> = { kafka: KAFKA_ALONE, nats: NATS_ALONE }
 
 export interface Options {
   /** Write the page of results from earlier sessions, and measure nothing. */
@@ -106,13 +125,14 @@ export const USAGE: string = `Usage: npm run bench -- [PART...] [--full] [--pair
 Parts: ${PARTS.join(' ')}; default: all.
   --full      longer: 30 s to warm up, 60 s to measure, 5 pairs, 10,000 segments at the restart
   --pairs     number of measurements of each side; default: 3
-  --target    ${TARGETS.join(', ')}; default: all; can be repeated; kafka runs only ${WITH_KAFKA.join(', ')}
+  --target    ${TARGETS.join(', ')}; default: all; can be repeated;
+              kafka runs only ${WITH_KAFKA.join(', ')}, and nats only ${WITH_NATS.join(', ')}
   --client    ${CLIENTS.join(', ')}; default: both
   --against   measures this checkout and another commit alternately, each with its own client, and compares them;
               only ${COMPARABLE.join(', ')}
   --gigabytes of events that the part recovery backs up and restores; default: 5
   --profile   prints the functions with the most CPU time, and keeps the profiles in bench/.cache/profiles
-  --page      measures nothing, but writes bench/RESULTS.md and bench/results.svg from the sessions in bench/results`
+  --page      measures nothing, but writes bench/RESULTS.md and its plots from the sessions in bench/results`
 
 export class UsageError extends Error {
   override readonly name = 'UsageError'
@@ -140,8 +160,8 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
   if (values.page === true && args.length > 1)
     throw new UsageError('--page measures nothing, so it takes no other options')
   const targets = namesAmong(against === undefined ? TARGETS : ['millrace'], values.target ?? [], 'target')
-  const onlyKafka = targets.every((name) => name === 'kafka')
-  const range = against !== undefined ? COMPARED : onlyKafka ? KAFKA_ALONE : ANY
+  const alone = targets.length === 1 ? ALONE[targets[0]!] : undefined
+  const range = against === undefined ? (alone ?? ANY) : COMPARED
   const others = positionals.filter((name) => isIn(PARTS, name) && !isIn(range.parts, name))
   if (others.length > 0) throw new UsageError(`${others.join(', ')} ${range.limit}`)
   return {

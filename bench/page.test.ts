@@ -96,3 +96,50 @@ test('page: the figures of the other parts are in their columns', () => {
     ['– | 1 MB/s', '2 MB/s | –', '4 MB/s | – | 3 MB/s', '5 MB/s | –'],
   )
 })
+
+test('page: NATS is compared with the runs of its own session', () => {
+  const small = { ...OURS, workload: 'small-writes' } as const
+  const both = [
+    session('2026-01-01'),
+    run({ ...small, eventsPerSecond: 2 }),
+    run({ ...small, target: 'nats', eventsPerSecond: 3 }),
+  ]
+  const alone = [session('2026-01-02'), run({ ...small, eventsPerSecond: 9 })]
+  deepEqual(row([both, alone], 'small-writes'), ['2 events/s', '3 events/s', '2026-01-01, c01'])
+})
+
+function figures(part: Part, point: string, values: Record<string, number>): ResultRecord[] {
+  return Object.entries(values).map(([what, value]) => ({
+    record: 'figure',
+    part,
+    name: `${point}: ${what}`,
+    unit: '',
+    value,
+  }))
+}
+
+test('page: a curve has a logarithmic axis, begins at zero, and is left out until it is measured', () => {
+  const records = [100, 10, 1000].flatMap((size) =>
+    figures('by-groups', `${size}`, { 'CPU per event': size, 'idle CPU': 0, 'resident memory': 7 }),
+  )
+  const { curves } = makePage([[session('2026-01-01'), ...records]])
+  deepEqual(Object.keys(curves), ['curves/by-groups.svg'])
+  deepEqual(curves['curves/by-groups.svg']!.match(/(?<=points=")[^"]+/g), [
+    '40,179 127,168 213,55',
+    '40,180 127,180 213,180',
+    '40,55 127,55 213,55',
+  ])
+})
+
+test("page: requests are priced at S3's rates, and only rates of events are plotted", () => {
+  const { markdown, curves } = makePage([
+    [
+      session('2026-01-01'),
+      ...figures('bucket', 'idle', { PUT: 1, LIST: 0, GET: 0 }),
+      ...figures('bucket', '10 events/s', { PUT: 9, LIST: 1, GET: 100 }),
+      ...figures('bucket', 'quiet', { 'create a stream': 500 }),
+    ],
+  ])
+  deepEqual(markdown.match(/\$\d+/g), ['$13', '$233'])
+  equal(curves['curves/bucket.svg']!.match(/<circle/g)?.length, 2)
+})

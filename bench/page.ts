@@ -1,8 +1,10 @@
-/** The page that compares Millrace with Pravega and Kafka: RESULTS.md and results.svg, from the sessions in results/. */
+/** The page that compares Millrace with Pravega, Kafka and NATS: RESULTS.md and its plots, from the sessions in results/. */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { atFullRate } from './bars.ts'
 import { AT_FULL_SPEED, type WorkloadName } from './clients/workload.ts'
+import { type Curve, CURVES, pointsOf } from './curves/curves.ts'
+import { linePlot } from './curves/line-plot.ts'
 import type { ClientName, Part, TargetName } from './options.ts'
 import { plot } from './plot.ts'
 import {
@@ -18,11 +20,13 @@ import {
 
 type Session = readonly ResultRecord[]
 
-const SERVERS: readonly {
+interface Server {
   readonly name: string
   readonly target: TargetName
   readonly durability: Durability
-}[] = [
+}
+
+const SERVERS: readonly Server[] = [
   { name: 'Millrace (synced)', target: 'millrace', durability: 'D2' },
   { name: 'Pravega (synced)', target: 'pravega', durability: 'D2' },
   { name: 'Kafka (synced)', target: 'kafka', durability: 'D2' },
@@ -90,6 +94,32 @@ const MEASURES: readonly Measure[] = [
     what: 'transactions of 100 events of 1 KiB, 10 at a time',
     unit: 'commits/s',
     value: commits,
+  },
+]
+
+const NATS_SERVERS: readonly Server[] = [
+  SERVERS[0]!,
+  { name: 'NATS (synced)', target: 'nats', durability: 'D2' },
+]
+const NATS_MEASURES: readonly Measure[] = [
+  ...MEASURES.filter(({ workload }) => workload === 'P1' || workload === 'P4'),
+  {
+    workload: 'small-writes',
+    what: '100 streams, each with two writes of 1 KiB every 10 ms: the rate reached, of 20,000/s',
+    unit: 'events/s',
+    value: (run) => run.eventsPerSecond,
+  },
+  {
+    workload: 'small-writes',
+    what: 'the same: CPU per event, client and server together',
+    unit: 'µs',
+    value: (run) => ((run.serverCpuSeconds + run.clientCpuSeconds) / run.events) * 1e6,
+  },
+  {
+    workload: 'small-writes',
+    what: "the same: the server's peak memory",
+    unit: 'MiB',
+    value: (run) => run.serverMiBPeak,
   },
 ]
 
@@ -213,10 +243,11 @@ function sessionOf(records: Session): SessionRecord | undefined {
   return records.find((record) => record.record === 'session')
 }
 
-/** The median of each server, in the order of `SERVERS`. */
-function mediansOf(measure: Measure, records: Session): Cells<number> {
-  return SERVERS.map((server) => {
-    const client = server.target === 'millrace' ? (measure.client ?? 'ts') : 'java'
+/** The median of each server. */
+function mediansOf(measure: Measure, records: Session, servers = SERVERS): Cells<number> {
+  return servers.map((server) => {
+    const client =
+      server.target === 'millrace' || server.target === 'nats' ? (measure.client ?? 'ts') : 'java'
     const values = records.flatMap((record) =>
       record.record === 'run' &&
       record.workload === measure.workload &&
@@ -253,7 +284,38 @@ function chartOf(newestFirst: readonly Session[]): string {
   return plot({ title: 'MB/s written; more is better', unit: 'MB/s', bars, groups })
 }
 
-export function makePage(sessions: readonly Session[]): { readonly markdown: string; readonly svg: string } {
+/** Empty if no session has measured the curve. */
+function curveOf(curve: Curve, newestFirst: readonly Session[]) {
+  const { part, title, about, axis } = curve
+  const { session, cells } = rowOf(newestFirst, (records) =>
+    records.filter(
+      (record): record is FigureRecord =>
+        record.record === 'figure' && record.part === part && record.side === undefined,
+    ),
+  )
+  if (session === undefined) return []
+  const points = pointsOf(cells.filter((cell) => cell !== undefined))
+  const file = `curves/${part}.svg`
+  const name = sessionName(session)
+  const below = curve.table
+    ? table(
+        ['load'],
+        curve.table.columns,
+        curve.table.rows(points).map((row) => [...row, name]),
+      )
+    : `Session: ${name}.`
+  const markdown = `### ${title}\n\n${about}\n\n![${title}](${file})\n\n${below}\n\n`
+  return [{ session, file, markdown, svg: linePlot(title, axis, curve.panels(points)) }]
+}
+
+interface Page {
+  readonly markdown: string
+  readonly svg: string
+  /** The plots of the curves, by their paths. */
+  readonly curves: Readonly<Record<string, string>>
+}
+
+export function makePage(sessions: readonly Session[]): Page {
   const timeOf = (records: Session): string => sessionOf(records)?.at ?? ''
   const newestFirst = sessions.toSorted((one, two) => (timeOf(one) < timeOf(two) ? 1 : -1))
   const used = new Set<SessionRecord>()
@@ -262,18 +324,30 @@ export function makePage(sessions: readonly Session[]): { readonly markdown: str
     if (session !== undefined) used.add(session)
     return [...labels, ...[...cells, session && sessionName(session)].map((cell) => cell ?? '–')]
   }
-  const workloads = MEASURES.map((measure) =>
-    line([nameOf(measure), measure.what], (records) =>
-      mediansOf(measure, records).map((value) => (value === undefined ? value : show(value, measure.unit))),
-    ),
-  )
+  const workloads = (measures: readonly Measure[], servers: readonly Server[]): string => {
+    const lines = measures.map((measure) =>
+      line([nameOf(measure), measure.what], (records) =>
+        mediansOf(measure, records, servers).map((value) =>
+          value === undefined ? value : show(value, measure.unit),
+        ),
+      ),
+    )
+    return table(
+      ['part', 'what is measured'],
+      servers.map(({ name }) => name),
+      lines,
+    )
+  }
+  const oneServer = workloads(MEASURES, SERVERS)
+  const nats = workloads(NATS_MEASURES, NATS_SERVERS)
+  const curves = CURVES.flatMap((curve) => curveOf(curve, newestFirst))
+  for (const { session } of curves) used.add(session)
   const sections = SECTIONS.map((section) => {
     const lines = section.rows.map(([what, ...names]) =>
       line([what], (records) => figuresOf(section, names, records)),
     )
     return `## ${section.title}\n\n${section.about}\n\n${table(['what is measured'], section.columns, lines)}`
   })
-  const servers = SERVERS.map(({ name }) => name)
   const markdown = `# Results
 
 ![MB/s written at full speed, by server](results.svg)
@@ -289,9 +363,20 @@ export function makePage(sessions: readonly Session[]): { readonly markdown: str
 Each server is measured with its own client, unless the row says otherwise. Kafka runs only the loads at full speed, with
 its own load generator. Its latency is under [Kafka's protocol](#kafkas-protocol).
 
-${table(['part', 'what is measured'], servers, workloads)}
+${oneServer}
 
-${sections.join('\n\n')}
+## NATS JetStream
+
+Both servers fsync before they acknowledge, and each has its own client for Node. By default, NATS fsyncs only every two
+minutes, which is faster. [README.md](README.md#method) has its settings.
+
+${nats}
+
+## How cost grows
+
+[Sizing and cost](../docs/guide/sizing.md) explains how to choose machines. Each point is measured once.
+
+${curves.map((curve) => curve.markdown).join('')}${sections.join('\n\n')}
 
 ## Sessions
 
@@ -299,7 +384,11 @@ ${[...used].map((session) => `- ${describe(session)}`).join('\n')}
 
 \`npm run bench -- --page\` writes this page from the sessions in \`results/\`.
 `
-  return { markdown, svg: chartOf(newestFirst) }
+  return {
+    markdown,
+    svg: chartOf(newestFirst),
+    curves: Object.fromEntries(curves.map(({ file, svg }) => [file, svg])),
+  }
 }
 
 function table(labels: readonly string[], columns: readonly string[], lines: readonly string[][]): string {
@@ -311,7 +400,7 @@ function table(labels: readonly string[], columns: readonly string[], lines: rea
 
 /** The part, as the table and the plot call it. */
 function nameOf({ workload }: Measure): string {
-  return workload.replace(/[-x].*/, '')
+  return workload.replace(/(?<=\d)[-x].*/, '')
 }
 
 function sessionName({ at, commit }: SessionRecord): string {
@@ -336,8 +425,8 @@ export function writePage(): readonly string[] {
     .filter((name) => name.endsWith('.ndjson'))
     .map((name) => readFileSync(join(results, name), 'utf8').trim().split('\n'))
     .map((lines) => lines.map((line) => JSON.parse(line) as ResultRecord))
-  const { markdown, svg } = makePage(sessions)
-  const files = { 'RESULTS.md': markdown, 'results.svg': svg }
+  const { markdown, svg, curves } = makePage(sessions)
+  const files = { 'RESULTS.md': markdown, 'results.svg': svg, ...curves }
   return Object.entries(files).map(([name, text]) => {
     const path = join(import.meta.dirname, name)
     writeFileSync(path, text)

@@ -9,7 +9,7 @@ export interface Plot {
   readonly groups: readonly { readonly name: string; readonly values: readonly (number | undefined)[] }[]
 }
 
-const WIDTH = 760
+export const WIDTH = 760
 /** Where the bars begin, and the length of the longest one. */
 const LEFT = 200
 const LENGTH = 460
@@ -20,6 +20,9 @@ const BAR = 14
 const STYLE = `
   text { font: 13px system-ui, sans-serif; fill: #1f2328 }
   .name { text-anchor: end }
+  .middle { text-anchor: middle }
+  .axis { stroke: #8a929b }
+  polyline { fill: none; stroke: #1f7ae0; stroke-width: 2 }
   .head { font-weight: 600 }
   .first { fill: #1f7ae0 }
   .other { fill: #8a929b }
@@ -45,7 +48,11 @@ export function plot({ title, unit, bars, groups }: Plot): string {
       parts.push(text({ x: LEFT + width + 6, y }, value === undefined ? '–' : show(value, unit)))
     }
   }
-  const size = `width="${WIDTH}" height="${y + LINE}" viewBox="0 0 ${WIDTH} ${y + LINE}"`
+  return svg(title, y + LINE, parts)
+}
+
+export function svg(title: string, height: number, parts: readonly string[]): string {
+  const size = `width="${WIDTH}" height="${height}" viewBox="0 0 ${WIDTH} ${height}"`
   return `<svg xmlns="http://www.w3.org/2000/svg" ${size} role="img" aria-label="${title}">
 <style>${STYLE}</style>
 ${parts.join('\n')}
@@ -53,7 +60,7 @@ ${parts.join('\n')}
 `
 }
 
-function text(attributes: Readonly<Record<string, string | number>>, content: string): string {
+export function text(attributes: Readonly<Record<string, string | number>>, content: string): string {
   const written = Object.entries(attributes).map(([name, value]) => ` ${name}="${value}"`)
   return `<text${written.join('')}>${content}</text>`
 }

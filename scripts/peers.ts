@@ -2,6 +2,7 @@
  * `npm run peers -- NAME...`: installs the third-party software that tests run against. Each peer comes by package name
  * from its usual registry, into a directory that git ignores. A peer that is up to date is not installed again.
  */
+import { needNats } from '../bench/servers/nats.ts'
 import { fetchPravega } from '../bench/servers/pravega.ts'
 import { endOnSignals } from '../interop/child.ts'
 import { needNetworkTools } from '../interop/cluster/network.ts'
@@ -62,6 +63,7 @@ export type PeerName =
   | 'libnfs'
   | 'linux'
   | 'minio'
+  | 'nats'
   | 'nftables'
   | 'nginx'
   | 'rclone'
@@ -101,6 +103,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   libnfs: { needs: 'apt-get', install: needLibnfs },
   linux: { needs: 'apt-get on x86-64, for QEMU and a kernel', install: needLinux },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },
+  nats: { needs: 'npm, and Go 1.26 or nats-server 2.15 on the PATH', install: needNats },
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
   nginx: { needs: 'apt-get or micromamba, or nginx on the PATH', install: needNginx },
   rclone: { needs: 'micromamba', install: needRclone },

@@ -76,7 +76,7 @@ export function streamOf(
 }
 
 /** Tells the load when the measurement begins and ends, and reports both. */
-class Phases {
+export class Phases {
   warmupEndMs = Number.POSITIVE_INFINITY
   endMs = Number.POSITIVE_INFINITY
   readonly #spec: RunSpec
@@ -134,7 +134,11 @@ interface Outcome {
   readonly acknowledged: readonly number[]
 }
 
-async function runSingle(stream: Stream<Buffer>, spec: RunSpec, phases: Phases): Promise<Outcome> {
+export async function runSingle(
+  stream: Pick<Stream<Buffer>, 'write'>,
+  spec: RunSpec,
+  phases: Phases,
+): Promise<Outcome> {
   const source = new EventSource({ eventBytes: spec.eventBytes, writer: 0 })
   const ack = createHistogram()
   let beganMs = 0
@@ -324,18 +328,24 @@ async function run(spec: RunSpec, profile: string | undefined): Promise<ClientRe
   const problems = await Promise.all(readers.map((reader) => reader.finish(outcome.acknowledged)))
   const times = createHistogram()
   for (const reader of readers) times.add(reader.times)
-  const eventsPerSecond = outcome.events / outcome.seconds
+  const result = resultOf(outcome, spec)
   return {
-    events: outcome.events,
-    seconds: outcome.seconds,
+    ...result,
+    endToEndMs: readers.length === 0 ? undefined : latenciesOf(times),
+    problem: problems.find((problem) => problem !== undefined) ?? result.problem,
+  }
+}
+
+export function resultOf({ events, seconds, ack, acknowledged }: Outcome, spec: RunSpec): ClientResult {
+  const eventsPerSecond = events / seconds
+  return {
+    events,
+    seconds,
     eventsPerSecond,
     megabytesPerSecond: (eventsPerSecond * spec.eventBytes) / 1e6,
-    ackMs: latenciesOf(outcome.ack),
-    endToEndMs: readers.length === 0 ? undefined : latenciesOf(times),
-    acknowledged: outcome.acknowledged,
-    problem:
-      problems.find((problem) => problem !== undefined) ??
-      (outcome.events === 0 ? NOTHING_WRITTEN : undefined),
+    ackMs: latenciesOf(ack),
+    acknowledged,
+    problem: events === 0 ? NOTHING_WRITTEN : undefined,
   }
 }
 

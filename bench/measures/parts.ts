@@ -25,6 +25,7 @@ import { measureRestart } from './server/restart.ts'
 import { measureRetention } from './storage/retention.ts'
 import { runWorkloads } from './runs.ts'
 import { measureScaleOut } from './cluster/scale-out.ts'
+import { measureGrowth } from './scale/growth.ts'
 import { measureTenants } from './server/tenants.ts'
 import { measureSchemas } from './protocols/schemas.ts'
 import { measureSegments } from './scale/segments.ts'
@@ -53,6 +54,9 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   watermarks: measureWatermarks,
   groups: measureGroups,
   'scale-out': measureScaleOut,
+  'by-streams': measureGrowth('by-streams'),
+  'by-partitions': measureGrowth('by-partitions'),
+  'by-groups': measureGrowth('by-groups'),
   tenants: measureTenants,
   schemas: measureSchemas,
   mirrors: measureMirrors,

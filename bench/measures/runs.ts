@@ -1,4 +1,4 @@
-/** Runs the workloads in pairs, against Millrace, Pravega and Kafka, so that their results can be compared. */
+/** Runs the workloads in pairs, against Millrace, Pravega, Kafka and NATS, so that their results can be compared. */
 import { mkdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { Child } from '../../interop/child.ts'
@@ -11,7 +11,8 @@ import { KAFKA_PROJECT, kafkaLoad, startKafka } from '../servers/kafka.ts'
 import { measureDisk } from './limits.ts'
 import { dropPageCache, loadNow, settleDisk } from '../servers/machine.ts'
 import { MillraceServer, startSink } from '../servers/millrace.ts'
-import type { ClientName, Options, TargetName } from '../options.ts'
+import { needNats, startNats } from '../servers/nats.ts'
+import { type ClientName, type Options, type TargetName, WITH_NATS } from '../options.ts'
 import { fetchPravega, startPravega } from '../servers/pravega.ts'
 import { type Usage, usageOf } from '../servers/process-usage.ts'
 import { selfTimes, type CpuProfile } from '../servers/profile.ts'
@@ -46,13 +47,16 @@ export async function runWorkloads(
   const java = clients.includes('java')
   const pravegaClient =
     java &&
-    targets.some((target) => target !== 'kafka') &&
+    targets.some((target) => target !== 'kafka' && target !== 'nats') &&
     names.some((name) => ofPravega(name) !== undefined)
   if (pravegaClient) await buildJava(PROJECT)
   const pravega = pravegaClient && targets.includes('pravega')
   if (pravega) await fetchPravega()
   const kafka = java && targets.includes('kafka') && names.some((name) => AT_FULL_SPEED.includes(name))
   if (kafka) await buildJava(KAFKA_PROJECT)
+  const ofNats = names.filter((name) => WITH_NATS.some((part) => part === name))
+  const nats = clients.includes('ts') && targets.includes('nats') && ofNats.length > 0
+  if (nats) await needNats()
   for (let pair = 0; pair < options.pairs; pair++) {
     const ours = async (): Promise<void> => {
       const load = loadNow()
@@ -63,6 +67,7 @@ export async function runWorkloads(
     const sides = [
       ...(pravega ? [() => runPravega(results, names, { ...options, pair })] : []),
       ...(kafka ? [() => runKafka(results, names, { ...options, pair })] : []),
+      ...(nats ? [() => runNats(results, ofNats, { ...options, pair })] : []),
       ours,
     ]
     // The order alternates, since the first run may leave the machine in a different state.
@@ -152,6 +157,25 @@ async function runKafka(
   }
 }
 
+async function runNats(
+  results: Results,
+  names: readonly WorkloadName[],
+  options: PairOptions,
+): Promise<void> {
+  for (const workload of names) {
+    const run = {
+      workload,
+      parameters: WORKLOADS[workload].ts!,
+      client: 'ts',
+      target: 'nats',
+      ...options,
+    } as const
+    await results.attempt(`${workload} nats`, () =>
+      withTarget(startNats, async (server) => results.add(await runOnce(server, run))),
+    )
+  }
+}
+
 export async function withTarget<T>(
   start: () => Promise<Target>,
   use: (target: Target) => Promise<T>,
@@ -237,7 +261,8 @@ function startClient({ client, target }: Run, spec: RunSpec, profile: string | u
   if (target === 'kafka') return new Child({ name: "Kafka's load generator", ...kafkaLoad(spec) })
   const args = toArguments(spec)
   if (client === 'java') return new Child({ name: 'the Java client', ...javaCommand(args) })
-  return ownProgram('clients/client.ts', [...args, ...(profile === undefined ? [] : [`profile=${profile}`])])
+  const program = target === 'nats' ? 'nats/load.js' : 'clients/client.ts'
+  return ownProgram(program, [...args, ...(profile === undefined ? [] : [`profile=${profile}`])])
 }
 
 interface Snapshot {
