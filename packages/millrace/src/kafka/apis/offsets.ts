@@ -72,11 +72,7 @@ export const OFFSET_APIS: Handlers = {
   async OffsetFetch({ groupId, topics, groups: asked, requireStable }, call) {
     const fetch = (group: RequestOf<'OffsetFetch'>['groups'][number]) =>
       orFailure(call, { groupId: group.groupId }, () => fetchOffsets(call, group, { requireStable }))
-    if (call.version >= 8) {
-      const groups = []
-      for (const group of asked) groups.push(await fetch(group))
-      return { groups }
-    }
+    if (call.version >= 8) return { groups: await call.map(asked, fetch) }
     const reply = await fetch({ groupId, topics, memberId: null, memberEpoch: -1 })
     if (call.version >= 2 || !('errorCode' in reply)) return reply
     // This version has no code for the whole group.

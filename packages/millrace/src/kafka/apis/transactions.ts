@@ -141,9 +141,7 @@ export const TRANSACTION_APIS: Handlers = {
         return { transactionalId, errorCode: codeOf(call, error, 0) }
       }
     }
-    const transactionStates = []
-    for (const id of transactionalIds) transactionStates.push(await describe(id))
-    return { transactionStates }
+    return { transactionStates: await call.map(transactionalIds, describe) }
   },
 }
 

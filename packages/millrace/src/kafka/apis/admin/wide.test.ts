@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { sleep } from '../../../base/concurrency/waiting.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { SimCluster } from '../../../testing/cluster/sim-cluster.ts'
 import { range } from '../../../testing/harness/values.ts'
@@ -104,3 +105,45 @@ test(
     )
   }),
 )
+
+test('wide requests: on a bucket, reads of 20 busy groups or transactional ids wait for their writes together', async () => {
+  await simulate(1, async (world) => {
+    const address = { host: 'a', port: 9092 }
+    await new SimCluster(world, { containers: 1 }).start('a', { listen: { kafka: { address } } })
+    const { host } = world.node('client')
+    const client = await KafkaClient.connect(host, address)
+    await create(client, ['t'])
+    const ids = range(0, 20).map((nth) => `id${nth}`)
+    const done = new AbortController()
+    const writers = ids.map(async (id, nth) => {
+      const own = await KafkaClient.connect(host, address)
+      for (let committedOffset = 0; !done.signal.aborted; committedOffset++) {
+        const topics = [{ name: 't', partitions: [{ partitionIndex: 0, committedOffset }] }]
+        await sleep(host.clock, 7 * nth)
+        await own.request('OffsetCommit', 9, { groupId: id, topics })
+        // Spreads the writes, so that one is always in flight.
+        await sleep(host.clock, 11 * nth)
+        await own.request('InitProducerId', 4, { transactionalId: id, transactionTimeoutMs: 60_000 })
+      }
+    })
+    await sleep(host.clock, 2000)
+    const groups = ids.map((groupId) => ({ groupId, topics: null }))
+    const reads = [
+      async () =>
+        (await client.request('OffsetFetch', 9, { groups })).groups.map((one) => succeeded(one).groupId),
+      async () =>
+        (await client.request('DescribeTransactions', 0, { transactionalIds: ids })).transactionStates.map(
+          (one) => succeeded(one).transactionalId,
+        ),
+    ]
+    const times = []
+    for (const read of reads) {
+      const startMs = host.clock.monotonicMs()
+      deepStrictEqual(await read(), ids)
+      times.push(host.clock.monotonicMs() - startMs)
+    }
+    done.abort()
+    await Promise.all(writers)
+    ok(Math.max(...times) < 600, `${times.join(' and ')} ms`)
+  })
+})
