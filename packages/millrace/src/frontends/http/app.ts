@@ -168,9 +168,10 @@ function countRequests(app: FastifyInstance, { monitoring }: HttpOptions): void 
   app.addHook('onRequest', (request, { raw }, done) => {
     const startMs = performance.now()
     raw.on('close', () => {
-      const follows = request.headers.accept?.includes('text/event-stream') === true
-      const ms = follows ? undefined : performance.now() - startMs
       const route = request.routeOptions.url ?? 'unknown'
+      const follows =
+        route === '/api/follow' || request.headers.accept?.includes('text/event-stream') === true
+      const ms = follows ? undefined : performance.now() - startMs
       monitoring.requests.count(request.method, route, raw.headersSent ? raw.statusCode : 499, ms)
     })
     done()

@@ -61,6 +61,8 @@ export interface Monitoring {
   /** Absent on a single server. */
   readonly cluster?: (() => Promise<ClusterStatus>) | undefined
   readonly requests: {
+    /** The reads that are sending server-sent events. One request can have many. */
+    followers: number
     /** `route` is the pattern, not the path. `ms` is undefined for a response that lasts until the client leaves. */
     count(method: string, route: string, status: number, ms: number | undefined): void
   }

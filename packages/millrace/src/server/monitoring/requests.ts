@@ -9,6 +9,7 @@ export interface RouteCounts {
 
 /** Counts HTTP requests. A client cannot add label values: routes are patterns, and Node accepts only known methods. */
 export class Requests {
+  followers = 0
   /** By route, then by method. */
   readonly #routes = new Map<string, Map<string, RouteCounts>>()
 

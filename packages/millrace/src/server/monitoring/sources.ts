@@ -43,6 +43,7 @@ export interface Sources {
   readonly mirrors: readonly Labeled<MirrorStatus>[]
   readonly names: readonly NameOverview[]
   readonly routes: readonly RouteCounts[]
+  readonly followers: number
   /** Undefined until the broker is loaded. */
   readonly kafka: KafkaFigures | undefined
 }
@@ -91,6 +92,7 @@ export async function sourcesOf(parts: {
     mirrors: server.mirrors().map((mirror) => [[mirror.site, ...mirror.name.split('/')], mirror]),
     names: await namesOf(server),
     routes: parts.requests.all(),
+    followers: parts.requests.followers,
     kafka: await kafkaFiguresOf(server),
   }
 }

@@ -267,6 +267,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   HTTP: [
     counter('http_requests_total', STATUS, 'Finished HTTP requests; the status is 499 if the client left before the response', (count) => count),
     histogram('http_request_duration_seconds', ROUTE, 'Time until the response is sent, except for server-sent events', (r) => r.durations),
+    gauge('http_followers', SERVER, 'Reads that follow a stream with server-sent events; each read of `POST /api/follow` counts', (s) => s.followers),
   ],
   Kafka: [
     gauge('kafka_connections', KAFKA, "Connections of Kafka's clients", (k) => k.connections),

@@ -159,6 +159,6 @@ export function statusOf(url: string, headers: Readonly<Record<string, string>>)
 }
 
 /** Waits in real time until the condition holds. Rejects after a minute. */
-export async function until(holds: () => boolean): Promise<void> {
-  for (const signal = AbortSignal.timeout(60_000); !holds(); await sleep(5)) signal.throwIfAborted()
+export async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
+  for (const signal = AbortSignal.timeout(60_000); !(await holds()); await sleep(5)) signal.throwIfAborted()
 }

@@ -41,7 +41,7 @@ const SSE = 'text/event-stream'
 const HEARTBEAT_MS = 15_000
 /** The search for `last` reads events, up to the largest. */
 const SEARCH_BYTES = 8 * 1024 * 1024
-const READS_MAX = 100
+export const READS_MAX = 100
 /** The memory of an idle read. A read with its own connection is charged as much for its request. */
 const READ_BYTES = 16 * 1024
 const END = 'event: end\ndata: {}\n\n'
@@ -401,11 +401,13 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     // With this id, a client that reconnects before the first event misses nothing.
     sender.write(`id: ${text.position}\n\n`)
     const isShared = (until ?? limit ?? filter ?? eventBytesMax ?? details ?? decoder) === undefined
-    if (isShared) return feeds.follow({ session, stream, sender }, text, signal)
+    const { requests } = context.monitoring
+    requests.followers++
     try {
-      await copy(text, sender, signal)
+      await (isShared ? feeds.follow({ session, stream, sender }, text, signal) : copy(text, sender, signal))
     } finally {
-      await text.close()
+      requests.followers--
+      if (!isShared) await text.close()
     }
   }
 

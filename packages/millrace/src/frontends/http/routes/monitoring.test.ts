@@ -7,7 +7,7 @@ import { VERSION } from '../../../base/version.ts'
 import { Metrics } from '../../../server/monitoring/metrics.ts'
 import { LogError } from '../../../segment-store/log/durable-log.ts'
 import { AUTHORITY, clientCertificate, serverCertificate } from '../../../testing/harness/certificates.ts'
-import { refusal, serveHttp } from '../../../testing/harness/http.ts'
+import { refusal, serveHttp, until } from '../../../testing/harness/http.ts'
 
 test('probes: a running server is healthy and ready, even with a quarantined container', async (t) => {
   const { server, call } = await serveHttp(t)
@@ -38,6 +38,27 @@ test('/metrics: covers each stream and group, also for concurrent scrapes', asyn
     match(text, /^millrace_stream_written_events_total\{scope="shop",stream="orders"\} 3$/m)
     match(text, /^millrace_group_lag_events\{scope="shop",group="billing"\} 0$/m)
   }
+})
+
+test('/metrics: each read of /api/follow is a follower until it ends, and the request has no duration', async (t) => {
+  const { call, store } = await serveHttp(t)
+  const page = async (): Promise<string> => (await call('/metrics')).text()
+  const shows = (line: string): Promise<void> =>
+    until(async () => (await page()).includes(`\nmillrace_${line}\n`))
+  await Promise.all(['shop/a', 'shop/b'].map((name) => store.stream(name).create()))
+  const reads = [
+    { stream: 'shop/a' },
+    { stream: 'shop/b' },
+    { stream: 'shop/b', query: { limit: 1 } },
+    { stream: 'shop/missing' },
+  ]
+  const response = await call('/api/follow', { json: { reads } })
+  await shows('http_followers 3')
+  await store.stream('shop/a').seal()
+  await shows('http_followers 2')
+  await response.body!.cancel()
+  await shows('http_followers 0')
+  match(await page(), /_duration_seconds_count\{method="POST",route="\/api\/follow"\} 0$/m)
 })
 
 test('/metrics: needs read permission on the root, and the probes need no login', async (t) => {
