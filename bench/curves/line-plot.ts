@@ -43,10 +43,10 @@ function draw({ title, points }: Panel, axis: string, width: number): string[] {
     `<path d="M${MARGIN / 2} ${BOTTOM}H${width - MARGIN / 2}" class="axis"/>`,
     text({ x: MARGIN / 2 - 4, y: BOTTOM + 4, class: 'name' }, '0'),
     `<polyline points="${placed.map(({ x, y }) => `${x},${y}`).join(' ')}"/>`,
-    ...placed.flatMap(({ size, value, x, y }) => [
+    ...placed.flatMap(({ size, value, x, y }, nth) => [
       `<circle cx="${x}" cy="${y}" r="3.5" class="first"/>`,
-      // Left of the point, where a rising line does not cross it.
-      text({ x: x + 2, y: y - 9, class: 'name' }, show(value, '')),
+      // After a rise, the label moves left, where a further rise does not cross it.
+      text({ x, y: y - 11, class: y < (placed[nth - 1]?.y ?? 0) ? 'name' : 'middle' }, show(value, '')),
       text({ x, y: BOTTOM + 18, class: 'middle' }, show(size, '')),
     ]),
     text({ x: width / 2, y: BOTTOM + 40, class: 'middle' }, `${axis} (log scale)`),
