@@ -77,7 +77,7 @@ export async function deployServer({
   }
 }
 
-async function deployCluster(options: DeploymentOptions, servers: Storage): Promise<Deployment> {
+export async function deployCluster(options: DeploymentOptions, servers: Storage): Promise<Deployment> {
   const { directory, archive, args = [], env, kafka = false } = options
   const settings = servers.settingsFor(directory, archive)
   const cluster = await Cluster.start({

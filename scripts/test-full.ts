@@ -119,7 +119,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   'kafka-cluster': {
     about: 'the part kafka with three nodes instead of each server, and nodes that fail, join and drain',
-    peers: KAFKA_PEERS,
+    peers: [...KAFKA_PEERS, 'minio'],
     steps: [[KAFKA, '--cluster']],
   },
   kubernetes: {

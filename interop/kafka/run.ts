@@ -25,6 +25,7 @@ import { tenantCases } from './tenants.ts'
 import { toolCases } from './tools.ts'
 import { topicIdCases } from './topic-ids.ts'
 import { userCases } from './users.ts'
+import { wideCases } from './wide.ts'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -46,6 +47,7 @@ const cases = [
   ...combinedCases,
   ...quotaCases,
   ...validationCases,
+  ...wideCases,
 ].filter(({ needsCluster }) => values.cluster || needsCluster !== true)
 const chosen = choose(cases, positionals)
 if (values.list) {
