@@ -15,6 +15,7 @@ export type { Lag } from './client/group/lag.ts'
 export type { Group, GroupOptions, GroupReadOptions, GroupSegmentsOptions } from './client/group/group.ts'
 export type { GroupSegment } from './client/group/handout.ts'
 export type { Guarantee, Retention, Scaling, StreamPolicy, Tiering } from './client/metadata/policy.ts'
+export type { ExpiryObstacle } from './protocol/admin/policy.ts'
 export type { PolicyPatch } from './client/metadata/policy-patch.ts'
 export type {
   GroupReader,

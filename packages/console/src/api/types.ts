@@ -1,6 +1,6 @@
 /** The JSON of the HTTP API. */
 import type { MirrorStatus } from '../../../millrace/src/protocol/admin/mirror-health.ts'
-import type { StreamPolicy } from '../../../millrace/src/protocol/admin/policy.ts'
+import type { ExpiryObstacle, StreamPolicy } from '../../../millrace/src/protocol/admin/policy.ts'
 
 export type * from '../../../millrace/src/protocol/admin/activity.ts'
 export type * from '../../../millrace/src/protocol/admin/aliases.ts'
@@ -8,6 +8,7 @@ export type * from '../../../millrace/src/protocol/admin/cluster-status.ts'
 export { readerGroupOfId } from '../../../millrace/src/protocol/kafka/group-name.ts'
 export { healthOf } from '../../../millrace/src/protocol/admin/mirror-health.ts'
 export type * from '../../../millrace/src/protocol/admin/mirror-health.ts'
+export { EXPIRY_OBSTACLES } from '../../../millrace/src/protocol/admin/policy.ts'
 export type * from '../../../millrace/src/protocol/admin/policy.ts'
 export type * from '../../../millrace/src/protocol/admin/resource-views.ts'
 export type * from '../../../millrace/src/protocol/admin/sets.ts'
@@ -45,6 +46,9 @@ export interface StreamInfo {
   readonly tiers?: { readonly local: number; readonly archived: number; readonly waiting: number }
   readonly events: number
   readonly oldest?: string
+  readonly createdAt: string
+  readonly lastWriteAt?: string
+  readonly expiryBlockedBy?: ExpiryObstacle
   readonly damaged: readonly string[]
   readonly policy: StreamPolicy
   readonly topology: {

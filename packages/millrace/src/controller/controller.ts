@@ -21,7 +21,8 @@ import {
   serviceOf,
 } from '../protocol/controller/service.ts'
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
-import type { TopicCall, TopicLeaders } from '../protocol/kafka/topics.ts'
+import type { HeldRange, TopicCall, TopicLeaders } from '../protocol/kafka/topics.ts'
+import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
@@ -39,6 +40,7 @@ import { RECORD_CACHE_BYTES } from './limits.ts'
 import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
 import type { SiteOptions } from './mirror/parts.ts'
 import { Aliases } from './aliases/aliases.ts'
+import { Expirer } from './expiry/expirer.ts'
 import { Names, NAMES_CODEC } from './names/names.ts'
 import { everyName, type NameOverview } from './name-overview.ts'
 import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
@@ -59,6 +61,7 @@ import { Sets } from './sets/sets.ts'
 import { setKind } from './sets/through-set.ts'
 import { segmentQueries, type Endpoints } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
+import type { StreamRecord } from './stream/lifecycle.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
 import { type HistoryLimits, StreamRecords } from './stream/records.ts'
 import type { NamedRoles } from './stream/rules.ts'
@@ -131,7 +134,9 @@ export interface ControllerOptions extends Endpoints {
     readonly settings?: Partial<AutoScaleSettings> | undefined
     readonly onEvent?: (event: AutoScaleEvent) => void
   }
-  /** Retention and auto-scaling change nothing. They still record what a later controller needs. */
+  /** Called when `expireAfterMs` has deleted a stream. */
+  readonly onExpired?: (name: StreamName) => void
+  /** Retention, expiry and auto-scaling change nothing. They still record what a later controller needs. */
   readonly isRescue?: boolean | undefined
   /** If absent, retention policies are stored but not enforced. */
   readonly retention?: {
@@ -227,7 +232,7 @@ export function createController(options: ControllerOptions): Controller {
   const queue = new KeyedQueue(() => callers.getStore())
   const assembled = assemble(parts, queue)
   const { scopes, streams, tenants, transactions, watermarks, retainer, resolver } = assembled
-  const { aliases, sets, registry, mirrors } = assembled
+  const { aliases, sets, registry, mirrors, expirer } = assembled
   const calls: Omit<ControllerService, keyof NodeService | 'createStreamToken' | 'createPrefixToken'> = {
     ...scopeCalls(scopes, streams),
     ...aliases.calls,
@@ -314,6 +319,7 @@ export function createController(options: ControllerOptions): Controller {
     if (!options.isRescue) autoScaler?.start()
     await resume('metadata', prepare)
     retainer?.start()
+    if (!options.isRescue) expirer.start()
     void resume('sets', () => tolerateCorruption(sets.resume()))
     void resume('mirrors', () => tolerateCorruption(mirrors.resume()))
     await resume('watermarks', () => tolerateCorruption(watermarks.resume()))
@@ -413,6 +419,7 @@ export function createController(options: ControllerOptions): Controller {
         mirrors.close(),
         autoScaler?.close(),
         retainer?.close(),
+        expirer.close(),
       ])
     },
   }
@@ -474,6 +481,7 @@ function assemble(
   transactions: Transactions
   watermarks: Watermarks
   retainer: Retainer | undefined
+  expirer: Expirer
   resolver: ResolverParts
   aliases: Aliases
   sets: Sets
@@ -528,6 +536,7 @@ function assemble(
       pauseForGrowth: (name, grow): ReturnType<typeof grow> => transactions.pauseForGrowth(name, grow),
     },
     onScale: options.onScale,
+    expiry: (): Expirer => expirer,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),
       onChange: (name, what) => retainer?.onChange(name, what),
@@ -551,6 +560,8 @@ function assemble(
     },
   })
   const { hasTable } = options
+  const heldIn = async (name: StreamName, record: StreamRecord): Promise<HeldRange[]> =>
+    (await options.leaders?.())?.held(topicOf(name, record)) ?? []
   const watermarks = new Watermarks({
     segments,
     tasks: tasks.child(),
@@ -559,7 +570,7 @@ function assemble(
     volume,
     findScope,
     hasTable,
-    heldIn: async (name, record) => (await options.leaders?.())?.held(topicOf(name, record)) ?? [],
+    heldIn,
     onFailure,
   })
   const noteTimes = watermarks.noteCommits.bind(watermarks)
@@ -654,6 +665,15 @@ function assemble(
   })
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
   const shared = { aliases, scopes, streams, transactions, registry }
+  const expirer = new Expirer({
+    ...options,
+    ...shared,
+    segments,
+    clock,
+    time,
+    heldIn,
+    tasks: tasks.child({ signal: closing }),
+  })
   const mirrors = lazyMirrors({
     ...(options.sites ?? {
       storeId: '',
@@ -672,7 +692,7 @@ function assemble(
     tasks: tasks.child({ signal: closing }),
     onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
   })
-  return { ...shared, tenants, watermarks, retainer, resolver, sets, mirrors }
+  return { ...shared, tenants, watermarks, retainer, expirer, resolver, sets, mirrors }
 }
 
 function wallTime(clock: Clock): StoreTime {

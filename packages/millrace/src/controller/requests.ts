@@ -12,7 +12,12 @@ import {
   type StreamConfig,
   type TieringPolicy,
 } from '../protocol/controller/messages.ts'
-import { FIXED_KEY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEGMENTS_MAX } from '../protocol/limits.ts'
+import {
+  EXPIRE_AFTER_MS_MIN,
+  FIXED_KEY_BYTES_MAX,
+  IDEMPOTENCY_KEY_BYTES_MAX,
+  SEGMENTS_MAX,
+} from '../protocol/limits.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { isInternalName } from '../protocol/names.ts'
 import { STATE_TAG } from '../protocol/serialization/state-changes.ts'
@@ -58,6 +63,13 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     !config.isProtected || !isInternalName(config.streamInfo.stream),
     'An internal stream cannot be protected',
   )
+  const { expireAfterMs = 0n } = config
+  check(
+    expireAfterMs === 0n ||
+      (expireAfterMs >= EXPIRE_AFTER_MS_MIN && expireAfterMs <= Number.MAX_SAFE_INTEGER),
+    `expireAfterMs must be from ${EXPIRE_AFTER_MS_MIN} to ${Number.MAX_SAFE_INTEGER}, not ${expireAfterMs}`,
+  )
+  check(expireAfterMs === 0n || !isInternalName(config.streamInfo.stream), 'An internal stream cannot expire')
   check(kind === 'topic' || compact !== true, 'Only a topic can be compacted')
   check(kind !== 'topic' || scaleType === ScaleType.FIXED_NUM_SEGMENTS, 'A topic does not scale by its rate')
   check(tags.length <= TAGS_MAX, `A stream has at most ${TAGS_MAX} tags, not ${tags.length}`)
@@ -77,6 +89,7 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     ...((validate === 'id' || validate === 'full') && { validate }),
     ...((kind === 'metadata' || kind === 'topic') && { kind }),
     ...(config.isProtected === true && { isProtected: true }),
+    ...(expireAfterMs > 0n && { expireAfterMs }),
     ...(compact === true && { wasCompacted: true }),
   }
 }

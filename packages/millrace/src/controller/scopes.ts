@@ -12,6 +12,7 @@ import type { Names } from './names/names.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
 import { NoTableError, type RecordKey, type Records } from './records/records.ts'
 import type { LazyRegistry } from './registry/lazy.ts'
+import { EXPIRING_TABLE } from './stream/expiry.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
 import type { Tables } from './table/tables.ts'
@@ -346,7 +347,7 @@ function tableOf(scope: string, id: string): string {
 
 /** Whether every stream of a scope, or of the store, depends on the table. Such tables are replicated. */
 export function isSharedTable(table: string): boolean {
-  return [SCOPES_TABLE, TRANSACTIONS_TABLE].includes(table) || isScopeTable(table)
+  return [SCOPES_TABLE, TRANSACTIONS_TABLE, EXPIRING_TABLE].includes(table) || isScopeTable(table)
 }
 
 /** False for the second replica. */

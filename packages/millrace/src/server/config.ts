@@ -478,7 +478,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_RESCUE',
     key: 'rescue',
     argument: '',
-    help: 'serve a restored backup without retention, compaction and auto-scaling, for `stream restore`',
+    help: 'serve a restored backup without retention, expiry, compaction and auto-scaling, for `stream restore`',
     fallback: false,
     parse: parseBoolean,
   },

@@ -21,7 +21,7 @@ import { CONTROLLER_ADDRESS, locator, STORE_ADDRESS } from './locate.ts'
 export interface ControllerSettings {
   /** The retention policy of new streams that have none of their own. Default: keep everything. */
   readonly retention?: Retention | undefined
-  /** Suspends retention, compaction, auto-scaling and the expiry of Kafka's offsets, so that an old backup stays whole. */
+  /** Suspends retention, compaction, auto-scaling and the expiry of streams and offsets, so that an old backup stays whole. */
   readonly rescue?: boolean | undefined
   /** Size limits in bytes, by scope. The oldest events of a scope over its limit are deleted. */
   readonly scopeSizes?: ReadonlyMap<string, number> | undefined
@@ -83,6 +83,7 @@ export function startController(parts: {
   onEvent: (event: ServerEvent) => void
   topics: NonNullable<ControllerOptions['sites']>['topics']
   leaders: ControllerOptions['leaders']
+  onExpired: NonNullable<ControllerOptions['onExpired']>
 }): Controller {
   const { settings, host, store, onEvent } = parts
   const { loads, growth, ...env } = parts.env
@@ -103,6 +104,7 @@ export function startController(parts: {
     leaders: parts.leaders,
     history: settings.history,
     isRescue: settings.rescue,
+    onExpired: parts.onExpired,
     onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},
     tenants: {

@@ -104,5 +104,6 @@ export interface CorruptionCounts {
 
 export interface RetentionCounts {
   readonly truncations: number
+  readonly expiredStreams: number
   readonly failures: number
 }

@@ -82,7 +82,7 @@ function Edit({ stream, onClose }: Props) {
   const open = stream.topology.segments.length
   const { segments = open } = scalingFields(changes.scaling)
   const lines = changed.map((part) => [
-    part[0]!.toUpperCase() + part.slice(1),
+    part === 'expireAfterMs' ? 'Expiry' : part[0]!.toUpperCase() + part.slice(1),
     <>
       <del>{before[part]}</del>
       <div>{after[part]}</div>

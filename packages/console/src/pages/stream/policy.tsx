@@ -43,6 +43,7 @@ export function describePolicy({
   tags,
   guarantee,
   partitions,
+  expireAfterMs,
 }: StreamPolicy) {
   const { segments, eventsPerSecond, bytesPerSecond, segmentsMin = 1 } = scalingFields(scaling)
   const target = eventsPerSecond
@@ -64,6 +65,9 @@ export function describePolicy({
         ? 'Never archived'
         : `Archived within ${format.duration(archiveAfterMs)}, local ${local}`,
     guarantee: guarantee ? `${format.byteRate(guarantee.bytesPerSecond)} per segment` : 'None',
+    expireAfterMs: expireAfterMs
+      ? `Deleted after ${format.duration(expireAfterMs)} without a write`
+      : 'Never',
     tags: tagLines(tags).join(', ') || 'None',
   }
 }
@@ -140,6 +144,13 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean, canSca
           onChange={(bytes) => retain({ bytes })}
         />
       </div>
+      <Amount
+        label="Delete the stream after no write for"
+        blank="Never"
+        units={TIMES}
+        value={policy.expireAfterMs ?? undefined}
+        onChange={(expireAfterMs) => edit({ expireAfterMs: expireAfterMs ?? null })}
+      />
       {hasArchive && (
         <div className="fields">
           <Amount

@@ -1,5 +1,5 @@
 import { useActivity, useGet, useMay } from '../../api/hooks.ts'
-import type { StreamInfo, TopicInfo } from '../../api/types.ts'
+import { EXPIRY_OBSTACLES, type StreamInfo, type TopicInfo } from '../../api/types.ts'
 import {
   Badge,
   Card,
@@ -156,6 +156,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
               Scaling: !isTopic(policy) && (stream.mirror ? 'Follows the source' : text.scaling),
               Compaction: policy.compact && 'Keeps the last event of each key',
               Retention: policy.compact && !policy.retention ? 'No limit' : text.retention,
+              Expiry: `${text.expireAfterMs}${stream.expiryBlockedBy ? `, but not while ${EXPIRY_OBSTACLES[stream.expiryBlockedBy]}` : ''}`,
               Guarantee: text.guarantee,
               Tiering: tiers && text.tiering,
               Validation: policy.validate !== 'off' && policy.validate,
@@ -169,7 +170,9 @@ function Summary({ stream }: { stream: StreamInfo }) {
               'Local disk': share(tiers?.local ?? stream.bytes),
               Archive: tiers ? share(tiers.archived) : 'Not configured',
               'Not archived yet': tiers && share(tiers.waiting),
-              'Oldest event': oldest ? `${format.time(oldest)} (${format.ago(oldest)})` : 'None',
+              Created: when(stream.createdAt),
+              'Oldest event': when(oldest),
+              'Last write': when(stream.lastWriteAt),
               'Head position': <span className="mono position">{stream.head}</span>,
               'Tail position': <span className="mono position">{stream.tail}</span>,
             }}
@@ -180,6 +183,8 @@ function Summary({ stream }: { stream: StreamInfo }) {
     </>
   )
 }
+
+const when = (time?: string) => (time ? `${format.time(time)} (${format.ago(time)})` : 'None')
 
 const PARTITIONS: readonly Column<TopicInfo['partitions'][number]>[] = [
   { label: 'Partition', cell: ({ partition }) => partition },

@@ -5,6 +5,7 @@ export const TASKS = {
   'auto-scaling': 'scale automatically',
   cleanup: 'delete expired metadata',
   cluster: 'maintain the cluster',
+  expiry: 'apply the expiry of streams',
   fencing: 'fence the old source',
   'kafka-cleaner': "apply Kafka's retention and compaction",
   'kafka-coordinator': "maintain Kafka's groups and transactions",

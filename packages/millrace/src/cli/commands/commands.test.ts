@@ -328,6 +328,17 @@ test(
 )
 
 test(
+  'cli: --expire-after sets and removes the expiry of a stream',
+  withServer(async (run) => {
+    const describe = async (): Promise<string> => (await run(['stream', 'describe', 'shop/chat'])).stdout
+    await run(['stream', 'create', 'shop/chat', '--expire-after', '30d', '--protect'])
+    match(await describe(), /expires +after 30 days without a write, but not while it is protected\n/)
+    await run(['stream', 'update', 'shop/chat', '--expire-after', 'none'])
+    strictEqual((await describe()).includes('expires'), false)
+  }),
+)
+
+test(
   'cli: stream describe shows the event count, the oldest event and the next deletion',
   withServer(async (run) => {
     await run(['stream', 'create', 'shop/clicks', '--retain-for', '7d'])

@@ -9,6 +9,7 @@ import {
   type Tiering,
 } from '../../client/metadata/policy.ts'
 import type { PolicyPatch } from '../../client/metadata/policy-patch.ts'
+import { EXPIRY_OBSTACLES, type ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showBytes, showCount, showDuration } from '../show.ts'
 import { parseBytesPerSecond, parseSize, parseDuration, parsePositiveInteger } from '../units.ts'
@@ -18,6 +19,7 @@ export interface PolicyOptions {
   readonly partitions?: number
   readonly compact?: boolean
   readonly protect?: boolean
+  readonly expireAfter?: number | 'none'
   readonly segments?: number
   readonly eventsPerSecond?: number
   readonly bytesPerSecond?: number
@@ -110,6 +112,13 @@ export function addKindOptions(command: Command): Command {
     .option('--no-compact', 'stop compacting a topic')
     .option('--protect', 'refuse to delete or seal the stream, or to delete its scope')
     .option('--no-protect', 'lift the protection')
+    .addOption(
+      option(
+        '--expire-after <duration>',
+        'delete the stream after this long without a write, such as 30d; none keeps it',
+        orNone(parseDuration),
+      ),
+    )
 }
 
 export function removeTagOption(): Option {
@@ -181,12 +190,13 @@ function tieringOf({ archiveAfter, keepLocal }: PolicyOptions): Tiering {
 export function policyOf(options: PolicyOptions): StreamPolicy {
   const scaling = scalingOf(options)
   const retention = retentionOf(options)
-  const { guarantee, validate, metadata, partitions, compact, protect } = options
+  const { guarantee, validate, metadata, partitions, compact, protect, expireAfter } = options
   return {
     ...(metadata !== undefined && { metadata }),
     ...(partitions !== undefined && { partitions }),
     ...(compact !== undefined && { compact }),
     ...(protect !== undefined && { protected: protect }),
+    ...(expireAfter !== undefined && { expireAfterMs: orNull(expireAfter) }),
     ...(scaling === undefined ? {} : { scaling }),
     ...(retention === undefined ? {} : { retention }),
     ...(options.tag === undefined ? {} : { tags: tagsFrom(options.tag) }),
@@ -309,6 +319,10 @@ export function showTiering({ archiveAfterMs, keepLocalMs }: Tiering = {}): stri
   const archived = archiveAfterMs === 0 ? 'at once' : `within ${showDuration(archiveAfterMs ?? 3_600_000)}`
   if (keepLocalMs === undefined) return `archived ${archived}, kept local until the space is needed`
   return `archived ${archived}, ${keepLocalMs === 0 ? 'not kept local' : `kept local for ${showDuration(keepLocalMs)}`}`
+}
+
+export function showExpiry(afterMs: number, obstacle: ExpiryObstacle | undefined): string {
+  return `after ${showDuration(afterMs)} without a write${obstacle ? `, but not while ${EXPIRY_OBSTACLES[obstacle]}` : ''}`
 }
 
 export function showRetention(retention: StreamPolicy['retention']): string {

@@ -22,6 +22,7 @@ import {
   patchOf,
   policyOf,
   removeTagOption,
+  showExpiry,
   showKind,
   showRetention,
   showScaling,
@@ -289,11 +290,14 @@ function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): strin
     ['size', bytes < 1024 ? showBytes(bytes) : `${showBytes(bytes)} (${showCount(bytes, 'byte')})`],
     ...(tiers === undefined ? [] : [['tiers', showTiers(tiers)]]),
     ['events', showNumber(events)],
-    ...(oldest === undefined ? [] : [['oldest', showAgo(Date.now() - oldest.getTime())]]),
+    ...Object.entries({ oldest, written: info.lastWriteAt, created: info.createdAt }).flatMap(
+      ([label, time]) => (time === undefined ? [] : [[label, showAgo(Date.now() - time.getTime())]]),
+    ),
     ...(info.damaged.length === 0 ? [] : [['corrupt', info.damaged.join(', ')]]),
     ['scaling', showScaling(policy.scaling)],
     ['retention', showRetention(policy.retention)],
     ...(failing.some((task) => task.name === 'retention') ? [] : nextDeletion(info, Date.now())),
+    ...(policy.expireAfterMs ? [['expires', showExpiry(policy.expireAfterMs, info.expiryBlockedBy)]] : []),
     ...failing.map((task) => ['failing', showFailure(task)]),
     ...((policy.tiering ?? tiers) === undefined
       ? []

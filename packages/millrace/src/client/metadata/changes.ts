@@ -58,7 +58,14 @@ export class StreamChanges {
       throw new MillraceError('internal', `The controller failed to create ${this.#name}`, {
         stream: this.#name,
       })
-    if (hasTwoLimits(policy) || hasTiering(policy) || policy.guarantee || policy.validate || policy.protected)
+    if (
+      hasTwoLimits(policy) ||
+      hasTiering(policy) ||
+      policy.guarantee ||
+      policy.validate ||
+      policy.protected ||
+      policy.expireAfterMs
+    )
       this.#checkSupported(policy, await this.#metadata.config())
     return true
   }
@@ -160,7 +167,14 @@ export class StreamChanges {
   /** Pravega's server silently drops the fields that Millrace has added to its protocol. */
   #checkSupported(
     policy: StreamPolicy,
-    { retentionPolicy, tiering, guaranteedBytesPerSecond, validate, isProtected }: StreamConfig,
+    {
+      retentionPolicy,
+      tiering,
+      guaranteedBytesPerSecond,
+      validate,
+      isProtected,
+      expireAfterMs,
+    }: StreamConfig,
   ): void {
     const refuse = (lack: string, field: string): never => {
       const problem = `The server ${lack}, and has set only the rest of the policy of ${this.#name}. Upgrade it, or omit \`${field}\``
@@ -169,6 +183,7 @@ export class StreamChanges {
     if ((policy.validate ?? 'off') !== 'off' && validate === undefined)
       refuse('cannot validate events', 'validate')
     if (policy.protected && !isProtected) refuse('cannot protect streams', 'protected')
+    if (policy.expireAfterMs && !expireAfterMs) refuse('cannot expire streams', 'expireAfterMs')
     if (policy.guarantee && guaranteedBytesPerSecond === undefined) refuse('has no guarantees', 'guarantee')
     if (hasTiering(policy) && tiering === undefined) refuse('has no tiering policies', 'tiering')
     const hasAge = Number(retentionPolicy?.retentionParam) === policy.retention?.ageMs

@@ -1,7 +1,8 @@
 /** Describes a stream: its policy, segments, head, tail and size. */
 import { dateOf } from '../../base/date.ts'
-import { leastOf } from '../../base/collections/extremes.ts'
+import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
+import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { scopedName, shownName, showSegmentId } from '../../protocol/names.ts'
 import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
@@ -43,6 +44,12 @@ export interface StreamInfo {
   readonly events: number
   /** When the oldest retained event arrived. Undefined for an empty stream, and on a Pravega server. */
   readonly oldest: Date | undefined
+  /** When the stream was created. A mirror has the time of its source. Undefined on a Pravega server. */
+  readonly createdAt: Date | undefined
+  /** When the last write or commit arrived, even if it is truncated. Undefined before the first, and on a Pravega server. */
+  readonly lastWriteAt: Date | undefined
+  /** Why a stream with `expireAfterMs` is not deleted, as of the server's last check. Absent if that found no obstacle. */
+  readonly expiryBlockedBy?: ExpiryObstacle
   /**
    * Ids of segments in corrupt containers; normally empty. They accept no writes, and `bytes` and `events` count only
    * their readable part.
@@ -99,6 +106,9 @@ async function describeOnce(
     })),
   )
   const oldestMs = leastOf(found.map(({ sinceMs }) => sinceMs ?? Infinity))
+  const writtenMs = greatestOf(
+    [config.truncatedWriteMs, ...found.map((one) => one.writtenMs)].map((ms) => Number(ms ?? -1)),
+  )
   const stored =
     config.kind === 'topic'
       ? await batchesOf(segments, metadata, { homes: between, hasArchive }, wait)
@@ -122,6 +132,9 @@ async function describeOnce(
     ...(hasArchive && { tiers: { local: bytes - sumOf('evicted'), archived, waiting } }),
     events: found.reduce((sum, { events }) => sum + events, 0),
     oldest: oldestMs === Infinity ? undefined : dateOf(oldestMs),
+    createdAt: config.createdAtMs === undefined ? undefined : dateOf(Number(config.createdAtMs)),
+    lastWriteAt: writtenMs < 0 ? undefined : dateOf(writtenMs),
+    ...(config.expiryBlockedBy && { expiryBlockedBy: config.expiryBlockedBy as ExpiryObstacle }),
     damaged: found.filter(({ isCorrupt }) => isCorrupt).map(({ id }) => showSegmentId(id)),
     policy,
     topology,
@@ -142,6 +155,7 @@ interface Stored extends Archived {
 
 interface Content extends Counted, Stored {
   readonly isCorrupt: boolean
+  readonly writtenMs: number | undefined
 }
 
 async function contentOf(
@@ -155,11 +169,12 @@ async function contentOf(
   // A corrupt container applies a truncation only after it is repaired.
   const from = Math.min(Math.max(startOffset, head), to)
   const part = { segment, from, to }
-  const [counted, archived] = await Promise.all([
+  const [counted, archived, writtenMs] = await Promise.all([
     countEvents(segments, part, wait),
     hasArchive && from < to ? archivedOf(segments, part, wait) : NOT_ARCHIVED,
+    segments.ask(segment, { about: 'written', value: 0 }, wait).catch(unlessGone),
   ])
-  return { bytes: to - from, isCorrupt, ...counted, ...archived }
+  return { bytes: to - from, isCorrupt, writtenMs, ...counted, ...archived }
 }
 
 /** What the order logs and bases of a topic store. */

@@ -25,7 +25,10 @@ import {
  * is, and `null` removes it.
  */
 export interface PolicyPatch
-  extends Pick<StreamPolicy, 'guarantee' | 'validate' | 'metadata' | 'partitions' | 'compact' | 'protected'> {
+  extends Pick<
+    StreamPolicy,
+    'guarantee' | 'validate' | 'metadata' | 'partitions' | 'compact' | 'protected' | 'expireAfterMs'
+  > {
   /** A new target rate keeps `segmentsMin`, and `segmentsMin` alone keeps the rate. */
   readonly scaling?: Scaling | { readonly segmentsMin: number } | undefined
   /** Removing a limit also removes its maximum. */

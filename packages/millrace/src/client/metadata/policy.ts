@@ -1,5 +1,5 @@
 /** Converts stream policies between the public form and the controller's. */
-import { INT32_MAX } from '../../protocol/limits.ts'
+import { EXPIRE_AFTER_MS_MIN, INT32_MAX } from '../../protocol/limits.ts'
 import {
   type RetentionPolicy,
   RetentionType,
@@ -39,6 +39,7 @@ export function checkPolicy(
     partitions: true,
     compact: true,
     protected: true,
+    expireAfterMs: true,
   })
   for (const name of ['metadata', 'compact', 'protected'] as const)
     if (policy[name] !== undefined && typeof policy[name] !== 'boolean')
@@ -60,7 +61,7 @@ const BYTES_PER_SECOND = 32 * 1024 * KILOBYTE
 
 const DEFAULT_SCALING: Scaling = { bytesPerSecond: BYTES_PER_SECOND }
 
-/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`, `guarantee`, `validate` and `protected`. */
+/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`, `guarantee`, `validate`, `protected` and `expireAfterMs`. */
 export function configOf(
   policy: StreamPolicy,
   streamInfo: StreamConfig['streamInfo'],
@@ -88,6 +89,7 @@ export function configOf(
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond: guaranteedRateOf(policy.guarantee) }),
     ...(policy.validate !== undefined && { validate: policy.validate }),
     ...(policy.protected !== undefined && { isProtected: policy.protected }),
+    ...(policy.expireAfterMs !== undefined && { expireAfterMs: expiryOf(policy.expireAfterMs) }),
   }
 }
 
@@ -120,6 +122,14 @@ function scalingOfTopic({ partitions, scaling }: StreamPolicy, present: StreamCo
   throw invalidArgument('A topic has one segment for each partition. Set `partitions` instead of `scaling`')
 }
 
+function expiryOf(ms: number | null): bigint {
+  if (ms === null) return 0n
+  if (Number.isSafeInteger(ms) && ms >= EXPIRE_AFTER_MS_MIN) return BigInt(ms)
+  throw invalidArgument(
+    `expireAfterMs must be null or an integer of at least ${EXPIRE_AFTER_MS_MIN}, not ${shown(ms)}`,
+  )
+}
+
 function guaranteedRateOf(guarantee: Guarantee | null): bigint {
   if (guarantee === null) return 0n
   checkOptions('guarantee', guarantee, { bytesPerSecond: true })
@@ -147,6 +157,7 @@ export function policyOf(config: StreamConfig): StreamPolicy {
     ...(guaranteedBytesPerSecond > 0n && { guarantee: { bytesPerSecond: Number(guaranteedBytesPerSecond) } }),
     ...((validate === 'id' || validate === 'full') && { validate }),
     ...(config.isProtected === true && { protected: true }),
+    ...((config.expireAfterMs ?? 0n) > 0n && { expireAfterMs: Number(config.expireAfterMs) }),
     ...(config.kind !== undefined && { metadata: true }),
     ...(config.kind === 'topic' && {
       partitions: scalingPolicy.minNumSegments,

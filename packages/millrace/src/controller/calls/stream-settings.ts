@@ -45,6 +45,7 @@ export function patchedSettings({ policy, merge }: PolicyUpdate, settings: Strea
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond }),
     ...(policy.validate !== undefined && { validate }),
     ...(policy.protected !== undefined && { isProtected: settings.isProtected }),
+    ...(policy.expireAfterMs !== undefined && { expireAfterMs: settings.expireAfterMs }),
   }
 }
 
@@ -102,6 +103,7 @@ export function replacedSettings(config: StreamConfig, settings: StreamSettings)
     guaranteedBytesPerSecond,
     validate,
     isProtected,
+    expireAfterMs,
     ...known
   } = settings
   return {
@@ -110,6 +112,7 @@ export function replacedSettings(config: StreamConfig, settings: StreamSettings)
     ...(config.guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
     ...(config.validate !== undefined && { validate }),
     ...(config.isProtected !== undefined && { isProtected }),
+    ...(config.expireAfterMs !== undefined && { expireAfterMs }),
   }
 }
 

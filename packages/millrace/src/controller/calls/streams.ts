@@ -59,6 +59,7 @@ import {
 } from '../stream/lifecycle.ts'
 import { refuse, type Refused, rejectionOf } from '../stream/refusal.ts'
 import { cutOf, tailFrontier } from '../stream/cut.ts'
+import { obstacleOf } from '../stream/expiry.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import type { StreamSubscribers } from '../stream/subscribers.ts'
@@ -341,8 +342,13 @@ export function streamCalls(
 
     async getStreamConfiguration({ scope, stream }) {
       const record = await streams.describe(await scopes.open(scope), { scope, stream })
+      const { createdAtMs, truncatedWriteMs } = record
+      const expiryBlockedBy = obstacleOf(record)
       return {
         ...configOfRecord({ scope, stream }, record),
+        createdAtMs: BigInt(Math.floor(createdAtMs)),
+        ...(truncatedWriteMs !== undefined && { truncatedWriteMs: BigInt(Math.floor(truncatedWriteMs)) }),
+        ...(expiryBlockedBy && { expiryBlockedBy }),
         ...(hasArchive && { hasArchive }),
         ...(record.mirror && { isMirror: true }),
       }

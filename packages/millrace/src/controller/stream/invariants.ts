@@ -14,6 +14,9 @@ export function checkRecord(before: StreamRecord, after: StreamRecord): void {
   assert((after.term ?? 0) >= (before.term ?? 0), "A stream's term never falls")
   assert(currentEpoch(after) >= currentEpoch(before), "A stream's epoch never falls")
   assert(nextSegmentNumber(after) >= nextSegmentNumber(before), 'A segment number is never used again')
+  const { fence = 0 } = after
+  assert(fence >= (before.fence ?? 0), "A stream's fence never falls")
+  assert((fence % 2 === 1) === (after.state.kind === 'expiring'), 'Only an expiring stream is fenced')
   assert(!isSealed(before) || isSealed(after), 'A sealed stream stays sealed')
   assert(
     before.continuedIn === undefined || isDeepStrictEqual(after.continuedIn, before.continuedIn),

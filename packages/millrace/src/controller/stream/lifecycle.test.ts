@@ -311,6 +311,8 @@ test('stream lifecycle: any sequence of events keeps the invariants of the histo
     rolled: ['active'],
     sealing: ['sealed'],
     sealed: ['sealed', 'truncating', 'deleting'],
+    expiring: ['deleting', 'unfencing'],
+    unfencing: ['active', 'sealed'],
     deleting: [],
   }
   const step = fc.oneof(

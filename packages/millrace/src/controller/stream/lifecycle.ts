@@ -6,6 +6,8 @@
  *                                        sealed --truncate--> truncating --> sealed
  *                                        active --scale, configure--> scaling --> active
  *                                        active --roll--> rolling --> rolled --> active
+ *                                        active, sealed --expire--> expiring --> deleting
+ *                                                                   expiring --> unfencing --> active, sealed
  *
  * An unlabelled transition happens when the work of a state is done (`afterWork`). The work is idempotent and derived
  * from the record alone, so after a crash the next call on the stream finishes it. A configuration change goes through
@@ -34,6 +36,7 @@ import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, type Layout, numbering, splitWithin, type TopicRecord } from './partitions.ts'
+import type { ExpiryRecord } from './expiry.ts'
 import type { MirrorRecord, StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
@@ -93,6 +96,8 @@ export interface StreamSettings {
   readonly wasCompacted?: true
   /** See the role `protected` in rules.ts. A new mirror takes it from its source, and then each site sets its own. */
   readonly isProtected?: true
+  /** Like retention, it is not copied to mirrors. */
+  readonly expireAfterMs?: bigint
 }
 
 export type StreamState =
@@ -117,6 +122,8 @@ export type StreamState =
   | ({ readonly kind: 'rolled' } & Roll)
   | { readonly kind: 'sealing' }
   | { readonly kind: 'sealed' }
+  /** See expiry/expirer.ts. Only `ExpiryHooks.confirm` leads to `deleting`. */
+  | { readonly kind: 'expiring' | 'unfencing'; readonly isSealed?: true }
   | { readonly kind: 'deleting' }
 
 /** Segment ids or, if there are too many for the record, the earliest epoch that created one of them. */
@@ -136,6 +143,12 @@ export interface StreamRecord extends History {
   readonly isOfClient?: boolean
   /** The head of the stream. Undefined if it was never truncated, and during a truncation. */
   readonly truncatedAt: CutMap | undefined
+  /** The time of the last write to the segments that truncations have deleted. */
+  readonly truncatedWriteMs?: number
+  /** Present while `periodInForce` is defined. */
+  readonly expiry?: ExpiryRecord | undefined
+  /** The latest value of the segments' attribute `FENCE`. Absent for 0. */
+  readonly fence?: number
   /** What DeleteRecords or `retention.bytes` has asked to truncate, while it waits. It is never mirrored. See `TopicCalls.truncate`. */
   readonly pendingCut?: CutMap | undefined
   /** Some segments may still have an earlier tiering policy, `validate` or read-only state. */
@@ -171,6 +184,7 @@ export type ChangeKind =
   | 'truncate'
   | 'seal'
   | 'delete'
+  | 'expire'
   | 'point'
   | 'switchFrom'
   | 'switchTo'
@@ -182,7 +196,11 @@ export type ChangeKind =
 export type StreamEnd = (
   | { readonly kind: 'seal'; readonly continuedIn?: Continuation }
   /** Without `as`, it is part of deleting a scope, a group or another stream, and no rule refuses it. */
-  | { readonly kind: 'delete'; readonly force: true; readonly as?: 'deleteMirror' | 'sealAndDelete' }
+  | {
+      readonly kind: 'delete'
+      readonly force: true
+      readonly as?: 'deleteMirror' | 'sealAndDelete' | 'expire'
+    }
   | Extract<StreamUpdate, { kind: 'change' }>
 ) &
   IncarnationGuard
@@ -238,6 +256,13 @@ export type SegmentWork =
   | {
       readonly kind: 'set-tiering' | 'seal-segment' | 'delete-segment'
       readonly id: bigint
+    }
+  /** Raises `FENCE` to the value, also on the order log with the number `orderLog`. */
+  | {
+      readonly kind: 'set-fence'
+      readonly id: bigint
+      readonly value: number
+      readonly orderLog?: number | undefined
     }
   | { readonly kind: 'truncate-segment'; readonly id: bigint; readonly offset: number }
   | ({ readonly kind: 'merge-transactions' } & Merge)
@@ -368,7 +393,10 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
   switch (state.kind) {
     case 'active':
     case 'sealed':
+    case 'expiring':
       return []
+    case 'unfencing':
+      return [eachFence(record)]
     case 'creating':
       return [eachCreation(record, currentSegments(record)), [{ kind: 'attach-subscribers' }]]
     case 'truncating':
@@ -466,6 +494,11 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
       const history = rolledHistory(record, epoch, { startedAtMs, cause: 'commit' })
       return { ...record, ...history, state: { kind: 'rolled', epoch, transactions } }
     }
+    // No fence is lifted before this is stored, because a write that decides on the deletion may still be in flight.
+    case 'expiring':
+      return { ...record, fence: record.fence! + 1, state: { ...state, kind: 'unfencing' } }
+    case 'unfencing':
+      return { ...record, state: { kind: state.isSealed ? 'sealed' : 'active' } }
     case 'truncating':
       return {
         ...record,
@@ -495,7 +528,7 @@ function restarted({ mirror, settings, createdAtMs }: StreamRecord): StreamRecor
 
 /** Use this for a record that may have pending work, because a sealed stream can be in the middle of a truncation. */
 export function isSealed({ state }: StreamRecord): boolean {
-  return state.kind === 'sealed' || (state.kind === 'truncating' && state.isSealed === true)
+  return state.kind === 'sealed' || ('isSealed' in state && state.isSealed === true)
 }
 
 /** Whether readers may be in this stream for some keys, and in another one for the rest. */
@@ -536,6 +569,17 @@ function eachCreation(
   })
 }
 
+export function eachFence(record: StreamRecord): readonly SegmentWork[] {
+  const orderLogs = new Map(record.topic?.layout?.partitions.map(({ low, home }) => [low, home]))
+  const value = record.fence!
+  return currentSegments(record).map(({ id, low }) => ({
+    kind: 'set-fence',
+    id,
+    value,
+    orderLog: orderLogs.get(low),
+  }))
+}
+
 function eachStaging({ id, parts }: StagedRound): readonly StreamWork[] {
   return parts.map(({ segment }) => ({ kind: 'delete-staging', segment, transaction: id }))
 }
@@ -570,6 +614,7 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     kind: _,
     wasCompacted,
     isProtected,
+    expireAfterMs,
     ...required
   } = { ...before, ...patch }
   const settings = {
@@ -583,6 +628,7 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     ...(before.kind && { kind: before.kind }),
     ...(wasCompacted && { wasCompacted }),
     ...(isProtected && { isProtected }),
+    ...(expireAfterMs !== undefined && { expireAfterMs }),
   }
   const changesSegments =
     'tiering' in patch || validate !== before.validate || wasCompacted !== before.wasCompacted
@@ -680,7 +726,7 @@ function truncate(
 const OBSOLETE_IDS_MAX = 1000
 
 /** `sinceEpoch` can also yield segments that earlier truncations have deleted. */
-function obsoleteIds(record: StreamRecord, obsolete: Obsolete): readonly bigint[] {
+export function obsoleteIds(record: StreamRecord, obsolete: Obsolete): readonly bigint[] {
   if (!('sinceEpoch' in obsolete)) return obsolete
   const to = headOf(record)
   return withoutDivided(segmentsBefore(record, { sinceEpoch: obsolete.sinceEpoch, to }), to)

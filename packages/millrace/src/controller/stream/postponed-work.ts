@@ -29,6 +29,7 @@ export const POSTPONED_TABLES: readonly string[] = withFallbacks('_system/_table
 const KINDS: readonly SegmentWork['kind'][] = [
   'create-segment',
   'set-tiering',
+  'set-fence',
   'merge-transactions',
   'drop-transaction',
   'truncate-segment',

@@ -193,6 +193,24 @@ const ATTEMPTS: Record<ChangeKind, Attempt> = {
       deepStrictEqual(status, DeleteStreamStatus.SUCCESS)
     },
   },
+  expire: {
+    // A deletion waits for the mirror that has caused the pending cut.
+    applies: (has) => !has('pendingCut'),
+    async apply(scene) {
+      const obstacleOf = async () => (await scene.stream().info()).expiryBlockedBy ?? 'unread'
+      const hasExpired = () => scene.here.events.some(({ kind }) => kind === 'expired')
+      await scene.stream().update({ expireAfterMs: 1000 })
+      await scene.sites.until(
+        async () => hasExpired() || (await obstacleOf().catch(() => 'unread')) !== 'unread',
+        60_000,
+        1500,
+      )
+      if (hasExpired()) return
+      const obstacle = await obstacleOf()
+      await scene.stream().update({ expireAfterMs: null })
+      throw new Error(obstacle)
+    },
+  },
   point: { apply: ({ here }) => here.store.alias('default/second').point(NAME) },
   switchTo: { apply: ({ here }) => here.store.alias('default/second').switch(NAME) },
   switchFrom: {
@@ -227,6 +245,8 @@ async function attempt(
     const scene = new Scene(sites, roles)
     const errorOf = (change: ChangeKind) => ATTEMPTS[change].apply(scene).then(() => 'allowed', String)
     await scene.prepare()
+    // Time passes during a refused expiry, so the background work of a switch must be over first.
+    if (refused.includes('expire')) await world.sleep(2000)
     const before = await scene.snapshot()
     for (const change of refused)
       match(

@@ -136,82 +136,82 @@ type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
 export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSource: Row<undefined> }> = {
   mirror: {
     configure: OK, setRetention: OK, configureTopic: MIRROR, compact: MIRROR,
-    scale: MIRROR, addPartitions: MIRROR, truncate: OK, seal: MIRROR, delete: MIRROR,
+    scale: MIRROR, addPartitions: MIRROR, truncate: OK, seal: MIRROR, delete: MIRROR, expire: MIRROR,
     point: MIRROR, switchFrom: MIRROR, switchTo: MIRROR, promote: OK, stepDown: MIRROR, deleteMirror: OK,
   },
   protected: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: PROTECTED, delete: PROTECTED,
+    scale: OK, addPartitions: OK, truncate: OK, seal: PROTECTED, delete: PROTECTED, expire: PROTECTED,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: PROTECTED,
   },
   incompleteMirror: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: INCOMPLETE, stepDown: OK, deleteMirror: OK,
   },
   aliasTarget: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: TARGET, delete: TARGET,
+    scale: OK, addPartitions: OK, truncate: OK, seal: TARGET, delete: TARGET, expire: TARGET,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   sealed: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: SEALED, addPartitions: SEALED, truncate: OK, seal: OK, delete: OK,
+    scale: SEALED, addPartitions: SEALED, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: SEALED, switchFrom: SEALED, switchTo: SEALED, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   open: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_SEALED,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_SEALED, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   compacted: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: COMPACTED, switchTo: COMPACTED, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   compactedOnly: {
     configure: OK, setRetention: LAST_VALUES, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: LAST_VALUES, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: LAST_VALUES, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   continued: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   successor: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_OLDEST,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_OLDEST, expire: NOT_OLDEST,
     point: OK, switchFrom: OK, switchTo: TAKEN, promote: OK, stepDown: OK, deleteMirror: NOT_OLDEST,
   },
   setMember: {
     configure: OK, setRetention: GOVERNED, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   replica: {
     configure: OK, setRetention: REPLICA, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: REPLICA, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: REPLICA, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   topic: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: PARTITIONED, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: PARTITIONED, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   notTopic: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: NO_TOPIC,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   pendingCut: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: PENDING_CUT,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   mirrorSource: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
 }
@@ -227,6 +227,7 @@ export const CHANGES: Row<string> = {
   truncate: 'truncate',
   seal: 'seal',
   delete: 'delete',
+  expire: 'expire',
   point: 'point an alias at',
   switchFrom: 'switch an alias away from',
   switchTo: 'switch an alias to',
@@ -283,8 +284,9 @@ export function changesOf(event: StreamEvent): readonly ChangeKind[] {
     case 'seal':
       return [event.continuedIn === undefined ? 'seal' : 'switchFrom']
     case 'delete':
-      if (event.force && event.as === 'sealAndDelete') return ['seal', 'delete']
-      return event.force ? (event.as ? ['deleteMirror'] : []) : ['delete']
+      if (!event.force) return ['delete']
+      if (event.as === 'sealAndDelete') return ['seal', 'delete']
+      return event.as === undefined ? [] : [event.as]
     case 'roll':
       return []
     default:

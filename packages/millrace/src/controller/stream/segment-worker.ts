@@ -10,11 +10,12 @@ import {
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
-import { CREATION_TIME, FORM, Form, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
+import { CREATION_TIME, FENCE, FORM, Form, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
 import { LONG_MIN, type Long, type WireTiering } from '../../protocol/wire/commands.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
+import { untilKnown } from '../records/records.ts'
 import type { Merge, SegmentWork, StreamRecord, StreamSettings } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
 
@@ -45,6 +46,12 @@ export class SegmentWorker {
       // A deleted segment need not be changed.
       case 'set-tiering':
         return unlessMissing(this.#segments.setTiering(name, withForm(settings)))
+      case 'set-fence':
+        if (work.orderLog !== undefined)
+          await unlessMissing(
+            this.#raiseFence(partitionSegmentName(stream, work.orderLog, 'log'), work.value),
+          )
+        return unlessMissing(this.#raiseFence(name, work.value))
       case 'truncate-segment':
         return unlessMissing(this.#truncate(name, work.offset))
       case 'seal-segment':
@@ -84,6 +91,19 @@ export class SegmentWorker {
       (await segments.attribute(name, FORM)) === undefined
     )
       await segments.deleteSegment(name)
+  }
+
+  async #raiseFence(segment: string, value: number): Promise<void> {
+    for (;;) {
+      const expected = await this.#segments.attribute(segment, FENCE)
+      if (expected !== undefined && expected >= value) return
+      if (
+        await untilKnown(() =>
+          this.#segments.updateAttribute(segment, { attributeId: FENCE, value, expected }),
+        )
+      )
+        return
+    }
   }
 
   async deleteStaging(segment: string, transaction: string): Promise<void> {

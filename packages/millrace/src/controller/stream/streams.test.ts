@@ -74,9 +74,13 @@ test('streams: a new stream has its segments in the store and returns its config
       { startOffset: 0, writeOffset: 0, sealed: false, rolloverBytes: 1_000_000, merged: [] },
     ]),
   )
-  deepStrictEqual(await service.getStreamConfiguration(orders), config)
+  const { createdAtMs, ...stored } = await service.getStreamConfiguration(orders)
+  deepStrictEqual(stored, config)
   deepStrictEqual(await service.checkStreamExists(orders), { exists: true })
-  deepStrictEqual(await openController(fake).service.getStreamConfiguration(orders), config)
+  deepStrictEqual(await openController(fake).service.getStreamConfiguration(orders), {
+    ...config,
+    createdAtMs,
+  })
 })
 
 test('streams: createStream has a status for each reason not to create', async () => {
@@ -251,8 +255,13 @@ test('streams: a configuration is replaced as a whole (pravega.md 79)', async ()
     tags: { tag: ['new'] },
     rolloverSizeBytes: 5n,
   })
+  const { createdAtMs } = await service.getStreamConfiguration(orders)
   deepStrictEqual(await service.updateStream(config), { status: UpdateStreamStatus.SUCCESS })
-  deepStrictEqual(await service.getStreamConfiguration(orders), { ...config, retentionPolicy: undefined })
+  deepStrictEqual(await service.getStreamConfiguration(orders), {
+    ...config,
+    createdAtMs,
+    retentionPolicy: undefined,
+  })
   deepStrictEqual(await service.updateStream(streamConfig('shop/none')), {
     status: UpdateStreamStatus.STREAM_NOT_FOUND,
   })

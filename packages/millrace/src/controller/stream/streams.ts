@@ -46,6 +46,7 @@ import {
   workOf,
 } from './lifecycle.ts'
 import { drainFor, type DrainHooks } from './draining.ts'
+import type { ExpiryHooks, ExpiryRecord } from './expiry.ts'
 import type { PostponedWork } from './postponed-work.ts'
 import { STREAM_PREFIX, type StreamRecords, type StreamSelection } from './records.ts'
 import { cutOf, frontierOf, withEndsOf } from './cut.ts'
@@ -144,6 +145,7 @@ export class Streams {
   readonly #queue: KeyedQueue
   readonly #retention: RetentionHooks | undefined
   readonly #tenants: () => TenantHooks
+  readonly #expiry: (() => ExpiryHooks) | undefined
   readonly #topics: DrainHooks
   readonly #sets: SetHooks | undefined
   /** Records with new settings, until they are written. */
@@ -171,6 +173,7 @@ export class Streams {
     isOpen: (scope: ScopeTable) => Promise<boolean>
     sets?: SetHooks
     topics: DrainHooks
+    expiry?: () => ExpiryHooks
     /** Undefined if retention policies are not enforced. */
     retention?: RetentionHooks | undefined
     /** See `ControllerOptions`. */
@@ -194,6 +197,7 @@ export class Streams {
     this.#isOpen = dependencies.isOpen
     this.#queue = queue
     this.#tenants = dependencies.tenants
+    this.#expiry = dependencies.expiry
     this.#topics = dependencies.topics
     this.#sets = dependencies.sets
     this.#retention = dependencies.retention
@@ -495,15 +499,21 @@ export class Streams {
   ): Promise<R> {
     const key = keyOf(scope, stream)
     let protects = false
+    let replaced: ExpiryRecord | undefined
     const answer = await this.#budget.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
       this.#decide<R>(key, async (record, interrupted) => {
         const change = await decide(reserve, record, interrupted)
         if ('next' in change) await this.#tenants().admit(key, record, change.next)
         protects =
           'next' in change && change.next.settings.isProtected === true && !record?.settings.isProtected
-        return change
+        if (!('next' in change)) return change
+        const next = (await this.#expiry?.().prepare(key, record, change.next)) ?? change.next
+        if (this.#configured.has(change.next)) this.#configured.add(next)
+        if (next.expiry?.dueMs !== record?.expiry?.dueMs) replaced = record?.expiry
+        return { ...change, next }
       }),
     )
+    if (replaced !== undefined) await this.#expiry?.().release(key, replaced)
     // See `Scopes.delete`.
     if (protects && !(await this.#isOpen(scope)))
       throw new ControllerError('not-found', `The scope ${scope.scope} is being deleted`)
@@ -712,6 +722,10 @@ export class Streams {
   }
 
   async #execute(key: StreamKey, record: StreamRecord): Promise<StreamRecord | undefined> {
+    const readByAll = (): Promise<ReadByAll> =>
+      this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
+    if (record.state.kind === 'expiring' && (await this.#expiry?.().confirm(key, record, readByAll)))
+      return { ...record, state: { kind: 'deleting' } }
     for (const stage of await this.#records.ask(key, record, workOf)) {
       const blocked = await this.#doAll(stage, (work) => this.#do(key, record, work))
       const elsewhere = renumbered(record, blocked)

@@ -38,6 +38,7 @@ import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
 import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
 import { currentEpoch, currentSegments, findSegment, firstNumber, isInEpoch } from '../stream/history.ts'
 import type { StreamSegment } from '../stream/segment.ts'
+import { refuse } from '../stream/refusal.ts'
 import { readOnlyReason } from '../stream/mirror.ts'
 import { transactionAttributesOf, segmentOptions } from '../stream/segment-worker.ts'
 import type { ScopeMemory } from '../stream/segment-budget.ts'
@@ -466,6 +467,20 @@ export class Transactions {
       for (const kept of [this.#finished, this.#keys])
         await kept.forget(incarnationOf(scope, stream, record)).catch(() => undefined)
     return outcome
+  }
+
+  /** Like `deleteStream`, but refuses if the stream has unfinished transactions. None can be opened meanwhile. */
+  deleteUnlessInUse(
+    scope: ScopeTable,
+    stream: string,
+    remove: () => Promise<StreamOutcome>,
+  ): Promise<StreamOutcome> {
+    const name = { scope: scope.scope, stream }
+    return this.#withEndLock(name, async () =>
+      this.firstEpoch(name) === Infinity
+        ? this.deleteStream(scope, stream, remove)
+        : refuse('conflict', 'The stream has unfinished transactions'),
+    )
   }
 
   /** Starts no more work and resolves when current work has ended. */

@@ -20,9 +20,10 @@ import {
 import { splitIntoEnvelopes } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
-import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
+import { EMPTY_WRITE, HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
+import { isFenced } from '../../segment-store/state/segment.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
 import { unlessMoving } from '../env.ts'
 import { COMMITTER, NativeWrites } from '../native/writes.ts'
@@ -310,6 +311,8 @@ export class Partition {
     const { log, follower } = this
     const { state, env } = log
     if (follower.isSealed) throw new KafkaError(Code.POLICY_VIOLATION, `The stream of ${log.name} is sealed`)
+    if (isFenced(log.entries.segment))
+      throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `The stream of ${log.name} may be expiring. Retry`)
     if (isTransactional && env.host.clock.monotonicMs() < this.#refusesTransactionsUntilMs)
       throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${log.name} is moving to another site`)
     const fence =
@@ -386,6 +389,11 @@ export class Partition {
   #appendWithEvents(entry: NewEntry, batch: Buffer, added: Growth | SplitBatch): number {
     const { log } = this
     const { home } = this.follower
+    if (home !== undefined && added.eventCount === 0) {
+      // Records without a value must keep their stream from expiring too.
+      const values = [{ id: EMPTY_WRITE, value: Math.floor(log.container.time.now()) }]
+      log.container.submit({ kind: 'policy', name: home.segment.name, values })
+    }
     if (home === undefined || added.eventCount === 0) return log.append(entry)
     const events =
       'events' in added

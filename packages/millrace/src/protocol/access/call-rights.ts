@@ -81,8 +81,12 @@ export function emptyScope({ scope }: ScopeInfo): readonly Right[] {
   return [{ ...ADMINISTRATION, or: scopeResource(scope) }]
 }
 
-export function newStream({ streamInfo, spelling }: StreamConfig): readonly Right[] {
-  return [creation(streamInfo, typeof spelling === 'string' ? spelling : streamInfo.stream)]
+/** An expiry deletes the stream, so it needs that right too. */
+export function newStream({ streamInfo, spelling, expireAfterMs }: StreamConfig): readonly Right[] {
+  return [
+    creation(streamInfo, typeof spelling === 'string' ? spelling : streamInfo.stream),
+    ...(expireAfterMs ? stream('update')(streamInfo) : []),
+  ]
 }
 
 /** An internal name has the resource of something else, so only the scope's right covers it. */

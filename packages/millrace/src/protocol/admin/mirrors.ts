@@ -74,7 +74,7 @@ export type StreamRestore =
       /** The reader groups that this call has moved to a valid position, as `scope/group`. */
       readonly movedGroups: readonly string[]
       /** The parts of the backup's policy that the stream lacks. */
-      readonly omitted: Pick<StreamPolicy, 'retention' | 'tiering' | 'guarantee'>
+      readonly omitted: Pick<StreamPolicy, 'retention' | 'tiering' | 'guarantee' | 'expireAfterMs'>
     }
 
 /** A call on a set or a scope applies to each of its mirrored streams. Lists are sorted by name. */

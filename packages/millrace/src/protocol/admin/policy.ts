@@ -62,6 +62,31 @@ export interface StreamPolicy {
    * truncation still apply. Pass false to lift it. A Pravega server rejects it with `unsupported`.
    */
   readonly protected?: boolean | undefined
+  /**
+   * Deletes the stream, sealed or not, after this many milliseconds without a write: at least 1,000. A new value starts the
+   * period again, and `null` removes it. The deletion waits while there is an {@link ExpiryObstacle}. Setting it needs the
+   * permission to delete the stream. A Pravega server rejects it with `unsupported`.
+   */
+  readonly expireAfterMs?: number | null | undefined
+}
+
+/**
+ * Why a stream does not expire.
+ * - `protected`: its policy has `protected`.
+ * - `mirror`: it is a mirror, or its promotion is unfinished.
+ * - `alias`: an alias points at it, or the alias's readers still need it.
+ * - `transaction`: it has an unfinished transaction.
+ * - `unread`: a group with `keeps`, or a mirror, has not read all its events.
+ */
+export type ExpiryObstacle = 'protected' | 'mirror' | 'alias' | 'transaction' | 'unread'
+
+/** Each completes "The stream does not expire while …". */
+export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
+  protected: 'it is protected',
+  mirror: 'it is a mirror or is being promoted',
+  alias: 'an alias needs it',
+  transaction: 'it has an unfinished transaction',
+  unread: 'a group or a mirror has unread events',
 }
 
 /** How a stream stores keys, headers and times: in an envelope around each event, or in Kafka's batches. A plain stream has no kind. */

@@ -152,6 +152,14 @@ export interface StreamConfig {
   readonly validate?: string | undefined
   /** An update without it keeps the stream's setting. Responses omit false. */
   readonly isProtected?: boolean | undefined
+  /** An update without it keeps the stream's setting, and 0 removes it. */
+  readonly expireAfterMs?: bigint | undefined
+  /** Only in responses: an `ExpiryObstacle`. */
+  readonly expiryBlockedBy?: string | undefined
+  /** Only in responses. */
+  readonly createdAtMs?: bigint | undefined
+  /** Only in responses: the time of the last write to the segments that truncations have deleted. */
+  readonly truncatedWriteMs?: bigint | undefined
   /** A `StreamKind`. Absent for a plain stream. `updateStream` ignores it. */
   readonly kind?: string | undefined
   /** Only for a topic. `updateStream` ignores it. */

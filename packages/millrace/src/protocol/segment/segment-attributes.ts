@@ -62,6 +62,15 @@ export const ORDER_LOG = 'millrace-orderlg'
 /** Millrace's own: set on an order log while its topic is drained for a seal or for growth. See docs/formats/kafka.md. */
 export const DRAINING = 'millrace-drained'
 
+/**
+ * Millrace's own: odd while the controller decides whether the stream expires. Writers must retry meanwhile. It never
+ * falls, so a late request of an earlier controller changes nothing.
+ */
+export const FENCE = 'millrace-fencing'
+
+/** Millrace's own: the store time of the last batch of Kafka that has added no event to this home. */
+export const EMPTY_WRITE = 'millrace-written'
+
 export function isOwnAttribute(id: string): boolean {
   return id.startsWith('millrace-')
 }

@@ -26,6 +26,10 @@ export type IndexQuery =
   | { readonly about: 'archived'; readonly value: number }
   /** How many bytes from this offset on are only in the archive. */
   | { readonly about: 'evicted'; readonly value: number }
+  /** The time of the last write, even if it is truncated. The value is ignored. */
+  | { readonly about: 'written'; readonly value: number }
+  /** A lower bound on the age of that write. */
+  | { readonly about: 'idle'; readonly value: number }
   | TimeQuery
 
 /** These work with any segment name, whether or not the segment exists. */
@@ -48,6 +52,8 @@ const CODES: Readonly<Record<IndexQuery['about'], string>> = {
   stored: 'B',
   archived: 'R',
   evicted: 'V',
+  written: 'W',
+  idle: 'I',
   clock: 'C',
   moment: 'M',
 }

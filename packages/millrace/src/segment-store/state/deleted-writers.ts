@@ -1,5 +1,5 @@
 /**
- * The last event numbers of writers in sealed segments that were deleted. A writer that missed an acknowledgement needs
+ * The last event numbers of writers in sealed or expired segments that were deleted. A writer that missed an acknowledgement needs
  * them to know which events were stored. Over the limit, the largest scope loses its oldest segment.
  */
 import { DELETED_WRITERS_MAX, longNameBytes, WRITER_BYTES } from '../limits.ts'

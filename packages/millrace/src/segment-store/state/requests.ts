@@ -1,14 +1,14 @@
 /** The requests that a container accepts, and their validation. An accepted request becomes an operation. */
 import { unreachable } from '../../base/assert.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
-import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
+import { EVENT_COUNT, isOwnAttribute } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { ATTRIBUTES_PER_SEGMENT_MAX, RUNS_OF_SOURCE_MAX, TABLE_KEYS_MAX } from '../limits.ts'
 import { type AttributeUpdate, sumOf, updated } from './attributes.ts'
 import type { Chunk } from './chunks.ts'
 import type { AttributeValue, Operation, SegmentType } from './operation.ts'
 import { sourceOfStream } from './read-only.ts'
-import { attributeOf, isComputed, keyLengthOf, type Segment, writerOfMerge } from './segment.ts'
+import { attributeOf, isComputed, isFenced, keyLengthOf, type Segment, writerOfMerge } from './segment.ts'
 import type { ContainerState } from './state.ts'
 import { type Table, versionFits } from './table.ts'
 
@@ -17,6 +17,8 @@ export type Refusal =
   | { readonly code: 'no-such-segment'; readonly segment: string }
   | { readonly code: 'exists'; readonly segment: string }
   | { readonly code: 'sealed'; readonly segment: string }
+  /** The stream may be about to expire. */
+  | { readonly code: 'fenced'; readonly segment: string }
   /** `source` is the site that the segment is copied from. */
   | { readonly code: 'read-only'; readonly segment: string; readonly source: string }
   | { readonly code: 'truncated'; readonly segment: string; readonly startOffset: number }
@@ -160,6 +162,7 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   if (source.startOffset > 0) return invalid(source, 'A truncated segment cannot be merged')
   if (source.chunks !== undefined) return invalid(source, 'An archived segment cannot be merged')
   if (target.sealed) return refuse({ code: 'sealed', segment: target.name })
+  if (isFenced(target) && request.isOwn !== true) return refuse({ code: 'fenced', segment: target.name })
   const site = request.isOwn === true ? undefined : sourceOfStream(state, target)
   if (site !== undefined) return refuse({ code: 'read-only', segment: target.name, source: site })
   if (source.length > 0 && isComputed(source) !== isComputed(target))
@@ -207,6 +210,8 @@ function acceptAppend(state: ContainerState, request: AppendRequest, nowMs: numb
     // Check the event number first: the retry of a successful conditional append must be reported as a duplicate.
     if (eventNumber <= (attributeOf(segment, writerId) ?? LONG_MIN))
       return refuse({ code: 'event-number', segment: name })
+    // The broker checks the fence itself, because it cannot take a refusal in the middle of a frame.
+    if (isFenced(segment) && !isOwnAttribute(writerId)) return refuse({ code: 'fenced', segment: name })
     const source = sourceOfStream(state, segment)
     if (source !== undefined) return refuse({ code: 'read-only', segment: name, source })
   }
@@ -250,7 +255,8 @@ function acceptFor(
     case 'attribute': {
       const value = updated(attributeOf(segment, request.update.id), request.update)
       if (value === undefined) return refuse({ code: 'attribute', segment: name })
-      if (segment.attributes.size >= ATTRIBUTES_PER_SEGMENT_MAX && !segment.attributes.has(request.update.id))
+      const isCounted = !segment.attributes.has(request.update.id) && !isOwnAttribute(request.update.id)
+      if (isCounted && segment.attributes.size >= ATTRIBUTES_PER_SEGMENT_MAX)
         return tooManyAttributes(segment)
       return { operation: { kind: 'attributes', segment: id, values: [{ id: request.update.id, value }] } }
     }

@@ -1,5 +1,6 @@
 /** Answers queries against a segment's sparse index. */
 import { unreachable } from '../../base/assert.ts'
+import { EMPTY_WRITE } from '../../protocol/segment/segment-attributes.ts'
 import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
@@ -42,6 +43,15 @@ export function answerOfIndex(
       return Math.max(0, (segment.chunks?.last?.to ?? 0) - Math.max(value, startOffset))
     case 'evicted':
       return Math.max(0, segment.localFrom - Math.max(value, startOffset))
+    case 'written':
+    case 'idle': {
+      const ms = Math.max(
+        sparseIndex.at(length)?.untilMs ?? -1,
+        Number(segment.attributes.get(EMPTY_WRITE) ?? -1),
+      )
+      if (ms < 0) return undefined
+      return about === 'idle' ? time.ageOf(ms) : time.toWall(ms)
+    }
     default:
       return unreachable(about)
   }

@@ -1,7 +1,7 @@
 /** The in-memory state of a segment. `Extents` tracks where its bytes are. */
 import { FIXED_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { isTransactionSegment, parentSegmentName } from '../../protocol/names.ts'
-import { EVENT_COUNT, FORM, Form, KEY_LENGTH } from '../../protocol/segment/segment-attributes.ts'
+import { EVENT_COUNT, FENCE, FORM, Form, KEY_LENGTH } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
 import { Attributes } from './attributes.ts'
@@ -167,6 +167,11 @@ export function formOf({ attributes }: Pick<Segment, 'attributes'>): Form {
 /** Whether the segment is a home of a topic, whose bytes are computed from its order log. */
 export function isComputed(segment: Pick<Segment, 'attributes'>): boolean {
   return formOf(segment) >= Form.records
+}
+
+/** See `FENCE`. */
+export function isFenced({ attributes }: Pick<Segment, 'attributes'>): boolean {
+  return Number(attributes.get(FENCE) ?? 0) % 2 === 1
 }
 
 /** The length of every key of a table, or 0 if keys may have any length. */

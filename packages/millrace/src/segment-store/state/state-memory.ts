@@ -60,7 +60,8 @@ export class StateMemory {
   /** Charges an entry of a shared table to the scope that its key begins with, if any. */
   passToOwner(table: string, key: Buffer, bytes: number): void {
     if (!key.includes('/')) return
-    const owner = key.toString()
+    // The schedule of expiring streams has a time before the name.
+    const owner = key.toString().replace(/^\d+ /, '')
     if (table.startsWith(OUTCOMES_TABLE) && OUTCOMES_OF_ALL.test(owner)) return
     this.add(table, -bytes)
     this.add(owner, bytes)

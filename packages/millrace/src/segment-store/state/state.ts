@@ -24,6 +24,7 @@ import type { Operation } from './operation.ts'
 import {
   encodedBytesOf,
   isComputed,
+  isFenced,
   markDeleted,
   memoryOf,
   newSegment,
@@ -279,8 +280,8 @@ export class ContainerState {
       case 'delete':
         release(effects, segment, segment.length)
         drop(effects, segment, segment.chunks)
-        // Only a sealed segment has successors to which events could be resent.
-        if (segment.sealed) this.deletedWriters.keep(segment.name, segment.writers)
+        // Writers resend events to the successors of a sealed segment, and to the stream that replaces an expired one.
+        if (segment.sealed || isFenced(segment)) this.deletedWriters.keep(segment.name, segment.writers)
         return this.#delete(segment)
       case 'table-put': {
         const table = tableOf(segment, operation.length)

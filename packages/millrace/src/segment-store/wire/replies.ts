@@ -24,6 +24,9 @@ export function refusalReply(refused: Refusal, requestId: string, offset: Long =
       return { ...reply, kind: 'segment-already-exists' }
     case 'sealed':
       return { ...reply, kind: 'segment-is-sealed' }
+    // Every client sends its write again after this reply.
+    case 'fenced':
+      return wrongHostReply(requestId, segment)
     case 'read-only':
       return codedReply(requestId, segment, { code: 'read-only', text: readOnlyText(refused.source) })
     case 'truncated':

@@ -57,6 +57,10 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
       topics,
       leaders: async () => (await lazy.loadBroker()).leaders,
       tasks: context.tasks,
+      onExpired: (name) => {
+        access?.onExpired(name)
+        onEvent({ kind: 'expired', stream: `${name.scope}/${name.stream}` })
+      },
     })
     const watched = watchDeletions(controller.unresolved, (resource) =>
       onEvent({ kind: 'deleted', resource }),

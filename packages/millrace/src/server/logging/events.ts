@@ -31,6 +31,8 @@ export type ServerEvent =
   | { readonly kind: 'store-failed'; readonly error: Error }
   | { readonly kind: 'auto-scaling'; readonly event: AutoScaleEvent }
   | { readonly kind: 'retention'; readonly event: RetentionEvent }
+  /** `expireAfterMs` has deleted this `scope/stream`. */
+  | { readonly kind: 'expired'; readonly stream: string }
   | { readonly kind: 'quota'; readonly event: QuotaEvent }
   | { readonly kind: 'clock'; readonly event: ClockEvent }
   | { readonly kind: 'audit'; readonly event: AuditEvent }
@@ -51,7 +53,7 @@ const ERRORS: Readonly<Record<string, (event: ServerEvent) => boolean>> = {
 /** See `Measures`. */
 interface Totals {
   readonly autoScales: { splits: number; merges: number; failures: number }
-  readonly retention: { truncations: number; failures: number }
+  readonly retention: { truncations: number; expiredStreams: number; failures: number }
   readonly corruption: { reads: number; repairs: number }
   readonly errors: Record<string, number>
   readonly incidents: Map<string, Incident>
@@ -62,7 +64,7 @@ const INCIDENTS_MAX = 20
 export class EventCounts {
   readonly totals: Totals = {
     autoScales: { splits: 0, merges: 0, failures: 0 },
-    retention: { truncations: 0, failures: 0 },
+    retention: { truncations: 0, expiredStreams: 0, failures: 0 },
     corruption: { reads: 0, repairs: 0 },
     errors: Object.fromEntries(Object.keys(ERRORS).map((kind) => [kind, 0])),
     incidents: new Map(),
@@ -83,6 +85,7 @@ export class EventCounts {
     if (event.kind === 'cluster' && event.event.kind === 'evicted')
       this.#note({ kind: 'node-failed', subject: event.event.node, detail: event.event.reason, atMs: nowMs })
     if (event.kind === 'retention') retention.truncations++
+    if (event.kind === 'expired') retention.expiredStreams++
     for (const [kind, matches] of Object.entries(ERRORS)) if (matches(event)) errors[kind]!++
   }
 

@@ -131,6 +131,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('auto_splits_total', SERVER, 'Automatic splits of streams', (s) => s.server.autoScales.splits),
     counter('auto_merges_total', SERVER, 'Automatic merges of streams', (s) => s.server.autoScales.merges),
     counter('retention_truncations_total', SERVER, 'Truncations by retention policies', (s) => s.server.retention.truncations),
+    counter('expired_streams_total', SERVER, 'Streams deleted by `expireAfterMs`', (s) => s.server.retention.expiredStreams),
     gauge('segments', SERVER, 'Segments of all kinds, including sealed and internal ones', (s) => s.store.segments),
     gauge('transactions', SERVER, 'Unfinished transactions', (s) => s.held.transactions),
   ],

@@ -15,6 +15,7 @@ import { watchDeletions } from '../../protocol/access/deletions.ts'
 import { type Identity, isOidcUser, permissionOnAnySpelling } from '../../protocol/access/identity.ts'
 import { includes, type Right, streamResource } from '../../protocol/access/resources.ts'
 import { ExpiredTokenError, parseSessionToken, parseStreamToken } from '../../protocol/access/stream-token.ts'
+import type { StreamName } from '../../protocol/names.ts'
 import {
   type Admit,
   type CallContext,
@@ -270,6 +271,14 @@ export class AccessControl {
   /** Wraps the service so that deleting a resource revokes its delegation tokens. */
   watchDeletions(service: ControllerService): ControllerService {
     return watchDeletions(service, (resource) => this.#loaded?.tokens.revokeForResource(resource))
+  }
+
+  /** Treats an expiry as any other deletion. Its audit record names no user. */
+  onExpired({ scope, stream }: StreamName): void {
+    const resource = streamResource(scope, stream)
+    if (resource === undefined) return
+    this.#loaded?.tokens.revokeForResource(resource)
+    this.audit({}, { call: 'expireStream', resource, outcome: 'done' })
   }
 
   /** Serves a connection to the port of the segment store. */

@@ -19,6 +19,7 @@ const FEATURES = {
   truncation: [0.5],
   sealing: [0.25],
   protection: [0.15],
+  expiry: [0.3],
   compaction: [0.5, 'kafka'],
   'compact,delete': [0.6, 'compaction'],
   tombstones: [0.5, 'compaction'],

@@ -35,6 +35,7 @@ const EFFECTS = [
   'a mirror keeps more than its source',
   'a rejoin saves records',
   'a destroyed cluster is restored',
+  'a stream expires',
   'a user is added',
   'a user is removed',
   'crash during an action',

@@ -11,6 +11,7 @@ import type { SimRandom } from '../sim/sim-random.ts'
 import type { SimulationOptions } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { DELETIONS } from './actions/deletions.ts'
+import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
 import { GROUPS, visit } from './actions/groups.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
@@ -79,6 +80,7 @@ async function start(run: Run): Promise<void> {
 async function act(run: Run, random: SimRandom): Promise<void> {
   // Users concern no feed, so they change between the actions.
   if (run.has('users') && random.fork('users').chance(0.3)) await changeUsers(run, random.fork('user'))
+  if (run.has('expiry') && random.fork('expiry').chance(0.07)) await expireStreams(run, random.fork('expire'))
   const feed = random.pick(run.feeds)
   // Each action draws for itself, so a new one changes only the steps that it wins.
   const chosen = Object.entries(ACTIONS)

@@ -122,12 +122,13 @@ async function awaitCopy(
   }
 }
 
-function flagsOf({ retention, tiering, guarantee }: Restored['omitted']): string[] {
+function flagsOf({ retention, tiering, guarantee, expireAfterMs }: Restored['omitted']): string[] {
   const values = {
     '--retain-for': exactly(retention?.ageMs, DURATIONS),
     '--retain-for-max': exactly(retention?.ageMsMax, DURATIONS),
     '--retain-bytes': exactly(retention?.bytes, SIZES),
     '--retain-bytes-max': exactly(retention?.bytesMax, SIZES),
+    '--expire-after': exactly(expireAfterMs ?? undefined, DURATIONS),
     '--archive-after': exactly(tiering?.archiveAfterMs, DURATIONS),
     '--keep-local': exactly(tiering?.keepLocalMs, DURATIONS),
     '--guarantee': guarantee && `${exactly(guarantee.bytesPerSecond, SIZES)}/s`,

@@ -56,7 +56,7 @@ export async function announce(started: Started): Promise<void> {
   if (started.isPlainText) return
   if (recovery?.shutdown === 'clean') log.write('info', recovery, 'recovered after a clean shutdown')
   if (recovery?.shutdown === 'unclean') log.write('warn', recovery, 'recovered after an unclean shutdown')
-  if (config.rescue) log.write('warn', {}, '--rescue suspends retention, compaction and auto-scaling')
+  if (config.rescue) log.write('warn', {}, '--rescue suspends retention, expiry, compaction and auto-scaling')
   const { retention, scopeSizes } = config
   const sizes = scopeSizes.size === 0 ? {} : { scopeSizes: Object.fromEntries(scopeSizes) }
   log.write('info', { ...facts, retention, ...sizes }, 'serving')
@@ -118,7 +118,7 @@ function banner({ config, recovery, server }: Started, facts: Facts): string {
     `  data              ${facts.data}, ${config.cluster === undefined ? 'fsync before every acknowledgement' : 'scratch space only'}`,
     ...(archive === undefined ? [] : [`  archive           ${archive}${mode}`]),
     ...(recovery === undefined ? [] : [`  recovery          ${showRecovery(recovery)}`]),
-    ...(config.rescue ? ['  rescue            no retention, compaction or auto-scaling'] : []),
+    ...(config.rescue ? ['  rescue            no retention, expiry, compaction or auto-scaling'] : []),
     ...(config.retention === undefined
       ? []
       : [`  retention         ${showRetention(config.retention)} (default for new streams)`]),

@@ -242,6 +242,8 @@ function logEvent(
   switch (event.kind) {
     case 'deleted':
       return log.write('info', { resource: event.resource }, `deleted ${showDeleted(event.resource)}`)
+    case 'expired':
+      return log.write('info', { stream: event.stream }, `deleted the expired stream ${event.stream}`)
     case 'container-shut':
       return log.write('error', { container: event.container, err: event.error }, 'container quarantined')
     case 'repaired':

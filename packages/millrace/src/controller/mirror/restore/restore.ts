@@ -64,7 +64,7 @@ export async function restoreStream(
   const theirs = policyOf(await sites.ask(site, (at, signal) => at.getStreamConfiguration(name, { signal })))
   const moved = await copiers.paused(open, stream, async (copier) => copier && finish(parts, copier))
   const ours = policyOf(await parts.service().getStreamConfiguration(name))
-  const omitted = (['retention', 'tiering', 'guarantee'] as const).filter(
+  const omitted = (['retention', 'tiering', 'guarantee', 'expireAfterMs'] as const).filter(
     (part) => theirs[part] && !ours[part],
   )
   return {

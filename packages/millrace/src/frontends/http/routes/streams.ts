@@ -6,7 +6,8 @@ import { StreamMetadata } from '../../../client/metadata/metadata.ts'
 import type { StreamPolicy } from '../../../client/metadata/policy.ts'
 import { currentTopology } from '../../../client/metadata/topology.ts'
 import type { ScaleTo } from '../../../client/scaling/plan.ts'
-import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
+import { EXPIRY_OBSTACLES } from '../../../protocol/admin/policy.ts'
+import { EXPIRE_AFTER_MS_MIN, SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, response, type Schema, TEXT } from '../openapi.ts'
@@ -94,6 +95,12 @@ const policyOf = (amount: Schema, segments: Schema, removable = (one: Schema): S
       type: 'boolean',
       description: 'Refuses deleting or sealing the stream, and deleting its scope',
     },
+    expireAfterMs: {
+      type: ['integer', 'null'],
+      minimum: EXPIRE_AFTER_MS_MIN,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: 'Deletes the stream after this long without a write. `null` removes it',
+    },
   })
 const POLICY = policyOf(POSITIVE, SEGMENTS)
 /** Pravega's clients and its REST API can store values that our own API refuses, such as 0. */
@@ -121,11 +128,18 @@ const INFO = object(
     },
     events: COUNT,
     oldest: { ...TIME, description: 'When the oldest retained event arrived' },
+    createdAt: TIME,
+    lastWriteAt: { ...TIME, description: 'When the last write or commit arrived. Absent before the first' },
+    expiryBlockedBy: {
+      ...TEXT,
+      enum: Object.keys(EXPIRY_OBSTACLES),
+      description: 'Why a stream with `expireAfterMs` is not deleted, as of the last check',
+    },
     damaged: { ...arrayOf(TEXT), description: 'Ids of segments in corrupt containers' },
     policy: STORED_POLICY,
     topology: object(TOPOLOGY),
   },
-  ['continuedIn', 'mirror', 'tiers', 'oldest'],
+  ['continuedIn', 'mirror', 'tiers', 'oldest', 'lastWriteAt', 'expiryBlockedBy'],
 )
 const EPOCH = object(
   {

@@ -621,6 +621,34 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool isProtected = 1012;
    */
   isProtected?: boolean | undefined;
+
+  /**
+   * Ours: deletes the stream after this long without a write. An update without it keeps the setting, and 0 removes it.
+   *
+   * @generated from field: optional int64 expireAfterMs = 1013;
+   */
+  expireAfterMs?: bigint | undefined;
+
+  /**
+   * Ours, only in responses: why the stream does not expire.
+   *
+   * @generated from field: optional string expiryBlockedBy = 1014;
+   */
+  expiryBlockedBy?: string | undefined;
+
+  /**
+   * Ours, only in responses.
+   *
+   * @generated from field: optional int64 createdAtMs = 1015;
+   */
+  createdAtMs?: bigint | undefined;
+
+  /**
+   * Ours, only in responses: the time of the last write to the segments that truncations have deleted.
+   *
+   * @generated from field: optional int64 truncatedWriteMs = 1016;
+   */
+  truncatedWriteMs?: bigint | undefined;
 };
 
 /**

@@ -1,0 +1,299 @@
+/**
+ * Deletes streams that have had no write for their `expireAfterMs`.
+ *
+ * A write does nothing for its stream's expiry. When a check is due, the segments tell when their last events arrived, and a
+ * stream that is still in use gets a later check.
+ *
+ * The segments may be in different containers, so the deletion takes two phases. In the state `expiring`, the controller fences
+ * all open segments, and then asks them again. A write that precedes a fence is seen, and the fences are lifted. A write that
+ * follows one is retried by its client, until the fence or the stream is gone. One write to the record decides which it is.
+ */
+import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
+import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
+import type { Task, Tasks } from '../../base/concurrency/tasks.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
+import type { Clock } from '../../base/host.ts'
+import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
+import { parseRejection } from '../../protocol/controller/rejection.ts'
+import { type HeldRange, partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import type { Aliases } from '../aliases/aliases.ts'
+import { retryDelayMs } from '../autoscale/settings.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
+import { unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
+import type { Scopes } from '../scopes.ts'
+import { cutOf, laterOf, segmentsBetween, tailFrontier } from '../stream/cut.ts'
+import { EXPIRING_TABLE, type ExpiryHooks, type ExpiryRecord, periodInForce } from '../stream/expiry.ts'
+import { firstNumber } from '../stream/history.ts'
+import {
+  eachFence,
+  headOf,
+  isSealed,
+  obsoleteIds,
+  retainedSegments,
+  type StreamChange,
+  type StreamRecord,
+} from '../stream/lifecycle.ts'
+import { refuse } from '../stream/refusal.ts'
+import { SegmentWorker } from '../stream/segment-worker.ts'
+import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
+import type { ReadByAll } from '../stream/subscribers.ts'
+import type { Transactions } from '../transaction/transactions.ts'
+import { type Check, Schedule } from './schedule.ts'
+
+interface Parts {
+  readonly segments: SegmentCalls
+  readonly clock: Clock
+  /** Store time. */
+  readonly time: { now(): number; ageOf(ms: number): number; soonest(inMs: number): number }
+  readonly tasks: Tasks
+  readonly scopes: Pick<Scopes, 'find'>
+  readonly streams: Streams
+  readonly transactions: Pick<Transactions, 'firstEpoch' | 'deleteUnlessInUse'>
+  readonly aliases: Pick<Aliases, 'endStream'>
+  /** See `TopicLeaders.held`. It may need the stream's lock. */
+  readonly heldIn: (name: StreamName, record: StreamRecord) => Promise<readonly HeldRange[]>
+  /** See `ControllerOptions`. */
+  readonly hasTable?: ((table: string) => boolean) | undefined
+  readonly onExpired?: (name: StreamName) => void
+}
+
+type Located = ScopeTable & StreamName
+
+/** When to check a stream again. */
+interface Delay {
+  readonly inMs: number
+  readonly obstacle?: ExpiryObstacle
+}
+
+/** A deletion between its two phases. */
+interface Attempt {
+  /** The lengths of the order logs, from before they were found to have no open transaction. */
+  readonly logLengths: readonly number[]
+  failure?: { readonly error: unknown }
+}
+
+const AGAIN: Delay = { inMs: 1000 }
+const OBSTACLE_MS_MAX = 24 * 3_600_000
+
+export class Expirer implements ExpiryHooks {
+  readonly #with: Parts
+  readonly #schedule: Schedule
+  /** By `scope/stream`. A stream that is `expiring` without an attempt was interrupted, and stays. */
+  readonly #attempts = new Map<string, Attempt>()
+
+  constructor(parts: Parts) {
+    this.#with = parts
+    this.#schedule = new Schedule(parts, (check) => this.#run(check))
+  }
+
+  /** Until then, streams are scheduled, but none is deleted. */
+  start(): void {
+    const { hasTable = (): boolean => true } = this.#with
+    this.#schedule.start({ isEmpty: !withFallbacks(EXPIRING_TABLE).some((table) => hasTable(table)) })
+  }
+
+  close(): Promise<void> {
+    return this.#with.tasks.close()
+  }
+
+  async prepare(at: Located, before: StreamRecord | undefined, changed: StreamRecord): Promise<StreamRecord> {
+    const next = await this.#withTruncatedWrites(at, changed)
+    const periodMs = periodInForce(next)
+    if (periodMs === undefined) return next.expiry === undefined ? next : { ...next, expiry: undefined }
+    const nowMs = Math.ceil(this.#with.time.now())
+    const running = before !== undefined && periodInForce(before) === periodMs ? next.expiry : undefined
+    const expiry = running ?? { sinceMs: nowMs, dueMs: nowMs + periodMs }
+    // The check comes first, so that a crash cannot leave a stream without one.
+    if (expiry.dueMs !== before?.expiry?.dueMs) await this.#schedule.add({ ...at, dueMs: expiry.dueMs })
+    return { ...next, expiry }
+  }
+
+  async release(at: Located, { dueMs }: ExpiryRecord): Promise<void> {
+    // A check that remains is removed when it is due.
+    await this.#removeIfStale(at, dueMs).catch(() => undefined)
+  }
+
+  async confirm(at: Located, record: StreamRecord, readByAll: () => Promise<ReadByAll>): Promise<boolean> {
+    const attempt = this.#attempts.get(nameOf(at))
+    if (attempt === undefined) return false
+    this.#attempts.delete(nameOf(at))
+    try {
+      const worker = new SegmentWorker(this.#with.segments)
+      await inParallel(eachFence(record), CALL_CONCURRENCY, (work) => worker.do(at, record.settings, work))
+      return (
+        (await this.#msLeft(at, record)) <= 0 &&
+        isDeepStrictEqual(await this.#logLengths(at, record), attempt.logLengths) &&
+        !(await this.#hasUnread(at, record, await readByAll()))
+      )
+    } catch (error) {
+      attempt.failure = { error }
+      return false
+    }
+  }
+
+  async #run(check: Check): Promise<void> {
+    const { scopes, streams, tasks } = this.#with
+    const open = await scopes.find(check.scope)
+    if (open === undefined) return this.#schedule.remove(check)
+    const at = { ...open, stream: check.stream }
+    // With the lock, because the change that has added the check may still be writing the record.
+    const record = await streams.hold(at, at.stream, async (found) => found)
+    if (record?.expiry?.dueMs === check.dueMs) {
+      const task = taskOf(at)
+      let delay: Delay | undefined = { inMs: retryDelayMs(tasks.failureOf(task)?.attempts ?? 0) }
+      await tasks.run(task, async () => void (delay = await this.#expire(at, record)))
+      if (delay !== undefined) await this.#postpone(at, check, delay)
+    }
+    await this.#removeIfStale(at, check.dueMs)
+  }
+
+  /** Resolves with undefined if it has deleted the stream. */
+  async #expire(at: Located, record: StreamRecord): Promise<Delay | undefined> {
+    const leftMs = await this.#msLeft(at, record)
+    if (leftMs > 0) return { inMs: this.#with.time.soonest(leftMs) }
+    const attempt = { logLengths: await this.#logLengths(at, record) }
+    const outcome = (await this.#findObstacle(at, record)) ?? (await this.#delete(at, record, attempt))
+    if (outcome === 'changed') return AGAIN
+    if (outcome === 'deleted') return void this.#with.onExpired?.({ scope: at.scope, stream: at.stream })
+    // A stopped group can hold a million streams, so their checks must become rare.
+    const inMs = Math.max(AGAIN.inMs, periodInForce(record)! / 100, -leftMs / 2)
+    return { inMs: Math.min(inMs, OBSTACLE_MS_MAX), obstacle: outcome }
+  }
+
+  async #findObstacle(at: Located, record: StreamRecord): Promise<ExpiryObstacle | undefined> {
+    const { streams, transactions, heldIn } = this.#with
+    // The record is all that remembers the remaining steps of a promotion.
+    if ((record.fencing ?? record.promotesNext) !== undefined) return 'mirror'
+    // The other roles that refuse have no checks.
+    if ((await streams.refusalOf(at, at.stream, 'expire')) !== undefined) return 'alias'
+    if (transactions.firstEpoch(at) !== Infinity) return 'transaction'
+    if (await this.#hasUnread(at, record, await streams.readByAll(at, at.stream))) return 'unread'
+    const held = record.topic?.layout === undefined ? [] : await heldIn(at, record)
+    return held.some(({ from, to }) => from < to) ? 'transaction' : undefined
+  }
+
+  async #delete(
+    at: Located,
+    record: StreamRecord,
+    attempt: Attempt,
+  ): Promise<'deleted' | 'changed' | 'alias'> {
+    const { streams, transactions, aliases } = this.#with
+    const { stream } = at
+    const segmentNumber = firstNumber(record)
+    const changed = refuse('conflict', 'The stream has changed since its check')
+    const to = (now: StreamRecord): StreamChange => {
+      if (now.expiry?.dueMs !== record.expiry!.dueMs) return changed
+      this.#attempts.set(nameOf(at), attempt)
+      const state = { kind: 'expiring', ...(isSealed(now) && { isSealed: true as const }) } as const
+      return { record: { ...now, state, fence: (now.fence ?? 0) + 1 } }
+    }
+    const remove = async (): Promise<StreamOutcome> => {
+      const outcome = await streams.end(at, stream, { kind: 'change', as: 'expire', segmentNumber, to })
+      if (attempt.failure !== undefined) throw attempt.failure.error
+      const after = await streams.peek(at, stream)
+      return after !== undefined && firstNumber(after) === segmentNumber ? changed : outcome
+    }
+    try {
+      const event = { kind: 'delete', force: true, as: 'expire', segmentNumber } as const
+      const end = (): Promise<StreamOutcome> => transactions.deleteUnlessInUse(at, stream, remove)
+      return (await aliases.endStream(at, stream, event, end)) === 'done' ? 'deleted' : 'changed'
+    } catch (error) {
+      // A group has yet to follow the alias into its next stream.
+      if (parseRejection(error)?.code === 'conflict') return 'alias'
+      throw error
+    } finally {
+      this.#attempts.delete(nameOf(at))
+    }
+  }
+
+  async #postpone(at: Located, check: Check, { inMs, obstacle }: Delay): Promise<void> {
+    const dueMs = Math.max(Math.ceil(this.#with.time.now() + inMs), check.dueMs + 1)
+    const to = (now: StreamRecord): StreamChange => ({
+      record:
+        now.expiry?.dueMs === check.dueMs ? { ...now, expiry: { ...now.expiry, dueMs, obstacle } } : now,
+    })
+    await this.#with.streams.apply(at, at.stream, { kind: 'change', as: 'progress', to })
+  }
+
+  #removeIfStale(at: Located, dueMs: number): Promise<void> {
+    return this.#with.streams.hold(at, at.stream, async (record) => {
+      if (record?.expiry === undefined) this.#with.tasks.clear(taskOf(at))
+      if (record?.expiry?.dueMs !== dueMs) await this.#schedule.remove({ ...at, dueMs })
+    })
+  }
+
+  /** A truncation may delete the segment with the last write, so the record takes over its time. */
+  async #withTruncatedWrites(at: Located, record: StreamRecord): Promise<StreamRecord> {
+    const { state, expiry, truncatedWriteMs = 0 } = record
+    if (state.kind !== 'truncating') return record
+    const ids = obsoleteIds(record, state.obsolete)
+    const written = await this.#askEach(at, ids, 'written', unlessCorrupt)
+    if (written.length === 0) return record
+    const next = { ...record, truncatedWriteMs: greatestOf([truncatedWriteMs, ...written]) }
+    if (expiry === undefined) return next
+    const idleMs = leastOf(await this.#askEach(at, ids, 'idle', unlessCorrupt))
+    return {
+      ...next,
+      expiry: { ...expiry, sinceMs: Math.max(expiry.sinceMs, this.#with.time.now() - idleMs) },
+    }
+  }
+
+  /** Negative once the period is over. Rejects if a segment is corrupt, because that may have the last write. */
+  async #msLeft(at: Located, record: StreamRecord): Promise<number> {
+    const { streams, time } = this.#with
+    const retained = await streams.ask(at, at.stream, { record, question: retainedSegments })
+    const ids = retained.map(({ id }) => id)
+    const ages = [time.ageOf(record.expiry!.sinceMs), ...(await this.#askEach(at, ids, 'idle'))]
+    return periodInForce(record)! - leastOf(ages)
+  }
+
+  /** The answers of the segments that have had a write. */
+  async #askEach(
+    { scope, stream }: StreamName,
+    ids: readonly bigint[],
+    about: 'written' | 'idle',
+    guard = (answer: Promise<number | undefined>): Promise<number | undefined> => answer,
+  ): Promise<number[]> {
+    const answers = await mapInParallel(ids, CALL_CONCURRENCY, (id) =>
+      guard(unlessMissing(this.#with.segments.ask(segmentNameOfId(scope, stream, id), { about, value: 0 }))),
+    )
+    return answers.filter((answer) => answer !== undefined)
+  }
+
+  /** Whether a subscriber, such as a group or a mirror, still needs events. */
+  async #hasUnread(at: Located, record: StreamRecord, read: ReadByAll): Promise<boolean> {
+    if (read === 'no-subscribers') return false
+    const question = (known: StreamRecord): { id: bigint; offset: number }[] => {
+      const from = read === 'nothing' ? headOf(known) : laterOf(headOf(known), read)
+      const offsets = cutOf(from)
+      const after = segmentsBetween(known, { from, to: tailFrontier(known) })
+      return after.map(({ id }) => ({ id, offset: Math.max(0, offsets.get(id) ?? 0) }))
+    }
+    const unread = await mapInParallel(
+      await this.#with.streams.ask(at, at.stream, { record, question }),
+      CALL_CONCURRENCY,
+      async ({ id, offset }) => offset < (await this.#lengthOf(segmentNameOfId(at.scope, at.stream, id))),
+    )
+    return unread.includes(true)
+  }
+
+  #logLengths(name: StreamName, { topic }: StreamRecord): Promise<number[]> {
+    return mapInParallel(topic?.layout?.partitions ?? [], CALL_CONCURRENCY, ({ home }) =>
+      this.#lengthOf(partitionSegmentName(name, home, 'log')),
+    )
+  }
+
+  async #lengthOf(segment: string): Promise<number> {
+    return (await unlessMissing(this.#with.segments.segmentState(segment)))?.writeOffset ?? 0
+  }
+}
+
+function nameOf({ scope, stream }: StreamName): string {
+  return scopedName(scope, stream)
+}
+
+function taskOf(name: StreamName): Task {
+  return { name: 'expiry', subject: nameOf(name) }
+}
