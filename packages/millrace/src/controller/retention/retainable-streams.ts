@@ -5,7 +5,7 @@ import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { RetentionType } from '../../protocol/controller/messages.ts'
-import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
@@ -43,6 +43,7 @@ import {
   type NextCheck,
   nextCheck,
 } from './decide.ts'
+import { shrinkMany } from './many-streams.ts'
 import { cutsKeeping } from './scope-size.ts'
 import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
 import { measureTopic } from './topic-bytes.ts'
@@ -115,18 +116,23 @@ export function retainableStreams(
     },
     async enforceScope(scope, bytes, only) {
       const open = await scopes.open(scope)
-      const found: RetainedStream[] = []
-      if (open !== undefined)
-        for await (const page of streams.everyRecord(open, only?.among))
-          for (const { stream, record } of page)
-            if (
-              !isInternalName(stream) &&
-              !record.settings.tags.includes(STATE_TAG) &&
-              only?.selects(stream, record.settings.tags) !== false &&
-              losesOldEvents(record)
-            )
-              found.push(new RetainedStream(controlled, { open, stream, record }))
-      return shrinkTogether(found, bytes)
+      const limited = (stream: string, record: StreamRecord | undefined): RetainedStream | undefined =>
+        record !== undefined &&
+        !record.settings.tags.includes(STATE_TAG) &&
+        only?.selects(stream, record.settings.tags) !== false &&
+        losesOldEvents(record)
+          ? new RetainedStream(controlled, { open: open!, stream, record })
+          : undefined
+      async function* pages(): AsyncGenerator<readonly RetainedStream[]> {
+        if (open === undefined) return
+        for await (const page of streams.everyRecord(open, { ...only?.among, withoutInternal: true }))
+          yield page.flatMap(({ stream, record }) => limited(stream, record) ?? [])
+      }
+      return shrinkTogether(
+        pages,
+        async (stream) => limited(stream, await streams.peek(open!, stream)),
+        bytes,
+      )
     },
     async unlessRetained({ scope, stream }, forget) {
       const open = await scopes.open(scope)
@@ -188,16 +194,34 @@ export async function bytesBeyond(
   return stored - Math.min(kept, bytesMax)
 }
 
-async function shrinkTogether(streams: readonly RetainedStream[], limit: number): Promise<EnforcementResult> {
-  const measured = await mapInParallel(streams, CALL_CONCURRENCY, (stream) => stream.measure())
-  const { cuts, bytes } = await cutsKeeping(measured, limit)
+/** A measured stream takes several kilobytes. */
+const MEASURED_TOGETHER_MAX = 500
+
+async function shrinkTogether(
+  pages: () => AsyncIterable<readonly RetainedStream[]>,
+  find: (stream: string) => Promise<RetainedStream | undefined>,
+  limit: number,
+): Promise<EnforcementResult> {
   let truncated = false
   // A failure on one stream must not stop the truncation of the others.
   const failures: unknown[] = []
-  await inParallel([...streams.entries()], CALL_CONCURRENCY, async ([index, stream]) => {
-    const outcome = await stream.truncateAt(cuts[index]!).catch((error: unknown) => failures.push(error))
+  const truncate = async (stream: RetainedStream, cut: Cut): Promise<void> => {
+    const outcome = await stream.truncateAt(cut).catch((error: unknown) => (failures[0] ??= error))
     if (outcome === 'done') truncated = true
-  })
+  }
+  const shrink = async (): Promise<number> => {
+    const streams: RetainedStream[] = []
+    for await (const page of pages())
+      if (streams.push(...page) > MEASURED_TOGETHER_MAX)
+        return shrinkMany({ pages: pages(), find, truncate }, limit)
+    const measured = await mapInParallel(streams, CALL_CONCURRENCY, (stream) => stream.measure())
+    const { cuts, bytes: left } = await cutsKeeping(measured, limit)
+    await inParallel([...streams.entries()], CALL_CONCURRENCY, ([index, stream]) =>
+      truncate(stream, cuts[index]!),
+    )
+    return left
+  }
+  const bytes = await shrink()
   const result = resultBySize({ by: 'size', min: limit, max: limit }, { ...NO_SUBSCRIBERS, bytes, truncated })
   return failures.length === 0 ? result : { ...result, next: { inMs: AGAIN_MS }, failure: failures[0] }
 }
@@ -235,6 +259,10 @@ class RetainedStream {
       nameOf: (id) => segmentNameOfId(open.scope, stream, id),
       successors: async (id) => (await (this.#successors ??= this.#ask(successorsAhead)))(id),
     }
+  }
+
+  get name(): string {
+    return this.#stream
   }
 
   async enforceTime(

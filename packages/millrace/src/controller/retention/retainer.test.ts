@@ -269,3 +269,14 @@ play('a hundred checks that wait for disk space do not block the one that frees 
   await scene.world.sleep(30 * SECOND)
   deepStrictEqual(scene.events, [{ kind: 'truncated', ...nameOf('old') }])
 })
+
+play('after a start, a stream that grows does not wait for the first checks of idle ones', async (scene) => {
+  for (let nth = 0; nth < 5000; nth++) scene.remembered.set(`s${nth}`, nameOf(`s${nth}`))
+  scene.start()
+  await scene.world.sleep(100)
+  // The order is rotated, but one of the two has its turn after more than 12 s.
+  for (const stream of ['s0', 's2500']) scene.append(stream, 1)
+  await scene.world.sleep(9 * SECOND)
+  for (const stream of ['s0', 's2500']) strictEqual(scene.checksAt(stream).length, 1)
+  await scene.retainer.close()
+})

@@ -24,8 +24,8 @@ export interface MeasuredStream extends SearchedStream {
 }
 
 /** The search by time stops once the excess is below this fraction. */
-const EXCESS_MAX = 1 / 200
-const MS_MIN = 1000
+export const EXCESS_MAX = 1 / 200
+export const MS_MIN = 1000
 
 /**
  * A cut that retains at least `bytes`, or the head if the stream is no larger. The cut is at the same time in all
@@ -50,7 +50,7 @@ export async function cutKeeping(whole: MeasuredStream, bytes: number): Promise<
  * The stream as if it ended at its corrupt segments, which a search by time cannot pass. If the data after them
  * counted, the newest events of all other segments would be deleted in its place.
  */
-async function withinReach(stream: MeasuredStream): Promise<MeasuredStream> {
+export async function withinReach(stream: MeasuredStream): Promise<MeasuredStream> {
   const since = { about: 'time', value: Number.MAX_SAFE_INTEGER } as const
   const tail = (await cutSince(stream, { head: stream.head, since })) ?? stream.tail
   const unreachable = await stream.bytesAfter(tail)
