@@ -4,7 +4,6 @@
  */
 import { Histogram } from '../base/collections/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
-import { visitInSlices } from '../base/concurrency/slices.ts'
 import type { StoredBytes } from '../protocol/admin/tenants.ts'
 import { nextLoopIteration, within } from '../base/concurrency/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
@@ -16,8 +15,8 @@ import { Compaction } from './container/compaction.ts'
 import type { TopicHooks } from './container/computed.ts'
 import type { Container } from './container/container.ts'
 import type { SegmentLoads } from './load/segment-loads.ts'
-import { storedBytesOf, storedKindOf } from './load/stored-bytes.ts'
-import { scopeOf, type StateMemory } from './state/state-memory.ts'
+import { bytesByScope } from './load/stored-bytes.ts'
+import { type StateMemory } from './state/state-memory.ts'
 import type { StoreTime } from './store-time.ts'
 import { replaceFile } from './log/files/files.ts'
 import { BACKED_UP_NAME, heldIdentity, publicIdOf, type StoreIdentity } from './identity.ts'
@@ -339,16 +338,10 @@ export class SegmentStore {
   async bytesOf(scopes: readonly string[]): Promise<Map<number, Map<string, StoredBytes>>> {
     const wanted = new Set(scopes)
     const all = new Map<number, Map<string, StoredBytes>>()
-    for (const { id, segments, failure } of this.containers) {
-      if (failure?.code === 'moved') continue
-      const bytes = new Map<string, StoredBytes>()
-      await visitInSlices(this.host.clock, segments, (segment) => {
-        const scope = scopeOf(segment.name)
-        if (!wanted.has(scope)) return
-        if (!bytes.has(scope)) bytes.set(scope, { data: 0, metadata: 0 })
-        bytes.get(scope)![storedKindOf(segment)] += storedBytesOf(segment)
-      })
-      all.set(id, bytes)
+    for (const container of this.containers) {
+      if (container.failure?.code === 'moved') continue
+      const bytes = await bytesByScope(this.host.clock, container)
+      all.set(container.id, new Map([...bytes].filter(([scope]) => wanted.has(scope))))
     }
     return all
   }

@@ -387,3 +387,19 @@ test('quotas: the write rate covers internal names and tables, and its debt does
     await close()
   })
 })
+
+test('quotas: the checks of an idle store visit no segment', async (t) => {
+  await simulate(1, async (world) => {
+    const { server, store, close } = await serve(world.node('a').host, { containers: 1 })
+    await streamOf(store, 'shop/orders').write(KILOBYTE)
+    await store.scope('shop').update({ quota: { bytes: 5000 } })
+    await world.sleep(5000)
+    const { mock } = t.mock.getter(server.store.containers[0]!, 'segments')
+    await world.sleep(5000)
+    strictEqual(mock.callCount(), 0)
+    await streamOf(store, 'shop/orders').write(KILOBYTE)
+    await world.sleep(2000)
+    ok(mock.callCount() > 0)
+    await close()
+  })
+})

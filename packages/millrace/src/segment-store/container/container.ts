@@ -247,6 +247,11 @@ export class Container implements FrameSource {
     return this.#state.segments
   }
 
+  /** Rises with every change of the state. */
+  get operationCount(): number {
+    return this.#accepted
+  }
+
   get tables(): Iterable<Segment> {
     return this.#state.tables
   }

@@ -1,8 +1,11 @@
 /** What a segment counts towards the quota of its scope. */
-import type { StoredKind } from '../../protocol/admin/tenants.ts'
+import { visitInSlices } from '../../base/concurrency/slices.ts'
+import type { Clock } from '../../base/host.ts'
+import type { StoredBytes, StoredKind } from '../../protocol/admin/tenants.ts'
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { isComputed, type Segment } from '../state/segment.ts'
+import { scopeOf } from '../state/state-memory.ts'
 
 /** The Rust and Python clients keep the state of a group in a table, and its name does not show that. */
 const GROUP_TABLE_BYTES_MAX = 1024 * 1024
@@ -19,4 +22,31 @@ export function storedKindOf({ name, table }: Segment, addedBytes = 0): StoredKi
   if (scope === SYSTEM_SCOPE || groupOfStream(stream) !== undefined || stream.startsWith('#kafka.'))
     return 'metadata'
   return table !== undefined && table.bytes + addedBytes <= GROUP_TABLE_BYTES_MAX ? 'metadata' : 'data'
+}
+
+interface Counted {
+  readonly segments: Iterable<Segment>
+  readonly operationCount: number
+}
+
+const lastCounts = new WeakMap<
+  Counted,
+  { readonly operationCount: number; readonly bytes: ReadonlyMap<string, StoredBytes> }
+>()
+
+/** Visits the segments of a container only if it has changed, because quotas ask every few seconds. */
+export async function bytesByScope(
+  clock: Clock,
+  container: Counted,
+): Promise<ReadonlyMap<string, StoredBytes>> {
+  const [last, { operationCount }] = [lastCounts.get(container), container]
+  if (last?.operationCount === operationCount) return last.bytes
+  const bytes = new Map<string, StoredBytes>()
+  await visitInSlices(clock, container.segments, (segment) => {
+    const scope = scopeOf(segment.name)
+    if (!bytes.has(scope)) bytes.set(scope, { data: 0, metadata: 0 })
+    bytes.get(scope)![storedKindOf(segment)] += storedBytesOf(segment)
+  })
+  lastCounts.set(container, { operationCount, bytes })
+  return bytes
 }
