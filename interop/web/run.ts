@@ -38,7 +38,6 @@ const pageOf = (url: string): string => `<!doctype html>
   const seen = { read: [], source: [], written: 0, retries: 0, follows: 0 }
   const send = fetch
   window.fetch = (url, init) => ((seen.follows += url.endsWith('/api/follow')), send(url, init))
-  window.conversations = Array.from({ length: 50 }, (_, n) => 'chat/ada.' + n)
   const tokenFor = (stream, permission, ttlMs = 600000) => async () => {
     return (await fetch('/token?' + new URLSearchParams({ stream, permission, ttlMs }))).text()
   }

@@ -16,14 +16,21 @@ import {
 import { isTable } from '../protocol/access/rights.ts'
 import { type FindSpelling, withSpellings } from '../protocol/access/spellings.ts'
 import { CALLS, isForAnybody, rightsOf, subjectOf } from '../protocol/controller/calls.ts'
-import { AccessOperation, type KeyValueTableInfo, type StreamInfo } from '../protocol/controller/messages.ts'
+import {
+  AccessOperation,
+  type KeyValueTableInfo,
+  type StreamInfo,
+  type StreamsInScopeRequest,
+} from '../protocol/controller/messages.ts'
 import {
   type Admit,
+  type CallContext,
   callByName,
   ControllerError,
   type ControllerService,
   type RpcName,
   serviceOf,
+  WITH_PREFIX,
 } from '../protocol/controller/service.ts'
 import { tableStreamOf, userNameProblem } from '../protocol/names.ts'
 import type { DelegationTokens } from './delegation-tokens.ts'
@@ -68,7 +75,9 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       identity !== undefined && rpc === 'getDelegationToken'
         ? await rightOnJavaTable(service, request as StreamInfo, identity)
         : undefined
-    const needed = (onTable ? [onTable] : rightsOf(rpc, request)).flatMap(
+    const needed = (
+      onTable ? [onTable] : (rightsOnPrefix(rpc, request, context) ?? rightsOf(rpc, request))
+    ).flatMap(
       (right) => context.standsFor?.get(right.resource)?.map((resource) => ({ ...right, resource })) ?? right,
     )
     if (identity?.hasAcls === true && CALLS[rpc].servedBy !== 'roster') {
@@ -198,6 +207,18 @@ async function rightOnJavaTable(
   if (resource === undefined || permission === undefined) return undefined
   const { config } = await service.getKeyValueTableConfiguration({ scope, kvtName })
   return config && { resource, permission }
+}
+
+/** A stream token has no right on its scope. It may list the names that start with one that it can read. */
+function rightsOnPrefix(
+  rpc: RpcName,
+  request: object,
+  { identity, metadata }: CallContext,
+): readonly Right[] | undefined {
+  const prefix = metadata?.[WITH_PREFIX]
+  if (identity?.isStreamToken !== true || LISTS[rpc] !== STREAMS || prefix === undefined) return undefined
+  const resource = streamResource((request as StreamsInScopeRequest).scope.scope, prefix)
+  return resource === undefined ? undefined : [{ resource, permission: 'read' }]
 }
 
 /** The caller's permission on the stream, reduced to at most `read` if that is all it asked for. */

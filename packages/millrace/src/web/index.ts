@@ -5,6 +5,7 @@ import { TIMING } from './transport.ts'
 export { type ErrorCode, isMillraceError, MillraceError, type ValueIssue } from '../client/millrace-error.ts'
 export type { StandardSchemaV1 } from '../client/schema.ts'
 export type { Codec, EventHeaders, Json } from '../client/value-types.ts'
+export type { ListedStream, ListOptions } from './listing.ts'
 export type { EventOptions, RawMetadata } from './metadata.ts'
 export type { ConnectOptions, Store } from './store.ts'
 export type {

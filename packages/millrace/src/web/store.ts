@@ -3,6 +3,7 @@ import { invalidArgument, type MillraceError, storeClosed } from '../client/mill
 import { checkOptions } from '../client/options.ts'
 import type { FormOf, Json } from '../client/value-types.ts'
 import { Connection } from './connection.ts'
+import { type ListedStream, type ListOptions, listStreams } from './listing.ts'
 import { Outbox } from './outbox.ts'
 import { type Stream, streamOf, type StreamOptions } from './stream.ts'
 import { type Timing, type TokenSource, Transport } from './transport.ts'
@@ -30,6 +31,12 @@ export interface Store {
   stream<T = Json>(name: string, options: StreamOptions<T> & FormOf<NoInfer<T>>): Stream<T>
   /** Returns a handle for JSON values. Events that are written without a `key` keep a single order. */
   stream<T = Json>(name: string & FormOf<NoInfer<T>>): Stream<T>
+  /**
+   * Lists the streams whose names start with a prefix, sorted by name.
+   *
+   * @throws `unauthorized` unless the token can read that prefix, and `invalid-argument` for an invalid one.
+   */
+  streams(options: ListOptions): AsyncIterable<ListedStream>
   /** Waits up to 5 s for pending writes. Reads and the remaining writes then reject with `closed`. */
   close(): Promise<void>
 }
@@ -59,6 +66,7 @@ export function createStore(url: string | URL, options: ConnectOptions, timing: 
       if (!outboxes.has(stored)) outboxes.set(stored, new Outbox(transport, name))
       return streamOf(name, streamOptions, connection, outboxes.get(stored)!)
     },
+    streams: (listOptions) => listStreams(transport, listOptions),
     async close() {
       const stop = (): void => closing.abort(storeClosed())
       const timer = setTimeout(stop, CLOSE_MS_MAX)

@@ -1,0 +1,36 @@
+import { deepStrictEqual, rejects, throws } from 'node:assert/strict'
+import { test } from 'node:test'
+import { toArray } from '../base/concurrency/queues.ts'
+import { serveHttp } from '../testing/harness/http.ts'
+import { connect } from './index.ts'
+
+const namesOf = async (streams: AsyncIterable<{ name: string }>): Promise<string[]> =>
+  (await toArray(streams)).map(({ name }) => name)
+
+test('listing: a prefix selects streams, and a token lists only what it can read', async (t) => {
+  const { url, store } = await serveHttp(t, { users: { admin: 'prn::*,READ_UPDATE' } })
+  const own = ['chat/ada.1', 'chat/ada.10', 'chat/ada_2']
+  await Promise.all([...own, 'chat/adam', 'ada.3'].map((name) => store.stream(name).write(1)))
+  for (const options of [{ prefix: 'chat/ada_' }, { scope: 'chat', prefix: 'ada.' }])
+    deepStrictEqual(await namesOf(store.streams(options)), own)
+  deepStrictEqual(await namesOf(store.streams({ prefix: 'ada' })), ['default/ada.3'])
+  deepStrictEqual(await namesOf(store.streams({ prefix: 'chat/' })), [...own, 'chat/adam'])
+  for (const options of [{ prefix: 'chat/a*' }, { prefix: 'a/b/c' }, { scope: 'shop', prefix: 'chat/a' }])
+    throws(() => store.streams(options), { code: 'invalid-argument' })
+
+  const send = fetch
+  t.mock.method(globalThis, 'fetch', (address: string, request: RequestInit) =>
+    send(`${address}&limit=2`, request),
+  )
+  const list = async (prefix: string, terms: object): Promise<string[]> => {
+    const token = await store.token({ permission: 'read', ttlMs: 600_000, ...terms })
+    return namesOf(connect(url, { token }).streams({ prefix }))
+  }
+  const prefix = 'chat/ada.'
+  deepStrictEqual(await list(prefix, { prefix }), own)
+  deepStrictEqual(await list('chat/ada.1', { stream: 'chat/ada.1' }), ['chat/ada.1'])
+  for (const wider of ['chat/ada', 'chat/', 'ada.'])
+    await rejects(list(wider, { prefix }), { code: 'unauthorized' })
+  await rejects(list(prefix, { prefix, permission: 'write' }), { code: 'unauthorized' })
+  await rejects(list('chat/*', { prefix }), { code: 'invalid-argument' })
+})
