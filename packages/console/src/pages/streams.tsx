@@ -78,9 +78,15 @@ export function StreamsPage() {
         </>
       }
     >
+      {activity.data?.isPartial && (
+        <p className="muted">
+          There are too many streams to rank them all. To find one that is small and idle, search for the
+          start of its name.
+        </p>
+      )}
       <Card>
         <Loaded query={activity}>
-          {({ streams }) => (
+          {({ streams, isPartial }) => (
             <>
               <Table
                 label="Streams"
@@ -91,7 +97,9 @@ export function StreamsPage() {
                 onSort={fromStart(setSort)}
                 empty={
                   query.filter ? (
-                    <Empty title="No stream matches">No name contains “{query.filter}”.</Empty>
+                    <Empty title="No stream matches">
+                      No name {isPartial ? 'starts with' : 'contains'} “{query.filter}”.
+                    </Empty>
                   ) : (
                     <Empty title="No streams yet">A stream is created with its first event.</Empty>
                   )
@@ -101,6 +109,7 @@ export function StreamsPage() {
                 offset={query.offset}
                 limit={LIMIT}
                 total={streams.total}
+                isPartial={isPartial}
                 onChange={(to) => setOffset(String(to))}
               />
             </>

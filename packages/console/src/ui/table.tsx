@@ -72,6 +72,8 @@ export function Table<Row>({ label, columns, rows, rowKey, sort, onSort, empty }
 }
 
 interface PagerProps {
+  /** There are more rows than `total`. */
+  isPartial?: boolean | undefined
   offset: number
   limit: number
   total: number
@@ -79,12 +81,13 @@ interface PagerProps {
 }
 
 /** Shows nothing if there is only one page. */
-export function Pager({ offset, limit, total, onChange }: PagerProps) {
+export function Pager({ offset, limit, total, isPartial, onChange }: PagerProps) {
   if (offset === 0 && total <= limit) return null
   return (
     <footer>
       <span className="muted">
-        {count(Math.min(offset + 1, total))}–{count(Math.min(offset + limit, total))} of {count(total)}
+        {count(Math.min(offset + 1, total))}–{count(Math.min(offset + limit, total))}
+        {!isPartial && ` of ${count(total)}`}
       </span>
       <div className="row">
         <Button disabled={offset === 0} onClick={() => onChange(Math.max(0, offset - limit))}>

@@ -24,7 +24,7 @@ export interface MeasuredStream extends SearchedStream {
 }
 
 /** The search by time stops once the excess is below this fraction. */
-export const EXCESS_MAX = 1 / 200
+export const EXCESS_MAX: number = 1 / 200
 export const MS_MIN = 1000
 
 /**

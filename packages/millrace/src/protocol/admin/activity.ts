@@ -39,6 +39,11 @@ export interface Activity {
   readonly history: readonly Sample[]
   readonly streams: Page<StreamActivity>
   readonly groups: Page<GroupActivity>
+  /**
+   * Set if a node has more than 20,000 streams. `streams` then ranks only the largest and the active ones. `filter` finds any
+   * stream by the start of its name. Its results are sorted by name, and their `total` ends after the first row of the next page.
+   */
+  readonly isPartial?: boolean | undefined
 }
 
 export interface Page<T> {

@@ -46,6 +46,8 @@ export class Listing {
   }
   /** The CPU time that it has taken so far, on all nodes. */
   costMs = 0
+  /** Whether it has only the largest streams, those with traffic and those of groups. Their sizes are then only good for sorting. */
+  isPartial = false
   readonly #clock: Clock
   readonly #streams = new Map<string, StreamRow>()
   readonly #groups = new Map<string, GroupRow>()
@@ -59,6 +61,7 @@ export class Listing {
   static async of(clock: Clock, shares: readonly Lists[], before: Listing | undefined): Promise<Listing> {
     const listing = new Listing(clock)
     listing.#zeros = extended(before && before.#zeros, 0)
+    listing.isPartial = shares.some(({ omitted }) => omitted !== undefined)
     for (const share of shares) await listing.#addSizes(share)
     for (const share of shares) await listing.#addRates(share)
     await listing.#visit(listing.#streams.values(), (row) => {
@@ -68,6 +71,7 @@ export class Listing {
       if (next.some((value) => value > 0)) row.recent = next
     })
     for (const group of shares.flatMap(({ groups }) => groups)) {
+      if (listing.isPartial) for (const name of group.streams) listing.#add(name)
       const key = `${group.type} ${group.name}`
       listing.#groups.set(key, {
         ...group,
@@ -75,7 +79,10 @@ export class Listing {
       })
     }
     listing.#mirrorProblems = shares.flatMap((share) => share.mirrorProblems ?? []).toSorted(bySeverity)
-    Object.assign(listing.counts, { streams: listing.#streams.size, groups: listing.#groups.size })
+    const streams = listing.isPartial
+      ? shares.reduce((sum, { streamCount = 0 }) => sum + streamCount, 0)
+      : listing.#streams.size
+    Object.assign(listing.counts, { streams, groups: listing.#groups.size })
     return listing
   }
 
@@ -146,6 +153,11 @@ export class Listing {
     }
   }
 
+  /** All zero for a stream that the listing lacks. */
+  rowOf(name: string): StreamActivity {
+    return this.#streams.get(name) ?? emptyRow(name, this.#zeros)
+  }
+
   #peakRate({ streams }: GroupRow): number {
     return streams.reduce((sum, name) => sum + Math.max(0, ...(this.#streams.get(name)?.recent ?? [])), 0)
   }
@@ -171,11 +183,18 @@ export class Listing {
     return view as Promise<readonly T[]>
   }
 
-  #addSizes({ sizes, costMs }: Lists): Promise<void> {
+  #add(name: string): StreamRow {
+    let row = this.#streams.get(name)
+    if (row === undefined) this.#streams.set(name, (row = emptyRow(name, this.#zeros)))
+    return row
+  }
+
+  #addSizes({ sizes, omitted, costMs }: Lists): Promise<void> {
+    this.counts.segments += omitted?.segments ?? 0
+    this.counts.storedBytes += omitted?.bytes ?? 0
     this.costMs += costMs
     return this.#visit(sizes, ([name, bytes, localBytes, archivedBytes, events, segments]) => {
-      let row = this.#streams.get(name)
-      if (row === undefined) this.#streams.set(name, (row = emptyRow(name, this.#zeros)))
+      const row = this.#add(name)
       row.bytes += bytes
       row.localBytes += localBytes
       row.archivedBytes += archivedBytes
@@ -188,7 +207,7 @@ export class Listing {
 
   #addRates({ rates }: Lists): Promise<void> {
     return this.#visit(rates, ({ name, writtenEvents, writtenBytes, readEvents, readBytes }) => {
-      const row = this.#streams.get(name)
+      const row = this.isPartial ? this.#add(name) : this.#streams.get(name)
       // The stream has been deleted since.
       if (row === undefined) return
       row.writtenEvents = rounded(row.writtenEvents + writtenEvents)

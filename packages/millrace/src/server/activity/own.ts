@@ -54,6 +54,10 @@ export interface Lists {
     events: number,
     segments: number,
   ])[]
+  /** Each stream counts on one node. */
+  readonly streamCount?: number
+  /** The sum of the streams that `sizes` lacks, because there are too many. */
+  readonly omitted?: { readonly bytes: number; readonly segments: number } | undefined
   /** By segment, and only those with traffic. */
   readonly rates: readonly (Throughput & Pick<StreamActivity, 'name'>)[]
   readonly groups: readonly OwnGroup[]
@@ -199,7 +203,17 @@ export class OwnActivity {
       },
     ).concat(kafkaGroups)
     const mirrorProblems = this.#server.mirrors().flatMap((mirror) => problemOfMirror(mirror) ?? [])
-    return { sizes, rates, groups, mirrorProblems, costMs: costMs + groups.length * GROUP_MS }
+    const { streamCount } = scanned
+    const omitted = scanned.omitted && { bytes: scanned.omitted.bytes, segments: scanned.omitted.segments }
+    return {
+      sizes,
+      streamCount,
+      omitted,
+      rates,
+      groups,
+      mirrorProblems,
+      costMs: costMs + groups.length * GROUP_MS,
+    }
   }
 
   /** A server that has not loaded its broker has no consumers. */

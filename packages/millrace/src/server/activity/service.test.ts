@@ -6,9 +6,11 @@ import type { Activity, ActivityQuery } from '../../protocol/admin/activity.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { STREAMS_SCANNED_MAX } from '../monitoring/survey.ts'
 import { type Server, startServer } from '../server.ts'
 import { Listing } from './listing.ts'
 import { problemOfCluster, problemsOfServer } from './problems.ts'
+import { ActivityService } from './service.ts'
 
 interface Setup {
   readonly world: World
@@ -152,5 +154,50 @@ test(
       problems.map(({ summary }) => summary),
       ['The group shop/stopped has no reader, and is 76 events behind.'],
     )
+  }),
+)
+
+test(
+  'activity: with very many streams, scans are rare, and the start of a name finds any stream',
+  withSetup(async ({ world, server, store, ask }) => {
+    for (let nth = 0; nth < STREAMS_SCANNED_MAX; nth++)
+      server.store.containers[0]!.submit({
+        kind: 'create',
+        name: `many/s${nth}/0.#epoch.0`,
+        type: 'stream',
+        attributes: [],
+      })
+    await store.stream('logs/large').write('x'.repeat(1000))
+    const first = await ask({ sort: 'bytes', limit: 1 })
+    deepStrictEqual([first.isPartial, namesOf(first.streams)], [true, ['logs/large']])
+    deepStrictEqual([first.totals?.streams, first.totals?.segments], [20_001, 20_001])
+    ok(first.streams.total < 5000)
+
+    for (const name of ['chat/ada_1', 'chat/ada_2', 'chat/bob']) await store.stream(name).write('hello')
+    await store.alias('chat/mine').point('bob')
+    await world.sleep(2000)
+    const busy = await ask({ limit: 3 })
+    deepStrictEqual(
+      [busy.totals?.streams, namesOf(busy.streams)],
+      [20_001, ['chat/ada_1', 'chat/ada_2', 'chat/bob']],
+    )
+    await world.sleep(2000)
+    for (const filter of ['ada', 'chat/ada_'])
+      deepStrictEqual(namesOf((await ask({ filter })).streams), ['chat/ada_1', 'chat/ada_2'])
+    const second = (await ask({ filter: 'ch', offset: 1, limit: 1 })).streams
+    deepStrictEqual([second.total, namesOf(second)], [3, ['chat/ada_2']])
+    strictEqual((await ask({ stream: 'chat/bob' })).streams.items[0]?.events, 1)
+    for (const stream of ['chat/none', 'chat/mine'])
+      deepStrictEqual((await ask({ stream })).streams, { total: 0, items: [] })
+    const identity = {
+      name: 'bob',
+      permissionOn: (resource: string) => (resource.endsWith(':bob') ? ('read' as const) : undefined),
+    }
+    const service = new ActivityService(server, { keepsHistory: false })
+    const seen = await service.query({ filter: 'chat/' }, { identity, usersDigest: '' })
+    await service.close()
+    deepStrictEqual([seen.streams.total, namesOf(seen.streams)], [1, ['chat/bob']])
+    await world.sleep(20_000)
+    strictEqual((await ask()).totals?.streams, 20_004)
   }),
 )

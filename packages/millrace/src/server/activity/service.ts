@@ -13,6 +13,7 @@ import type {
 import { distinctTasks } from '../../protocol/admin/failing-tasks.ts'
 import type { Server } from '../running.ts'
 import { Listing, type Viewer } from './listing.ts'
+import { Lookup } from './lookup.ts'
 import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'
 import { bySeverity, problemOfCluster, problemOfTask } from './problems.ts'
 import { storedName } from '../../protocol/names.ts'
@@ -27,6 +28,7 @@ const COSTS_KEPT = 3
 /** A node needs up to a second for the lag of its groups. */
 const PEER_MS_MAX = { vitals: 1000, tasks: 1000, lists: 3000 }
 const SPELLING_MS_MAX = 500
+const LOOKUP_MS_MAX = 5000
 const TASK_PROBLEMS_MAX = 10
 
 /** Computes a value at most once per interval, and never twice at the same time. */
@@ -53,6 +55,7 @@ class Periodic<T> {
 export class ActivityService {
   readonly own: OwnActivity
   readonly #server: Server
+  readonly #lookup: Lookup
   readonly #vitals = new Periodic<Vitals>(() => this.#gatherVitals())
   readonly #lists = new Periodic<{ timeMs: number; listing: Listing }>((before) =>
     this.#gatherLists(before?.listing),
@@ -66,6 +69,7 @@ export class ActivityService {
   /** With `keepsHistory`, the totals are sampled from now on. Otherwise only while there are requests. */
   constructor(server: Server, { keepsHistory }: { readonly keepsHistory: boolean }) {
     this.#server = server
+    this.#lookup = new Lookup(server)
     this.own = new OwnActivity(server, keepsHistory)
   }
 
@@ -88,7 +92,13 @@ export class ActivityService {
         ({ subject }, nth) => nth < TASK_PROBLEMS_MAX || (subject !== undefined && subject === query.stream),
       )
       .map((task) => problemOfTask(task, nowMs))
-    const items = (await this.#spelled(lists.streams.items)).filter(({ name }) => seesSpelling(viewer, name))
+    const listed = lists.streams
+    const streams = listing.isPartial
+      ? await this.#promptly(LOOKUP_MS_MAX, listed, (signal) =>
+          this.#lookup.page({ listing, listed }, query, { viewer, signal }),
+        )
+      : listed
+    const items = (await this.#spelled(streams.items)).filter(({ name }) => seesSpelling(viewer, name))
     const latest = vitals?.history.at(-1)
     return {
       timeMs,
@@ -97,18 +107,24 @@ export class ActivityService {
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
-      streams: { ...lists.streams, items },
+      streams: { ...streams, items },
+      ...(listing.isPartial && { isPartial: true }),
     }
   }
 
   /** The figures matter most during an outage, so they do not wait long for the controller. */
+  #promptly<T>(ms: number, fallback: T, ask: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const deadline = { ms, error: () => new Error('The controller did not respond') }
+    return withDeadline(this.#server.host.clock, deadline, (signal) => orAborted(ask(signal), signal)).catch(
+      () => fallback,
+    )
+  }
+
   async #spelled(rows: readonly StreamActivity[]): Promise<readonly StreamActivity[]> {
-    const { host, controller } = this.#server
     const stored = rows.map(({ name }) => name)
-    const deadline = { ms: SPELLING_MS_MAX, error: () => new Error('The controller did not respond') }
-    const names = await withDeadline(host.clock, deadline, (signal) =>
-      orAborted(spelledNames(controller, stored, { signal }), signal),
-    ).catch(() => stored)
+    const names = await this.#promptly<readonly string[]>(SPELLING_MS_MAX, stored, (signal) =>
+      spelledNames(this.#server.controller, stored, { signal }),
+    )
     return rows.map((row, nth) => ({ ...row, name: names[nth]! }))
   }
 
@@ -125,8 +141,8 @@ export class ActivityService {
     })
   }
 
-  close(): Promise<void> {
-    return this.own.close()
+  async close(): Promise<void> {
+    await Promise.all([this.own.close(), this.#lookup.close()])
   }
 
   /** A node that does not answer is left out. The status of the cluster reports it. */

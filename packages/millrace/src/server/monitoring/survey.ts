@@ -1,6 +1,7 @@
 /**
  * Computes per-stream sizes and finds reader groups by scanning all segments. The scan runs on each scrape, so nothing
- * is maintained on the write path. It yields to the event loop between time slices.
+ * is maintained on the write path. It yields to the event loop between time slices. With very many streams, its result
+ * has only the largest, and is used for a time that grows with their number.
  */
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { isScopeTable } from '../../controller/scopes.ts'
@@ -15,6 +16,12 @@ import { STREAMS_MAX } from '../../segment-store/load/traffic.ts'
 
 /** Computing the lag of a group takes several calls, so more than these would have values that are minutes old. */
 const GROUPS_MAX = 4096
+
+/** With more streams on a node, a scan keeps only `LARGEST_KEPT`. */
+export const STREAMS_SCANNED_MAX = 20_000
+const LARGEST_KEPT = 2 * STREAMS_MAX
+/** A scan takes about 2 µs for each stream, so this keeps it below 1% of a core. */
+const REUSE_MS_PER_STREAM = 0.3
 
 /** Long enough for a monitoring system to see the count of scales rise. */
 const SCALED_MS = 3_600_000
@@ -51,15 +58,50 @@ export interface Survey {
   readonly groups: readonly GroupName[]
 }
 
-interface Scan extends Pick<Survey, 'groups' | 'groupCount'> {
-  /** Of all streams with a segment on this node, by name. */
-  readonly sizes: Map<string, StreamSize>
-  readonly recordCount: number
+interface Scan extends Pick<Survey, 'groups' | 'groupCount' | 'streamCount'> {
+  /** Of the streams with a segment on this node, by name. */
+  readonly sizes: ReadonlyMap<string, Readonly<StreamSize>>
+  /** The sum of the streams that `sizes` lacks, if any. */
+  readonly omitted: Readonly<StreamSize> | undefined
   /** The time for which the scan has used the event loop. */
   readonly busyMs: number
 }
 
+interface Scans {
+  running?: Promise<Scan> | undefined
+  reusable?: { readonly scan: Scan; readonly atMs: number; readonly forMs: number } | undefined
+}
+
+/** The metrics and the console share the scans of a store. */
+const scansOf = new WeakMap<SegmentStore, Scans>()
+
 export async function scan(store: SegmentStore): Promise<Scan> {
+  const { clock } = store.host
+  const scans = scansOf.get(store) ?? {}
+  scansOf.set(store, scans)
+  const renew = async (): Promise<Scan> => {
+    const whole = await scanAll(store)
+    if (whole.sizes.size <= STREAMS_SCANNED_MAX) {
+      scans.reusable = undefined
+      return whole
+    }
+    const { streams: sizes, others: omitted } = await largestOf(store, whole.sizes, LARGEST_KEPT)
+    const scan = { ...whole, sizes, omitted, busyMs: 0 }
+    scans.reusable = { scan, atMs: clock.monotonicMs(), forMs: whole.sizes.size * REUSE_MS_PER_STREAM }
+    return scan
+  }
+  const { reusable } = scans
+  const periods = reusable === undefined ? Infinity : (clock.monotonicMs() - reusable.atMs) / reusable.forMs
+  if (periods < 1) return reusable!.scan
+  scans.running ??= renew().finally(() => (scans.running = undefined))
+  if (periods >= 2) return scans.running
+  // A scan of a million streams takes longer than a scrape may, so a regular caller does not wait for it.
+  // If it keeps failing, a later caller waits for it and gets the error.
+  scans.running.catch(() => undefined)
+  return reusable!.scan
+}
+
+async function scanAll(store: SegmentStore): Promise<Scan> {
   const sizes = new Map<string, StreamSize>()
   const groups = new Highest<GroupName>(GROUPS_MAX)
   const scopeTables: Table[] = []
@@ -83,31 +125,35 @@ export async function scan(store: SegmentStore): Promise<Scan> {
     busyMs += await visitInSlices(store.host.clock, segments, visit)
   for (const table of scopeTables)
     busyMs += await visitInSlices(store.host.clock, streamKeysIn(table), () => recordCount++)
-  return { sizes, groups: groups.take(), groupCount, recordCount, busyMs }
+  const streamCount = store.isNode ? recordCount : sizes.size
+  return { sizes, omitted: undefined, groups: groups.take(), groupCount, streamCount, busyMs }
 }
 
 export async function surveyOf(store: SegmentStore): Promise<Survey> {
-  const { clock } = store.host
-  const { sizes, groups, groupCount, recordCount } = await scan(store)
-  const others = nothing()
+  const { sizes, omitted, groups, groupCount, streamCount } = await scan(store)
+  const all = [...sizes]
   // The controller counts the scales, also of streams that have no segment on its node.
   if (store.isNode)
-    for (const stream of store.loads.traffic.scaledSince(clock.monotonicMs() - SCALED_MS))
-      if (!sizes.has(stream)) sizes.set(stream, nothing())
-  const largest = new Highest<readonly [string, StreamSize]>(STREAMS_MAX, ([, size]) => add(others, size))
-  await visitInSlices(clock, sizes, (entry) => {
+    for (const stream of store.loads.traffic.scaledSince(store.host.clock.monotonicMs() - SCALED_MS))
+      if (!sizes.has(stream)) all.push([stream, nothing()])
+  const { streams, others } = await largestOf(store, all, STREAMS_MAX)
+  if (omitted !== undefined) add(others, omitted)
+  return { streamCount, hasOthers: all.length > STREAMS_MAX, streams, others, groupCount, groups }
+}
+
+async function largestOf(
+  store: SegmentStore,
+  sizes: Iterable<readonly [string, StreamSize]>,
+  count: number,
+): Promise<Pick<Survey, 'streams' | 'others'>> {
+  const others = nothing()
+  const largest = new Highest<readonly [string, StreamSize]>(count, ([, size]) => add(others, size))
+  await visitInSlices(store.host.clock, sizes, (entry) => {
     // A stream keeps its own time series until another is twice as large. Flapping would leave gaps in both.
     const isKnown = store.loads.traffic.of(entry[0]) !== undefined
     largest.add(entry, (entry[1].bytes + 1) * (isKnown ? 2 : 1))
   })
-  return {
-    streamCount: store.isNode ? recordCount : sizes.size,
-    hasOthers: sizes.size > STREAMS_MAX,
-    streams: new Map(largest.take()),
-    others,
-    groupCount,
-    groups,
-  }
+  return { streams: new Map(largest.take()), others }
 }
 
 const KEYS_AT_ONCE = 256

@@ -49,6 +49,11 @@ const ACTIVITY = object(
     problems: arrayOf(object(PROBLEM, ['node', 'task', 'group'])),
     totals: object({ ...SAMPLE, ...numbers('streams', 'groups', 'segments', 'storedBytes', 'nodes') }),
     history: { ...arrayOf(object(SAMPLE)), description: 'One sample per 2 seconds, for up to 5 minutes' },
+    isPartial: {
+      type: 'boolean',
+      description:
+        'There are too many streams to rank. `streams` has the largest and the active ones, or those whose names start with `filter`',
+    },
     streams: pageOf(
       object({
         name: TEXT,
@@ -75,7 +80,7 @@ const ACTIVITY = object(
       ),
     ),
   },
-  ['totals'],
+  ['totals', 'isPartial'],
 )
 
 export function activityRoutes(app: Router, { monitoring }: RouteContext): void {
