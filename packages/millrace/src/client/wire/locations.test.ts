@@ -51,3 +51,21 @@ test('locations: evicts a deleted segment, but keeps the parent of a finished tr
   await locations.find(SEGMENT)
   deepStrictEqual(asked, 2)
 })
+
+test('locations: guesses only while all answers agree, and asks again after a wrong guess', async () => {
+  const askedOf = async (portOf: (nth: number) => number, wrongAt?: number): Promise<number> => {
+    let asked = 0
+    const locations = new Locations(async () => ({ ...HOME, port: portOf(asked++) }))
+    for (let nth = 0; nth < 100; nth++) {
+      const segment = `shop/chat-${nth}/0.#epoch.0`
+      locations.guess(segment, () => true)
+      await locations.find(segment)
+      if (nth === wrongAt) locations.forget(segment)
+    }
+    return asked
+  }
+  deepStrictEqual(
+    [await askedOf(() => 1), await askedOf(() => 1, 50), await askedOf((nth) => nth % 2)],
+    [32, 64, 100],
+  )
+})

@@ -9,6 +9,8 @@ import { parentSegmentName } from '../../protocol/names.ts'
 import type { Wait } from './segment-calls.ts'
 
 const ENTRIES_MAX = 10_000
+/** This many equal answers in a row suggest that there is only one store. */
+const SAME_ANSWERS_MIN = 32
 /** How often the controller is asked whether the segments of a silent store have moved. */
 const SILENT_POLL_MS = 1000
 
@@ -40,6 +42,9 @@ export class Locations {
     { readonly callbacks: Set<() => void>; readonly over: AbortController }
   >()
 
+  /** The controller's last answer, and how often in a row it gave it. Any sign of a stale address resets it. */
+  #latest: { readonly location: Location; readonly times: number } | undefined
+
   /** With an address, one store has all segments, and there is nothing to remember. */
   constructor(locate: Locate | Address) {
     this.#locate = locate
@@ -68,11 +73,25 @@ export class Locations {
     }
   }
 
+  /**
+   * Takes a new segment to be where all recent ones were, which spares the first write to a stream a call to the controller.
+   * A wrong guess is like a stale entry: the store answers `wrong-host`.
+   */
+  guess(segment: string, isConnected: (location: Location) => boolean): void {
+    const latest = this.#latest
+    if (latest === undefined || latest.times < SAME_ANSWERS_MIN || !isConnected(latest.location)) return
+    const name = locatedBy(segment)
+    if (this.#known.peek(name) === undefined) this.#known.set(name, latest.location)
+  }
+
   async #ask(locate: Locate, name: string, { signal }: Wait): Promise<Location> {
     const question = { answer: locate(name, { signal }), signal }
     this.#asking.set(name, question)
     try {
       const address = await question.answer
+      const latest = this.#latest
+      const isSame = latest !== undefined && showAddress(latest.location) === showAddress(address)
+      this.#latest = { location: address, times: isSame ? latest.times + 1 : 1 }
       this.#known.set(name, address)
       this.#addresses.set(showAddress(address), true)
       return address
@@ -88,6 +107,7 @@ export class Locations {
 
   /** Makes the next `find` ask again. */
   forget(segment: string): void {
+    this.#latest = undefined
     this.#known.delete(locatedBy(segment))
   }
 
@@ -95,6 +115,7 @@ export class Locations {
   forgetStore({ host, port }: Address): void {
     const address = showAddress({ host, port })
     if (this.#addresses.peek(address) === undefined) return
+    this.#latest = undefined
     this.#addresses.delete(address)
     for (const name of this.#known.keys()) {
       const known = this.#known.peek(name)!

@@ -64,6 +64,8 @@ const LATENCY_MS_MAX = 30_000
 const PENDING_BYTES_MAX = 32 * 1024 * 1024
 /** The connection is congested while more bulk data than this is unsent. */
 const BULK_BYTES_MAX = 1024 * 1024
+/** The store keeps this many ended writers, so that one that returns soon continues its metrics. */
+const ENDED_WRITERS_MAX = 1024
 
 type WithoutId<M> = M extends { readonly requestId: string } ? Omit<M, 'requestId'> : never
 
@@ -182,6 +184,8 @@ export class StoreConnection {
   readonly #listeners = new Map<number | undefined, Listener>()
   readonly #smallAppends = new SmallAppends((frames, release) => this.#connection.write(frames, release))
   #receivedMs = 0
+  /** Oldest first. */
+  readonly #endedWriters = new Set<string>()
   readonly #pendingBytes: ByteBudget = new ByteBudget({ bytesMax: PENDING_BYTES_MAX })
   readonly #onClosed = new Set<(reason: NetworkError) => void>()
   #bulkBytes = 0
@@ -309,6 +313,7 @@ export class StoreConnection {
    * the connection is closed, after telling the listener.
    */
   open(request: Request, listener: Listener): string | undefined {
+    if (request.kind === 'setup-append') this.#endedWriters.delete(request.writerId)
     const requestId = this.#nextId()
     const frame = this.#encode(request, requestId)
     return this.#send(requestId, frame, listener) ? requestId : undefined
@@ -317,6 +322,16 @@ export class StoreConnection {
   /** Sends buffered requests now, so that the store can work while this process is busy. It costs a system call. */
   flush(): void {
     this.#connection.flush?.()
+  }
+
+  /** Lets the store free the writer's session, which it would keep until the connection closes. Pravega's server cannot. */
+  endWriter(ended: string): void {
+    if (this.closed || this.#peerStoreId === undefined) return
+    if (this.#endedWriters.add(ended).size <= ENDED_WRITERS_MAX) return
+    for (const writerId of [...this.#endedWriters].slice(0, ENDED_WRITERS_MAX / 2)) {
+      this.#endedWriters.delete(writerId)
+      this.sendPiece(encodeMessage({ kind: 'end-append', writerId }))
+    }
   }
 
   unlisten(requestId: string): void {

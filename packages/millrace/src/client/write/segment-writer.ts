@@ -170,6 +170,10 @@ export class SegmentWriter {
     const { pool } = this.#parts
     const connectionKey = pool.connectionKeyOf(this.segment)
     try {
+      this.#parts.locations.guess(
+        this.segment,
+        (location) => pool.openTo(location, connectionKey) !== undefined,
+      )
       const connection = await connectTo(this.#parts, this.segment)
       // `close` ends the session that it finds, so none may begin after it.
       if (this.#ended) return 'ended'
@@ -262,6 +266,7 @@ class Session implements Listener {
     if (this.#state === 'ended') return
     this.#state = 'ended'
     if (this.#requestId !== undefined) this.#parts.connection.unlisten(this.#requestId)
+    this.#parts.connection.endWriter(this.#parts.writerId)
     this.#keepAlive(false)
     this.#addInFlight(-this.#bytesInFlight)
     this.#parts.onEnd(end)

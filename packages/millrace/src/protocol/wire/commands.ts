@@ -768,6 +768,9 @@ export const COMMANDS = {
       ['requestId', 'id64'],
     ],
   },
+
+  // Millrace's own: the connection no longer needs this writer. It has no reply.
+  'end-append': { id: 126, fields: [['writerId', 'uuid']] },
 } as const
 
 export type CommandKind = keyof typeof COMMANDS

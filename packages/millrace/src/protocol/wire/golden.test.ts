@@ -60,6 +60,7 @@ test('wire codec: the vectors cover all commands except ours, and those that occ
       'segment-copied',
       'read-records',
       'records-read',
+      'end-append',
     ],
   )
 })

@@ -215,6 +215,12 @@ export class Appends {
     else this.#connection.answer(container, reply)
   }
 
+  /** Frees the writer's session. The segment still remembers its last event. */
+  end(writerId: string): void {
+    const session = this.#sessions.get(writerId)
+    if (session !== undefined) this.#forget(session)
+  }
+
   async #createAndSetUp(message: Message<'setup-append'>): Promise<void> {
     const { requestId, segment, writerId } = message
     this.#creating.add(writerId)

@@ -495,6 +495,8 @@ export class ServerConnection implements ClientConnection {
         return this.reply(message)
       case 'setup-append':
         return this.#appends.setUp(message)
+      case 'end-append':
+        return this.#appends.end(message.writerId)
       case 'read-segment':
       case 'read-records':
         return this.#reads.read(message)
