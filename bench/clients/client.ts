@@ -77,8 +77,8 @@ export function streamOf(
 
 /** Tells the load when the measurement begins and ends, and reports both. */
 export class Phases {
-  warmupEndMs = Number.POSITIVE_INFINITY
-  endMs = Number.POSITIVE_INFINITY
+  warmupEndMs: number = Number.POSITIVE_INFINITY
+  endMs: number = Number.POSITIVE_INFINITY
   readonly #spec: RunSpec
   readonly #profile: string | undefined
   #session: Session | undefined

@@ -46,11 +46,11 @@ export async function runTicks(
     const counts = phases.measuring(dueMs)
     if (counts) beganMs ||= dueMs
     if (inFlight.size < TICKS_IN_FLIGHT_MAX) {
-      const done = tick(dueMs).then(() => {
-        inFlight.delete(done)
+      const acknowledged = tick(dueMs).then(() => {
+        inFlight.delete(acknowledged)
         if (counts) recordMs(ack, performance.now() - dueMs)
       })
-      inFlight.add(done)
+      inFlight.add(acknowledged)
     }
     const nowMs = performance.now()
     nextMs = Math.max(dueMs + TICK_MS, nowMs)

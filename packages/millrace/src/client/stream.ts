@@ -33,7 +33,7 @@ import {
 } from './read/reader.ts'
 import type { ScaleTo } from './scaling/plan.ts'
 import { scaleStream } from './scaling/scaling.ts'
-import type { StandardSchemaV1 } from './schema.ts'
+import type { StreamOptions } from './stream-options.ts'
 import { unlessMissing, type Wait } from './wire/segment-calls.ts'
 import type { ConnectionParts, OnHeld } from './wire/segment-connection.ts'
 import { Meter } from './stats.ts'
@@ -59,7 +59,7 @@ import {
   type TransactionParts,
 } from './transaction/transaction.ts'
 import { transactionCalls, type TransactionStatus } from './transaction/calls.ts'
-import { type Codec, type Json, streamForm } from './values.ts'
+import { type Json, streamForm } from './values.ts'
 import { withRegistry } from './registry/codec.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
 import { eventTimeOf, type TimeOwner, WriterTime } from './time/writer-time.ts'
@@ -71,49 +71,7 @@ import { keptOptions } from './write/held-writes.ts'
 import { WantedKey } from './find/key.ts'
 import { startOfLast } from './find/last.ts'
 
-/** Options of `store.stream()`. */
-export interface StreamOptions<T> {
-  /**
-   * Extracts the routing key from a value. Events with the same key are read in the order in which they were written.
-   * Without a function, each write can pass a `key`. Events that have none keep a single order in one segment, or are
-   * spread over all segments if this option is `null`.
-   */
-  readonly key?: ((value: T) => string) | null | undefined
-  /**
-   * A synchronous Standard Schema (Zod, Valibot, ArkType) that validates values on write and on read. The schema's
-   * output is what gets stored and returned, so the schema must accept its own output unchanged.
-   *
-   * @see https://standardschema.dev
-   */
-  readonly schema?: StandardSchemaV1<unknown, T> | undefined
-  /**
-   * Registers `schema` as a version of the stream's schema before this handle's first write. Writes reject with
-   * `schema-incompatible` if the registry refuses it. The schema must implement Standard JSON Schema, as Zod does. Events
-   * stay plain JSON, unless `codec` is a `registryCodec()`.
-   *
-   * @see https://standardschema.dev/json-schema
-   */
-  readonly register?: boolean | undefined
-  /** Encodes events in a format other than JSON. */
-  readonly codec?: Codec<T> | undefined
-  /**
-   * Extracts the event time from a value, for watermarks. Writers then tell the server the latest time that they have
-   * written, and `reader.timeWindow()` shows up to which time a reader has seen everything. An event with an earlier time
-   * than its writer's latest is stored too, but may be read after the watermark has passed it.
-   */
-  readonly time?: ((value: T) => Date) | undefined
-  /**
-   * What to do if the stream does not exist.
-   * - Omitted: the first write or transaction creates it with the default policy. Reads fail with `stream-not-found`,
-   *   which catches misspelled names. If the first writes have headers, a time or a tombstone, it gets `metadata: true`.
-   *   A handle or writer does not create a topic again that it has written to. Once it has stored keys, it rejects with
-   *   `conflict` if a plain stream takes the name.
-   * - A policy, even `{}`: writing, reading, scaling or updating creates it with that policy. An existing stream is
-   *   left as it is. Writes reject with `conflict` if its kind contradicts `metadata`, `partitions` or `compact`.
-   * - `false`: it is never created implicitly.
-   */
-  readonly create?: false | StreamPolicy | undefined
-}
+export type { StreamOptions }
 
 /**
  * A durable, append-only sequence of events, ordered per key.
