@@ -245,15 +245,15 @@ async function writeZeros(
   let unsynced = 0
   for (let at = range.start; at < range.end; ) {
     range.signal?.throwIfAborted()
-    if (unsynced >= STEP_BYTES.large) {
+    const stepBytes = range.hasTime?.(at / range.end) === true ? STEP_BYTES.small : STEP_BYTES.large
+    if (unsynced >= stepBytes) {
       await file.sync()
       unsynced = 0
     }
-    const isSmall = unsynced === 0 && range.hasTime?.(at / range.end) === true
-    const zeros = ZEROS.subarray(0, Math.min(isSmall ? STEP_BYTES.small : ZEROS.length, range.end - at))
-    await (isSmall ? file.writeDurable([zeros], at) : file.write([zeros], at))
-    at += zeros.length
-    if (!isSmall) unsynced += zeros.length
+    const length = Math.min(ZEROS.length, stepBytes, range.end - at)
+    await file.write([ZEROS.subarray(0, length)], at)
+    at += length
+    unsynced += length
   }
 }
 
