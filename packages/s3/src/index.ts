@@ -1,6 +1,6 @@
 /** The `ObjectStore` of `millrace` on the AWS SDK. Its src/base/object-store.ts has the contract. */
 import { Readable } from 'node:stream'
-import { setTimeout } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import { crc32 } from 'node:zlib'
 import {
   DeleteObjectCommand,
@@ -61,6 +61,9 @@ export interface S3Options {
 /** Lets the pool notice its other dropped connections. */
 const RESET_PAUSE_MS = 20
 
+/** An upload yields to the event loop between two pieces once it has checksummed or sent this much. */
+const STEP_BYTES = 1024 * 1024
+
 const PUT_PERMISSION =
   "s3:PutObject. If the bucket's policy demands encryption, check --s3-encryption and --s3-kms-key"
 
@@ -118,9 +121,9 @@ export async function openS3(options: S3Options): Promise<S3Store> {
           ServerSideEncryption: options.encryption,
           SSEKMSKeyId: options.kmsKey,
           // One buffer would be a copy, and the SDK would block the event loop to compute its SHA-256.
-          Body: Readable.from(filled),
+          Body: Readable.from(inSteps(filled)),
           ContentLength: filled.reduce((sum, piece) => sum + piece.length, 0),
-          ChecksumCRC32: hasChecksum ? checksumOf(filled) : undefined,
+          ChecksumCRC32: hasChecksum ? await checksumOf(filled) : undefined,
         })
         try {
           await client.send(isRepeat ? expectingContinue(put) : put, sending)
@@ -240,8 +243,22 @@ function expectingContinue(put: PutObjectCommand): PutObjectCommand {
   return put
 }
 
-function checksumOf(pieces: readonly Buffer[]): string {
+async function* inSteps(pieces: readonly Buffer[]): AsyncGenerator<Buffer> {
+  let bytes = 0
+  for (const piece of pieces) {
+    if (bytes >= STEP_BYTES) {
+      await setImmediate()
+      bytes = 0
+    }
+    bytes += piece.length
+    yield piece
+  }
+}
+
+async function checksumOf(pieces: readonly Buffer[]): Promise<string> {
+  let sum = 0
+  for await (const piece of inSteps(pieces)) sum = crc32(piece, sum)
   const bytes = Buffer.alloc(4)
-  bytes.writeUInt32BE(pieces.reduce((sum, piece) => crc32(piece, sum), 0))
+  bytes.writeUInt32BE(sum)
   return bytes.toString('base64')
 }

@@ -6,7 +6,10 @@ export interface ZstdBatch {
   readonly blocks: readonly { readonly input: Buffer; readonly outputBytesMax: number }[]
 }
 
-/** A block's result is undefined if it would exceed its limit, or if the input is not a valid frame. */
+/**
+ * A block's result is undefined if it would exceed its limit, or if the input is not a valid frame. A compressed result may
+ * overwrite its input, so its limit must not exceed the input's length.
+ */
 export type Zstd = (batch: ZstdBatch) => Promise<(Buffer | undefined)[]>
 
 export const ZSTD_OPTIONS: Readonly<Record<ZstdBatch['action'], ZstdOptions>> = {

@@ -50,7 +50,7 @@ export function describePolicy({
     ? `${format.count(eventsPerSecond)} events/s`
     : format.byteRate(bytesPerSecond)
   const most = either(retention?.ageMsMax, retention?.bytesMax)
-  const { archiveAfterMs = TIMES.hours, keepLocalMs } = tiering
+  const { archiveAfterMs = 24 * TIMES.hours, keepLocalMs } = tiering
   const local = keepLocalMs === undefined ? 'while there is space' : `for ${format.duration(keepLocalMs)}`
   return {
     scaling: segments

@@ -9,7 +9,7 @@ test('zstd: the worker thread answers concurrent batches, and a bad block fails 
   const text = Buffer.alloc(65_536, 'order ')
   const compress: ZstdBatch = {
     action: 'compress',
-    blocks: [text, randomBytes(65_536), Buffer.alloc(1)].map((input) => ({
+    blocks: [Buffer.from(text), randomBytes(65_536), Buffer.alloc(1)].map((input) => ({
       input,
       outputBytesMax: input.length - 1,
     })),

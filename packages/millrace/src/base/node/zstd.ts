@@ -23,6 +23,8 @@ parentPort.on('message', ({ action, options, memory, slots }) => {
   parentPort.postMessage({ memory, lengths }, [memory])
 })`
 
+const SPARES_MAX = 4
+
 interface Reply {
   readonly memory: ArrayBuffer
   readonly lengths: readonly (number | undefined)[]
@@ -30,6 +32,8 @@ interface Reply {
 
 let worker: Worker | undefined
 let hasFailed = false
+/** The memory of earlier batches. New memory for each would cause a full garbage collection for almost every chunk. */
+const spares: ArrayBuffer[] = []
 /** The worker replies in order. */
 const waiting: { resolve(reply: Reply): void; reject(error: unknown): void }[] = []
 
@@ -50,15 +54,20 @@ const inWorker: Zstd = async ({ action, blocks }) => {
     end += Math.max(length, outputBytesMax)
     return { at, length, outputBytesMax }
   })
-  const bytes = Buffer.allocUnsafeSlow(end)
+  const spare = action === 'compress' ? spares.pop() : undefined
+  const bytes =
+    spare !== undefined && spare.byteLength >= end ? Buffer.from(spare) : Buffer.allocUnsafeSlow(end)
   blocks.forEach(({ input }, nth) => input.copy(bytes, slots[nth]!.at))
   worker ??= start()
   worker.postMessage({ action, options: ZSTD_OPTIONS[action], memory: bytes.buffer, slots }, [bytes.buffer])
   worker.ref()
   const { memory, lengths } = await new Promise<Reply>((resolve, reject) => waiting.push({ resolve, reject }))
-  return lengths.map((length, nth) =>
+  const outputs = lengths.map((length, nth) =>
     length === undefined ? undefined : Buffer.from(memory, slots[nth]!.at, length),
   )
+  if (action === 'decompress') return outputs
+  if (spares.length < SPARES_MAX) spares.push(memory)
+  return blocks.map(({ input }, nth) => outputs[nth] && input.subarray(0, outputs[nth].copy(input)))
 }
 
 /** Falls back to the calling thread if the process may not start another, so that its history stays readable. */

@@ -66,7 +66,7 @@ export function addPolicyOptions(command: Command): Command {
     .addOption(
       option(
         '--archive-after <duration>',
-        'copy events to the archive within this time, or never; default restores 1h',
+        'copy events to the archive within this time, or never; default restores 1h to 1d, by size',
         durationOr('never', 'default'),
       ),
     )
@@ -316,7 +316,8 @@ export function showScaling(scaling: Scaling | undefined): string {
 
 export function showTiering({ archiveAfterMs, keepLocalMs }: Tiering = {}): string {
   if (archiveAfterMs === 'never') return 'never archived'
-  const archived = archiveAfterMs === 0 ? 'at once' : `within ${showDuration(archiveAfterMs ?? 3_600_000)}`
+  const archived =
+    archiveAfterMs === 0 ? 'at once' : `within ${showDuration(archiveAfterMs ?? 24 * 3_600_000)}`
   if (keepLocalMs === undefined) return `archived ${archived}, kept local until the space is needed`
   return `archived ${archived}, ${keepLocalMs === 0 ? 'not kept local' : `kept local for ${showDuration(keepLocalMs)}`}`
 }

@@ -104,8 +104,9 @@ export interface Guarantee {
 /** When events are copied to the archive, and when their local copy is deleted. Durations are integers, 0 or more. */
 export interface Tiering {
   /**
-   * The longest time that an event waits to be archived, in milliseconds. The default is one hour. Busy and sealed
-   * segments are archived sooner. `'never'` keeps the events out of the archive; those already there stay there.
+   * The longest time that an event waits to be archived, in milliseconds. By default a segment is archived an hour after
+   * it has 64 KiB of new events, and within a day. Busy and sealed segments are archived sooner.
+   * `'never'` keeps the events out of the archive; those already there stay there.
    */
   readonly archiveAfterMs?: number | 'never' | undefined
   /**

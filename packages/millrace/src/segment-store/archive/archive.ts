@@ -53,7 +53,7 @@ export type ArchiveEvent =
   | { readonly kind: 'taken-over' }
 
 export interface ArchiveStats {
-  /** Bytes that are not archived yet, and the age of the oldest of them. */
+  /** See `Archiver.waiting`. */
   readonly waitingBytes: number
   readonly waitingMs: number
   /** The size of the chunks that this process has uploaded, before and after compression. */

@@ -9,7 +9,7 @@ import { nextLoopIteration, pause } from '../../base/concurrency/waiting.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Zstd } from '../../base/zstd.ts'
 import { owningStreamOf } from '../../protocol/kafka/topics.ts'
-import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment/segment-attributes.ts'
+import { KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
 import { type DurableLog, LogError } from '../log/durable-log.ts'
 import { isComputed, type Segment } from '../state/segment.ts'
@@ -17,16 +17,23 @@ import type { StoreTime } from '../store-time.ts'
 import type { ChunkFormat } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
 import type { Claim } from './ownership.ts'
-import { archivedTo, fillChunk, nextChunk, type PlannedChunk, rewritableBytes } from './upload.ts'
+import { archiveAfterMsOf, isNeverArchived, TailSizes, waitedMs, waitingBytes } from './tails.ts'
+import {
+  archivedTo,
+  ChunkBuffers,
+  fillChunk,
+  nextChunk,
+  type PlannedChunk,
+  rewritableBytes,
+} from './upload.ts'
 
-const ARCHIVE_AFTER_MS = 3_600_000
 /**
  * Memory for uploads, in full chunks. Small chunks are filled many at a time, because they then share their passes over
  * the log. So uploads start in waves, when half of the memory is free.
  */
 const MEMORY = { max: 4, toStart: 2, perUploadMin: 1 / 64 }
 const REQUESTS_MAX = 8
-/** Segments are visited this often, and less often if there are very many. */
+/** Segments are visited this often, and less often if there are very many, unless the log needs space. */
 const VISIT_MS = 1000
 const VISITS_PER_MS = 10
 /** A segment whose bytes could not be read, or whose chunk was refused, is tried again after this long. */
@@ -42,6 +49,12 @@ const SHARE = { high: 0.6, low: 0.5, least: 0.05 }
  * the true ratio is too high between an eviction and the removal of its files.
  */
 const OVERHEAD = { max: 4, growth: 1.05 }
+/**
+ * When the log needs space, tails up to this fraction of a chunk stay, and compaction carries them forward. Together they may
+ * take this share of the local size. Their files then take at most `OVERHEAD.max` times as much.
+ */
+const SMALL_TAILS = { chunks: 1 / 16, share: 1 / 16 }
+const FLUSH_MS = Number.MAX_SAFE_INTEGER
 /** The log can overshoot its limit for a few seconds, and the volume must have space for that. */
 const AVAILABLE_SHARE_MAX = 0.75
 
@@ -62,6 +75,11 @@ export interface ArchiverParts {
   onUploaded(name: string, isUsed: boolean): void
 }
 
+interface Waiting {
+  bytes: number
+  ms: number
+}
+
 export class Archiver {
   /** The names of the chunks that are being uploaded. */
   readonly uploading: Set<string> = new Set()
@@ -70,33 +88,42 @@ export class Archiver {
   readonly #parts: ArchiverParts
   /** The segments of user streams that have bytes in the log. */
   readonly #local = new Map<Segment, Container>()
-  /** Segments that wait for an upload, in order. */
-  readonly #due = new Set<Segment>()
+  /** Segments that wait for an upload, in order. The queues take turns, so that a flood of small tails cannot stop eviction. */
+  readonly #due = { large: new Set<Segment>(), small: new Set<Segment>() }
   readonly #busy = new Set<Segment>()
   #busyChunks = 0
+  readonly #buffers: ChunkBuffers
   readonly #requests = new ByteBudget({ bytesMax: REQUESTS_MAX })
   /** Chunks that the archive has refused. They are tried again under the same name. */
   readonly #refused = new WeakMap<Segment, PlannedChunk>()
   readonly #failedAtMs = new WeakMap<Segment, number>()
   /** To make space, all bytes that arrived before this time are archived and evicted, whatever their policy. */
   #cutoffMs = 0
+  /** Tails up to this size are exempt from the cutoff. */
+  #smallBytesMax = 0
+  /** With many segments, what the last visit has found. */
+  #waiting: Waiting | undefined
   #overhead = OVERHEAD.max
   #isStarted = false
   #isVisiting = false
 
   constructor(parts: ArchiverParts) {
     this.#parts = parts
+    this.#buffers = new ChunkBuffers(parts)
   }
 
-  /** The bytes that are not archived yet, and the age of the oldest. Streams that are never archived do not count. */
-  waiting(): { readonly bytes: number; readonly ms: number } {
-    let [bytes, ms] = [0, 0]
-    for (const segment of this.#local.keys()) {
-      if (waitingBytes(segment) === 0) continue
-      bytes += waitingBytes(segment)
-      ms = Math.max(ms, this.#waitedMs(segment))
-    }
-    return { bytes, ms }
+  /** The bytes that are not archived yet, and the longest `waitedMs`. Streams that are never archived do not count. */
+  waiting(): Readonly<Waiting> {
+    if (this.#isVisiting && this.#waiting !== undefined) return this.#waiting
+    const waiting = { bytes: 0, ms: 0 }
+    for (const segment of this.#local.keys()) this.#count(segment, waiting)
+    return waiting
+  }
+
+  #count(segment: Segment, waiting: Waiting): void {
+    const bytes = waitingBytes(segment)
+    waiting.bytes += bytes
+    if (bytes > 0) waiting.ms = Math.max(waiting.ms, waitedMs(segment, this.#parts))
   }
 
   /** Call for every segment at the start, and whenever one has new durable bytes, or is sealed or deleted. */
@@ -119,7 +146,7 @@ export class Archiver {
 
   /** From now on, archives and evicts all bytes without delay. */
   flush(): void {
-    this.#cutoffMs = Number.MAX_SAFE_INTEGER
+    this.#cutoffMs = FLUSH_MS
   }
 
   #resume(): void {
@@ -133,24 +160,27 @@ export class Archiver {
   }
 
   async #visitAll(): Promise<void> {
-    const { clock, closing, ownership } = this.#parts
+    const { clock, closing, ownership, log } = this.#parts
     while (this.#local.size > 0 && ownership.isOwner && !closing.aborted) {
-      await this.#moveCutoff()
+      const urgentBytes = await this.#makeSpace()
+      const waiting = { bytes: 0, ms: 0 }
       const toEvict: Segment[] = []
       await visitInSlices(clock, this.#local.keys(), (segment) => {
         if (segment.localFrom >= segment.length) return void this.#local.delete(segment)
+        this.#count(segment, waiting)
         this.#enqueueIfDue(segment)
         if (this.#evictableTo(segment) > segment.localFrom) toEvict.push(segment)
       })
+      const pauses = Math.max(1, Math.ceil(this.#local.size / VISITS_PER_MS / VISIT_MS))
+      this.#waiting = pauses > 1 ? waiting : undefined
       // Segments may have become due before this directory was the owner.
       this.#startUploads()
       await this.#evict(toEvict)
-      await pause(clock, Math.max(VISIT_MS, this.#local.size / VISITS_PER_MS), closing, { weak: true })
+      for (let left = pauses; left > 0 && !closing.aborted; left--) {
+        await pause(clock, VISIT_MS, closing, { weak: true })
+        if (log.stats.fileBytes > urgentBytes) break
+      }
     }
-  }
-
-  #waitedMs(segment: Segment): number {
-    return this.#parts.time.ageOf(segment.sparseIndex.at(archivedTo(segment))?.fromMs ?? 0)
   }
 
   #isDue(segment: Segment): boolean {
@@ -159,8 +189,12 @@ export class Archiver {
     if (bytes === 0 || this.#local.get(segment)?.failure !== undefined) return false
     if (clock.monotonicMs() - (this.#failedAtMs.get(segment) ?? -Infinity) < RETRY_MS) return false
     if (bytes >= chunkBytes || segment.durablySealed) return true
-    const afterMs = Number(segment.attributes.get(ARCHIVE_AFTER) ?? ARCHIVE_AFTER_MS)
-    return offsetAt(segment, this.#cutoffMs) > archivedTo(segment) || this.#waitedMs(segment) >= afterMs
+    if (!this.#isExempt(bytes) && offsetAt(segment, this.#cutoffMs) > archivedTo(segment)) return true
+    return waitedMs(segment, this.#parts) >= archiveAfterMsOf(segment)
+  }
+
+  #isExempt(tailBytes: number): boolean {
+    return tailBytes <= this.#smallBytesMax && this.#cutoffMs < FLUSH_MS
   }
 
   /** Smaller chunks wait for the next visit. Otherwise a policy without delay would upload in a tight loop. */
@@ -169,17 +203,23 @@ export class Archiver {
   }
 
   #enqueueIfDue(segment: Segment): void {
-    if (this.#busy.has(segment) || this.#due.has(segment) || !this.#isDue(segment)) return
-    this.#due.add(segment)
+    const { large, small } = this.#due
+    if (this.#busy.has(segment) || large.has(segment) || !this.#isDue(segment)) return
+    if (waitingBytes(segment) <= SMALL_TAILS.chunks * this.#parts.chunkBytes) small.add(segment)
+    else {
+      small.delete(segment)
+      large.add(segment)
+    }
     this.#startUploads()
   }
 
   #startUploads(): void {
     const { ownership, closing, tasks, chunkBytes } = this.#parts
     if (!this.#isStarted || this.#busyChunks > MEMORY.toStart) return
-    for (const segment of this.#due) {
+    const { large, small } = this.#due
+    for (const segment of inTurns(large.values(), small.values())) {
       if (this.#busyChunks >= MEMORY.max || !ownership.isOwner || closing.aborted) return
-      this.#due.delete(segment)
+      if (!large.delete(segment)) small.delete(segment)
       const container = this.#local.get(segment)
       if (container === undefined || waitingBytes(segment) === 0) continue
       const bytes = Math.min(chunkBytes, waitingBytes(segment) + rewritableBytes(segment, chunkBytes))
@@ -216,17 +256,22 @@ export class Archiver {
     this.#refused.delete(segment)
     const chunk = refused ?? nextChunk(segment, { term: ownership.file.term, chunkBytes, mayRewrite })
     const isTruncated = (): boolean => segment.deleted || segment.startOffset > chunk.from
-    const object = await fillChunk(zstd, container, segment, chunk, format).catch((error: unknown) => {
-      // The small chunk that it would replace is lost. The next attempt leaves that alone, and need not wait.
-      if (error instanceof LogError && error.lost !== undefined) this.#failedAtMs.set(segment, -Infinity)
-      else if (!(error instanceof LogError) || !isTruncated()) throw error
-    })
+    const [memory, errorsBefore] = [this.#buffers.take(chunk), objects.errors]
+    const object = await fillChunk(zstd, container, segment, chunk, format, memory).catch(
+      (error: unknown) => {
+        // The small chunk that it would replace is lost. The next attempt leaves that alone, and need not wait.
+        if (error instanceof LogError && error.lost !== undefined) this.#failedAtMs.set(segment, -Infinity)
+        else if (!(error instanceof LogError) || !isTruncated()) throw error
+      },
+    )
     if (object === undefined || isTruncated() || waitingBytes(segment) === 0) return
     const name = format.nameOf(chunk)
     this.uploading.add(name)
     await this.#requests.acquire(1, { signal: this.#parts.closing })
     // Only this process uses this term for the segment, so an object that exists is from an attempt whose answer was lost.
     if (await objects.tryCreate(name, object).finally(() => this.#requests.release(1))) {
+      // An attempt that has timed out may still be reading the memory.
+      if (memory !== undefined && objects.errors === errorsBefore) this.#buffers.release(memory)
       const outcome = container.submit({
         kind: 'archived',
         segment,
@@ -255,23 +300,53 @@ export class Archiver {
   async #evict(segments: readonly Segment[]): Promise<void> {
     const isEvictable = (segment: Segment): boolean => this.#evictableTo(segment) > segment.localFrom
     if (!segments.some(isEvictable) || !(await this.#parts.ownership.confirm())) return
-    for (const segment of segments.filter(isEvictable))
-      this.#local.get(segment)?.submit({ kind: 'evict', segment, offset: this.#evictableTo(segment) })
+    await visitInSlices(this.#parts.clock, segments, (segment) => {
+      if (isEvictable(segment) && this.#parts.ownership.isOwner)
+        this.#local.get(segment)?.submit({ kind: 'evict', segment, offset: this.#evictableTo(segment) })
+    })
+  }
+
+  /** Decides what must leave the log. Resolves with the size of the log at which that must be decided again. */
+  async #makeSpace(): Promise<number> {
+    const { clock, log, localBytesMax, chunkBytes } = this.#parts
+    const { fileBytes } = log.stats
+    const available = fileBytes + (await log.freeBytes())
+    // A limit that the volume cannot reach would leave it full of bytes that are archived.
+    const limit = Math.min(localBytesMax ?? available / 2, AVAILABLE_SHARE_MAX * available)
+    if (fileBytes <= SHARE.high * limit) return SHARE.high * limit
+    const sizes = new TailSizes()
+    await visitInSlices(clock, this.#local.keys(), (segment) => sizes.add(waitingBytes(segment)))
+    // Above the limit, compaction may be unable to free the files that the tails hold.
+    const budget = fileBytes > limit ? 0 : SMALL_TAILS.share * limit
+    this.#smallBytesMax = Math.min(SMALL_TAILS.chunks * chunkBytes, sizes.largestWithin(budget))
+    await this.#moveCutoff(fileBytes, limit)
+    return fileBytes + SHARE.least * limit
   }
 
   /**
    * Advances the cutoff if the log is too large. It evicts by age, because a log file holds the bytes of all segments
    * from one period, and is freed only when all of them are gone.
    */
-  async #moveCutoff(): Promise<void> {
-    const { clock, time, log, localBytesMax } = this.#parts
-    const { fileBytes } = log.stats
-    const available = fileBytes + (await log.freeBytes())
-    // A limit that the volume cannot reach would leave it full of bytes that are archived.
-    const limit = Math.min(localBytesMax ?? available / 2, AVAILABLE_SHARE_MAX * available)
-    if (fileBytes <= SHARE.high * limit) return
-    const { kept, pinned } = this.#bytesAfter(this.#cutoffMs)
-    const ratio = fileBytes / (this.#bytesAfter(0).kept + pinned)
+  async #moveCutoff(fileBytes: number, limit: number): Promise<void> {
+    const { clock, time } = this.#parts
+    const evictable: { segment: Segment; end: number }[] = []
+    /** The local bytes that no cutoff can evict. */
+    let pinned = 0
+    await visitInSlices(clock, this.#local.keys(), (segment) => {
+      const stays = isNeverArchived(segment) || this.#isExempt(waitingBytes(segment))
+      const end = stays ? archivedTo(segment) : segment.length
+      pinned += segment.length - end
+      if (end > segment.localFrom) evictable.push({ segment, end })
+    })
+    const keptAfter = async (cutoffMs: number): Promise<number> => {
+      let bytes = 0
+      await visitInSlices(clock, evictable, ({ segment, end }) => {
+        bytes += Math.max(0, end - Math.max(segment.localFrom, offsetAt(segment, cutoffMs)))
+      })
+      return bytes
+    }
+    const kept = await keptAfter(this.#cutoffMs)
+    const ratio = fileBytes / ((await keptAfter(0)) + pinned)
     this.#overhead = Math.max(1, Math.min(ratio, this.#overhead * OVERHEAD.growth, OVERHEAD.max))
     const room = limit / this.#overhead
     const wanted = Math.max(0, SHARE.low * room - pinned)
@@ -279,33 +354,21 @@ export class Archiver {
     let [earlyMs, lateMs] = [this.#cutoffMs, time.now() + 1]
     while (lateMs - earlyMs > Math.max(1, (time.now() - lateMs) / 100)) {
       const middleMs = Math.floor((earlyMs + lateMs) / 2)
-      if (this.#bytesAfter(middleMs).kept > wanted) earlyMs = middleMs
+      if ((await keptAfter(middleMs)) > wanted) earlyMs = middleMs
       else lateMs = middleMs
       await nextLoopIteration(clock)
     }
-    this.#cutoffMs = lateMs
-  }
-
-  /** The local bytes that this cutoff would leave, and those that no cutoff can evict. */
-  #bytesAfter(cutoffMs: number): { kept: number; pinned: number } {
-    let [kept, pinned] = [0, 0]
-    for (const segment of this.#local.keys()) {
-      const end = isNeverArchived(segment) ? archivedTo(segment) : segment.length
-      pinned += segment.length - end
-      kept += Math.max(0, end - Math.max(segment.localFrom, offsetAt(segment, cutoffMs)))
-    }
-    return { kept, pinned }
+    this.#cutoffMs = Math.max(this.#cutoffMs, lateMs)
   }
 }
 
-function isNeverArchived({ attributes }: Segment): boolean {
-  return Number(attributes.get(ARCHIVE_AFTER)) === NEVER
-}
-
-function waitingBytes(segment: Segment): number {
-  return segment.deleted || isNeverArchived(segment)
-    ? 0
-    : Math.max(0, segment.durableLength - archivedTo(segment))
+function* inTurns<T>(...queues: Iterator<T>[]): Generator<T> {
+  for (let queue; (queue = queues.shift()) !== undefined; ) {
+    const next = queue.next()
+    if (next.done === true) continue
+    queues.push(queue)
+    yield next.value
+  }
 }
 
 /** All bytes before this offset arrived before the time. */

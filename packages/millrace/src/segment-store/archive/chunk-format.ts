@@ -104,14 +104,18 @@ export class ChunkFormat {
     return `${this.prefix}${padded(from, 16)}-${padded(to, 16)}-${padded(term, 10)}${continues ? '-c' : ''}`
   }
 
-  /** Resolves with the chunk's object. `fill` must write all of the chunk's bytes into `content`. */
+  /**
+   * Resolves with the chunk's object. `fill` must write all of the chunk's bytes into `content`.
+   * The object is built in `memory`, which needs `objectBytesMaxOf(chunk)` bytes.
+   */
   async encode(
     zstd: Zstd,
     chunk: NamedChunk,
     about: { eventsBefore: number; firstMs: number; lastMs: number },
     fill: (content: Buffer) => unknown,
+    memory: Buffer = Buffer.allocUnsafeSlow(objectBytesMaxOf(chunk)),
   ): Promise<Buffer> {
-    const object = Buffer.allocUnsafeSlow(objectBytesMaxOf(chunk))
+    const object = memory.subarray(0, objectBytesMaxOf(chunk))
     object.set(this.#headerStart(chunk))
     object.writeBigUInt64BE(BigInt(Math.round(about.eventsBefore)), 40)
     object.writeUIntBE(Math.floor(about.firstMs), 48, 6)

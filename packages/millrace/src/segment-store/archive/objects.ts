@@ -46,6 +46,8 @@ export interface ObjectsOptions {
 const PAUSES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
 const FAST_ATTEMPTS_MAX = 5
 const REFUSALS_MAX = 4
+/** A store checksums and encrypts each piece without yielding to the event loop. */
+const PIECE_BYTES = 1024 * 1024
 /** Until a server has found its store in the archive, it cannot tell an outage from a wrong setting. */
 export const FIRST_GRACE_MS = 15_000
 
@@ -193,9 +195,11 @@ export class Objects {
     }
   }
 
-  /** Like `create`, with the result of `unlessRefused`. */
+  /** Like `create` for a large object in the background, with the result of `unlessRefused`. */
   async tryCreate(name: string, object: Buffer): Promise<boolean> {
-    const isCreated = await this.unlessRefused('create', () => this.store.create(name, [object], this.wait))
+    const pieces: Buffer[] = []
+    for (let at = 0; at < object.length; at += PIECE_BYTES) pieces.push(object.subarray(at, at + PIECE_BYTES))
+    const isCreated = await this.unlessRefused('create', () => this.store.create(name, pieces, this.wait))
     if (isCreated) this.counts.get('create')!.bytes! += object.length
     return isCreated
   }

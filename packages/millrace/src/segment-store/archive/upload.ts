@@ -1,10 +1,14 @@
 /** Cuts the next chunk of a segment, and fills it. */
+import type { Clock, Timer } from '../../base/host.ts'
 import type { Zstd } from '../../base/zstd.ts'
 import type { Container } from '../container/container.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
 import { eventsBefore } from '../state/segment-index.ts'
+import { objectBytesMaxOf } from './chunk-blocks.ts'
 import { type ChunkFormat, historyOf } from './chunk-format.ts'
+
+const REUSED = { chunksMin: 0.875, chunksMax: 1.25, idleMs: 60_000 }
 
 /** A chunk whose object is not built yet. */
 export type PlannedChunk = Omit<Chunk, 'bytes'>
@@ -55,6 +59,7 @@ export async function fillChunk(
   segment: Segment,
   chunk: PlannedChunk,
   format: ChunkFormat,
+  memory?: Buffer,
 ): Promise<Buffer> {
   const { sparseIndex, lastModifiedMs } = segment
   const { time } = container
@@ -63,7 +68,33 @@ export async function fillChunk(
     firstMs: time.toWall(sparseIndex.at(chunk.from)?.fromMs ?? 0),
     lastMs: time.toWall(sparseIndex.at(chunk.to - 1)?.untilMs ?? lastModifiedMs),
   }
-  return format.encode(zstd, chunk, about, (content) =>
-    container.gather(segment, chunk, (bytes, offset) => content.set(bytes, offset - chunk.from)),
-  )
+  const fill = (content: Buffer): Promise<void> =>
+    container.gather(segment, chunk, (bytes, offset) => content.set(bytes, offset - chunk.from))
+  return format.encode(zstd, chunk, about, fill, memory)
+}
+
+/** Reuses the memory of full chunks. New memory costs the event loop a page fault per page, and causes full garbage collections. */
+export class ChunkBuffers {
+  readonly #clock: Clock
+  readonly #chunkBytes: number
+  #free: Buffer[] = []
+  #idle: Timer | undefined
+
+  constructor({ clock, chunkBytes }: { clock: Clock; chunkBytes: number }) {
+    this.#clock = clock
+    this.#chunkBytes = chunkBytes
+  }
+
+  /** Undefined for a chunk of an unusual size. */
+  take(chunk: PlannedChunk): Buffer | undefined {
+    const chunks = objectBytesMaxOf(chunk) / this.#chunkBytes
+    if (chunks < REUSED.chunksMin || chunks > REUSED.chunksMax) return undefined
+    return this.#free.pop() ?? Buffer.allocUnsafeSlow(Math.ceil(REUSED.chunksMax * this.#chunkBytes))
+  }
+
+  release(buffer: Buffer): void {
+    this.#free.push(buffer)
+    this.#idle?.cancel()
+    this.#idle = this.#clock.setTimer(REUSED.idleMs, () => (this.#free = []), { weak: true })
+  }
 }
