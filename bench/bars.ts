@@ -254,6 +254,8 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
     { part: 'archive', name: `${segments} segments, acknowledged p99 to that without`, bar: 1.5 } as const,
   ]),
   { part: 'history', name: 'rate of reading history to a plain download', bar: 0.7, better: 'more' },
+  { part: 'chunks', name: 'JSON in the archive to its size', bar: 0.2 },
+  { part: 'chunks', name: '16 segments, acknowledged p99 to that without', bar: 2 },
   { part: 'archive', name: 'heap for 1 TiB in 16 segments', bar: 10 },
   ...['minio', 'bookkeeper'].flatMap((kind) =>
     ['our client', 'Java client'].flatMap((client) => [

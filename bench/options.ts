@@ -22,6 +22,7 @@ const PARTS = [
   'retention',
   'archive',
   'history',
+  'chunks',
   'cluster',
   'bucket',
   'recovery',

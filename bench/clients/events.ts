@@ -1,5 +1,5 @@
 /**
- * The events of all benchmarks, in both languages. Half of the body is random, so that compression would not help.
+ * The events of all benchmarks, in both languages. Half of the body is random, so that compression can at most halve it.
  *
  *     float64 sequence     number of the event, by writer, from 0
  *     float64 intended     when the event was due, in ms on the clock of the sender

@@ -6,6 +6,7 @@ import { checkOut } from '../../interop/checkout.ts'
 import { measureArchive, measureHistory } from './storage/archive.ts'
 import { measureBacklog } from './server/backlog.ts'
 import { measureBucket } from './scale/bucket.ts'
+import { measureChunks } from './scale/chunks.ts'
 import { measureCluster } from './cluster/cluster.ts'
 import { measureConnectors } from './protocols/connectors.ts'
 import { measureConsole } from './protocols/console.ts'
@@ -47,6 +48,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   retention: measureRetention,
   archive: measureArchive,
   history: measureHistory,
+  chunks: measureChunks,
   cluster: measureCluster,
   bucket: measureBucket,
   recovery: measureRecovery,

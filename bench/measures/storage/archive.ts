@@ -6,6 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import { type S3Server, startMinio } from '../../../interop/object-stores/servers.ts'
 import { openObjectStore } from '../../../packages/millrace/src/base/node/objects/open.ts'
 import { inParallel } from '../../../packages/millrace/src/base/concurrency/queues.ts'
+import { parseChunkName } from '../../../packages/millrace/src/segment-store/archive/chunk-format.ts'
 import type { ClientResult } from '../../clients/client.ts'
 import { toArguments, WORKLOADS, type Workload } from '../../clients/workload.ts'
 import type { Options } from '../../options.ts'
@@ -45,7 +46,7 @@ export async function measureArchive(results: Results, options: Options): Promis
 
 type Load = (typeof LOADS)[number]
 
-async function measureArchiving(figure: Figure, load: Load, options: Options): Promise<void> {
+export async function measureArchiving(figure: Figure, load: Load, options: Options): Promise<void> {
   const without = await write(load, undefined, options)
   await using minio = await startMinio()
   const archived = await write(load, minio, options)
@@ -157,14 +158,18 @@ async function costOf<T>(
   return { result, cpuSeconds }
 }
 
-/** Downloads every chunk by a signed URL, and discards its bytes unchecked. Returns MB/s. */
+/** Downloads every chunk by a signed URL, and discards its bytes unchecked. Returns MB/s before compression. */
 async function download({ url, env }: S3Server): Promise<number> {
   Object.assign(process.env, env)
   const bucket = await openObjectStore(url)
   const urls: string[] = []
-  for await (const { name } of bucket.list('streams/')) urls.push(await bucket.sign!(name, MS_MAX))
-  bucket.close()
   let bytes = 0
+  for await (const { name } of bucket.list('streams/')) {
+    const { from, to } = parseChunkName(name)!
+    bytes += to - from
+    urls.push(await bucket.sign!(name, MS_MAX))
+  }
+  bucket.close()
   const began = performance.now()
   await inParallel(
     urls,
@@ -173,8 +178,7 @@ async function download({ url, env }: S3Server): Promise<number> {
       new Promise<void>((resolve, reject) => {
         get(signed, (response) => {
           if (response.statusCode !== 200) reject(new Error(`MinIO answered ${response.statusCode}`))
-          response.on('data', ({ length }: Buffer) => (bytes += length))
-          response.on('end', resolve).on('error', reject)
+          response.resume().on('end', resolve).on('error', reject)
         }).on('error', reject)
       }),
   )
