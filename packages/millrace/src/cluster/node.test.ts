@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { ObjectStoreError } from '../base/object-store.ts'
 import type { Store } from '../client/store.ts'
 import { onObjects } from '../testing/archive/archive-checks.ts'
+import { decodeChunk } from '../testing/archive/direct-reader.ts'
 import { SimCluster, type SimNodeSettings } from '../testing/cluster/sim-cluster.ts'
 import { serverCertificate } from '../testing/harness/certificates.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -154,10 +155,10 @@ test('cluster: history moves to chunks, and the journals do not grow', () =>
       await writer.check()
       await cluster.world.sleep(120_000)
       const bytesBelow = (prefix: string): number =>
-        [...cluster.bucket.objects].reduce(
-          (sum, [name, { length }]) => sum + (name.startsWith(prefix) ? length : 0),
-          0,
-        )
+        [...cluster.bucket.objects]
+          .filter(([name]) => name.startsWith(prefix))
+          .map(([name, object]) => (prefix === 'streams/' ? decodeChunk(name, object).bytes : object))
+          .reduce((sum, { length }) => sum + length, 0)
       ok(bytesBelow('streams/') > 4 * MIB, `${bytesBelow('streams/')} bytes of chunks`)
       ok(bytesBelow('cluster/') < 2 * MIB, `${bytesBelow('cluster/')} bytes of journals`)
       deepStrictEqual(cluster.servers.get('b')!.node!.roster.ended, [])
