@@ -24,10 +24,11 @@ import { CALL_CONCURRENCY } from '../limits.ts'
 import { unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import type { Scopes } from '../scopes.ts'
 import { cutOf, laterOf, segmentsBetween, tailFrontier } from '../stream/cut.ts'
-import { EXPIRING_TABLE, type ExpiryHooks, type ExpiryRecord, periodInForce } from '../stream/expiry.ts'
+import { EXPIRING_TABLE, type ExpiryHooks, periodInForce } from '../stream/expiry.ts'
 import { firstNumber } from '../stream/history.ts'
 import {
   eachFence,
+  type ExpiryRecord,
   headOf,
   isSealed,
   obsoleteIds,
@@ -156,7 +157,10 @@ export class Expirer implements ExpiryHooks {
     const attempt = { logLengths: await this.#logLengths(at, record) }
     const outcome = (await this.#findObstacle(at, record)) ?? (await this.#delete(at, record, attempt))
     if (outcome === 'changed') return AGAIN
-    if (outcome === 'deleted') return void this.#with.onExpired?.({ scope: at.scope, stream: at.stream })
+    if (outcome === 'deleted') {
+      this.#with.onExpired?.({ scope: at.scope, stream: at.stream })
+      return undefined
+    }
     // A stopped group can hold a million streams, so their checks must become rare.
     const inMs = Math.max(AGAIN.inMs, periodInForce(record)! / 100, -leftMs / 2)
     return { inMs: Math.min(inMs, OBSTACLE_MS_MAX), obstacle: outcome }

@@ -7,6 +7,7 @@ import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
 import type { Clock, Timer } from '../../base/host.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { untilKnown } from '../records/records.ts'
 import { EXPIRING_TABLE } from '../stream/expiry.ts'
 
@@ -91,7 +92,9 @@ export class Schedule {
     const [errors, nowMs] = [new FirstError(), time.now()]
     this.#nextMs = Infinity
     for (let fromKey = Buffer.of(0); !tasks.signal.aborted; ) {
-      const page = await unlessMissing(segments.listTable(EXPIRING_TABLE, { count: PAGE_ENTRIES, fromKey }))
+      const listing = segments.listTable(EXPIRING_TABLE, { count: PAGE_ENTRIES, fromKey })
+      // A table that was never created has no healthy replica to say so.
+      const page = await unlessCorrupt(unlessMissing(listing))
       const checks = (page?.entries ?? []).map(({ key }) => checkOf(key))
       const due = checks.filter(({ dueMs }) => dueMs <= nowMs)
       await inParallel(due, CONCURRENCY, async (check) => {

@@ -1,20 +1,13 @@
-/** What a stream's record holds for `expireAfterMs`, and how its writes reach expiry/expirer.ts. */
+/** When `expireAfterMs` applies, and how the changes of a stream reach expiry/expirer.ts. */
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
-import type { StreamRecord } from './lifecycle.ts'
-import type { StreamKey } from './streams.ts'
+import type { StreamName } from '../../protocol/names.ts'
+import type { ExpiryRecord, StreamRecord } from './lifecycle.ts'
 import type { ReadByAll } from './subscribers.ts'
 
 export const EXPIRING_TABLE = '_system/_tables/expiring-streams'
 
-/** Both times are in store time. */
-export interface ExpiryRecord {
-  /** The period starts no earlier: when the setting took effect, or the last write to a segment that was truncated away. */
-  readonly sinceMs: number
-  /** The next check. `EXPIRING_TABLE` has an entry with this time. */
-  readonly dueMs: number
-  /** What kept the stream at its last check, although its period was over. */
-  readonly obstacle?: ExpiryObstacle | undefined
-}
+/** `table` is that of the scope. */
+type StreamKey = StreamName & { readonly table: string }
 
 export interface ExpiryHooks {
   /** Called under the stream's lock, before each change. Resolves with the record to store instead of `next`. */

@@ -31,12 +31,11 @@ import type {
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
-import type { StreamKind } from '../../protocol/admin/policy.ts'
+import type { ExpiryObstacle, StreamKind } from '../../protocol/admin/policy.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, type Layout, numbering, splitWithin, type TopicRecord } from './partitions.ts'
-import type { ExpiryRecord } from './expiry.ts'
 import type { MirrorRecord, StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
@@ -133,6 +132,16 @@ export type Obsolete = readonly bigint[] | { readonly sinceEpoch: number }
 export interface Roll {
   readonly epoch: number
   readonly transactions: readonly string[]
+}
+
+/** Both times are in store time. */
+export interface ExpiryRecord {
+  /** The period starts no earlier: when the setting took effect, or the last write to a segment that was truncated away. */
+  readonly sinceMs: number
+  /** The next check. `EXPIRING_TABLE` has an entry with this time. */
+  readonly dueMs: number
+  /** What kept the stream at its last check, although its period was over. */
+  readonly obstacle?: ExpiryObstacle | undefined
 }
 
 export interface StreamRecord extends History {

@@ -46,7 +46,7 @@ import {
   workOf,
 } from './lifecycle.ts'
 import { drainFor, type DrainHooks } from './draining.ts'
-import type { ExpiryHooks, ExpiryRecord } from './expiry.ts'
+import type { ExpiryHooks } from './expiry.ts'
 import type { PostponedWork } from './postponed-work.ts'
 import { STREAM_PREFIX, type StreamRecords, type StreamSelection } from './records.ts'
 import { cutOf, frontierOf, withEndsOf } from './cut.ts'
@@ -499,7 +499,7 @@ export class Streams {
   ): Promise<R> {
     const key = keyOf(scope, stream)
     let protects = false
-    let replaced: ExpiryRecord | undefined
+    let replaced: StreamRecord['expiry']
     const answer = await this.#budget.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
       this.#decide<R>(key, async (record, interrupted) => {
         const change = await decide(reserve, record, interrupted)
