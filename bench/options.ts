@@ -48,6 +48,7 @@ const PARTS = [
   'gateway',
   'idle',
   'memory',
+  'million',
   'crash',
 ] as const
 export type Part = (typeof PARTS)[number]
@@ -114,13 +115,15 @@ export interface Options {
   readonly measureMs: number
   /** The size of the events that the part `recovery` backs up. */
   readonly backupBytes: number
+  /** The number of streams that the part `million` creates. */
+  readonly streams: number
   readonly profile: boolean
   /** The file for the results. By default its name has the time and the commit. */
   readonly out: string | undefined
 }
 
 export const USAGE: string = `Usage: npm run bench -- [PART...] [--full] [--pairs N] [--warmup SECONDS] [--measure SECONDS]
-         [--target NAME...] [--client NAME...] [--against COMMIT] [--gigabytes N] [--profile] [--out FILE]
+         [--target NAME...] [--client NAME...] [--against COMMIT] [--gigabytes N] [--streams N] [--profile] [--out FILE]
        npm run bench -- --page
 
 Parts: ${PARTS.join(' ')}; default: all.
@@ -132,6 +135,7 @@ Parts: ${PARTS.join(' ')}; default: all.
   --against   measures this checkout and another commit alternately, each with its own client, and compares them;
               only ${COMPARABLE.join(', ')}
   --gigabytes of events that the part recovery backs up and restores; default: 5
+  --streams   that the part million creates; default: 1000000
   --profile   prints the functions with the most CPU time, and keeps the profiles in bench/.cache/profiles
   --page      measures nothing, but writes bench/RESULTS.md and its plots from the sessions in bench/results`
 
@@ -155,6 +159,9 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
   const gigabytes = Number(values.gigabytes ?? 5)
   if (!(gigabytes > 0 && gigabytes <= 20))
     throw new UsageError(`--gigabytes must be above 0 and at most 20, not '${values.gigabytes}'`)
+  const streams = Number(values.streams ?? 1_000_000)
+  if (!Number.isInteger(streams) || streams < 1000)
+    throw new UsageError(`--streams must be a whole number of at least 1000, not '${values.streams}'`)
   const against = values.against === undefined ? undefined : resolveCommit(values.against)
   if (against === undefined && values.against !== undefined)
     throw new UsageError(`Commit '${values.against}' is not in this repository`)
@@ -177,6 +184,7 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
     warmupMs: seconds(values.warmup, full ? 30 : 5, '--warmup'),
     measureMs: Math.max(seconds(values.measure, full ? 60 : 10, '--measure'), 100),
     backupBytes: gigabytes * 1e9,
+    streams,
     profile: values.profile === true,
     out: values.out,
   }
@@ -196,6 +204,7 @@ function parse(args: readonly string[]) {
         client: { type: 'string', multiple: true },
         against: { type: 'string' },
         gigabytes: { type: 'string' },
+        streams: { type: 'string' },
         profile: { type: 'boolean' },
         page: { type: 'boolean' },
         out: { type: 'string' },

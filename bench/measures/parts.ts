@@ -18,6 +18,7 @@ import { measureHttp, ndjsonRate } from './protocols/http.ts'
 import { measureIdle } from './server/idle.ts'
 import { measureKafka, producerRate } from './protocols/kafka.ts'
 import { measureMemory } from './server/memory.ts'
+import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
 import { measureOpening } from './server/opening.ts'
 import { measureRecords } from './protocols/records.ts'
@@ -79,6 +80,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   gateway: measureGateway,
   idle: measureIdle,
   memory: measureMemory,
+  million: measureMillion,
 }
 
 export async function measureParts(results: Results, options: Options): Promise<void> {
