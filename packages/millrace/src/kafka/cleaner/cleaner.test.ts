@@ -6,6 +6,7 @@ import type { Stream } from '../../client/stream.ts'
 import { failingTaskOf } from '../../protocol/admin/failing-tasks.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { isComputed } from '../../segment-store/state/segment.ts'
+import { decodeChunk } from '../../testing/archive/direct-reader.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { embeddedStore } from '../../testing/stores/embedded-store.ts'
 import { range, readAll } from '../../testing/harness/values.ts'
@@ -473,7 +474,10 @@ test(
   'deletion: deleting a topic, its stream or its scope leaves nothing of it in the store or the archive',
   withBroker(
     async (broker) => {
-      const objects = (): Buffer[] => [...broker.world.bucket(URL).objects.values()]
+      const objects = (): Buffer[] =>
+        Array.from(broker.world.bucket(URL).objects, ([name, object]) =>
+          name.startsWith('streams/') ? decodeChunk(name, object).bytes : object,
+        )
       const archived = (): string[] =>
         ['compacted-key', 'secret-value', 'uncommitted-key'].filter((text) =>
           objects().some((one) => one.includes(text)),

@@ -5,7 +5,7 @@ import type { Server } from '../../server/server.ts'
 import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
 import { range } from '../../testing/harness/values.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized } from '../../testing/size.ts'
+import { sized, slowTest } from '../../testing/size.ts'
 import { chunksIn, eventOf, HOUR, KIB, play, start, URL } from '../../testing/stores/archived-store.ts'
 
 const ARCHIVE = { chunkBytes: 1024 * KIB, localBytesMax: 4096 * KIB }
@@ -44,12 +44,13 @@ for (const [where, setUp] of Object.entries(SETUPS)) {
       deepStrictEqual(new Set(chunksIn(running.bucket).map((name) => name.split('/')[2])), new Set(['busy']))
     }))
 
-  test(`archive: in ${where}, small tails are uploaded before they fill the log`, () =>
+  slowTest(`archive: in ${where}, small tails are uploaded before they fill the log`, () =>
     play(async (world) => {
       const running = await setUp(world)
       await load(world, running, { segments: 50, eventBytes: 1000 })
       ok(chunksIn(running.bucket).some((name) => name.includes('/slow/')))
-    }))
+    }),
+  )
 }
 
 test('archive: a tiny tail waits for a day and raises no alert, unless it grows or has a policy', () =>
@@ -83,7 +84,7 @@ test('archive: a tiny tail waits for a day and raises no alert, unless it grows 
     }
   }))
 
-test('archive: a full chunk does not wait for all the small tails that were due before it', () =>
+slowTest('archive: a full chunk does not wait for all the small tails that were due before it', () =>
   play(async (world, bucket) => {
     const running = await start(world, { localBytesMax: 65_536 * KIB })
     const slow = running.store.stream('shop/slow', { key: String, create: { scaling: { segments: 500 } } })
@@ -93,4 +94,5 @@ test('archive: a full chunk does not wait for all the small tails that were due 
     await running.write(0, 30)
     while (running.segment().chunks === undefined) await world.sleep(1000)
     ok(chunksIn(bucket).length < 400)
-  }))
+  }),
+)
