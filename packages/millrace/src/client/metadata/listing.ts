@@ -42,14 +42,31 @@ export async function* listStreams(context: StoreContext, selection: Selection):
     const scopes = only === undefined ? scopesOf(context, { signal }) : [only]
     for await (const scope of scopes) {
       if (isInternalName(scope)) continue
-      for await (const name of namesIn(context, scope, selection)) {
-        const info = await describeOrSkip(context, scope, name, { signal })
-        if (info !== undefined) yield info
+      const describe = (name: string): Promise<StreamInfo | undefined> =>
+        describeOrSkip(context, scope, name, { signal })
+      for await (const info of describeEach(namesIn(context, scope, selection), describe)) {
+        signal?.throwIfAborted()
+        yield info
       }
     }
   } catch (error) {
     throw asMillraceError(error, only ?? 'any scope')
   }
+}
+
+/** A description takes several round trips, which concurrent ones share. */
+const DESCRIBED_AT_ONCE = 16
+
+/** Yields the descriptions in the order of the names, except for the undefined ones. */
+export async function* describeEach<T>(
+  names: AsyncIterable<string>,
+  describe: (name: string) => Promise<T | undefined>,
+): AsyncGenerator<T> {
+  const batch: string[] = []
+  const take = async (): Promise<T[]> =>
+    (await Promise.all(batch.splice(0).map(describe))).filter((one) => one !== undefined)
+  for await (const name of names) if (batch.push(name) === DESCRIBED_AT_ONCE) yield* await take()
+  yield* await take()
 }
 
 async function describeOrSkip(

@@ -1,5 +1,5 @@
 /** `/api/streams`, except events and transactions. */
-import { resolvePrefix } from '../../../client/metadata/listing.ts'
+import { describeEach, resolvePrefix } from '../../../client/metadata/listing.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { lastEpochs } from '../../../client/metadata/epochs.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
@@ -175,7 +175,7 @@ export function streamRoutes(app: Router): void {
     ({ session, query }, reply) => {
       const signal = signalOf(reply)
       const names = namesOf(session.controller, 'stream', { ...query, ...resolvePrefix(query) })
-      return pageOf(reply, names, async (name) => {
+      const described = describeEach(names, async (name) => {
         try {
           return {
             json: JSON.stringify(await session.store.stream(name, { key: null }).info({ signal })),
@@ -187,6 +187,7 @@ export function streamRoutes(app: Router): void {
           throw error
         }
       })
+      return pageOf(reply, described, (shown) => shown)
     },
   )
 
