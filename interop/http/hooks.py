@@ -97,6 +97,18 @@ def limit_work(value):
         limit_work(member)
 
 
+def aim_at_reads(body, choice):
+    """Ends each read of /api/follow at the tail, because schemathesis waits for the whole response."""
+    reads = body.get("reads") if isinstance(body, dict) else None
+    for read in reads if isinstance(reads, list) else []:
+        if not isinstance(read, dict):
+            continue
+        if choice % 5 and isinstance(read.get("stream"), str):
+            read["stream"] = "shop/orders"
+        if isinstance(read.setdefault("query", {}), dict):
+            read["query"]["until"] = "tail"
+
+
 def aim(case, choice):
     global is_fresh
     if not is_fresh:
@@ -142,6 +154,8 @@ def before_call(context, case, **kwargs):
     limit_work(case.body)
     # Derived from the request, so that a seed repeats the run.
     choice = zlib.crc32(repr((case.path_parameters, case.query, case.body)).encode("utf-8", "replace"))
+    if case.path == "/api/follow":
+        aim_at_reads(case.body, choice)
     # The server connects to a site's address, and that must stay on loopback.
     if isinstance(case.body, dict) and "uri" in case.body:
         case.body["uri"] = SITE
@@ -160,5 +174,5 @@ def after_call(context, case, response):
         return
     with open("succeeded", "a") as file:
         print(case.operation.label, file=file)
-    if case.method.upper() != "GET" and not re.search("/transactions|/events$", case.path):
+    if case.method.upper() != "GET" and not re.search("/transactions|/events$|/follow$", case.path):
         is_fresh = False

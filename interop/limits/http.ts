@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { request } from 'node:http'
 import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { READS_MAX } from '../../packages/millrace/src/frontends/http/routes/events.ts'
 import { ROUTE_RIGHTS } from '../../packages/millrace/src/protocol/access/route-rights.ts'
 import { pathOf, sendHead, servedRoutes } from '../../packages/millrace/src/testing/harness/http-routes.ts'
 import type { Case } from '../suite.ts'
@@ -45,6 +46,7 @@ export const httpCases: readonly Case[] = [
     run: () => withTarget((target) => largestRequests(target, false)),
   },
   { name: 'http: clients that do not take their responses', run: () => withTarget(slowReaders) },
+  { name: 'http: the most reads of /api/follow', run: () => withTarget(manyFollowers) },
 ]
 
 function withoutPermission(target: Target): Promise<void> {
@@ -114,21 +116,36 @@ async function slowReaders(target: Target): Promise<void> {
     `GET /api/tables/${SCOPE}/orders/entries`,
     `POST /api/groups/${SCOPE}/large/readers/one/poll`,
   ])
-    await target.step(line, async () => {
-      const head = `${line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${target.tokens.owner}\r\n\r\n`
-      const sockets = Array.from({ length: SLOW_READERS }, () =>
-        connect(Number(new URL(target.http).port), '127.0.0.1'),
-      )
-      for (const socket of sockets) socket.on('error', () => undefined).write(head.repeat(3))
-      await Promise.all(
-        sockets.map(
-          (socket) => new Promise((resolve) => socket.once('readable', resolve).once('close', resolve)),
-        ),
-      )
-      // Reads go on after their first bytes are sent.
-      await sleep(3000)
-      for (const socket of sockets) socket.destroy()
-    })
+    await target.step(line, () => stall(target, line))
+}
+
+/** Generated requests cannot name a stream that exists, because their reads would never end. */
+async function manyFollowers(target: Target): Promise<void> {
+  await fill(target, SCOPE, 8 * MIB)
+  for (const query of [{ from: 'tail' }, {}, { last: 2 }]) {
+    const reads = Array.from({ length: READS_MAX }, () => ({ stream: `${SCOPE}/orders`, query }))
+    await target.step(JSON.stringify(query), () =>
+      stall(target, 'POST /api/follow', JSON.stringify({ reads })),
+    )
+  }
+}
+
+/** Sends the request on many connections, and takes no responses. */
+async function stall(target: Target, line: string, body = ''): Promise<void> {
+  const content = body && `Content-Type: application/json\r\nContent-Length: ${body.length}\r\n`
+  const head = `${line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${target.tokens.owner}\r\n${content}`
+  const sockets = Array.from({ length: SLOW_READERS }, () =>
+    connect(Number(new URL(target.http).port), '127.0.0.1'),
+  )
+  for (const socket of sockets) socket.on('error', () => undefined).write(`${head}\r\n${body}`.repeat(3))
+  await Promise.all(
+    sockets.map(
+      (socket) => new Promise((resolve) => socket.once('readable', resolve).once('close', resolve)),
+    ),
+  )
+  // Reads go on after their first bytes are sent.
+  await sleep(3000)
+  for (const socket of sockets) socket.destroy()
 }
 
 /** Resolves with the status once the response has arrived in full, or with 0 if the server has closed the connection. */
