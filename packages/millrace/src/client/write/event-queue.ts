@@ -32,6 +32,9 @@ export function withHeaders(payloads: readonly Uint8Array[]): Buffer {
 export const BATCH_BYTES_FULL: number = 256 * 1024
 const BATCH_BYTES_MAX = 512 * 1024
 
+/** After a batch with this many events, the next one is expected to have as many. */
+const MANY_EVENTS = 64
+
 const SLAB_BYTES_MIN = 16 * 1024
 const SLAB_BYTES_MAX = 1024 * 1024
 /** A slab takes further batches only while it is at most this many times the size of the queue. */
@@ -70,6 +73,11 @@ export class Batch {
     return this.slab.bytes.subarray(this.start, this.end)
   }
 
+  /** Makes room at once, because growing step by step would copy each item several times. */
+  expect(events: number): void {
+    this.hashes.length = this.completions.length = this.metadata.length = events
+  }
+
   remember(hash: number, completion: Completion, metadata: EventMetadata): void {
     const index = this.eventCount++
     this.hashes[index] = hash
@@ -90,9 +98,9 @@ export class Batch {
   removeFirst(events: number): void {
     for (let left = events; left > 0; left--)
       this.start += EVENT_HEADER_BYTES + this.slab.bytes.readInt32BE(this.start + 4)
-    this.hashes = this.hashes.slice(events)
-    this.completions = this.completions.slice(events)
-    this.metadata = this.metadata.slice(events)
+    this.hashes = this.hashes.slice(events, this.eventCount)
+    this.completions = this.completions.slice(events, this.eventCount)
+    this.metadata = this.metadata.slice(events, this.eventCount)
     this.eventCount -= events
   }
 }
@@ -206,9 +214,10 @@ export class EventQueue {
   join(): void {
     if (this.#sent > 0 || this.#first === this.#last || this.#bytes > BATCH_BYTES_FULL) return
     const joined = new Batch(this.#slabs.take(this.#bytes), 0)
-    for (const { slab, data, hashes, completions, metadata } of this.#batches()) {
+    for (const { slab, data, eventCount, hashes, completions, metadata } of this.#batches()) {
       joined.end += data.copy(joined.slab.bytes, joined.end)
-      hashes.forEach((hash, index) => joined.remember(hash, completions[index]!, metadata[index]))
+      for (let index = 0; index < eventCount; index++)
+        joined.remember(hashes[index]!, completions[index]!, metadata[index])
       slab.unpin()
     }
     joined.lastEventNumber = this.#nextNumber - 1
@@ -288,8 +297,8 @@ export class EventQueue {
 
   /** Fails every event and empties the queue. Returns the size of the events. */
   fail(error: Error): number {
-    for (const { slab, completions } of this.#batches()) {
-      for (const completion of completions) completion!.fail(error, 1)
+    for (const { slab, completions, eventCount } of this.#batches()) {
+      for (const completion of completions.slice(0, eventCount)) completion!.fail(error, 1)
       slab.unpin()
     }
     const bytes = this.#bytes
@@ -322,6 +331,7 @@ export class EventQueue {
       ? last.slab.pin()
       : this.#slabs.take(Math.max(bytes, SLAB_BYTES_MIN, Math.min(queued, SLAB_BYTES_MAX)))
     const batch = new Batch(slab, isShared ? last.end : 0)
+    if (last !== undefined && last.eventCount >= MANY_EVENTS) batch.expect(last.eventCount)
     if (last === undefined) this.#first = batch
     else last.next = batch
     this.#last = batch
