@@ -47,6 +47,7 @@ import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
 import { chainOf } from './names/chain.ts'
 import { aliasKind } from './names/through-alias.ts'
 import { StaleTables } from './records/stale-tables.ts'
+import { withBatching } from './records/batched-tables.ts'
 import { withThrottledWrites } from './records/throttled-writes.ts'
 import { Records } from './records/records.ts'
 import { scopeCalls } from './calls/scopes.ts'
@@ -495,24 +496,29 @@ function assemble(
   const throttled = withThrottledWrites(options.segments, () => volume.isDiskFull)
   const segments = withReplication(throttled, { random, containers, stale, isReplicated: isSharedTable })
   const stored = { segments, random, containers }
+  const batched = { ...stored, segments: withBatching(segments) }
   const cacheBytesMax = RECORD_CACHE_BYTES
   const limits = transactionLimits(options.transactions)
   const findScope = (scope: string): Promise<ScopeTable | undefined> => scopes.find(scope)
   const onFailure = ({ rpc, error }: { rpc: RpcName; error: unknown }): void =>
     options.onFailure({ rpc, error: toControllerError(error) })
-  const tombstones = new Tombstones({ ...stored, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
+  const tombstones = new Tombstones({ ...batched, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
   const streams: Streams = new Streams({
     containers,
     segments,
     clock,
     queue,
-    records: new StreamRecords(stored, { cacheBytesMax: cacheBytesMax * (11 / 16), limits: options.history }),
+    records: new StreamRecords(batched, {
+      cacheBytesMax: cacheBytesMax * (11 / 16),
+      limits: options.history,
+    }),
     tombstones,
     postponed,
     subscribers: new Subscribers(stored, {
       cacheBytesMax: cacheBytesMax / 16,
       stale,
+      isMissing: (table) => options.mayHaveCorruption?.() === false && options.hasTable?.(table) === false,
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
     volume,

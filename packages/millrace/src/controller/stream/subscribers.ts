@@ -46,6 +46,8 @@ export const SUBSCRIBER_CODEC: RecordCodec<Subscriber> = plainCodec('subscriber'
 export interface SubscribersOptions {
   readonly cacheBytesMax: number
   readonly stale: StaleTables
+  /** Whether a table is known not to exist, without a request. */
+  readonly isMissing?: (table: string) => boolean
   /** Finds the subscribers of a stream by scanning the records of all groups. Slow. */
   readonly findAll: (stream: StreamName) => Promise<readonly Subscriber[]>
 }
@@ -60,7 +62,12 @@ export class Subscribers {
 
   constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
     const { cacheBytesMax, findAll } = options
-    this.#segments = stored.segments
+    // Each new stream deletes its table of waiting subscribers, which rarely exists.
+    this.#segments = {
+      ...stored.segments,
+      deleteTable: async (table, how) =>
+        options.isMissing?.(table) ? 'missing' : stored.segments.deleteTable(table, how),
+    }
     this.#records = new Records(stored, { codec: SUBSCRIBER_CODEC, cacheBytesMax })
     this.#findAll = findAll
     this.#known = new KnownTables(cacheBytesMax)
