@@ -12,7 +12,7 @@ const DELAY_MS = 60
 const EVENT = 'x'.repeat(1022)
 const WINDOW_MS_MAX = 10_000
 /** A steady load takes this long to use up a journal's burst allowance. */
-const SETTLE_MS = 15_000
+const SETTLE_MS = 20_000
 /** A new group is idle after its first checkpoint. */
 const GROUPS = { count: 10, readers: 3, settleMs: 30_000 }
 const CALLS = 5
