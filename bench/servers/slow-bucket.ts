@@ -2,7 +2,6 @@
 import { once } from 'node:events'
 import { Agent, createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 
 export type RequestCounts = Record<'PUT' | 'GET' | 'LIST', number>
 
@@ -15,15 +14,16 @@ export interface SlowBucket extends Disposable {
 export async function startSlowBucket(target: string, delayMs: number): Promise<SlowBucket> {
   const counts = { PUT: 0, GET: 0, LIST: 0 }
   const agent = new Agent({ keepAlive: true })
-  const server = createServer(async (incoming, response) => {
+  const server = createServer((incoming, response) => {
     const { method, url: path = '', headers } = incoming
     if (method === 'PUT' || method === 'POST') counts.PUT++
     else if (method !== 'DELETE') counts[path.includes('list-type=') ? 'LIST' : 'GET']++
-    await sleep(delayMs)
-    const outgoing = request(target, { method, path, headers, agent }, (answer) =>
-      answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
-    )
-    incoming.pipe(outgoing).on('error', () => response.destroy())
+    setTimeout(() => {
+      const outgoing = request(target, { method, path, headers, agent }, (answer) =>
+        answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+      )
+      incoming.pipe(outgoing).on('error', () => response.destroy())
+    }, delayMs)
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   return {
