@@ -32,7 +32,7 @@ export function withHeaders(payloads: readonly Uint8Array[]): Buffer {
 export const BATCH_BYTES_FULL: number = 256 * 1024
 const BATCH_BYTES_MAX = 512 * 1024
 
-/** After a batch with this many events, the next one is expected to have as many. */
+/** After a batch with this many events, the next one is expected to be large too. */
 const MANY_EVENTS = 64
 
 const SLAB_BYTES_MIN = 16 * 1024
@@ -42,6 +42,11 @@ const SLAB_EXCESS_MAX = 4
 
 /** A text of up to this many characters reserves three bytes for each, which always suffices, instead of being measured first. */
 const UNMEASURED_LENGTH_MAX = 4096
+
+/** Arrays of large batches, for reuse. They take up to about 2 MB. */
+const spares: Pick<Batch, 'hashes' | 'completions' | 'metadata'>[] = []
+const SPARE_EVENTS_MAX = 64 * 1024
+let spareEvents = 0
 
 export class Batch {
   readonly slab: Slab
@@ -73,9 +78,22 @@ export class Batch {
     return this.slab.bytes.subarray(this.start, this.end)
   }
 
-  /** Makes room at once, because growing step by step would copy each item several times. */
-  expect(events: number): void {
-    this.hashes.length = this.completions.length = this.metadata.length = events
+  /** Takes the arrays of an earlier large batch. New ones would be copied as they grow, and again by the garbage collector. */
+  expectMany(): void {
+    const spare = spares.pop()
+    if (spare === undefined) return
+    spareEvents -= spare.hashes.length
+    Object.assign(this, spare)
+  }
+
+  /** Call last, when all events are settled. */
+  release(): void {
+    this.slab.unpin()
+    if (this.eventCount < MANY_EVENTS || spareEvents + this.hashes.length > SPARE_EVENTS_MAX) return
+    const { hashes, completions, metadata } = this
+    for (let index = 0; index < this.eventCount; index++) completions[index] = metadata[index] = undefined
+    spareEvents += hashes.length
+    spares.push({ hashes, completions, metadata })
   }
 
   remember(hash: number, completion: Completion, metadata: EventMetadata): void {
@@ -235,8 +253,8 @@ export class EventQueue {
       if (this.#sent > 0) this.#sent--
       else this.#firstUnsent = this.#first
       bytes += batch.bytes
-      batch.slab.unpin()
       batch.succeed(batch.eventCount)
+      batch.release()
     }
     const rest = this.#first
     const stored = eventNumber + 1 - this.#firstNumberOf(rest)
@@ -331,7 +349,7 @@ export class EventQueue {
       ? last.slab.pin()
       : this.#slabs.take(Math.max(bytes, SLAB_BYTES_MIN, Math.min(queued, SLAB_BYTES_MAX)))
     const batch = new Batch(slab, isShared ? last.end : 0)
-    if (last !== undefined && last.eventCount >= MANY_EVENTS) batch.expect(last.eventCount)
+    if (last !== undefined && last.eventCount >= MANY_EVENTS) batch.expectMany()
     if (last === undefined) this.#first = batch
     else last.next = batch
     this.#last = batch
