@@ -24,7 +24,10 @@ const phases = new Phases(spec, args.get('profile'))
 const connection = await connect({ servers: spec.uri, noAsyncTraces: true })
 const client = jetstream(connection, { timeout })
 const { streams } = await jetstreamManager(connection, { timeout })
-const names = Array.from({ length: spec.load === 'ticks' ? spec.writers : spec.segments }, (_, nth) => `s${nth}`)
+const names = Array.from(
+  { length: spec.load === 'ticks' ? spec.writers : spec.segments },
+  (_, nth) => `s${nth}`,
+)
 for (const name of names) await streams.add({ name, storage: 'file', allow_atomic: spec.load === 'max' })
 
 const outcome = await runLoad()
@@ -62,7 +65,8 @@ async function runBatches() {
 async function check(acknowledged) {
   for (const [nth, name] of names.entries()) {
     const { messages } = (await streams.info(name)).state
-    if (messages !== acknowledged[nth]) return `${name} has ${messages} of ${acknowledged[nth]} acknowledged events`
+    if (messages !== acknowledged[nth])
+      return `${name} has ${messages} of ${acknowledged[nth]} acknowledged events`
   }
   return undefined
 }
