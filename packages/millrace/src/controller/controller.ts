@@ -674,6 +674,7 @@ function assemble(
   const expirer = new Expirer({
     ...options,
     ...shared,
+    sets,
     segments,
     clock,
     time,

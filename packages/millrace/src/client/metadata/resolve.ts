@@ -80,6 +80,16 @@ export async function laterStreams(metadata: StreamMetadata, wait: Wait): Promis
   return (await chainOf(metadata, wait)).slice(1).map((link) => link.metadata.stream)
 }
 
+/** Undefined if the answer is about a stream that has been deleted, and `named` is a set. A set goes on without that member. */
+export async function unlessMemberDeleted<T>(
+  named: StreamMetadata,
+  answer: Promise<T>,
+  wait: Wait,
+): Promise<T | undefined> {
+  const isFound = await unlessNotFound(answer.then(() => true))
+  return isFound || (await resolve(named, wait)).kind !== 'set' ? answer : undefined
+}
+
 /** Undefined if the stream does not exist, or was recreated. */
 export async function unlessNotFound<T>(answer: Promise<T>): Promise<T | undefined> {
   try {

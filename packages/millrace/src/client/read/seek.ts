@@ -1,7 +1,7 @@
 /** Resolves a position to cuts: one for a stream or an alias, and one for each member of a set. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
-import { chainOf, type Link, resolve, unlessNotFound } from '../metadata/resolve.ts'
+import { chainOf, type Link, resolve, unlessMemberDeleted, unlessNotFound } from '../metadata/resolve.ts'
 import type { StoreContext } from '../store-context.ts'
 import { checkReached, cutOfAnother, type CutOptions, parseCuts, type ParsedCuts, tailOf } from './cuts.ts'
 import { type Position, timeOf } from './positions.ts'
@@ -49,7 +49,10 @@ export async function seek(
     const end = await tailOf(one, segments, wait)
     return [...end].every(([id, offset]) => cut.get(id) === offset) ? find(later) : [one.stream, cut]
   }
-  return new Map(await mapInParallel(await chainsOf(metadata, options), SEGMENTS_AT_ONCE, find))
+  const found = await mapInParallel(await chainsOf(metadata, options), SEGMENTS_AT_ONCE, (chain) =>
+    unlessMemberDeleted(metadata, find(chain), wait),
+  )
+  return new Map(found.filter((one) => one !== undefined))
 }
 
 async function chainsOf(

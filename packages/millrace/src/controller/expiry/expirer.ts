@@ -23,6 +23,7 @@ import { retryDelayMs } from '../autoscale/settings.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import type { Scopes } from '../scopes.ts'
+import type { Sets } from '../sets/sets.ts'
 import { cutOf, laterOf, segmentsBetween, tailFrontier } from '../stream/cut.ts'
 import { EXPIRING_TABLE, type ExpiryHooks, periodInForce } from '../stream/expiry.ts'
 import { firstNumber } from '../stream/history.ts'
@@ -53,6 +54,7 @@ interface Parts {
   readonly streams: Streams
   readonly transactions: Pick<Transactions, 'firstEpoch' | 'deleteUnlessInUse'>
   readonly aliases: Pick<Aliases, 'endStream'>
+  readonly sets: Pick<Sets, 'writingTo' | 'releaseFinished'>
   /** See `TopicLeaders.held`. It may need the stream's lock. */
   readonly heldIn: (name: StreamName, record: StreamRecord) => Promise<readonly HeldRange[]>
   /** See `ControllerOptions`. */
@@ -167,13 +169,20 @@ export class Expirer implements ExpiryHooks {
   }
 
   async #findObstacle(at: Located, record: StreamRecord): Promise<ExpiryObstacle | undefined> {
-    const { streams, transactions, heldIn } = this.#with
+    const { streams, transactions, sets, heldIn } = this.#with
     // The record is all that remembers the remaining steps of a promotion.
     if ((record.fencing ?? record.promotesNext) !== undefined) return 'mirror'
     // The other roles that refuse have no checks.
-    if ((await streams.refusalOf(at, at.stream, 'expire')) !== undefined) return 'alias'
+    if ((await streams.refusalOf(at, at.stream, 'expire')) !== undefined)
+      return (await sets.writingTo(at, at.stream)) === undefined ? 'alias' : 'set'
     if (transactions.firstEpoch(at) !== Infinity) return 'transaction'
-    if (await this.#hasUnread(at, record, await streams.readByAll(at, at.stream))) return 'unread'
+    const hasUnread = async (): Promise<boolean> =>
+      this.#hasUnread(at, record, await streams.readByAll(at, at.stream))
+    if (await hasUnread()) {
+      if (!isSealed(record)) return 'unread'
+      await sets.releaseFinished({ open: at, stream: at.stream, record })
+      if (await hasUnread()) return 'unread'
+    }
     const held = record.topic?.layout === undefined ? [] : await heldIn(at, record)
     return held.some(({ from, to }) => from < to) ? 'transaction' : undefined
   }

@@ -4,16 +4,25 @@ import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { CompactGroup, GroupInit } from '../../protocol/reader-group/group-updates.ts'
 
-/** The state with the segments of groups that start on other streams. Java has no update that adds a segment. */
-export function withStarts(state: GroupState, starts: readonly GroupInit[]): CompactGroup {
+/**
+ * The state with the segments of groups that start on other streams, and without the `dropped` ones, which no reader may
+ * have. Java has no update that adds a segment.
+ */
+export function withStarts(
+  state: GroupState,
+  starts: readonly GroupInit[],
+  dropped: ReadonlySet<string>,
+): CompactGroup {
   const base = state.compact()
   const all = [base, ...starts.map((start) => new GroupState(start).compact())]
+  const merged = <V>(part: (one: CompactGroup) => ReadonlyMap<string, V>): Map<string, V> =>
+    new Map(all.flatMap((one) => [...part(one)]).filter(([segment]) => !dropped.has(segment)))
   return {
     ...base,
-    unassigned: new Map(all.flatMap(({ unassigned }) => [...unassigned])),
-    future: new Map(all.flatMap(({ future }) => [...future])),
-    lastRead: new Map(all.flatMap(({ lastRead }) => [...lastRead])),
-    ranges: new Map(all.flatMap(({ ranges }) => [...ranges])),
+    unassigned: merged(({ unassigned }) => unassigned),
+    future: merged(({ future }) => future),
+    lastRead: merged(({ lastRead }) => lastRead),
+    ranges: merged(({ ranges }) => ranges),
   }
 }
 

@@ -6,19 +6,22 @@
  * with those that continue them, until they are deleted. That list is written after the state. A crash in between
  * leaves a stream that is recognized by its segments, or, if it is sealed and finished by then, delivered again.
  */
-import type { LruCache } from '../../base/collections/lru.ts'
+import { assert } from '../../base/assert.ts'
 import { type KeyedQueue, mapInParallel, toArray } from '../../base/concurrency/queues.ts'
+import { isMarked } from '../../client/group/reader/reader-id.ts'
 import { fromMessage, newGroupConfig, startOf } from '../../client/group/state/configuration.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { SetSettings } from '../../protocol/admin/sets.ts'
-import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
+import { GroupRetention, type ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import {
   groupStreamOf,
+  parseScopedName,
   parseSegmentName,
   scopedName,
   segmentNameOfId,
+  streamOfSegment,
   userNameProblem,
 } from '../../protocol/names.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -31,6 +34,7 @@ import type { Names } from '../names/names.ts'
 import { chainOf } from '../names/chain.ts'
 import type { Scopes } from '../scopes.ts'
 import { currentSegments, firstNumber } from '../stream/history.ts'
+import { isSealed } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { emptyState, withStarts } from './group-log.ts'
 import {
@@ -50,11 +54,6 @@ export interface SetGroupParts {
   readonly streams: Streams
   readonly segments: SegmentCalls
   readonly queue: KeyedQueue
-  /**
-   * For each group, the offset of the last full state that this controller has written. Each new member adds one, and
-   * only readers compact the log: mirrors take a compaction as a sign that the group is in use.
-   */
-  readonly lastStates: LruCache<string, number>
   /** The controller's own calls, with all rights. */
   readonly service: () => ControllerService
 }
@@ -192,7 +191,7 @@ const unrecorded = new WeakMap<GroupRecord, Joined>()
 
 /** Resolves with false if it must be repeated, because a client is about to write the state, or kept changing it. */
 export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: string): Promise<boolean> {
-  const { scopes, streams, queue, lastStates } = parts
+  const { scopes, streams, queue } = parts
   return queue.run(`${open.table} join ${group}`, async () => {
     const record = await scopes.groups.record(open, group)
     const members = record && (await membersOfGroup(parts, open, record.config))
@@ -209,8 +208,6 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
     const config = fromMessage(record.config)
     // Before the fetch, to keep the race with the group's readers short.
     const starts = await mapInParallel(added, CALL_CONCURRENCY, ([stream]) => headOf(parts, open, stream))
-    const logId = `${open.table} ${log.segment} ${config.groupId}`
-    await log.skipTo(lastStates.get(logId) ?? 0)
     for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
       await log.fetch()
       const { state } = log
@@ -222,15 +219,90 @@ export function joinMembers(parts: SetGroupParts, open: ScopeTable, group: strin
       const has = streamsIn(state, open.scope)
       const missing = starts.filter((_, nth) => !has(...added[nth]!))
       if (missing.length > 0) {
-        if (!(await log.replace(withStarts(state, missing)))) continue
-        lastStates.set(logId, log.end!)
+        const dropped = await deletedSegments(streams, open, { state, existing: next })
+        if (!(await log.replace(withStarts(state, missing, dropped)))) continue
       }
       unrecorded.set(record, next)
       if (!isSame) await scopes.groups.setJoined(open, record, next)
+      // The group may have no reader that compacts its log. After a failure, the next member tries again.
+      if (missing.length > 0) await log.compact().catch(() => undefined)
       return true
     }
     return false
   })
+}
+
+/** The segments of deleted members that no reader is in. Readers drop them too, but a group may have none for long. */
+async function deletedSegments(
+  streams: Streams,
+  open: ScopeTable,
+  { state, existing }: { state: GroupState; existing: Joined },
+): Promise<ReadonlySet<string>> {
+  const assigned = state.readable().filter((segment) => !state.unassigned.has(segment))
+  // A group waits for a stream that it names to be created again.
+  const kept = new Set([...assigned.map(streamOfSegment), ...state.config.startingStreamCuts.keys()])
+  const deleted = new Set<string>()
+  for (const segment of [...state.unassigned.keys(), ...state.future.keys()]) {
+    const { scope, stream, number } = parseSegmentName(segment)
+    if (scope !== open.scope || kept.has(scopedName(scope, stream))) continue
+    const record = existing.has(stream) ? undefined : await streams.peek(open, stream)
+    const first = record === undefined ? existing.get(stream) : firstNumber(record)
+    if (first === undefined || number < first) deleted.add(segment)
+  }
+  return deleted
+}
+
+/**
+ * Reports the end of a sealed member for the groups with `keeps: 'unread'` that have finished it. Their readers report only
+ * the streams in which the group still has a position.
+ */
+export async function releaseFinished(parts: SetGroupParts, member: Member): Promise<void> {
+  const { scopes, streams, segments } = parts
+  const { open, stream, record } = member
+  assert(isSealed(record), 'Only a sealed stream can be finished')
+  for (const name of await streams.subscribers(open, { stream }, (all) => all.names())) {
+    const { scope, name: group } = parseScopedName(name)
+    const stored = scope === open.scope ? await scopes.groups.record(open, group) : undefined
+    if (
+      stored?.config.retentionType !== GroupRetention.AUTOMATIC ||
+      !(await hasFinished(parts, stored, member))
+    )
+      continue
+    const ends = await mapInParallel(currentSegments(record), CALL_CONCURRENCY, async ({ id }) => {
+      const { writeOffset } = await segments.segmentState(segmentNameOfId(scope, stream, id))
+      return [id, writeOffset] as const
+    })
+    // If the group was reset meanwhile, its generation differs and the cut is refused.
+    const { readerGroupId: groupId, generation } = stored.config
+    await streams.subscribers(
+      open,
+      { stream, groupScope: scope },
+      async (all, exists) =>
+        exists &&
+        all.recordCut({ name, groupId, generation, cut: new Map(ends) }, () => streams.requireForCut(scope)),
+    )
+  }
+}
+
+async function hasFinished(
+  parts: SetGroupParts,
+  { config, joined }: GroupRecord,
+  { open, stream, record }: Member,
+): Promise<boolean> {
+  if (joined?.get(stream) !== firstNumber(record)) return false
+  const log = await logOf(parts, open, config.readerGroupName)
+  await log.fetch()
+  const { state } = log
+  const name = scopedName(open.scope, stream)
+  if (state?.config.generation !== fromMessage(config).generation) return false
+  const has = streamsIn(state, open.scope)
+  if (has(stream, firstNumber(record)) || state.config.endingStreamCuts.get(name) !== undefined) return false
+  // A Java application may go back to its last checkpoint.
+  const checkpointed = state.readers.every(isMarked) ? [] : [...(state.checkpoints.last?.keys() ?? [])]
+  if (checkpointed.some((segment) => streamOfSegment(segment) === name)) return false
+  // The state also lacks a stream that the group has yet to reach through a switch.
+  const reading = new Map([...joined].filter((one) => has(...one)))
+  return !joinedOf(await knownTo(parts.streams, open, reading)).has(stream)
 }
 
 /** A group of the scope that has yet to finish the stream, if there is one. */

@@ -4,7 +4,6 @@
  * A change stores only the set's record. `#apply` then compares the scope with its sets and does what is missing. It
  * also runs when the controller starts, so a crash loses nothing. When a member changes, it compares only that member.
  */
-import { LruCache } from '../../base/collections/lru.ts'
 import type { Host } from '../../base/host.ts'
 import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
 import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
@@ -35,13 +34,14 @@ import { haveSameRetention, type StreamRecord, withSettings } from '../stream/li
 import type { NamedRoles } from '../stream/rules.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
-import { candidatesOf, type Member, membersAmong, membersOf, setsOf } from './members.ts'
+import { candidatesOf, type Member, membersAmong, membersOf, setsOf, successorsOf } from './members.ts'
 import {
   groupWithin,
   joinedAtStart,
   joinMembers,
   lacksAny,
   mayGroupRead,
+  releaseFinished,
   type SetGroupParts,
 } from './set-groups.ts'
 import { retentionOf, selects, updated } from './settings.ts'
@@ -74,15 +74,14 @@ interface Applying {
 
 /** A client writes the state of a group right after it has created or reset it. */
 const RETRIES = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
-const LAST_STATES_MAX = 1000
 
 export class Sets {
   readonly #with: Parts
   /** For the scopes with work in progress, by table. */
   readonly #applying = new Map<string, Applying>()
 
-  constructor(parts: Omit<Parts, 'lastStates'>) {
-    this.#with = { ...parts, lastStates: new LruCache(LAST_STATES_MAX) }
+  constructor(parts: Parts) {
+    this.#with = parts
   }
 
   readonly calls: SetCalls = {
@@ -173,14 +172,32 @@ export class Sets {
   }
 
   async rolesOf(open: ScopeTable, stream: string, record: StreamRecord): Promise<NamedRoles> {
+    const setTarget = await this.writingTo(open, stream)
     for (const [name, set] of await setsOf(this.#with.names, open))
       if (
         set.policy &&
         selects(set, stream, record.settings.tags) &&
         !haveSameRetention(record, withRetention(record, set))
       )
-        return { setMember: scopedName(open.scope, name) }
-    return {}
+        return { setMember: scopedName(open.scope, name), setTarget }
+    return { setTarget }
+  }
+
+  /** A set whose writes go to the stream, or through it to a later stream of a switch. */
+  async writingTo(open: ScopeTable, stream: string): Promise<string | undefined> {
+    const { names, streams } = this.#with
+    for (const [name, set] of await setsOf(names, open)) {
+      if (set.writesTo === undefined) continue
+      const first = await membersAmong(streams, open, { set, candidates: [set.writesTo] })
+      const chain = [...first, ...(await successorsOf(streams, first))]
+      if (chain.some((one) => one.stream === stream)) return scopedName(open.scope, name)
+    }
+    return undefined
+  }
+
+  /** See `releaseFinished`. */
+  releaseFinished(member: Member): Promise<void> {
+    return releaseFinished(this.#with, member)
   }
 
   /** Call when a stream was created or reconfigured. Without `tags`, the outcome of the write is unknown. */

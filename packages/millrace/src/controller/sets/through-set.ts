@@ -8,7 +8,7 @@ import type { NamedCall, NameKind } from '../names/resolver.ts'
 import { chainOf } from '../names/chain.ts'
 import { aliasKind } from '../names/through-alias.ts'
 import type { Streams } from '../stream/streams.ts'
-import { membersAmong, membersOf, readFromHead, requireReadable } from './members.ts'
+import { membersAmong, membersOf, readFromHead, requireReadable, successorsOf } from './members.ts'
 
 /** The calls that go to the member that takes the set's writes. */
 const OF_WRITERS: ReadonlySet<RpcName> = new Set<RpcName>([
@@ -50,7 +50,8 @@ export function setKind(streams: Streams): NameKind<SetRecord> {
 
   return {
     async *streamsOf(open, { settings }) {
-      for (const { stream } of await membersOf(streams, open, settings)) yield stream
+      const members = await membersOf(streams, open, settings)
+      yield* new Set([...members, ...(await successorsOf(streams, members))].map(({ stream }) => stream))
     },
 
     async streamsFor(rpc, open, { settings: set }) {

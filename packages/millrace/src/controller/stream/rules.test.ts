@@ -29,6 +29,7 @@ const ROW_IN_GUIDE: Record<Role, string> = {
   continued: 'switched from',
   successor: 'switched to',
   setMember: 'in a set with a policy',
+  setTarget: "a set's `writesTo`",
   mirror: 'a mirror',
   replica: 'the mirror of a compacted topic',
   incompleteMirror: 'an incomplete mirror',
@@ -55,7 +56,7 @@ const TRAITS: readonly (readonly (readonly Role[])[])[] = [
     ['successor', 'aliasTarget'],
     ['successor', 'continued', 'sealed'],
   ],
-  [['setMember']],
+  [['setMember'], ['setTarget']],
   [['protected']],
   [['mirrorSource'], ['mirror'], ['mirror', 'incompleteMirror']],
 ]
@@ -133,6 +134,7 @@ class Scene {
     if (has('mirrorSource')) await this.mirror('here', 'copy')
     if (has('setMember'))
       await this.here.store.set('default/all').create({ prefix: 's', policy: { retention: { ageMs: 1e9 } } })
+    if (has('setTarget')) await this.here.store.set('default/all').create({ prefix: 's', writesTo: 's' })
     for (const name of ['default/fresh', 'default/other']) await this.stream(name).create(kind)
     await this.here.store.alias('default/second').point('default/other')
   }
@@ -208,7 +210,7 @@ const ATTEMPTS: Record<ChangeKind, Attempt> = {
       if (hasExpired()) return
       const obstacle = await obstacleOf()
       await scene.stream().update({ expireAfterMs: null })
-      throw new Error(obstacle)
+      throw new Error(`Blocked by the ${obstacle}`)
     },
   },
   point: { apply: ({ here }) => here.store.alias('default/second').point(NAME) },

@@ -24,6 +24,8 @@ export interface NamedRoles {
   readonly successor?: string | undefined
   /** The set whose policy requires another retention than the record has. */
   readonly setMember?: string | undefined
+  /** The set whose `writesTo` leads to the stream. */
+  readonly setTarget?: string | undefined
 }
 
 interface Roles extends NamedRoles {
@@ -110,6 +112,7 @@ const LAST_VALUES: Refusal = [
     'it is a compacted Kafka topic, and would lose the last values of its keys. To allow that, first set cleanup.policy=compact,delete, or update `compact` and `retention` together',
 ]
 const GOVERNED: Refusal = ['conflict', (set) => `the set ${set} sets the retention. Update the set instead`]
+const WRITES_TO: Refusal = ['conflict', (set) => `it takes the writes of the set ${set}`]
 const REPLICA: Refusal = [
   'is-mirror',
   () =>
@@ -187,6 +190,11 @@ export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSo
   setMember: {
     configure: OK, setRetention: GOVERNED, configureTopic: OK, compact: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  setTarget: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: WRITES_TO,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   replica: {

@@ -75,16 +75,18 @@ export interface StreamPolicy {
  * - `protected`: its policy has `protected`.
  * - `mirror`: it is a mirror, or its promotion is unfinished.
  * - `alias`: an alias points at it, or the alias's readers still need it.
+ * - `set`: it takes the writes of a set.
  * - `transaction`: it has an unfinished transaction.
  * - `unread`: a group with `keeps`, or a mirror, has not read all its events.
  */
-export type ExpiryObstacle = 'protected' | 'mirror' | 'alias' | 'transaction' | 'unread'
+export type ExpiryObstacle = 'protected' | 'mirror' | 'alias' | 'set' | 'transaction' | 'unread'
 
 /** Each completes "The stream does not expire while …". */
 export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
   protected: 'it is protected',
   mirror: 'it is a mirror or is being promoted',
   alias: 'an alias needs it',
+  set: 'it takes the writes of a set',
   transaction: 'it has an unfinished transaction',
   unread: 'a group or a mirror has unread events',
 }

@@ -29,7 +29,7 @@ import {
   SEGMENTS_AT_ONCE,
   unreadOfFirstKnown,
 } from '../../read/segment-order.ts'
-import { laterStreams } from '../../metadata/resolve.ts'
+import { laterStreams, unlessMemberDeleted } from '../../metadata/resolve.ts'
 import { inMidSwitch, namesOf } from './streams.ts'
 import type { Cut, Cuts, FirstKnown, StreamMetadata } from '../../metadata/metadata.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
@@ -158,7 +158,8 @@ interface Start extends Pick<CompactGroup, 'unassigned' | 'future' | 'ranges'> {
 export async function startOf(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
   const cuts = startCutsOf(config)
   const streams = new Set(cuts.keys())
-  for (const name of await namesOf(metadata, config, wait)) {
+  const names = await namesOf(metadata, config, wait)
+  for (const name of names) {
     const named = metadata.of(name)
     if (cuts.has(name)) continue
     for (const stream of named.isStream ? [name] : (await named.heads(wait)).keys()) {
@@ -170,10 +171,11 @@ export async function startOf(config: GroupConfig, metadata: StreamMetadata, wai
   const others = [...streams].filter((stream) => !switching.has(stream)).map((stream) => metadata.of(stream))
   const starts = [
     await midSwitchStart(metadata, new Map([...cuts].filter(([stream]) => switching.has(stream))), wait),
-    ...(await mapInParallel(others, SEGMENTS_AT_ONCE, (one) =>
-      one.ofOneHistory((first) => findStart(config, { metadata: one, first }, wait), wait),
-    )),
-  ]
+    ...(await mapInParallel(others, SEGMENTS_AT_ONCE, (one) => {
+      const start = one.ofOneHistory((first) => findStart(config, { metadata: one, first }, wait), wait)
+      return names.includes(one.stream) ? start : unlessMemberDeleted(metadata.of(names[0]!), start, wait)
+    })),
+  ].filter((start) => start !== undefined)
   const unassigned = new Map(starts.flatMap((start) => [...start.unassigned]))
   const ranges = new Map(starts.flatMap((start) => [...start.ranges]))
   const common = { config, endSegments: endSegmentsOf(config), updatingConfig: false }

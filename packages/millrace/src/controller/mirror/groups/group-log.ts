@@ -30,15 +30,9 @@ export async function readGroup(segments: SegmentCalls, segment: string, wait: W
   const [mark, copiedAt, copiedTerm] = await Promise.all(
     [MARK, COPIED_AT, COPIED_TERM].map((id) => segments.attribute(segment, id, wait)),
   )
-  // Apart from a copy, only readers move the mark.
-  let isUsed = (mark ?? 0) > (copiedAt ?? 0)
   const log = new StoredGroupLog(segments, segment, Math.max(Number(mark ?? 0), Number(copiedAt ?? 0)))
-  const generations = new Set<unknown>()
-  await log.fetch(wait, () => {
-    if (log.state === undefined) return
-    isUsed ||= log.state.readers.length > 0
-    generations.add(log.state.config.generation)
-  })
+  await log.fetch(wait)
+  const { usedAt, resetAt } = await log.activity(Number(mark ?? 0), wait)
   return {
     segment,
     state: log.state,
@@ -46,8 +40,8 @@ export async function readGroup(segments: SegmentCalls, segment: string, wait: W
     mark,
     copiedAt,
     copiedTerm,
-    isUsed,
-    isReset: generations.size > 1,
+    isUsed: usedAt > (copiedAt ?? 0),
+    isReset: resetAt > (copiedAt ?? 0),
   }
 }
 
