@@ -10,7 +10,7 @@ export type Revealed = Segment | 'absence'
 /** The frames of a container that are not durable yet, whether or not the log has taken them. */
 export class PendingChanges {
   readonly #frames = new Set<FrameBuilder>()
-  #lastRemoval: FrameBuilder | undefined
+  #lastAffectingAbsence: FrameBuilder | undefined
 
   add(frame: FrameBuilder, operation: Operation): void {
     this.#frames.add(frame)
@@ -18,17 +18,17 @@ export class PendingChanges {
     // An absent key also reveals that its table exists.
     const isNewTable = kind === 'create' && operation.type === 'table'
     if (kind === 'delete' || kind === 'merge' || kind === 'table-remove' || isNewTable)
-      this.#lastRemoval = frame
+      this.#lastAffectingAbsence = frame
   }
 
   remove(frame: FrameBuilder): void {
     this.#frames.delete(frame)
-    if (frame === this.#lastRemoval) this.#lastRemoval = undefined
+    if (frame === this.#lastAffectingAbsence) this.#lastAffectingAbsence = undefined
   }
 
   /** Whether a crash could still change the answer. */
   affect(revealed: Revealed): boolean {
-    if (revealed === 'absence') return this.#lastRemoval !== undefined
+    if (revealed === 'absence') return this.#lastAffectingAbsence !== undefined
     for (const { changed } of this.#frames) if (changed.has(revealed)) return true
     return false
   }

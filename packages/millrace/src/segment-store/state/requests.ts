@@ -18,7 +18,7 @@ export type Refusal =
   | { readonly code: 'exists'; readonly segment: string }
   | { readonly code: 'sealed'; readonly segment: string }
   /** The stream may be about to expire. */
-  | { readonly code: 'fenced'; readonly segment: string }
+  | { readonly code: 'expiring'; readonly segment: string }
   /** `source` is the site that the segment is copied from. */
   | { readonly code: 'read-only'; readonly segment: string; readonly source: string }
   | { readonly code: 'truncated'; readonly segment: string; readonly startOffset: number }
@@ -162,7 +162,7 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   if (source.startOffset > 0) return invalid(source, 'A truncated segment cannot be merged')
   if (source.chunks !== undefined) return invalid(source, 'An archived segment cannot be merged')
   if (target.sealed) return refuse({ code: 'sealed', segment: target.name })
-  if (isFenced(target) && request.isOwn !== true) return refuse({ code: 'fenced', segment: target.name })
+  if (isFenced(target) && request.isOwn !== true) return refuse({ code: 'expiring', segment: target.name })
   const site = request.isOwn === true ? undefined : sourceOfStream(state, target)
   if (site !== undefined) return refuse({ code: 'read-only', segment: target.name, source: site })
   if (source.length > 0 && isComputed(source) !== isComputed(target))
@@ -211,7 +211,7 @@ function acceptAppend(state: ContainerState, request: AppendRequest, nowMs: numb
     if (eventNumber <= (attributeOf(segment, writerId) ?? LONG_MIN))
       return refuse({ code: 'event-number', segment: name })
     // The broker checks the fence itself, because it cannot take a refusal in the middle of a frame.
-    if (isFenced(segment) && !isOwnAttribute(writerId)) return refuse({ code: 'fenced', segment: name })
+    if (isFenced(segment) && !isOwnAttribute(writerId)) return refuse({ code: 'expiring', segment: name })
     const source = sourceOfStream(state, segment)
     if (source !== undefined) return refuse({ code: 'read-only', segment: name, source })
   }

@@ -25,7 +25,7 @@ export function refusalReply(refused: Refusal, requestId: string, offset: Long =
     case 'sealed':
       return { ...reply, kind: 'segment-is-sealed' }
     // Every client sends its write again after this reply.
-    case 'fenced':
+    case 'expiring':
       return wrongHostReply(requestId, segment)
     case 'read-only':
       return codedReply(requestId, segment, { code: 'read-only', text: readOnlyText(refused.source) })
