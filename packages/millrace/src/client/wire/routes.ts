@@ -10,8 +10,3 @@ export interface Route {
 export function routeOf<R extends Route>(routes: readonly R[], hash: number): R | undefined {
   return routes[firstIndexWhere(routes.length - 1, (index) => routes[index]!.high >= hash)]
 }
-
-/** Like `routeOf`, for the `high` of each route. The search reads one array instead of an object at each step. */
-export function routeIndexOf(highs: readonly number[], hash: number): number {
-  return firstIndexWhere(highs.length - 1, (index) => highs[index]! >= hash)
-}

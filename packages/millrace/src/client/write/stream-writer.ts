@@ -26,7 +26,7 @@ import {
 } from '../errors.ts'
 import { EventQueue } from './event-queue.ts'
 import { EventSink } from './event-sink.ts'
-import { routeIndexOf } from '../wire/routes.ts'
+import { routeOf } from '../wire/routes.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
 import { SegmentWriter, type SegmentWriterParts } from './segment-writer.ts'
 import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
@@ -58,7 +58,6 @@ export class StreamWriter {
   readonly #options: StreamWriterOptions
   /** Sorted by key; empty until the segments are known. */
   #routes: readonly SegmentRoute[] = []
-  #highs: readonly number[] = []
   #routing: Routing = new Routing([])
   /** Whether the routes lead to the stream of this name, and not through an alias or a set. */
   #isDirect = false
@@ -131,7 +130,7 @@ export class StreamWriter {
     while (this.#replacing.size > 0 || isBusy()) await backoff.wait(this.#closing)
     for (const writer of this.#writers.values()) writer.close()
     this.#writers.clear()
-    this.#setRoutes([])
+    this.#routes = []
     this.#target = this.#metadata
   }
 
@@ -158,12 +157,12 @@ export class StreamWriter {
       this.#failQueue(writer.queue, error)
     }
     this.#writers.clear()
-    this.#setRoutes([])
+    this.#routes = []
     this.#options.onClosed?.()
   }
 
   #queueOf(hash: number, metadata: EventMetadata): EventQueue {
-    const route = this.#routes[routeIndexOf(this.#highs, this.#routing.hashOf(hash, metadata))]
+    const route = routeOf(this.#routes, this.#routing.hashOf(hash, metadata))
     if (route === undefined) {
       if (!this.#opening) void this.#open()
       return this.#early
@@ -193,12 +192,7 @@ export class StreamWriter {
   #routeTo(segments: readonly Segment[]): void {
     this.#routing = new Routing(segments)
     this.#isDirect = this.#target === this.#metadata
-    this.#setRoutes(segments.map((segment) => routeTo(segment, segment)))
-  }
-
-  #setRoutes(routes: readonly SegmentRoute[]): void {
-    this.#routes = routes
-    this.#highs = routes.map(({ high }) => high)
+    this.#routes = segments.map((segment) => routeTo(segment, segment))
   }
 
   get #closing(): AbortSignal {
@@ -264,7 +258,7 @@ export class StreamWriter {
       const replaced = routes
         .slice(first, end)
         .flatMap((route) => (route.segment.name === segment.name ? this.#split(route, segments) : [route]))
-      this.#setRoutes([...routes.slice(0, first), ...replaced, ...routes.slice(end)])
+      this.#routes = [...routes.slice(0, first), ...replaced, ...routes.slice(end)]
       this.#writers.delete(segment.name)
       this.#moveAll(ended.queue)
     } catch (error) {
