@@ -210,6 +210,8 @@ export interface Controller {
   createTransactionSegment(segment: string): Promise<void>
   /** For Kafka's brokers. */
   readonly topics: TopicCall
+  /** Precedes the shutdown of a single server. See `Expirer.finishOverdue`. */
+  finishExpiry(): Promise<void>
   /** Interrupts scope deletions so that in-flight calls end soon. The next controller resumes them. */
   interrupt(): void
   /** Rejects new calls and resolves when in-flight calls have ended. To abort those, close `segments` first. */
@@ -251,7 +253,7 @@ export function createController(options: ControllerOptions): Controller {
       isCluster: options.isCluster === true,
     }),
     ...segmentQueries(scopes, streams, options),
-    ...transactionCalls(scopes, transactions),
+    ...transactionCalls(scopes, transactions, expirer),
     ...watermarkCalls(watermarks),
     ...groupCalls(scopes, sets, host.random),
     ...tableCalls(scopes),
@@ -408,6 +410,7 @@ export function createController(options: ControllerOptions): Controller {
       tasks.signal.throwIfAborted()
       await tasks.track(prepare().then(() => transactions.createSegment(segment)))
     },
+    finishExpiry: async () => (options.isRescue ? undefined : expirer.finishOverdue()),
     interrupt,
     async close() {
       interrupt()
@@ -673,6 +676,7 @@ function assemble(
   const shared = { aliases, scopes, streams, transactions, registry }
   const expirer = new Expirer({
     ...options,
+    storeId: options.sites?.storeId ?? '',
     ...shared,
     sets,
     segments,

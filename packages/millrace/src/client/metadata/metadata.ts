@@ -39,8 +39,8 @@ import {
   type Wait,
 } from '../wire/segment-calls.ts'
 
-/** Successors come without `kind` and `partition`. */
-export interface Segment extends KeyRange, Pick<SegmentRange, 'kind' | 'partition'> {
+/** Successors come without `kind`, `partition` and `expireAfterMs`. */
+export interface Segment extends KeyRange, Pick<SegmentRange, 'kind' | 'partition' | 'expireAfterMs'> {
   readonly id: bigint
   readonly name: string
 }
@@ -409,7 +409,7 @@ export class StreamMetadata {
     return segmentNameOfId(this.info.scope, this.info.stream, id)
   }
 
-  segment({ segmentId, minKey, maxKey, kind, partition }: SegmentRange): Segment {
+  segment({ segmentId, minKey, maxKey, kind, partition, expireAfterMs }: SegmentRange): Segment {
     const { segmentId: id, streamInfo } = segmentId
     return {
       id,
@@ -417,6 +417,7 @@ export class StreamMetadata {
       low: minKey,
       high: maxKey,
       ...(kind && { kind, partition }),
+      ...(expireAfterMs !== undefined && { expireAfterMs }),
     }
   }
 

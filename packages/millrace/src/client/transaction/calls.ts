@@ -109,7 +109,11 @@ export async function beginTransaction(
   const segments = activeSegments.map((range) => metadata.segment(range))
   // The transaction stays with its stream, wherever an alias points later.
   const own = segments.length === 0 ? metadata : metadata.ofSegment(segments[0]!.name)
-  return { calls: new TransactionCalls({ ...parts, metadata: own }, uuid), segments, keyState }
+  return {
+    calls: new TransactionCalls({ ...parts, metadata: own }, uuid, segments[0]?.expireAfterMs),
+    segments,
+    keyState,
+  }
 }
 
 /** Throws `invalid-argument` if the id is not a UUID. */
@@ -130,8 +134,10 @@ export class TransactionCalls {
   readonly #request: { readonly streamInfo: StreamInfo; readonly txnId: TxnId }
   /** An attempt succeeded, or is unanswered and still might. After that, no rejection proves the transaction open. */
   #mayBeCommitted = false
+  readonly #expireAfterMs: number
 
-  constructor(parts: TransactionCallsParts, uuid: string) {
+  constructor(parts: TransactionCallsParts, uuid: string, expireAfterMs: number = Infinity) {
+    this.#expireAfterMs = expireAfterMs
     const { high, low } = longsOfUuid(uuid)
     this.uuid = uuid
     this.name = { stream: parts.metadata.stream, transaction: showUuid(uuid) }
@@ -224,7 +230,10 @@ export class TransactionCalls {
     const { host, closing } = this.#parts
     const backoff = new Backoff(host, UNTIL_DONE)
     for (;;) {
-      const status = await this.status({ signal })
+      const askedMs = host.clock.monotonicMs()
+      let status = await this.status({ signal })
+      // The stream may have expired while the network held the answer.
+      if (host.clock.monotonicMs() - askedMs > this.#expireAfterMs / 4) status = await this.status({ signal })
       if (status === 'committed') return
       if (status !== 'open') this.#checkEnd('commitTransaction', status)
       await backoff.wait(signal, closing)

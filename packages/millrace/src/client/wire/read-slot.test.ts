@@ -102,3 +102,17 @@ test('shared reads: readers get each event once while others close and connectio
       }),
     )
 })
+
+test(
+  "shared reads: the store checks a new reader's first read itself",
+  withClient(async (harness) => {
+    const { readers, write } = await atTail(harness)
+    const late = harness.store.stream('shop/numbers', { key: null, codec }).read({ from: 'tail' })
+    const first = late[Symbol.asyncIterator]().next()
+    await harness.world.sleep(100)
+    strictEqual(harness.segments.segment(SEGMENT).waiting.length, 2)
+    await write()
+    await first
+    await Promise.all([late.close(), ...readers.map(({ close }) => close())])
+  }),
+)

@@ -416,7 +416,10 @@ export class StoreConnection {
   }
 
   #encode(request: Request, requestId: string): Buffer {
-    const message = { ...request, requestId } as AnyMessage
+    let message = { ...request, requestId } as AnyMessage
+    // Pravega's server does not know the field.
+    if (message.kind === 'setup-append' && this.#peerStoreId === undefined)
+      message = { ...message, settledEventNumber: undefined }
     if (this.#tokens === undefined || !('delegationToken' in message)) return encodeMessage(message)
     return encodeMessage({ ...message, delegationToken: this.#tokens.of(message) })
   }

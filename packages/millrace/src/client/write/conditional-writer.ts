@@ -17,7 +17,10 @@ import type { Reply, StoreConnection } from '../wire/store-connection.ts'
 export const ANYWHERE = -1
 
 /** One event, or several as `data`. Both include the headers. */
-type Append = { readonly expectedOffset: number } & ({ readonly event: Buffer } | { readonly data: Buffer })
+type Append = { readonly expectedOffset: number; readonly expireAfterMs?: number | undefined } & (
+  | { readonly event: Buffer }
+  | { readonly data: Buffer }
+)
 
 /**
  * A writer identity, which the store remembers for weeks. It can be shared across segments and by successive writers.
@@ -94,7 +97,7 @@ export class ConditionalWriter {
   }
 
   async #attempt(
-    append: Append,
+    { expireAfterMs = Infinity, ...append }: Append,
     eventNumber: number,
   ): Promise<'stored' | 'elsewhere' | 'refused' | 'broken'> {
     const { writerId } = this.#author
@@ -106,6 +109,7 @@ export class ConditionalWriter {
           writerId,
           segment: this.#segment,
           delegationToken: '',
+          settledEventNumber: eventNumber - 1,
         } as const
         const setup = await connection.request(request)
         if (setup.kind === 'no-such-segment' && setup.serverStackTrace === NEVER_APPENDED)
@@ -116,11 +120,15 @@ export class ConditionalWriter {
         if (setup.lastEventNumber >= eventNumber) return 'stored'
       }
       this.#isInDoubt = true
+      const sentMs = this.#parts.host.clock.monotonicMs()
       const reply = await connection.request(
         'event' in append
           ? { kind: 'conditional-append', writerId, eventNumber, ...append }
           : { kind: 'conditional-block-end', writerId, eventNumber, ...append },
       )
+      // The stream may have expired while the network held this answer. A new setup finds out.
+      if (reply.kind === 'data-appended' && connection.receivedMs - sentMs > expireAfterMs / 2)
+        return 'refused'
       this.#isInDoubt = false
       if (reply.kind === 'data-appended') return 'stored'
       return reply.kind === 'conditional-check-failed' ? 'elsewhere' : this.#refused(reply)

@@ -59,11 +59,11 @@ export async function writeIfTail(
   })
   const data = oneAppendOf(payloads, stream)
   const hash = key === undefined ? SINGLE_ORDER : context.keyHashes.of(key.toString())
-  const { id, name, kind } = routeOf(open, routing.hashOf(hash, events[0]!.metadata))!
+  const { id, name, kind, expireAfterMs } = routeOf(open, routing.hashOf(hash, events[0]!.metadata))!
   // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
   const expectedOffset = cut.get(id) ?? -1
   const attempt = (): ReturnType<typeof append> =>
-    orAborted(append(parts, name, { data, expectedOffset }), signal)
+    orAborted(append(parts, name, { data, expectedOffset, expireAfterMs }), signal)
   let outcome = expectedOffset < 0 ? 'sealed' : await attempt()
   // Behind an open Kafka transaction, a partition refuses although its tail has not moved. After a `conflict`, the
   // application would find the same tail and try again at once.
@@ -82,7 +82,11 @@ export async function writeIfTail(
 async function append(
   { context, metadata }: Parts,
   segment: string,
-  conditional: { readonly data: Buffer; readonly expectedOffset: number },
+  conditional: {
+    readonly data: Buffer
+    readonly expectedOffset: number
+    readonly expireAfterMs: number | undefined
+  },
 ): Promise<'stored' | 'grown' | 'sealed'> {
   const { host, locations, appendPool: pool, idleAuthors } = context
   const author = idleAuthors.pop() ?? newAuthor(host)

@@ -54,6 +54,7 @@ export interface Source {
 export interface SegmentWriterOwner {
   /** Whether the segment's stream stores keys, headers and times. */
   readonly hasEnvelopes?: boolean
+  readonly expireAfterMs?: number | undefined
   /** Events have become durable; `bytes` is their size, headers included. */
   readonly onDurable: (bytes: number) => void
   /**
@@ -187,6 +188,7 @@ export class SegmentWriter {
           queue: this.queue,
           pool,
           connectionKey,
+          expireAfterMs: this.#owner.expireAfterMs ?? Infinity,
           onSetUp: () => (this.#isSetUp = true),
           onDurable: this.#owner.onDurable,
           onEnd: (end) => {
@@ -213,6 +215,7 @@ interface SessionParts {
   readonly pool: StorePool
   /** The session ends when the pool has another one for the segment. */
   readonly connectionKey: string
+  readonly expireAfterMs: number
   onSetUp(): void
   /** Events have become durable and left the queue. */
   onDurable(bytes: number): void
@@ -232,6 +235,7 @@ class Session implements Listener {
    */
   #proven = false
   #bytesInFlight = 0
+  #beganMs = 0
   readonly #onWritable = (): void => this.sendOn()
 
   constructor(parts: SessionParts) {
@@ -239,9 +243,14 @@ class Session implements Listener {
   }
 
   begin(): void {
-    const { connection, segment, writerId } = this.#parts
+    const { connection, segment, writerId, queue, clock } = this.#parts
+    const settledEventNumber = queue.nextNumber - queue.events - 1
+    this.#beganMs = clock.monotonicMs()
     this.#keepAlive(true)
-    this.#requestId = connection.open({ kind: 'setup-append', writerId, segment, delegationToken: '' }, this)
+    this.#requestId = connection.open(
+      { kind: 'setup-append', writerId, segment, delegationToken: '', settledEventNumber },
+      this,
+    )
   }
 
   /** Sends as many batches as may be in flight. */
@@ -316,6 +325,9 @@ class Session implements Listener {
     const { queue } = this.#parts
     if (lastEventNumber !== LONG_MIN) {
       if (typeof lastEventNumber === 'bigint' || lastEventNumber >= queue.nextNumber) return this.#distrust()
+      // A lower limit could renew the stream forever, without ever accepting the answer.
+      const isStale = this.#parts.connection.receivedMs - this.#beganMs >= this.#parts.expireAfterMs
+      if (isStale && queue.batchesInFlight > 0) return this.end('moved')
       this.#acknowledge(lastEventNumber)
     }
     // The first batch is sent alone, so merge the batches, or a short-lived writer such as a transaction would wait for
@@ -333,7 +345,9 @@ class Session implements Listener {
     const wasSent = queue.batchesInFlight > 0 && eventNumber < queue.nextNumberToSend
     if (typeof eventNumber === 'bigint' || !wasSent) return this.#distrust()
     this.#proven = true
-    const { connection, meter } = this.#parts
+    const { connection, meter, expireAfterMs } = this.#parts
+    // The stream may have expired while the network held this answer. A new setup finds out, or restarts the period.
+    if (connection.receivedMs - queue.first!.sentMs > expireAfterMs / 2) return this.end('moved')
     for (
       let batch = queue.first;
       batch !== undefined && batch.lastEventNumber <= eventNumber;

@@ -205,6 +205,7 @@ export class StreamWriter {
     if (writer === undefined) {
       writer = new SegmentWriter(this.#parts, segment.name, {
         hasEnvelopes: segment.kind !== undefined,
+        expireAfterMs: segment.expireAfterMs,
         onDurable: this.#onDurable,
         onEnded: (ended, { isOutcomeUnknown }) => {
           if (isOutcomeUnknown)

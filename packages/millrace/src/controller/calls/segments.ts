@@ -233,9 +233,10 @@ function openSegments(record: StreamRecord): readonly StreamSegment[] {
 export function rangesOf(
   streamInfo: StreamInfo,
   segments: readonly StreamSegment[],
-  { settings: { kind }, topic }: StreamRecord,
+  { settings: { kind, expireAfterMs }, topic }: StreamRecord,
 ): readonly SegmentRange[] {
-  const ranges = segments.map((segment) => rangeOf(streamInfo, segment))
+  const expiry = expireAfterMs !== undefined && { expireAfterMs: Number(expireAfterMs) }
+  const ranges = segments.map((segment) => ({ ...rangeOf(streamInfo, segment), ...expiry }))
   if (kind === undefined) return ranges
   if (kind === 'metadata') return ranges.map((range) => ({ ...range, kind }))
   const partitions = new Map(topic?.layout?.partitions.map(({ low }, partition) => [low, partition]))

@@ -9,6 +9,7 @@ import {
 } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
+import type { Expirer } from '../expiry/expirer.ts'
 import type { Scopes } from '../scopes.ts'
 import { checkedIdempotency } from '../requests.ts'
 import { rangesOf } from './segments.ts'
@@ -31,7 +32,11 @@ type TransactionCalls = Pick<
 /** The timestamp of a commit that notes no time. */
 const NO_TIME = -(2n ** 63n)
 
-export function transactionCalls(scopes: Scopes, transactions: Transactions): TransactionCalls {
+export function transactionCalls(
+  scopes: Scopes,
+  transactions: Transactions,
+  expirer: Pick<Expirer, 'keepIfCommitted'>,
+): TransactionCalls {
   // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
   const shared = new WeakMap<object, readonly SegmentRange[]>()
   return {
@@ -40,7 +45,9 @@ export function transactionCalls(scopes: Scopes, transactions: Transactions): Tr
       const { scope, stream } = streamInfo
       const open = await scopes.open(scope)
       if (open === undefined) throw new ControllerError('not-found', `There is no stream ${scope}/${stream}`)
-      const keyState = idempotency && (await transactions.findKey(open, stream, idempotency))
+      const keyState =
+        idempotency &&
+        (await expirer.keepIfCommitted(streamInfo, () => transactions.findKey(open, stream, idempotency)))
       if (keyState !== undefined)
         return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments: [], delegationToken: '', keyState }
       const { id, segments, record } = await transactions.create(open, stream, {
@@ -76,7 +83,8 @@ export function transactionCalls(scopes: Scopes, transactions: Transactions): Tr
     },
 
     async checkTransactionState(request) {
-      const state = await transactions.state(nameOf(request))
+      const name = nameOf(request)
+      const state = await expirer.keepIfCommitted(name, () => transactions.state(name))
       return { state: state === undefined ? TxnState.UNKNOWN : STATES[state] }
     },
 

@@ -1,6 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
+import { isMillraceError } from '../../client/errors.ts'
+import { createStore } from '../../client/store.ts'
+import { connectLocalController } from '../../client/wire/local-controller.ts'
 import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { rightsOf } from '../../protocol/controller/calls.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
@@ -17,7 +20,10 @@ import { type SimSite, SimSites, type SitesOptions } from '../../testing/mirrors
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../testing/size.ts'
+import { embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { Aliases } from '../aliases/aliases.ts'
 import { EXPIRING_TABLE } from '../stream/expiry.ts'
+import { Expirer } from './expirer.ts'
 
 const PERIOD_MS = 5000
 const DAY_MS = 24 * 3_600_000
@@ -80,6 +86,28 @@ class Scene {
     if (nth % 2 === 1) await this.world.sleep(this.world.random.exponential(0.5))
   }
 
+  /** Calls `interrupt` when the next append to the stream is durable, before its reply is sent. */
+  beforeReply(name: string, interrupt: () => Promise<void>): Promise<void> {
+    let isArmed = true
+    return new Promise((resolve) => {
+      for (const container of this.site.servers.flatMap(({ store }) => store.containers))
+        container.submit = (request) => {
+          const outcome = Container.prototype.submit.call(container, request)
+          if (isArmed && request.kind === 'append' && request.segment.name.startsWith(`default/${name}/`)) {
+            isArmed = false
+            container.whenDurable({ settle: () => resolve(interrupt()) })
+          }
+          return outcome
+        }
+    })
+  }
+
+  async cutOffClient(during: () => Promise<unknown>): Promise<void> {
+    this.world.network.partition(['a-client'], this.site.machines)
+    await during()
+    this.sites.heal()
+  }
+
   kafka(): Promise<KafkaClient> {
     return KafkaClient.connect(this.world.node('kafka').host, { host: 'a', port: 9092 })
   }
@@ -103,6 +131,11 @@ async function race(times: number, round: (nth: number) => Promise<boolean>): Pr
     ok(nth < times + 30, `The outcome is always ${[...outcomes].join()}`)
     outcomes.add(await round(nth))
   }
+}
+
+function unlessUnknown(error: unknown): false {
+  if (isMillraceError(error) && error.code === 'unknown-outcome') return false
+  throw error
 }
 
 const WITH_KAFKA: SitesOptions = {
@@ -208,22 +241,71 @@ for (const [kind, policy] of Object.entries(KINDS)) {
   test(`expiry: a crash leaves the ${kind} whole and writable, or gone`, () =>
     play(async (scene) => {
       await race(sized(2, 20), async (nth) => {
-        // A client needs longer than the usual period to notice a power cut.
-        const stream = scene.stream(`s${nth}`, { ...policy, expireAfterMs: 60_000 })
+        const stream = scene.stream(`s${nth}`, policy)
         await stream.writeAll(['a', 'b', 'c'])
         await scene.untilExpiring(nth)
         const { random } = scene.world
-        await Promise.all([
-          stream.writeAll(['d', 'e', 'f']),
+        const [isWritten] = await Promise.all([
+          stream.write('d').then(() => true, unlessUnknown),
           scene.world.sleep(random.exponential(2)).then(() => scene.site.crash()),
         ])
         await stream.writeAll(['g', 'h', 'i'])
         const values = (await scene.values(`s${nth}`)).join('')
-        ok(['abcdefghi', 'defghi'].includes(values), values)
-        await scene.expires(`s${nth}`, 70_000)
-        return values === 'defghi'
+        ok((isWritten ? ['abcdghi', 'dghi'] : ['ghi']).includes(values), values)
+        await scene.expires(`s${nth}`)
+        return values !== 'abcdghi'
       })
     }))
+
+  for (const fault of ['a crash', 'an outage', 'a fail-over'].slice(0, sized(2, 3)))
+    test(`expiry: after ${fault} before its reply, a write resolves only if the ${kind} stays`, () =>
+      play(
+        async (scene) => {
+          const { world, site } = scene
+          const outcomes = []
+          for (const [expireAfterMs, ms] of [
+            [60_000, 40_000],
+            [PERIOD_MS, 3000],
+            [PERIOD_MS, 7000],
+          ] as const) {
+            const name = `s${ms}`
+            const stream = scene.stream(name, { ...policy, expireAfterMs })
+            await stream.write('a')
+            const interrupted = scene.beforeReply(name, async () => {
+              if (fault === 'an outage') return scene.cutOffClient(() => world.sleep(ms))
+              const down = fault === 'a crash' ? world.sleep(ms) : scene.cutOffClient(() => world.sleep(ms))
+              site.kill()
+              await down
+              await site.start()
+            })
+            const isWritten = await stream.write('a').then(() => true, unlessUnknown)
+            await world.sleep(expireAfterMs - 1000)
+            if (isWritten) deepStrictEqual(await scene.values(name), ['a', 'a'])
+            await interrupted
+            await scene.expires(name)
+            outcomes.push(isWritten)
+          }
+          ok(outcomes.includes(true))
+        },
+        { cluster: fault === 'a fail-over' ? 'a' : 'none' },
+      ))
+
+  test(`expiry: a repeated batch of Kafka, or a repeated idempotency key, keeps the ${kind}`, () =>
+    play(async (scene) => {
+      const kafka = await scene.kafka()
+      const stream = scene.stream('s', policy)
+      const { producerId } = await kafka.request('InitProducerId', 4, { transactionalId: null })
+      const batch = batchOf(['"b"'], { producerId, producerEpoch: 0, baseSequence: 0 })
+      const once = () => stream.write('a', { idempotencyKey: 'a' })
+      const produce = async () => strictEqual((await kafka.produce('s', batch)).errorCode, Code.NONE)
+      for (const write of [once, once, produce, produce]) {
+        await write()
+        await scene.world.sleep(PERIOD_MS - 1000)
+        ok(await scene.exists())
+      }
+      deepStrictEqual(await scene.values(), ['a', 'b'])
+      await scene.expires()
+    }, WITH_KAFKA))
 
   test(`expiry: a ${kind} keeps each record of Kafka that it acknowledges, even one without a value`, () =>
     play(async (scene) => {
@@ -369,3 +451,102 @@ test('expiry: --rescue suspends it', () =>
     },
     { settings: () => ({ rescue: true }) },
   ))
+
+test('expiry: a segment that a scale has sealed confirms no write once its stream is gone', () =>
+  play(async (scene) => {
+    const { host } = scene.world.node('operator')
+    await using other = createStore({
+      host,
+      controller: connectLocalController(host, { host: 'a', port: Number(new URL(scene.site.uri).port) }),
+    })
+    const stream = scene.stream()
+    await stream.write('a')
+    const scale = () =>
+      other
+        .stream('default/s')
+        .scale(2)
+        .then(() => scene.world.sleep(2 * PERIOD_MS))
+    await Promise.all([
+      scene.beforeReply('s', () => scene.cutOffClient(scale)),
+      rejects(stream.write('b'), { code: 'unknown-outcome' }),
+    ])
+  }))
+
+test('expiry: neither ifTail nor a commit accepts an answer that has outlived the stream', ({ mock }) =>
+  play(async (scene) => {
+    const stream = scene.stream('s', { scaling: { segments: 1 } })
+    const outage = () => scene.cutOffClient(() => scene.world.sleep(PERIOD_MS + 1000))
+    await stream.write('a')
+    const ifTail = await stream.cut('tail')
+    await Promise.all([
+      scene.beforeReply('s', outage),
+      rejects(stream.write('b', { ifTail }), { code: 'unknown-outcome' }),
+    ])
+    const transaction = await stream.transaction()
+    await transaction.write('c')
+    mock.method(Expirer.prototype, 'keepIfCommitted', async (_: unknown, ask: () => Promise<unknown>) => {
+      const state = await ask()
+      if (state === 'committed') void outage()
+      return state
+    })
+    await rejects(transaction.commit(), { code: 'unknown-outcome' })
+  }))
+
+const LATE_CHANGES: Record<string, (stream: ReturnType<Scene['stream']>) => Promise<unknown>> = {
+  'a transaction opens': (stream) => stream.transaction(),
+  'a group subscribes': (stream) => stream.group('g', { keeps: 'unread' }).create(),
+  'the setting is removed': (stream) => stream.update({ expireAfterMs: null }),
+}
+for (const [what, change] of Object.entries(LATE_CHANGES))
+  test(`expiry: a stream stays if ${what} just after its check`, ({ mock }) =>
+    play(async (scene) => {
+      await scene.stream().write('kept')
+      let isChanged = false
+      mock.method(
+        Aliases.prototype,
+        'endStream',
+        async function (this: Aliases, ...args: Parameters<Aliases['endStream']>) {
+          mock.restoreAll()
+          await change(scene.stream())
+          isChanged = true
+          return this.endStream(...args)
+        },
+      )
+      await scene.world.sleep(2 * PERIOD_MS)
+      deepStrictEqual([isChanged, await scene.values()], [true, ['kept']])
+      // Only the subscribers are checked behind the fence.
+      strictEqual(
+        scene.segments.some(({ attributes }) => attributes.has(FENCE)),
+        what === 'a group subscribes',
+      )
+    }))
+
+for (const cluster of ['none', 'a'].slice(0, sized(1, 2)))
+  test(`expiry: the restore of a ${cluster === 'a' ? 'cluster' : 'server'} starts the period again`, () =>
+    play(
+      async (scene) => {
+        await scene.stream('s', { expireAfterMs: 60_000 }).write('kept')
+        await scene.site.backUp('backup')
+        await scene.world.sleep(130_000)
+        await scene.site.restore('backup')
+        await scene.world.sleep(50_000)
+        deepStrictEqual(await scene.values(), ['kept'])
+        await scene.expires('s', 20_000)
+      },
+      { cluster },
+    ))
+
+test('expiry: it works in a store that is only ever open for a moment', async () => {
+  await simulate(1, async (world) => {
+    const counts = []
+    for (let nth = 0; nth < 4; nth++) {
+      const { store, close } = await embeddedStore(world.node('a').host)
+      for (const [name, policy] of nth === 0 ? Object.entries(KINDS) : [])
+        await store.stream(`chats/${name}`, { create: { ...policy, expireAfterMs: PERIOD_MS } }).write('a')
+      if (nth % 2 === 1) counts.push((await toArray(store.streams({ scope: 'chats' }))).length)
+      await close()
+      await world.sleep(3000)
+    }
+    deepStrictEqual(counts, [2, 0])
+  })
+})

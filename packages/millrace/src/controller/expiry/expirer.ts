@@ -5,12 +5,15 @@
  * stream that is still in use gets a later check.
  *
  * The segments may be in different containers, so the deletion takes two phases. In the state `expiring`, the controller fences
- * all open segments, and then asks them again. A write that precedes a fence is seen, and the fences are lifted. A write that
+ * all segments, and then asks them again. A write that precedes a fence is seen, and the fences are lifted. A write that
  * follows one is retried by its client, until the fence or the stream is gone. One write to the record decides which it is.
+ *
+ * A writer that has missed its acknowledgement asks again. The answer restarts the period, and obeys the fence like a write.
  */
 import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Task, Tasks } from '../../base/concurrency/tasks.ts'
+import { pause } from '../../base/concurrency/waiting.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import type { Clock } from '../../base/host.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
@@ -50,6 +53,7 @@ interface Parts {
   /** Store time. */
   readonly time: { now(): number; ageOf(ms: number): number; soonest(inMs: number): number }
   readonly tasks: Tasks
+  readonly storeId: string
   readonly scopes: Pick<Scopes, 'find'>
   readonly streams: Streams
   readonly transactions: Pick<Transactions, 'firstEpoch' | 'deleteUnlessInUse'>
@@ -78,6 +82,7 @@ interface Attempt {
 }
 
 const AGAIN: Delay = { inMs: 1000 }
+const OVERDUE_WAIT_MS = 1000
 const OBSTACLE_MS_MAX = 24 * 3_600_000
 
 export class Expirer implements ExpiryHooks {
@@ -85,6 +90,9 @@ export class Expirer implements ExpiryHooks {
   readonly #schedule: Schedule
   /** By `scope/stream`. A stream that is `expiring` without an attempt was interrupted, and stays. */
   readonly #attempts = new Map<string, Attempt>()
+  /** In store time. */
+  #startedMs = 0
+  readonly #caughtUp = new AbortController()
 
   constructor(parts: Parts) {
     this.#with = parts
@@ -93,8 +101,36 @@ export class Expirer implements ExpiryHooks {
 
   /** Until then, streams are scheduled, but none is deleted. */
   start(): void {
+    this.#startedMs = Math.ceil(this.#with.time.now())
+    this.#schedule.start({ isEmpty: this.#isUnused(), onCaughtUp: () => this.#caughtUp.abort() })
+  }
+
+  /** Waits briefly for the checks that were due at the start. A store that is only ever open for a moment would finish none. */
+  async finishOverdue(): Promise<void> {
+    if (!this.#isUnused()) await pause(this.#with.clock, OVERDUE_WAIT_MS, this.#caughtUp.signal)
+  }
+
+  #isUnused(): boolean {
     const { hasTable = (): boolean => true } = this.#with
-    this.#schedule.start({ isEmpty: !withFallbacks(EXPIRING_TABLE).some((table) => hasTable(table)) })
+    return !withFallbacks(EXPIRING_TABLE).some((table) => hasTable(table))
+  }
+
+  /** Asks for the state of a transaction. After the answer `committed`, its stream stays for at least half a period. */
+  async keepIfCommitted<State>(name: StreamName, ask: () => Promise<State>): Promise<State> {
+    const { scopes, streams, time } = this.#with
+    const state = await ask()
+    const open = state === 'committed' ? await scopes.find(name.scope) : undefined
+    if (open === undefined) return state
+    const at = { ...open, stream: name.stream }
+    const record = await streams.peek(at, at.stream)
+    if (record === undefined) return ask()
+    if (record.expiry === undefined) return state
+    const periodMs = periodInForce(record)
+    if (periodMs !== undefined && ((await unlessCorrupt(this.#msLeft(at, record))) ?? 0) > periodMs / 2)
+      return state
+    // This waits for a deletion that has begun.
+    await this.#restart(at, Math.ceil(time.now()))
+    return ask()
   }
 
   close(): Promise<void> {
@@ -107,7 +143,7 @@ export class Expirer implements ExpiryHooks {
     if (periodMs === undefined) return next.expiry === undefined ? next : { ...next, expiry: undefined }
     const nowMs = Math.ceil(this.#with.time.now())
     const running = before !== undefined && periodInForce(before) === periodMs ? next.expiry : undefined
-    const expiry = running ?? { sinceMs: nowMs, dueMs: nowMs + periodMs }
+    const expiry = running ?? { sinceMs: nowMs, dueMs: nowMs + periodMs, storeId: this.#with.storeId }
     // The check comes first, so that a crash cannot leave a stream without one.
     if (expiry.dueMs !== before?.expiry?.dueMs) await this.#schedule.add({ ...at, dueMs: expiry.dueMs })
     return { ...next, expiry }
@@ -124,7 +160,8 @@ export class Expirer implements ExpiryHooks {
     this.#attempts.delete(nameOf(at))
     try {
       const worker = new SegmentWorker(this.#with.segments)
-      await inParallel(eachFence(record), CALL_CONCURRENCY, (work) => worker.do(at, record.settings, work))
+      const fences = await this.#with.streams.ask(at, at.stream, { record, question: eachFence })
+      await inParallel(fences, CALL_CONCURRENCY, (work) => worker.do(at, record.settings, work))
       return (
         (await this.#msLeft(at, record)) <= 0 &&
         isDeepStrictEqual(await this.#logLengths(at, record), attempt.logLengths) &&
@@ -154,6 +191,11 @@ export class Expirer implements ExpiryHooks {
 
   /** Resolves with undefined if it has deleted the stream. */
   async #expire(at: Located, record: StreamRecord): Promise<Delay | undefined> {
+    // The backup lacks the writes that came after it. The restore was no later than this start.
+    if (record.expiry!.storeId !== this.#with.storeId) {
+      await this.#restart(at, this.#startedMs)
+      return AGAIN
+    }
     const leftMs = await this.#msLeft(at, record)
     if (leftMs > 0) return { inMs: this.#with.time.soonest(leftMs) }
     const attempt = { logLengths: await this.#logLengths(at, record) }
@@ -219,6 +261,15 @@ export class Expirer implements ExpiryHooks {
     } finally {
       this.#attempts.delete(nameOf(at))
     }
+  }
+
+  async #restart(at: Located, fromMs: number): Promise<void> {
+    const { streams, storeId } = this.#with
+    const to = (now: StreamRecord): StreamChange => {
+      const expiry = now.expiry && { ...now.expiry, storeId, sinceMs: Math.max(now.expiry.sinceMs, fromMs) }
+      return { record: { ...now, expiry } }
+    }
+    await streams.apply(at, at.stream, { kind: 'change', as: 'progress', to })
   }
 
   async #postpone(at: Located, check: Check, { inMs, obstacle }: Delay): Promise<void> {

@@ -48,9 +48,11 @@ export class Schedule {
     parts.tasks.signal.addEventListener('abort', () => this.#timer?.cancel(), { once: true })
   }
 
-  start({ isEmpty }: { readonly isEmpty: boolean }): void {
-    if (isEmpty) this.#wait()
-    else void this.#runDue()
+  /** Calls `onCaughtUp` once the checks that are due now have run. */
+  start({ isEmpty, onCaughtUp }: { readonly isEmpty: boolean; readonly onCaughtUp?: () => void }): void {
+    if (!isEmpty) return void this.#runDue().then(onCaughtUp)
+    this.#wait()
+    onCaughtUp?.()
   }
 
   async add(check: Check): Promise<void> {

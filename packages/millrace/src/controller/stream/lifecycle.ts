@@ -138,6 +138,8 @@ export interface Roll {
 export interface ExpiryRecord {
   /** The period starts no earlier: when the setting took effect, or the last write to a segment that was truncated away. */
   readonly sinceMs: number
+  /** The store in which the period began. A restored store has another id. */
+  readonly storeId: string
   /** The next check. `EXPIRING_TABLE` has an entry with this time. */
   readonly dueMs: number
   /** What kept the stream at its last check, although its period was over. */
@@ -581,7 +583,8 @@ function eachCreation(
 export function eachFence(record: StreamRecord): readonly SegmentWork[] {
   const orderLogs = new Map(record.topic?.layout?.partitions.map(({ low, home }) => [low, home]))
   const value = record.fence!
-  return currentSegments(record).map(({ id, low }) => ({
+  // A sealed segment takes no writes, but it still confirms them.
+  return retainedSegments(record).map(({ id, low }) => ({
     kind: 'set-fence',
     id,
     value,

@@ -24,6 +24,7 @@ import { EMPTY_WRITE, HELD_BYTES } from '../../protocol/segment/segment-attribut
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { isFenced } from '../../segment-store/state/segment.ts'
+import { restartExpiry } from '../../segment-store/wire/confirmation.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
 import { unlessMoving } from '../env.ts'
 import { COMMITTER, NativeWrites } from '../native/writes.ts'
@@ -145,8 +146,10 @@ export class Partition {
         await obstacle
       signal.throwIfAborted()
       const duplicate = log.state.checkSequence(header)
-      if (duplicate !== undefined)
+      if (duplicate !== undefined) {
+        if (this.follower.home !== undefined) restartExpiry(log.container, this.follower.home.segment)
         return { offset: duplicate.offset, appendTime: log.limits.usesAppendTime ? duplicate.timestamp : -1 }
+      }
       // The transaction's coordinator knows why it has ended.
       if (waiting.ended.includes(number)) return this.append(batch, options)
       if ((log.state.open.get(producerId)?.number ?? number) !== number)

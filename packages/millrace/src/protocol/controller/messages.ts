@@ -44,6 +44,8 @@ export interface SegmentRange {
   readonly kind?: 'metadata' | 'topic' | undefined
   /** Ours: the partition whose home this segment is, in a topic. */
   readonly partition?: number | undefined
+  /** Ours: the stream's setting. */
+  readonly expireAfterMs?: number | undefined
 }
 
 export interface SegmentRanges {

@@ -71,6 +71,9 @@ export const FENCE = 'millrace-fencing'
 /** Millrace's own: the store time of the last batch of Kafka that has added no event to this home. */
 export const EMPTY_WRITE = 'millrace-written'
 
+/** Millrace's own: the store time at which a writer last learned of a stored write whose acknowledgement it had missed. */
+export const CONFIRMED = 'millrace-confirm'
+
 export function isOwnAttribute(id: string): boolean {
   return id.startsWith('millrace-')
 }

@@ -134,7 +134,7 @@ interface FieldCodec<T> {
 }
 
 /** Tells our field from those that a newer Pravega may add in its place. */
-const TIERING_TAG = 'millrace'
+const OWN_TAG = 'millrace'
 const TIERING_BYTES = 24
 
 const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = {
@@ -206,6 +206,12 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
     write: writeTiering,
     read: readTiering,
   },
+  ownLong: {
+    size: (value) => (value === undefined ? 0 : 16),
+    write: (target, position, value) =>
+      value === undefined ? position : writeLong(target, writeId64(target, position, OWN_TAG), value),
+    read: (reader) => (reader.left >= 16 && reader.latin1(8) === OWN_TAG ? reader.long() : undefined),
+  },
 }
 
 function tieringSize(tiering: WireTiering | undefined): number {
@@ -217,7 +223,7 @@ function tieringSize(tiering: WireTiering | undefined): number {
 
 function writeTiering(target: Buffer, position: number, tiering: WireTiering | undefined): number {
   if (tiering === undefined) return position
-  const afterTag = writeId64(target, position, TIERING_TAG)
+  const afterTag = writeId64(target, position, OWN_TAG)
   const end = writeLong(target, writeLong(target, afterTag, tiering.archiveAfter), tiering.keepLocal)
   if (tiering.form !== undefined) {
     const { validate = LONG_MIN, readOnly = '', form, orderLog = LONG_MIN } = tiering
@@ -230,7 +236,7 @@ function writeTiering(target: Buffer, position: number, tiering: WireTiering | u
 }
 
 function readTiering(reader: ByteReader): WireTiering | undefined {
-  if (reader.left < TIERING_BYTES || reader.latin1(8) !== TIERING_TAG) return undefined
+  if (reader.left < TIERING_BYTES || reader.latin1(8) !== OWN_TAG) return undefined
   const tiering = { archiveAfter: reader.long(), keepLocal: reader.long() }
   if (reader.left < 8) return tiering
   const validate = reader.long()

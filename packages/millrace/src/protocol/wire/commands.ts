@@ -16,7 +16,7 @@ export const LONG_MIN: bigint = -(2n ** 63n)
 
 /**
  * Sent as the `serverStackTrace` of a `no-such-segment` reply to `setup-append` when the store knows that the segment
- * held none of the writer's events. Clients compare this text, so it must not change. Pravega's server never sends it.
+ * held none of the writer's pending events. Clients compare this text, so it must not change. Pravega's server never sends it.
  */
 export const NEVER_APPENDED = 'It was deleted without any events of this writer'
 
@@ -111,6 +111,8 @@ export interface FieldValues {
   readonly chunks: readonly WireChunk[]
   /** Millrace's own, after Pravega's last field: the ASCII bytes `millrace` and two int64. No bytes if it is omitted. */
   readonly tiering: WireTiering | undefined
+  /** Like `tiering`, with one int64. */
+  readonly ownLong: Long | undefined
 }
 
 export type FieldType = keyof FieldValues
@@ -161,6 +163,8 @@ export const COMMANDS = {
       ['writerId', 'uuid'],
       ['segment', 'string'],
       ['delegationToken', 'string'],
+      // The writer awaits no answer for events up to this number.
+      ['settledEventNumber', 'ownLong'],
     ],
   },
   'append-setup': {

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
-import { EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
+import { EVENT_COUNT, FENCE } from '../../protocol/segment/segment-attributes.ts'
 import { slowTest } from '../../testing/size.ts'
 import { Attributes, UpdateType } from './attributes.ts'
 import type { Chunk } from './chunks.ts'
@@ -674,4 +674,15 @@ test("state: creating and deleting a segment among thousands leaves no tombstone
   }
   mock.restore()
   strictEqual(mock.calls.filter(({ arguments: [key] }) => key === 'a/busy').length, 0)
+})
+
+test('state: a segment takes no merge while its stream may be expiring', () => {
+  const store = new Store()
+  for (const name of ['target', 'source']) store.create(name)
+  store.append('source', 1)
+  const outcomes = [1, 2].map((value) => {
+    store.submit({ kind: 'policy', name: 'target', values: [{ id: FENCE, value }] })
+    return store.submit(merge('target', 'source'))
+  })
+  deepStrictEqual(outcomes, ['expiring', 'ok'])
 })

@@ -10,7 +10,7 @@
  */
 import { unreachable } from '../../base/assert.ts'
 import { ChurnMap } from '../../base/collections/churn-map.ts'
-import { COPYING, EVENT_COUNT } from '../../protocol/segment/segment-attributes.ts'
+import { COPYING, EVENT_COUNT, FENCE } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
 import type { ExtentRange } from '../container/extent.ts'
@@ -280,6 +280,8 @@ export class ContainerState {
       case 'delete':
         release(effects, segment, segment.length)
         drop(effects, segment, segment.chunks)
+        // This entry tells the writers of an expired segment that their events are gone.
+        if (isFenced(segment) && segment.writers.size > 0) segment.writers.set(FENCE, 1)
         // Writers resend events to the successors of a sealed segment, and to the stream that replaces an expired one.
         if (segment.sealed || isFenced(segment)) this.deletedWriters.keep(segment.name, segment.writers)
         return this.#delete(segment)

@@ -12,10 +12,10 @@ import type { InvalidEvent, Validator } from '../../protocol/admin/schemas.ts'
 import { isOwnAttribute, VALIDATE } from '../../protocol/segment/segment-attributes.ts'
 import { readOnlyText } from '../../protocol/segment/segment-copy.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
-import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
+import { LONG_MIN, type Long, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { poolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import { sourceOfStream } from '../state/read-only.ts'
-import { attributeOf, deletedSegment, type Segment } from '../state/segment.ts'
+import { attributeOf, deletedSegment, isFenced, type Segment } from '../state/segment.ts'
 import { APPEND_BYTES_MAX, CREATION_BYTES, OPERATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -29,6 +29,7 @@ import {
   whyFull,
   wrongHostReply,
 } from './replies.ts'
+import { hasExpired, restartExpiry } from './confirmation.ts'
 import { isFullFor, weightIn } from './disk-full.ts'
 import type { Leaders } from './leaders.ts'
 import { isExempt, quotaRefusal } from './quotas.ts'
@@ -165,7 +166,11 @@ export class Appends {
     if (earlier !== undefined) this.#forget(earlier)
     const found = container.find(name)
     const last = found === undefined ? container.lastInDeleted(name, writerId) : attributeOf(found, writerId)
-    const segment = found ?? (last === undefined ? undefined : deletedSegment(name))
+    const confirms = last !== undefined && last > (message.settledEventNumber ?? LONG_MIN)
+    if (confirms && found !== undefined && isFenced(found))
+      return this.#connection.answer(container, wrongHostReply(requestId, name))
+    const isTooLate = confirms && hasExpired(container, name)
+    const segment = found ?? (last === undefined || isTooLate ? undefined : deletedSegment(name))
     let shortage: string | undefined
     if (found !== undefined) shortage = this.#shortageFor(found, writerId)
     else if (last === undefined) shortage = this.#connection.memoryShortage(name)
@@ -183,7 +188,7 @@ export class Appends {
     if (segment === undefined) {
       // A node may have been replaced without knowing it, and its successor may have created the segment. A write finds out.
       if (this.#connection.store.isNode) container.touch()
-      const serverStackTrace = container.remembersDeleted(name) ? NEVER_APPENDED : ''
+      const serverStackTrace = container.remembersDeleted(name) && !isTooLate ? NEVER_APPENDED : ''
       const reply = {
         kind: 'no-such-segment',
         requestId,
@@ -193,6 +198,24 @@ export class Appends {
       } as const
       return this.#connection.answer(container, reply, this.#connection.isRust ? MISSING_PAUSE_MS : 0)
     }
+    if (confirms && found !== undefined && this.#connection.store.takesSmallChanges && mayExpire(name))
+      restartExpiry(container, found)
+    this.#begin(message, { container, segment, last, earlier })
+  }
+
+  #begin(
+    message: Message<'setup-append'>,
+    {
+      container,
+      segment,
+      last,
+      earlier,
+    }: Pick<WriterSession, 'container' | 'segment'> & {
+      last: Long | undefined
+      earlier: WriterSession | undefined
+    },
+  ): void {
+    const { requestId, writerId, segment: name } = message
     const lastEventNumber = last ?? LONG_MIN
     const stillAuthorized = this.#connection.stillAuthorized(message.delegationToken)
     const continues = earlier !== undefined && userStreamOf(earlier.segment.name) === userStreamOf(name)
@@ -210,7 +233,7 @@ export class Appends {
     this.#advise(session)
     const reply = { kind: 'append-setup', requestId, segment: name, writerId, lastEventNumber } as const
     // The answers to the appends of an earlier session must come first.
-    if (earlier === undefined && found !== undefined && container.isDurable(found))
+    if (earlier === undefined && !segment.deleted && container.isDurable(segment))
       this.#connection.reply(reply)
     else this.#connection.answer(container, reply)
   }
@@ -445,6 +468,10 @@ export class Appends {
 /** Includes the segment name, which only the session keeps in memory once the segment is deleted. */
 function bytesOf({ segment }: WriterSession): number {
   return WRITER_SESSION_BYTES + 2 * segment.name.length
+}
+
+function mayExpire(segment: string): boolean {
+  return userStreamOf(segment) !== undefined && !isTransactionSegment(segment)
 }
 
 function writerKey({

@@ -91,6 +91,7 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
       : undefined
   const control = own?.controller ?? node!.controller
   const { forLocal, forNetwork } = own ?? node!.controller
+  if (own !== undefined) shutdown.add('expiry', () => own.controller.finishExpiry())
   shutdown.add('interrupt', () => (own?.controller ?? node!).interrupt())
   shutdown.add('parts', () =>
     own === undefined ? node!.close() : closeController({ clock: host.clock, store, segments, ...own }),

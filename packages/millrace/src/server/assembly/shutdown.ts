@@ -2,6 +2,8 @@
 import { ControllerError } from '../../protocol/controller/service.ts'
 
 const PHASES = [
+  // It may still have to start the broker.
+  'expiry',
   // HTTP clients go on through the other nodes while this one drains.
   'hand-over',
   // Their writes in flight still need the controller.
@@ -21,6 +23,7 @@ type Phase = (typeof PHASES)[number]
 export class Shutdown {
   readonly #steps: { readonly phase: Phase; readonly close: () => unknown }[] = []
   #done: Promise<void> | undefined
+  #mayStartParts = true
 
   get hasBegun(): boolean {
     return this.#done !== undefined
@@ -33,7 +36,7 @@ export class Shutdown {
 
   /** Call before starting a part on demand, because nothing would close it later. */
   requireRunning(): void {
-    if (this.hasBegun) throw new ControllerError('unavailable', 'The server is stopping')
+    if (!this.#mayStartParts) throw new ControllerError('unavailable', 'The server is stopping')
   }
 
   /** Runs every step once, even if one fails. Rejects with the first failure. */
@@ -43,13 +46,15 @@ export class Shutdown {
 
   async #run(): Promise<void> {
     const failures: unknown[] = []
-    for (const phase of PHASES)
+    for (const phase of PHASES) {
+      this.#mayStartParts = phase === 'expiry'
       for (const { close } of this.#steps.filter((step) => step.phase === phase))
         try {
           await close()
         } catch (error) {
           failures.push(error)
         }
+    }
     if (failures.length > 0) throw failures[0]
   }
 }

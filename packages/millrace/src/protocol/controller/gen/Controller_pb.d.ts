@@ -154,6 +154,13 @@ export declare type SegmentRange = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional int32 partition = 1002;
    */
   partition?: number | undefined;
+
+  /**
+   * Ours: the stream's setting.
+   *
+   * @generated from field: optional double expireAfterMs = 1003;
+   */
+  expireAfterMs?: number | undefined;
 };
 
 /**
