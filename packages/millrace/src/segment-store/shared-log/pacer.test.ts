@@ -12,13 +12,13 @@ test('pacer: steady records leave the allowance of urgent ones, and do not pay f
   const pacer = new Pacer(100)
   const nowMs = run(pacer, 151, false)
   strictEqual(nowMs, 10_000)
-  strictEqual(run(pacer, 50, true, nowMs), nowMs)
+  strictEqual(run(pacer, 300, true, nowMs), nowMs)
   strictEqual(pacer.nextMs(false), nowMs + 100)
 })
 
 test('pacer: urgent records raise the sustained rate by a tenth at most', () => {
   const pacer = new Pacer(100)
-  const startMs = run(pacer, 200, true)
+  const startMs = run(pacer, 450, true)
   const perSecond = 10_000_000 / (run(pacer, 10_000, true, startMs) - startMs)
   ok(perSecond > 10 && perSecond < 11.01, `${perSecond}`)
 })

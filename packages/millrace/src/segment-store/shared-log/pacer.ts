@@ -1,7 +1,9 @@
 /** Limits how many small records a journal gets, because a bucket bills each one. */
 
-/** So many records may follow each other without the interval after a quiet time. Urgent records have as many again. */
+/** So many records may follow each other without the interval after a quiet time. */
 const BURST = 50
+/** The same for urgent records. A call takes up to ten, and an application that starts makes dozens of calls in a row. */
+const URGENT_BURST = 300
 /** In the long run, urgent records add at most this share to the rate. */
 const URGENT_SHARE = 0.1
 
@@ -27,8 +29,9 @@ export class Pacer {
   /** Counts a record that starts now. */
   take(nowMs: number): void {
     const burstMs = BURST * this.#intervalMs
+    const refillMs = (URGENT_BURST * this.#intervalMs) / URGENT_SHARE
     const earlyMs = Math.max(0, this.#regularMs - nowMs)
-    this.#urgentMs = Math.max(this.#urgentMs, nowMs - burstMs / URGENT_SHARE) + earlyMs / URGENT_SHARE
+    this.#urgentMs = Math.max(this.#urgentMs, nowMs - refillMs) + earlyMs / URGENT_SHARE
     this.#regularMs = Math.max(this.#regularMs - earlyMs, nowMs - burstMs) + this.#intervalMs
   }
 }
