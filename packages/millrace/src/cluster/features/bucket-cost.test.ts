@@ -62,7 +62,7 @@ test('bucket: beside a steady load, a call waits only for its own uploads', asyn
     await world.sleep(5000)
     const uploads = await measure('second')
     // Kafka's batch is an ordinary append, and waits for the interval.
-    for (const [call, most] of Object.entries({ stream: 5, group: 10, transaction: 7, kafka: 6 }))
+    for (const [call, most] of Object.entries({ stream: 5, group: 9, transaction: 7, kafka: 6 }))
       ok(uploads[call]! <= most, JSON.stringify(uploads))
     await load
   })

@@ -326,3 +326,28 @@ test('groups: rejects an update at the maximum generation', async () => {
   await create(fixture, config)
   await rejects(fixture.service.updateReaderGroup(config), { code: 'invalid-argument' })
 })
+
+test('groups: a creation responds before its last write, and survives the loss of that write', async () => {
+  const { fake } = await openShop()
+  const segments = fake.connect()
+  let lost = 0
+  const first = openController(fake, {
+    ...segments,
+    updateTable(table, updates, wait) {
+      if (!updates.some(({ key, value }) => key.includes('g/billing') && value.includes('"active"')))
+        return segments.updateTable(table, updates, wait)
+      lost++
+      return new Promise(() => undefined)
+    },
+  })
+  const config = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
+  await create(first, config)
+  const state = 'shop/_RGbilling/0.#epoch.0'
+  fake.append(state, 100)
+  const request = { scope: 'shop', readerGroup: 'billing', readerGroupId: '', generation: 0n }
+  for (const fixture of [first, openController(fake)]) {
+    deepStrictEqual((await fixture.service.getReaderGroupConfig(request)).config, config)
+    deepStrictEqual(await subscribers(fixture, 'shop/orders'), ['shop/billing'])
+  }
+  deepStrictEqual([lost, fake.segments.get(state)?.writeOffset], [1, 100])
+})

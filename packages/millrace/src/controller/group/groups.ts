@@ -105,7 +105,7 @@ export class Groups {
         if (record !== undefined) return { answer: record.config }
         reserve(sizeOf(config))
         if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
-        return { next: { state: { kind: 'creating' }, config, joined }, answerFor: () => config }
+        return { next: { state: { kind: 'creating' }, config, joined }, earlyAnswer: config }
       }),
     )
   }

@@ -7,6 +7,7 @@
  * compare-and-set.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { FirstError } from '../../base/concurrency/tasks.ts'
 import { CONFLICTS_MAX } from '../limits.ts'
@@ -32,6 +33,11 @@ export interface WorkflowRules<T, K extends RecordKey> {
 export type Change<T, R> =
   | { readonly answer: R }
   | { readonly next: T; readonly answerFor: (finished: T | undefined) => R }
+  /**
+   * Responds once `next` is durable and its work is done, without waiting for the write that records this. If that write
+   * is lost, the next call on the record repeats the work, so a repetition must be harmless even after the response.
+   */
+  | { readonly next: T; readonly earlyAnswer: R }
 
 export type RecordStore<T> = Pick<Records<T>, 'get' | 'put' | 'remove'>
 
@@ -43,6 +49,8 @@ export class Workflow<T, K extends RecordKey> {
   readonly #rules: WorkflowRules<T, K>
   /** In-flight work by record id. */
   readonly #working = new Map<string, Promise<StoredRecord<T> | undefined>>()
+  /** The records of changes that have responded early, while their last write is in flight. */
+  readonly #answered = new Map<string, T>()
 
   constructor(dependencies: { records: RecordStore<T>; queue: KeyedQueue }, rules: WorkflowRules<T, K>) {
     this.#records = dependencies.records
@@ -54,6 +62,7 @@ export class Workflow<T, K extends RecordKey> {
   async read(key: K): Promise<T | undefined> {
     const id = idOf(key)
     for (;;) {
+      if (this.#answered.has(id)) return this.#answered.get(id)
       const stored = await this.#records.get(key)
       if (stored === undefined || !this.#rules.hasWork(stored.record)) return stored?.record
       if (this.#rules.isReadable?.(stored.record) === true) return stored.record
@@ -94,7 +103,8 @@ export class Workflow<T, K extends RecordKey> {
     key: K,
     decide: (record: T | undefined, interrupted: T | undefined) => Change<T, R> | Promise<Change<T, R>>,
   ): Promise<R> {
-    return this.#queue.run(idOf(key), async () => {
+    const { promise, resolve, reject } = deferred<R>()
+    const finished = this.#queue.run(idOf(key), async () => {
       const found = await this.#records.get(key)
       const interrupted = found !== undefined && this.#rules.hasWork(found.record) ? found.record : undefined
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
@@ -103,17 +113,25 @@ export class Workflow<T, K extends RecordKey> {
         const change = await decide(stored?.record, interrupted)
         if (!('next' in change)) return change.answer
         if (!(await this.#write(key, change.next, stored))) continue
-        return change.answerFor((await this.#finishWork(key))?.record)
+        if ('answerFor' in change) return change.answerFor((await this.#finishWork(key))?.record)
+        await this.#finishWork(key, (record) => {
+          this.#answered.set(idOf(key), record)
+          resolve(change.earlyAnswer)
+        })
+        return change.earlyAnswer
       }
       throw busy(key)
     })
+    finished.then(resolve, reject)
+    return promise
   }
 
-  #finishWork(key: K): Promise<StoredRecord<T> | undefined> {
+  #finishWork(key: K, onExecuted?: (record: T) => void): Promise<StoredRecord<T> | undefined> {
     const id = idOf(key)
-    const work = this.#settle(key)
+    const work = this.#settle(key, onExecuted)
     const over = (): void => {
       this.#working.delete(id)
+      this.#answered.delete(id)
     }
     this.#working.set(id, work)
     work.then(over, over)
@@ -121,11 +139,13 @@ export class Workflow<T, K extends RecordKey> {
   }
 
   /** Advances the record from state to state until no work is pending. */
-  async #settle(key: K): Promise<StoredRecord<T> | undefined> {
+  async #settle(key: K, onExecuted?: (record: T) => void): Promise<StoredRecord<T> | undefined> {
     for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
       const stored = await this.#records.get(key)
       if (stored === undefined || !this.#rules.hasWork(stored.record)) return stored
-      await this.#write(key, await this.#rules.execute(key, stored.record), stored)
+      const next = await this.#rules.execute(key, stored.record)
+      if (next !== undefined && !this.#rules.hasWork(next)) onExecuted?.(next)
+      await this.#write(key, next, stored)
     }
     throw busy(key)
   }
