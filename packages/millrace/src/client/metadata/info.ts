@@ -89,9 +89,12 @@ async function describeOnce(
     metadata.head(wait),
     metadata.current(wait),
   ])
+  // If no segment was sealed since the head, the open ones are all there is.
+  const isUnscaled = head.size === current.length && current.every(({ id }) => head.has(id))
+  const all = isUnscaled ? current.map(({ id }) => id) : undefined
   const [tail, between, topology] = await Promise.all([
-    tailOf(metadata, segments, wait),
-    metadata.between(head, new Map(), wait),
+    tailOf(metadata, segments, wait, all),
+    all ?? metadata.between(head, new Map(), wait),
     topologyOf(metadata, current, wait),
   ])
   const { hasArchive = false } = config

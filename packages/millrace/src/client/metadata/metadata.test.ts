@@ -21,3 +21,15 @@ for (const isSealed of [false, true])
       deepStrictEqual(Array.isArray(after) && after.map(({ predecessors }) => predecessors), [[id], [id]])
     }),
   )
+
+test(
+  'metadata: describing a stream that has never scaled takes five calls',
+  withClient(async ({ orders, controller }) => {
+    await orders.create({ scaling: { segments: 2 } })
+    await orders.info()
+    const calls: string[] = []
+    controller.before = async (rpc) => void calls.push(rpc)
+    await orders.info()
+    strictEqual(calls.length, 5, calls.join())
+  }),
+)

@@ -118,15 +118,16 @@ export interface CutOptions extends Wait {
 
 /**
  * The end of each open segment, or of each final segment of a sealed stream. For a segment in a corrupt container, that
- * is the end of its readable part (see `breaks`).
+ * is the end of its readable part (see `breaks`). `open` spares the lookup of the segments.
  */
 export async function tailOf(
   metadata: StreamMetadata,
   segments: SegmentCalls,
   { breaks, ...wait }: CutOptions,
+  open?: readonly bigint[],
 ): Promise<Cut> {
   const tail = new Map<bigint, number>()
-  for (const [id, { writeOffset, isCorrupt }] of await lastStates(metadata, segments, wait)) {
+  for (const [id, { writeOffset, isCorrupt }] of await lastStates(metadata, segments, wait, open)) {
     const isBroken = isCorrupt && breaks !== undefined
     if (isBroken) breaks.set(id, writeOffset)
     tail.set(id, isBroken ? writeOffset + 1 : writeOffset)
@@ -138,12 +139,13 @@ async function lastStates(
   metadata: StreamMetadata,
   segments: SegmentCalls,
   wait: Wait,
+  open?: readonly bigint[],
 ): Promise<readonly (readonly [bigint, KnownState])[]> {
   const stateOf = async (id: bigint): Promise<[bigint, KnownState]> => [
     id,
     await knownState(segments, metadata.nameOf(id), wait),
   ]
-  for (let ids = await lastSegments(metadata, wait); ; )
+  for (let ids = open ?? (await lastSegments(metadata, wait)); ; )
     try {
       return await Promise.all(ids.map(stateOf))
     } catch (error) {

@@ -324,6 +324,8 @@ export class StreamWriter {
   }
 
   #failQueue(queue: EventQueue, error: unknown): void {
+    // An error is expensive to create, and a client of many streams closes an idle writer for each.
+    if (queue.first === undefined) return
     const shown = this.#closing.aborted ? storeClosed(error) : asMillraceError(error, this.#metadata.stream)
     this.sink.free(queue.fail(shown as Error))
   }
