@@ -11,6 +11,7 @@ import { nodeClock } from '../../base/node/clock.ts'
 import { nodeNetwork } from '../../base/node/network.ts'
 import { anyOf, orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
 import { CALLS } from '../../protocol/controller/calls.ts'
+import { BATCH_PATH, decodeReply, encodeBatch } from '../../protocol/controller/grpc-batch.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import type { ServerResponse } from '../../protocol/controller/messages.ts'
 import {
@@ -23,6 +24,7 @@ import {
   serviceOf,
 } from '../../protocol/controller/service.ts'
 import { ControllerNodes, type NodeChannel } from './controller-nodes.ts'
+import { Batcher, type SendBatch } from './grpc-batcher.ts'
 import type { TlsCredentials } from './grpc-tls.ts'
 import { RepeatError } from './retrying-controller.ts'
 
@@ -75,7 +77,7 @@ export function connectGrpcController(options: GrpcControllerOptions): Controlle
     clock: nodeClock,
     seeds,
     discovers,
-    open: (address) => new Channel(address, options),
+    open: (address) => new Channel(address, options, isLeft),
     async explain(failures) {
       const refusals = await Promise.all(failures.map(({ channel }) => refusalOf(channel)))
       // Once a node has answered, one with a bad certificate is no reason to stop waiting for the others.
@@ -84,14 +86,19 @@ export function connectGrpcController(options: GrpcControllerOptions): Controlle
     },
   })
 
+  async function isLeft(channel: Channel): Promise<boolean> {
+    if (nodes.count === 1) return false
+    await nodes.check()
+    return nodes.current !== channel
+  }
+
   async function call(rpc: RpcName, request: object, context: CallContext): Promise<object> {
     const credentials = context.metadata?.[AUTHORIZATION]
     const forProbes = credentials === undefined ? undefined : { [AUTHORIZATION]: credentials }
     for (let tries = 1; ; tries++) {
       const channel = await orAborted(nodes.choose(forProbes), context.signal)
-      const isLeft = (): Promise<boolean> => nodes.check().then(() => nodes.current !== channel)
       try {
-        const response = await channel.call(rpc, request, context, nodes.count > 1 ? { isLeft } : {})
+        const response = await channel.call(rpc, request, context)
         hasAnswered = true
         return response
       } catch (error) {
@@ -122,9 +129,17 @@ class Channel implements NodeChannel {
    * responds.
    */
   readonly #readyMsMax: number
+  readonly #isLeft: (channel: Channel) => Promise<boolean>
+  readonly #batcher = new Batcher((...batch) => this.#sendBatch(...batch))
   #isClosed = false
 
-  constructor(address: Address, { credentials, pingMs = PING_MS }: GrpcControllerOptions) {
+  /** `isLeft` is asked while a call is pending. The call rejects `unavailable` once it resolves with true. */
+  constructor(
+    address: Address,
+    { credentials, pingMs = PING_MS }: GrpcControllerOptions,
+    isLeft: (channel: Channel) => Promise<boolean>,
+  ) {
+    this.#isLeft = isLeft
     this.address = address
     this.secured = credentials?.(address)
     this.#readyMsMax = 2 * pingMs
@@ -142,8 +157,8 @@ class Channel implements NodeChannel {
   async probe(context: CallContext & { readonly signal: AbortSignal }): Promise<readonly Address[]> {
     if (!this.#isReady) await this.#reach(context.signal)
     try {
-      const deadlineMs = this.#readyMsMax
-      const response = await this.call('getControllerServerList', {}, context, { deadlineMs })
+      const method = methods.get('getControllerServerList') as GrpcMethod
+      const response = await this.#sendAlone(method, method.encodeRequest({}), context, { isProbe: true })
       const { nodeURI } = response as ServerResponse
       return nodeURI.flatMap(({ endpoint: host, port }) =>
         host !== '' && port > 0 && port < 65_536 ? [{ host, port }] : [],
@@ -168,48 +183,79 @@ class Channel implements NodeChannel {
     }
   }
 
-  /** `isLeft` is asked while the call is pending. The call rejects `unavailable` once it resolves with true. */
-  async call(
-    rpc: RpcName,
-    request: object,
+  async call(rpc: RpcName, request: object, context: CallContext): Promise<object> {
+    const method = methods.get(rpc) as GrpcMethod
+    const message = orInternal(`encode the request of ${rpc}`, () => method.encodeRequest(request))
+    const reply = await this.#batcher.call(method, message, context)
+    if (reply === 'alone') return this.#sendAlone(method, message, context)
+    if (reply.status !== 0) throw fromStatus({ code: reply.status, details: reply.body.toString() }, rpc)
+    return orInternal(`decode the response of ${rpc}`, () => method.decodeResponse(reply.body))
+  }
+
+  async #sendAlone(
+    method: GrpcMethod,
+    message: Buffer,
     context: CallContext,
-    { deadlineMs = DEADLINE_MS, isLeft }: { deadlineMs?: number; isLeft?: () => Promise<boolean> },
+    { isProbe = false } = {},
   ): Promise<object> {
     if (this.#isClosed) throw closed()
-    const method = methods.get(rpc) as GrpcMethod
     const start = (resolve: (response: object) => void, reject: (error: unknown) => void): (() => void) => {
-      const giveUp = (error: ControllerError): void => {
-        reject(error)
-        call.cancel()
-      }
-      const check = async (): Promise<void> => {
-        if ((await isLeft?.()) === true)
-          giveUp(new ControllerError('unavailable', `${showAddress(this.address)} stopped responding`))
-      }
       const call = this.#client.makeUnaryRequest(
         method.path,
-        method.encodeRequest,
+        (bytes: Buffer) => bytes,
         method.decodeResponse,
-        request,
+        message,
         metadataOf(context),
-        { deadline: Date.now() + deadlineMs },
+        { deadline: Date.now() + (isProbe ? this.#readyMsMax : DEADLINE_MS) },
         (error, response) => {
-          clearTimeout(readyTimer)
-          clearInterval(checkTimer)
           if (error !== null) reject(fromStatus(error, method.rpc))
           else if (response === undefined)
             reject(new ControllerError('internal', `${method.rpc} has no response`))
           else resolve(response)
         },
       )
-      const readyTimer = setTimeout(
-        () => this.#isReady || giveUp(new NotReadyError(this.#readyMsMax)),
-        this.#readyMsMax,
-      )
-      const checkTimer = isLeft && setInterval(() => void check(), CHECK_MS)
+      this.#watch(call, reject, { isProbe })
       return () => call.cancel()
     }
     return untilAborted(start, [context.signal])
+  }
+
+  #sendBatch(...[calls, context, { onReply, onEnd }]: Parameters<SendBatch>): () => void {
+    if (this.#isClosed) throw closed()
+    const call = this.#client.makeServerStreamRequest(
+      BATCH_PATH,
+      encodeBatch,
+      decodeReply,
+      calls,
+      metadataOf(context),
+      { deadline: Date.now() + DEADLINE_MS },
+    )
+    call.on('data', onReply)
+    call.on('error', (error: grpc.ServiceError) => onEnd(fromStatus(error, 'A batch of calls')))
+    call.on('end', onEnd)
+    this.#watch(call, onEnd)
+    return () => call.cancel()
+  }
+
+  /** Fails and cancels a request if the connection does not open in time, or if the client leaves this node. */
+  #watch(call: grpc.ClientUnaryCall, fail: (error: ControllerError) => void, { isProbe = false } = {}): void {
+    const giveUp = (error: ControllerError): void => {
+      fail(error)
+      call.cancel()
+    }
+    const check = async (): Promise<void> => {
+      if (await this.#isLeft(this))
+        giveUp(new ControllerError('unavailable', `${showAddress(this.address)} stopped responding`))
+    }
+    const readyTimer = setTimeout(
+      () => this.#isReady || giveUp(new NotReadyError(this.#readyMsMax)),
+      this.#readyMsMax,
+    )
+    const checkTimer = isProbe ? undefined : setInterval(() => void check(), CHECK_MS)
+    call.on('status', () => {
+      clearTimeout(readyTimer)
+      clearInterval(checkTimer)
+    })
   }
 
   close(): void {
@@ -242,6 +288,14 @@ class NotReadyError extends ControllerError {
   }
 }
 
+function orInternal<T>(what: string, convert: () => T): T {
+  try {
+    return convert()
+  } catch (cause) {
+    throw new ControllerError('internal', `Cannot ${what}: ${(cause as Error).message}`, { cause })
+  }
+}
+
 function metadataOf(context: CallContext): grpc.Metadata {
   const metadata = new grpc.Metadata()
   for (const [name, value] of Object.entries(context.metadata ?? {})) metadata.set(name, value)
@@ -254,7 +308,7 @@ function metadataOf(context: CallContext): grpc.Metadata {
  */
 const NOT_BEGUN = 'Bandwidth exhausted or memory limit exceeded'
 
-function fromStatus(error: grpc.ServiceError, rpc: RpcName): ControllerError {
+function fromStatus(error: { code: number; details: string }, rpc: string): ControllerError {
   const code = error.details === NOT_BEGUN ? 'unavailable' : (codes.get(error.code) ?? 'unknown')
   return new ControllerError(
     code,

@@ -1,16 +1,11 @@
-/**
- * One gRPC call: a request on an HTTP/2 stream, and its reply. The format is that of "gRPC over HTTP2" (PROTOCOL-HTTP2.md).
- *
- * The request and the reply count as `session` memory of the flow. The work in between counts as `inFlight`.
- */
-import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
-import { gunzipSync, inflateSync } from 'node:zlib'
+/** Authenticates, admits and runs one gRPC call. Its work counts as `inFlight` memory of the flow. */
+import type { IncomingHttpHeaders } from 'node:http2'
 import type { Flow } from '../../admission/flow.ts'
 import type { Address } from '../../base/host.ts'
-import { redact } from '../../base/parsing/redact.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { CALLS, isForAnybody } from '../../protocol/controller/calls.ts'
-import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
+import { METADATA_NAME } from '../../protocol/controller/grpc-batch.ts'
+import { GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import {
   type Admit,
   AUTHORIZATION,
@@ -35,22 +30,12 @@ export interface CallOptions {
   readonly arrivalMs?: number
 }
 
-/** As gRPC defines it. Other names must not reach the calls between nodes, whose format gives `$` a meaning. */
-const METADATA_NAME = /^[\w.-]+$/
 /** The largest request, before and after decompression. */
-const REQUEST_BYTES_MAX = 4 * 1024 * 1024
-/** A request must arrive in full within this time. The largest one needs 70 KB/s. */
-const ARRIVAL_MS = 60_000
-/** The overhead of a call, and of each piece of its request. */
-const CALL_BYTES = 4 * 1024
-const PIECE_BYTES = 256
+export const REQUEST_BYTES_MAX: number = 4 * 1024 * 1024
 /** A request of many small elements grows by this factor when it is decoded. */
 const DECODED_PER_BYTE = 32
 /** Charged in advance for a reply that is a list: the segments of a wide stream take megabytes. */
 const LIST_BYTES = 4 * 1024 * 1024
-
-/** Java clients accept 8 KiB of headers, and a percent-encoded character can take nine bytes. */
-const MESSAGE_LENGTH_MAX = 800
 
 const methods: ReadonlyMap<string | undefined, GrpcMethod> = new Map(
   GRPC_METHODS.map((method) => [method.path, method]),
@@ -76,66 +61,42 @@ export interface CallConnection {
   countUnsent(bytes: number): void
 }
 
+/** The transport of one call: an HTTP/2 stream, or a place in a batch. */
+export interface Exchange {
+  readonly headers: IncomingHttpHeaders
+  /** The memory of the call without its message. */
+  readonly headerBytes: number
+  /** Of the request as it arrived. */
+  readonly length: number
+  readonly isCompressed: boolean
+  /** Aborts when the HTTP/2 stream closes. */
+  readonly signal: AbortSignal
+  /** False once the call is answered or cancelled. */
+  isOpen(): boolean
+  /** Like the connection's, but the step is dropped when the stream closes. */
+  schedule(queue: Queue, step: () => void): void
+  /** The decompressed request. Throws a `ControllerError` if it is malformed. */
+  takeMessage(): Buffer
+  reply(message: Buffer): void
+  refuse(error: unknown): void
+}
+
 /** Shared, because every call ends with it, and creating an error costs more than the call. */
-const CANCELLED = new Error('The client cancelled the call')
+export const CANCELLED: Error = new Error('The client cancelled the call')
 
 export class GrpcCall {
   readonly #connection: CallConnection
-  readonly #stream: ServerHttp2Stream
+  readonly #exchange: Exchange
   readonly #headers: IncomingHttpHeaders
-  readonly #closed = new AbortController()
-  readonly #headerBytes: number = CALL_BYTES
-  /** The request as it arrived: a compression flag, 4 bytes of length, and the message. */
-  #pieces: Buffer[] = []
-  #length = 0
-  #sessionBytes = 0
-  #unsentBytes = 0
-  #cancelStep: (() => void) | undefined
 
-  constructor(connection: CallConnection, stream: ServerHttp2Stream, headers: IncomingHttpHeaders) {
+  constructor(connection: CallConnection, exchange: Exchange) {
     this.#connection = connection
-    this.#stream = stream
-    this.#headers = headers
-    for (const name in headers) this.#headerBytes += name.length + String(headers[name]).length
-    const timeOut = (): void =>
-      this.#refuse(new ControllerError('unavailable', 'The request did not arrive in time'))
-    // Not the stream's own timeout: that outlives a closed connection, and keeps all of its memory.
-    const timer = setTimeout(timeOut, connection.options.arrivalMs ?? ARRIVAL_MS).unref()
-    stream.once('close', () => {
-      clearTimeout(timer)
-      this.#pieces = []
-      this.#cancelStep?.()
-      this.#closed.abort(CANCELLED)
-      this.#hold(-this.#sessionBytes)
-      connection.countUnsent(-this.#unsentBytes)
-    })
-    // The client can no longer be told, and `close` follows.
-    stream.on('error', () => undefined)
-    stream.on('data', (piece: Buffer) => this.#onData(piece))
-    stream.once('end', () => {
-      clearTimeout(timer)
-      void this.#serve()
-    })
-    this.#hold(CALL_BYTES + this.#headerBytes)
+    this.#exchange = exchange
+    this.#headers = exchange.headers
   }
 
-  /** Charges `session` memory until the stream closes. */
-  #hold(bytes: number): void {
-    this.#sessionBytes += bytes
-    this.#connection.flow.charge('session', bytes)
-  }
-
-  #onData(piece: Buffer): void {
-    this.#length += piece.length
-    if (this.#length > 5 + REQUEST_BYTES_MAX) return this.#refuse(tooLong())
-    // The piece is a view of the whole chunk that was read, and a pooled copy would pin Node's pool.
-    const own = Buffer.allocUnsafeSlow(piece.length)
-    piece.copy(own)
-    this.#pieces.push(own)
-    this.#hold(PIECE_BYTES + piece.length)
-  }
-
-  async #serve(): Promise<void> {
+  /** Never rejects. */
+  async serve(): Promise<void> {
     const { options, flow, lacksCertificate } = this.#connection
     const method = methods.get(this.#headers[':path'])
     try {
@@ -152,8 +113,8 @@ export class GrpcCall {
       const isPublic = isForAnybody(method.rpc)
       // Authenticates first, so that the work is charged to the right principal.
       if (flow.isAnonymous && !isPublic)
-        await this.#inFlight(this.#headerBytes, () => this.#authenticate(method))
-      const bytes = this.#headerBytes + (isPublic ? 0 : this.#decodedBytes)
+        await this.#inFlight(this.#exchange.headerBytes, () => this.#authenticate(method))
+      const bytes = this.#exchange.headerBytes + (isPublic ? 0 : this.#decodedBytes)
       if (CALLS[method.rpc].large === 'response')
         // Encoded without a wait, while the advance still covers it.
         return await this.#inFlight(bytes + LIST_BYTES, async () => {
@@ -163,20 +124,16 @@ export class GrpcCall {
       const response = await this.#inFlight(bytes, () => this.#call(method, bytes))
       await this.#schedule('replies', async () => this.#reply(method, response))
     } catch (error) {
-      if (!this.#isOpen) return
+      if (!this.#exchange.isOpen()) return
       if (!(error instanceof ControllerError)) options.onFailure?.({ rpc: method?.rpc ?? '', error })
-      this.#refuse(error)
+      this.#exchange.refuse(error)
     }
   }
 
   /** An upper estimate. The limit on elements per request bounds the overhead of decoding. */
   get #decodedBytes(): number {
-    if (this.#isCompressed) return 2 * REQUEST_BYTES_MAX
-    return Math.min(this.#length * DECODED_PER_BYTE, this.#length + REQUEST_BYTES_MAX)
-  }
-
-  get #isCompressed(): boolean {
-    return (this.#pieces.find(({ length }) => length > 0)?.[0] ?? 0) !== 0
+    if (this.#exchange.isCompressed) return 2 * REQUEST_BYTES_MAX
+    return Math.min(this.#exchange.length * DECODED_PER_BYTE, this.#exchange.length + REQUEST_BYTES_MAX)
   }
 
   /** Starts the work when the flow admits it, and charges the bytes until it ends. */
@@ -186,7 +143,7 @@ export class GrpcCall {
       const result = work()
       // A login can wait long for its password hash. As `inFlight` it would block all other new connections, so its
       // `session` charge has to do while the stream is open.
-      if (isAnonymous) this.#closed.signal.addEventListener('abort', () => this.#chargeUntil(result, bytes))
+      if (isAnonymous) this.#exchange.signal.addEventListener('abort', () => this.#chargeUntil(result, bytes))
       else this.#chargeUntil(result, bytes)
       return result
     })
@@ -202,7 +159,7 @@ export class GrpcCall {
   /** Never settles if the call is cancelled before the work starts. */
   #schedule<T>(queue: Queue, work: () => Promise<T>): Promise<T> {
     return new Promise((resolve) => {
-      if (this.#isOpen) this.#cancelStep = this.#connection.schedule(queue, () => resolve(work()))
+      if (this.#exchange.isOpen()) this.#exchange.schedule(queue, () => resolve(work()))
     })
   }
 
@@ -218,7 +175,7 @@ export class GrpcCall {
 
   async #authenticate({ rpc }: GrpcMethod): Promise<CallContext> {
     const { localAddress, remoteAddress, peer, options } = this.#connection
-    const { signal } = this.#closed
+    const { signal } = this.#exchange
     const identity = await options.identify?.(this.#headers[AUTHORIZATION], remoteAddress, peer, signal)
     const metadata: Record<string, string> = {}
     for (const [name, value] of Object.entries(this.#headers))
@@ -238,87 +195,17 @@ export class GrpcCall {
     const { service } = this.#connection.options
     // Authenticates after any wait: a principal that has lost its rights meanwhile must not use them.
     const context = await this.#authenticate(method)
-    if (!this.#isOpen) throw CANCELLED
+    if (!this.#exchange.isOpen()) throw CANCELLED
     // Work that continues after a cancellation still holds the request.
     const onAbandoned = (work: Promise<unknown>): void => this.#chargeUntil(work, requestBytes)
     return this.#timed(() => {
-      const request = this.#takeRequest(method)
+      // Nothing from an unauthenticated client is decoded: a few bytes can expand to megabytes.
+      const request = isForAnybody(method.rpc) ? {} : method.decodeRequest(this.#exchange.takeMessage())
       return callByName(service, { rpc: method.rpc, request, context: { ...context, onAbandoned } })
     })
   }
 
-  #takeRequest(method: GrpcMethod): object {
-    const { length } = this.#pieces
-    const isCompressed = this.#isCompressed
-    const body = Buffer.concat(this.#pieces.splice(0))
-    this.#hold(-(body.length + length * PIECE_BYTES))
-    // Nothing from an unauthenticated client is decoded: a few bytes can expand to megabytes.
-    if (isForAnybody(method.rpc)) return {}
-    if (body.length < 5 || body.readUInt32BE(1) !== body.length - 5)
-      throw new ControllerError('invalid-argument', 'A call must have exactly one message')
-    const message = body.subarray(5)
-    return method.decodeRequest(isCompressed ? decompress(message, this.#headers['grpc-encoding']) : message)
-  }
-
-  /** False once the call is answered or cancelled. */
-  get #isOpen(): boolean {
-    const { destroyed, closed, headersSent } = this.#stream
-    return !destroyed && !closed && !headersSent
-  }
-
   #reply(method: GrpcMethod, response: object): void {
-    if (!this.#isOpen) return
-    const message = method.encodeResponse(response)
-    this.#unsentBytes = message.length
-    this.#connection.countUnsent(message.length)
-    if (!this.#isOpen) return
-    const head = Buffer.alloc(5)
-    head.writeUInt32BE(message.length, 1)
-    const stream = this.#stream
-    stream.respond(HEADERS, { waitForTrailers: true })
-    stream.once('wantTrailers', () => stream.sendTrailers({ 'grpc-status': '0' }))
-    stream.end(Buffer.concat([head, message]))
+    if (this.#exchange.isOpen()) this.#exchange.reply(method.encodeResponse(response))
   }
-
-  #refuse(error: unknown): void {
-    if (!this.#isOpen) return
-    const stream = this.#stream
-    const code = error instanceof ControllerError ? error.code : 'unknown'
-    const message = error instanceof Error ? error.message : String(error)
-    const status = { 'grpc-status': String(GRPC_CODES[code]), 'grpc-message': headerText(message) }
-    stream.respond({ ...HEADERS, ...status }, { endStream: true })
-    if (!stream.readableEnded) stream.close()
-  }
-}
-
-const HEADERS = { ':status': 200, 'content-type': 'application/grpc' }
-
-function tooLong(): ControllerError {
-  return new ControllerError(
-    'invalid-argument',
-    `The request exceeds the limit of ${REQUEST_BYTES_MAX} bytes`,
-  )
-}
-
-/** Truncation can leave half a surrogate pair, which `encodeURI` rejects. The round trip through a buffer replaces it. */
-function headerText(message: string): string {
-  return encodeURI(Buffer.from(redact(message.slice(0, MESSAGE_LENGTH_MAX))).toString())
-}
-
-/** Blocks for about 10 ms at most. */
-function decompress(message: Buffer, encoding: unknown): Buffer {
-  const limit = { maxOutputLength: REQUEST_BYTES_MAX }
-  try {
-    if (encoding === 'gzip') return gunzipSync(message, limit)
-    if (encoding === 'deflate') return inflateSync(message, limit)
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE') throw tooLong()
-    throw new ControllerError('invalid-argument', `The request is not valid ${encoding} data`, {
-      cause: error,
-    })
-  }
-  throw new ControllerError(
-    'unimplemented',
-    `Unsupported grpc-encoding '${String(encoding)}'. Use gzip or deflate`,
-  )
 }

@@ -6,7 +6,8 @@ import { type Address, showAddress } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { accountOf, type Identity, isConcerned } from '../../protocol/access/identity.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { type CallConnection, type CallOptions, GrpcCall, type Queue } from './grpc-call.ts'
+import type { CallConnection, CallOptions, Queue } from './grpc-call.ts'
+import { GrpcStream } from './grpc-stream.ts'
 
 export interface ConnectionOptions extends CallOptions {
   /** Called when admission control closes or refuses a connection. */
@@ -65,7 +66,7 @@ export class GrpcConnection implements CallConnection {
     this.remoteAddress = transport.remote
     this.#transport = transport
     this.#session = performServerHandshake(transport, SESSION_OPTIONS)
-    this.#session.on('stream', (stream, headers) => new GrpcCall(this, stream, headers))
+    this.#session.on('stream', (stream, headers) => new GrpcStream(this, stream, headers))
     this.#session.on('error', () => this.disconnect())
     transport.on('unblocked', () => this.#runSteps())
     transport.once('evicted', (reason: Error) => {

@@ -1,5 +1,5 @@
 /**
- * Serves the controller over gRPC, for Pravega's clients. Each call is one request and one reply on an HTTP/2 stream.
+ * Serves the controller over gRPC, for Pravega's clients and ours. An HTTP/2 stream carries one call, or a batch of them.
  *
  * This uses `node:http2` directly, because the server of grpc-js buffers unfinished requests and unread replies without a
  * limit. Here they are charged to the connection's flow.
