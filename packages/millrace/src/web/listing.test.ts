@@ -26,10 +26,12 @@ test('listing: a prefix selects streams, and a token lists only what it can read
     const token = await store.token({ permission: 'read', ttlMs: 600_000, ...terms })
     return namesOf(connect(url, { token }).streams({ prefix }))
   }
-  const prefix = 'chat/ada.'
-  deepStrictEqual(await list(prefix, { prefix }), own)
+  const prefix = 'chat/ada-'
+  const covered = ['1', '10', '2_a'].map((rest) => prefix + rest)
+  await Promise.all(covered.map((name) => store.stream(name).write(1)))
+  deepStrictEqual(await list(prefix, { prefix }), covered)
   deepStrictEqual(await list('chat/ada.1', { stream: 'chat/ada.1' }), ['chat/ada.1'])
-  for (const wider of ['chat/ada', 'chat/', 'ada.'])
+  for (const wider of ['chat/ada', 'chat/', 'ada-'])
     await rejects(list(wider, { prefix }), { code: 'unauthorized' })
   await rejects(list(prefix, { prefix, permission: 'write' }), { code: 'unauthorized' })
   await rejects(list('chat/*', { prefix }), { code: 'invalid-argument' })
