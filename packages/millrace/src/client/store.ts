@@ -202,7 +202,7 @@ export interface ListOptions extends Wait {
   /** Lists only this scope. A scope that does not exist has no streams. */
   readonly scope?: string | undefined
   /**
-   * Lists only streams whose names start with this, such as `chat/ada.`. A prefix without a slash applies to `scope`, or else to
+   * Lists only streams whose names start with this, such as `chat/42-`. A prefix without a slash applies to `scope`, or else to
    * the scope `default`. As in names, `_` equals `.`. A wildcard throws `invalid-argument`.
    */
   readonly prefix?: string | undefined

@@ -11,8 +11,9 @@ export interface TokenOptions extends Wait {
   /** `scope/stream`, or just `stream` for the scope `default`. The stream need not exist yet. */
   readonly stream?: string | undefined
   /**
-   * In place of `stream`: all streams of one scope whose names start like this, such as `chat/ada.`, also future ones.
-   * End it with a separator, because `chat/ada` also covers `chat/adam`. As in names, `_` equals `.`.
+   * In place of `stream`: all streams of one scope whose names start like this, such as `chat/42-`, also future ones.
+   * After the scope, it has only letters, digits and `-`. End it with `-`, because `chat/42` also covers `chat/421`.
+   * Encode a user id as hex if it can contain anything but letters and digits.
    */
   readonly prefix?: string | undefined
   /** `read` allows reading without a reader group. `write` allows appending to the existing stream. */
@@ -34,7 +35,7 @@ export async function issueToken(controller: ControllerService, options: TokenOp
     throw invalidArgument('A token needs either `stream` or `prefix`')
   if (typeof prefix === 'string' && /(^|[/*])$/.test(prefix))
     throw invalidArgument(
-      "The prefix of a token must have the start of a stream's name and no '*', such as chat/ada.",
+      "The prefix of a token must have the start of a stream's name and no '*', such as chat/42-",
     )
   const name = parseStreamName(prefix ?? options.stream!)
   const stream = `${name.scope}/${name.stream}`

@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../base/concurrency/queues.ts'
-import { serveHttp } from '../testing/harness/http.ts'
+import { refusal, serveHttp } from '../testing/harness/http.ts'
 import { connect } from './index.ts'
 
 const namesOf = async (streams: AsyncIterable<{ name: string }>): Promise<string[]> =>
@@ -35,4 +35,22 @@ test('listing: a prefix selects streams, and a token lists only what it can read
     await rejects(list(wider, { prefix }), { code: 'unauthorized' })
   await rejects(list(prefix, { prefix, permission: 'write' }), { code: 'unauthorized' })
   await rejects(list('chat/*', { prefix }), { code: 'invalid-argument' })
+})
+
+test('listing: a token cannot have a prefix that also covers another spelling', async (t) => {
+  const { url, store, call } = await serveHttp(t, { users: { admin: 'prn::*,READ_UPDATE' } })
+  const terms = { permission: 'read', ttlMs: 600_000 } as const
+  for (const prefix of ['chat/ada.', 'chat/ada_', 'chat/ada.smith-', 'chat/ada_smith-']) {
+    await rejects(store.token({ ...terms, prefix }), { code: 'invalid-argument', message: /as hex/ })
+    await refusal(call('/api/tokens', { as: 'admin', json: { ...terms, prefix } }), 400)
+  }
+  const prefixes = ['ada', 'ada_smith', 'ada-smith'].map(
+    (id) => `my.chat/${Buffer.from(id).toString('hex')}-`,
+  )
+  await Promise.all(prefixes.map((prefix) => store.stream(`${prefix}1`).write(1)))
+  const prefix = prefixes.shift()!
+  const web = connect(url, { token: await store.token({ ...terms, prefix }) })
+  deepStrictEqual(await namesOf(web.streams({ prefix })), [`${prefix}1`])
+  for (const other of prefixes)
+    await rejects(toArray(web.stream(`${other}1`).read()), { code: 'unauthorized' })
 })

@@ -6,7 +6,7 @@ import type { Transport } from './transport.ts'
 
 /** Options of `store.streams()`. */
 export interface ListOptions extends Wait {
-  /** The start of the names, such as `chat/ada.`. It must start with the prefix of the token. */
+  /** The start of the names, such as `chat/42-`. It must start with the prefix of the token. */
   readonly prefix: string
 }
 
@@ -23,7 +23,7 @@ export interface ListedStream {
 export function listStreams(transport: Transport, options: ListOptions): AsyncIterable<ListedStream> {
   checkOptions('streams()', options, { prefix: true, signal: true })
   const { prefix, signal } = options
-  if (typeof prefix !== 'string') throw invalidArgument('streams() needs a `prefix`, such as chat/ada.')
+  if (typeof prefix !== 'string') throw invalidArgument('streams() needs a `prefix`, such as chat/42-')
   // A retry continues after the last complete page.
   const query = new URLSearchParams({ prefix })
   return transport.retrying(prefix, signal, async function* (attempt) {

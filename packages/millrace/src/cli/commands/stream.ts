@@ -115,7 +115,7 @@ export function streamCommand(terminal: Terminal): Command {
     .addHelpText('after', CREATE_HELP)
     .action((name: string, options: Options) => create(terminal, name, options))
   addVerb(command, 'list', ['[scope]'], 'list the streams in a scope, or in all scopes')
-    .option('--prefix <prefix>', 'only streams whose names start with this, such as chat/ada.')
+    .option('--prefix <prefix>', 'only streams whose names start with this, such as chat/42-')
     .option('--tag <tag>', 'only streams with this tag')
     .option('-l, --long', 'also show segments, sizes and policies')
     .option('--all', 'include internal streams')

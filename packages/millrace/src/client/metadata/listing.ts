@@ -24,7 +24,7 @@ export function resolvePrefix({
   const parts = typeof prefix === 'string' ? PREFIX.exec(prefix) : null
   if (parts === null)
     throw invalidArgument(
-      `Invalid prefix '${prefix}': expected the start of a stream's name without '*', such as chat/ada.`,
+      `Invalid prefix '${prefix}': expected the start of a stream's name without '*', such as chat/42-`,
     )
   const [, own = scope ?? DEFAULT_SCOPE, start] = parts
   if (own !== (scope ?? own)) throw invalidArgument(`The prefix '${prefix}' is not in the scope ${scope}`)

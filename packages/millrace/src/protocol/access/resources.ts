@@ -64,7 +64,7 @@ export function streamResource(scope: string, stream: string): string | undefine
   return within(scope, 'stream', streamOfMarks(stream) ?? stream)
 }
 
-/** `prn::/scope:chat/stream:ada.*`. No name has a `*`, so only a grant that ends in a wildcard matches it. */
+/** `prn::/scope:chat/stream:42-*`. No name has a `*`, so only a grant that ends in a wildcard matches it. */
 export function prefixResource(scope: string, prefix: string): string | undefined {
   const start = within(scope, 'stream', prefix)
   return start && `${start}*`

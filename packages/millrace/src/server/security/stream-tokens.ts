@@ -76,6 +76,7 @@ export class StreamTokens {
       const problem =
         userNameProblem('scope', scope) ??
         userNameProblem('stream', stream) ??
+        (rpc === 'createPrefixToken' ? prefixProblem(stream) : undefined) ??
         termsProblem(permission, ttlMs)
       if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
       const right = rightsOf(rpc, request)[0]!
@@ -186,6 +187,15 @@ export class StreamTokens {
       'The issuer has too many groups for a token with a prefix. Issue it with an API token',
     )
   }
+}
+
+/** `ada_smith.1` and `ada.smith.1` are one stream, so no check could keep it from a token for `ada.`. */
+function prefixProblem(prefix: string): string | undefined {
+  if (!prefix.includes('.')) return undefined
+  return (
+    "The prefix of a token cannot contain '.' or '_'. Names treat them as one character, so chat/ada. would cover " +
+    "chat/ada_smith.1. Use an id of letters and digits and then '-', such as chat/42-. Encode other ids as hex"
+  )
 }
 
 function hasPrefix({ resource }: Right): boolean {

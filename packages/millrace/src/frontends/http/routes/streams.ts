@@ -166,7 +166,7 @@ export function streamRoutes(app: Router): void {
           type: 'string',
           pattern: '^([A-Za-z0-9.-]{1,255}/)?([A-Za-z0-9.-][A-Za-z0-9._-]{0,254})?$',
           description:
-            'The start of the names, such as `chat/ada.`. Without a slash, it applies to `scope`, or else to `default`',
+            'The start of the names, such as `chat/42-`. Without a slash, it applies to `scope`, or else to `default`',
         },
         tag: { ...TEXT, description: '`name=value`, or `name` for an empty value' },
       }),
