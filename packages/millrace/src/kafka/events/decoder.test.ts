@@ -240,3 +240,19 @@ test(
     { archive: { url: 's3://archive' } },
   ),
 )
+
+test(
+  'computed events: reads of a large record take turns, and a small one does not wait for them',
+  withBroker(async (broker) => {
+    await create(broker)
+    await produce(broker, ['small', 'x'.repeat(900_000)])
+    const options = { bytesMax: 1, asRecords: true }
+    const { next } = await read(broker, 0, options)
+    let answered = 0
+    const large = range(0, 20).map(() => read(broker, next, options).finally(() => answered++))
+    await large[0]
+    await read(broker, 0, options)
+    strictEqual(answered, 2)
+    for (const { length } of await Promise.all(large)) ok(length > 900_000)
+  }),
+)

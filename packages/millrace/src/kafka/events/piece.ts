@@ -36,9 +36,18 @@ export class Piece implements ComputedPiece {
     this.#batches = batches
   }
 
-  take(range: Range, bytesMax: number): Taken {
+  bytesMinAt(from: number): number {
+    if (!this.asRecords) return 1
+    return takeRecords(this.#batchesFrom(from), { from, to: this.to }, 0).slices[0]?.length ?? 0
+  }
+
+  #batchesFrom(offset: number): DecodedBatch[] {
     const all = this.#batches
-    const batches = all.slice(firstIndexWhere(all.length, (nth) => all[nth]!.to > range.from))
+    return all.slice(firstIndexWhere(all.length, (nth) => all[nth]!.to > offset))
+  }
+
+  take(range: Range, bytesMax: number): Taken {
+    const batches = this.#batchesFrom(range.from)
     const own = { from: range.from, to: Math.min(range.to, this.to) }
     const { slices, next } = (this.asRecords ? takeRecords : takeBytes)(batches, own, bytesMax)
     const length = slices.reduce((sum, slice) => sum + slice.length, 0)

@@ -20,6 +20,8 @@ export interface ComputedRead {
 
 /** Consecutive events of a computed segment. */
 export interface ComputedPiece {
+  /** The least that `take` returns at this offset: the size of the first record with `asRecords`, and otherwise 1. */
+  bytesMinAt(offset: number): number
   /** `next` is the offset to continue at. With `asRecords`, the first record may exceed `bytesMax`. */
   take(range: { from: number; to: number }, bytesMax: number): { slices: Buffer[]; next: number }
 }

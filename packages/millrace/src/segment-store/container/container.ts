@@ -183,8 +183,10 @@ export class Container implements FrameSource {
     this.#hasSpace = options.hasSpace ?? ((): boolean => true)
     this.#background = options.background ?? runInline
     this.#extents = new Extents((file) => this.#log?.unpin(file))
-    this.#tailReads = new TailReads(options.defer ?? ((next): void => next()))
+    const defer = options.defer ?? ((next): void => next())
+    this.#tailReads = new TailReads(defer)
     this.#reader = new ContainerReader({
+      defer,
       container: this.id,
       cache: this.#cache,
       extents: this.#extents,

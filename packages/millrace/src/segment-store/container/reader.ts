@@ -2,6 +2,7 @@
  * Reads a container's segments, from the cache if possible and otherwise from the log, verifying each block. A read at
  * the end of a segment waits for new bytes.
  */
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { BLOCK_BYTES_MIN, type BlockCache } from './block-cache.ts'
 import type { Refusal } from '../state/requests.ts'
@@ -11,7 +12,7 @@ import type { ComputedRead, TopicHooks } from './computed.ts'
 import type { CacheBlock, Extent } from './extent.ts'
 import type { Extents } from './extents.ts'
 import type { TailRead, TailReads } from './tail-reads.ts'
-import { READ_BYTES_FILLED } from '../limits.ts'
+import { READ_BYTES_FILLED, READ_BYTES_MAX } from '../limits.ts'
 import {
   type Block,
   type BlockAddress,
@@ -59,6 +60,8 @@ interface Wish {
 
 interface ReaderParts {
   readonly container: number
+  /** Calls back in the next event loop iteration. */
+  defer(callback: () => void): void
   readonly cache: BlockCache
   readonly extents: Extents
   readonly tailReads: TailReads
@@ -83,6 +86,8 @@ export class ContainerReader {
   readonly #diskReads = new Map<string, Promise<Block>>()
   /** Extents whose last block read was large. Only these are read ahead. */
   readonly #withLargeBlocks = new WeakSet<Extent>()
+  /** The large records that are returned in this loop iteration. */
+  readonly #largeRecords = new ByteBudget({ bytesMax: READ_BYTES_MAX })
 
   constructor(parts: ReaderParts) {
     this.#parts = parts
@@ -146,13 +151,27 @@ export class ContainerReader {
   async #computed(request: ReadRequest): Promise<ReadResult | undefined> {
     const { segment, offset } = request
     const piece = await unlessEnded(request, this.#parts.decode(request))
-    if (piece === undefined || refuseRead(segment, offset) !== undefined) return undefined
+    if (piece === undefined) return undefined
+    const bytesMin = piece.bytesMinAt(offset)
+    if (bytesMin > BLOCK_BYTES_MAX) await this.#pace(request, bytesMin)
+    if (request.isCancelled?.() === true || refuseRead(segment, offset) !== undefined) return undefined
     const bytesMax = request.capacity()
     // Not awaited, so that a slow client does not keep the piece in memory.
     if (bytesMax === 0) return request.capacityGrown().then(() => undefined)
     const { slices, next } = piece.take({ from: offset, to: segment.durableLength }, bytesMax)
     const atTail = next >= segment.durableLength
     return { ...resultOf(request, slices), next, atTail, endOfSegment: atTail && segment.durablySealed }
+  }
+
+  /**
+   * A record is returned whole, whatever the client's capacity. If thousands of reads got a large one in the same loop
+   * iteration, its copies would fill the memory before admission control could close any connection.
+   */
+  async #pace(request: ReadRequest, bytes: number): Promise<void> {
+    await this.#largeRecords.acquire(bytes)
+    const release = (): void => this.#largeRecords.release(bytes)
+    if (request.isCancelled?.() === true) release()
+    else this.#parts.defer(release)
   }
 
   /**
