@@ -122,7 +122,7 @@ async function slowReaders(target: Target): Promise<void> {
 /** Generated requests cannot name a stream that exists, because their reads would never end. */
 async function manyFollowers(target: Target): Promise<void> {
   await fill(target, SCOPE, 8 * MIB)
-  for (const query of [{ from: 'tail' }, {}, { last: 2 }]) {
+  for (const query of [{ from: 'tail' }, {}, { last: 2 }, { decode: true }]) {
     const reads = Array.from({ length: READS_MAX }, () => ({ stream: `${SCOPE}/orders`, query }))
     await target.step(JSON.stringify(query), () =>
       stall(target, 'POST /api/follow', JSON.stringify({ reads })),

@@ -136,7 +136,7 @@ export class EventText {
     sender?.charge(this.#heldBytes)
   }
 
-  /** Returns the text of the next events, which is empty if none of them matches, or undefined after the last one. */
+  /** Returns the text of the next events, or undefined after the last one. It is empty if none matches, or if `sender` has closed. */
   async next(signal: AbortSignal, sender: Sink): Promise<Buffer | undefined> {
     this.chargeTo(sender)
     if (this.#eventsLeft === 0 || this.#scannedBytes >= (this.range.scanBytes ?? Infinity)) return undefined
@@ -155,12 +155,11 @@ export class EventText {
       this.#decoded = (await this.range.decoder.decode(this.#upcoming(this.#batch), signal)).toReversed()
     this.#holdBatch()
     signal.throwIfAborted()
-    const startMs = performance.now()
-    const slice = this.#slice(this.#batch, arrival)
-    sender.spend(performance.now() - startMs)
+    // One append can wake thousands of reads, and each may have to format 8 MiB.
+    const slice = await sender.schedule(() => this.#slice(this.#batch!, arrival))
     if (this.#walker === undefined) this.#batch = undefined
     this.#holdBatch()
-    return slice
+    return slice ?? Buffer.alloc(0)
   }
 
   close(): Promise<void> {
@@ -258,7 +257,7 @@ export interface Sink {
   write(text: Buffer | string): void
   send(text: Buffer): Promise<void>
   charge(bytes: number): void
-  spend(ms: number): void
+  schedule<T>(work: () => T): Promise<T | undefined>
   ready(signal: AbortSignal): Promise<void>
 }
 
@@ -343,8 +342,28 @@ export class Sender implements Sink {
     this.#transport.flow.charge('session', bytes)
   }
 
-  spend(ms: number): void {
-    this.#transport.flow.spend(ms)
+  /** Runs `work` once the principal has event-loop time, and charges it. Resolves with undefined if the connection closes first. */
+  schedule<T>(work: () => T): Promise<T | undefined> {
+    const transport = this.#transport
+    return new Promise((resolve, reject) => {
+      // The work runs inside the listener, so that the scheduler sees its cost before it resumes the next flow.
+      const attempt = (): void => {
+        transport.off('unblocked', attempt).off('close', attempt)
+        if (transport.destroyed) return resolve(undefined)
+        let hasRun = false
+        transport.flow.run(() => {
+          hasRun = true
+          try {
+            resolve(work())
+          } catch (error) {
+            reject(error as Error)
+          }
+          return false
+        })
+        if (!hasRun) transport.on('unblocked', attempt).on('close', attempt)
+      }
+      attempt()
+    })
   }
 
   /** Resolves when the client has taken what was written, and other clients have had their turn. */
@@ -378,7 +397,7 @@ export class Sender implements Sink {
       write,
       send: async (text) => write(text),
       charge: (bytes) => this.charge(bytes),
-      spend: (ms) => this.spend(ms),
+      schedule: (work) => this.schedule(work),
       ready: async (signal) => {
         await this.ready(signal, Math.min(ownBytes, this.unsentBytes))
         ownBytes = 0

@@ -2,8 +2,11 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { TimeAccount } from '../../admission/scheduler.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { showStreamCut } from '../../protocol/stream-cut.ts'
 import { answer, refusal, serveHttp, until } from '../../testing/harness/http.ts'
+import { Decoder } from './decoding.ts'
 import { RequestMemory, VALUES_MAX } from './memory.ts'
 
 const MIB = 1024 * 1024
@@ -117,4 +120,26 @@ test('http memory: reads that wait for a rate limit delay no other scope', async
   await sleep(100)
   const first = await Promise.race([...waiting, call(`${EVENTS}?last=1`)]).finally(() => leaving.abort())
   match(first.url, /shop/)
+})
+
+test('http memory: reads that wake together format nothing while their principal has no time', async (t) => {
+  const { call, store } = await serveHttp(t)
+  await store.stream('shop/orders').write(1)
+  const reads = Array.from({ length: 5 }, () => ({
+    stream: 'shop/orders',
+    query: { decode: true, limit: 1 },
+  }))
+  const woken = deferred<void>()
+  let formatted = 0
+  const decoded = { members: { length: 0, toString: () => (formatted++, '') } }
+  const decode = t.mock.method(Decoder.prototype, 'decode', () => woken.promise.then(() => [decoded]))
+  const response = await call('/api/follow', { json: { reads } })
+  await until(() => decode.mock.callCount() === reads.length)
+  const usedUp = t.mock.getter(TimeAccount.prototype, 'isUsedUp', () => true)
+  woken.resolve()
+  await sleep(1)
+  usedUp.mock.restore()
+  strictEqual(formatted, 0)
+  strictEqual((await response.text()).match(/"value":1/g)?.length, reads.length)
+  strictEqual(formatted, reads.length)
 })
