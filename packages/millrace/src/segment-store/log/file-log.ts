@@ -102,9 +102,6 @@ const DEFAULTS = {
   onFailure: (): void => undefined,
 }
 
-/** The default size of a new log's first file. `open()` waits for it, and for a reserve of the same size. */
-const NEW_LOG_BYTES = 1024 * 1024
-
 const FILE_BYTES_LEAST = 4 * PAGE_BYTES
 
 type Settings = Required<FileLogOptions>
@@ -124,8 +121,7 @@ export async function openFileLog(options: FileLogOptions): Promise<DurableLog> 
     const { clock, disk, random } = options.host
     const beganMs = clock.monotonicMs()
     const reserve = new Reserve({ disk, directory: options.directory }, random)
-    const newLogBytes = options.fileBytesFirst ?? NEW_LOG_BYTES
-    const started = await startLog({ ...settings, disk, reserve, newLogBytes })
+    const started = await startLog({ ...settings, disk, reserve })
     const log = new FileLog(settings, started)
     await log.begin().catch(async (error: unknown) => {
       await log.close()

@@ -46,7 +46,7 @@ const MARKER_DELAY_MS = 100
  * Preallocation of the second file waits until this fraction of the first is used, or until the first idle end marker.
  * Zero-filling it would slow down the first writes, and a short-lived process never needs it.
  */
-const PREPARE_AFTER = 1 / 4
+const PREPARE_AFTER = 1 / 16
 
 /** The writer's state for one container. */
 export class WriterContainer {

@@ -1,10 +1,9 @@
-import { ok, strictEqual } from 'node:assert/strict'
+import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Disk } from '../../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 import { LogStore, putDurably } from '../../../testing/stores/log-store.ts'
-import { openSegmentStore } from '../../open-store.ts'
 
 const KIB = 1024
 
@@ -47,16 +46,4 @@ test('log: zero-fills the next file in small steps, so that writes do not wait b
 
 test('log: zero-fills in large steps once the next file would be late', async () => {
   strictEqual(await largestStep(20), (2048 - 4 - 512) * KIB)
-})
-
-test('log: a new store allocates 2 MiB before it opens, and more once it is idle', async () => {
-  await simulate(1, async (world) => {
-    const { host, disk } = world.node('a')
-    const store = await openSegmentStore({ host, directory: 'data', containers: 1 })
-    ok(disk.usedBytes < 2100 * KIB, `${disk.usedBytes} bytes`)
-    store.containerOf('a').submit({ kind: 'create', name: 'a', type: 'stream', attributes: [] })
-    await world.sleep(2000)
-    ok(disk.usedBytes > 16 * 1024 * KIB, `${disk.usedBytes} bytes`)
-    await store.close()
-  })
 })

@@ -19,8 +19,6 @@ export interface StartOptions extends Pick<ReplayOptions, 'recover' | 'onProgres
   readonly storeId: Buffer
   readonly slots: number
   readonly fileBytesFirst: number
-  /** Replaces `fileBytesFirst` if there is no log yet. */
-  readonly newLogBytes: number
   readonly reserve: Reserve
   readonly onCorruption: (error: LogError) => void
 }
@@ -105,11 +103,11 @@ async function removeLeftovers(
 }
 
 async function createLog(options: StartOptions, files: readonly FoundFile[]): Promise<StartedLog> {
-  const { disk, storeId, newLogBytes } = options
+  const { disk, storeId, fileBytesFirst } = options
   for (const file of files) await disk.remove(file.path)
   const fileNumber = (files.at(-1)?.fileNumber ?? 0) + 1
   const run: LogRun = { ...options, epoch: 1, epochStart: 1 }
-  const file = await createLogFile(run, { fileNumber, bytes: newLogBytes })
+  const file = await createLogFile(run, { fileNumber, bytes: fileBytesFirst })
   const end = { epoch: 1, fileNumber, position: FIRST_FRAME_POSITION, sequence: 1 }
   // Write the manifest last. A log without a manifest has then never held a frame.
   await file.orClose(
