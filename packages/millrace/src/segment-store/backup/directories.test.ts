@@ -403,8 +403,8 @@ test('backup: restore refuses a corrupt, incomplete or newer backup, and leaves 
     await rejects(restore(), refusal('unknown-version', /version 9.*newer Millrace/))
     setVersion('backup/manifest', 1, 12)
     const identity = `backup/files/${files.find((name) => name.startsWith('store'))!}`
-    setVersion(identity, 9, 32)
-    await rejects(restore(), refusal('unknown-version', /version 9/))
+    setVersion(identity, 99, 32)
+    await rejects(restore(), refusal('unknown-version', /version 99/))
     setVersion(identity, VERSION, 32)
 
     // One of its two copies is enough.

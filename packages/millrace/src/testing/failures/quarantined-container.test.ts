@@ -125,16 +125,20 @@ test("quarantine: a transaction fails if both copies of its scope's table are co
     const first = await serve(node.host)
     const { host } = world.node('client')
     const store = createStore({ host, controller: connectLocalController(host, CONTROLLER) })
-    const [orders, healthy] = ['shop/orders', 'fine/other'].map((name) =>
-      store.stream<string>(name, { key: () => '' }),
-    ) as [Stream<string>, Stream<string>]
+    const transaction = await store.stream<string>('shop/orders', { key: () => '' }).transaction()
+    const tables = first.store.containers
+      .flatMap((container) => container.describe().map(({ name }) => name))
+      .filter((name) => name.includes('/shop/members.'))
+    // The tables have random names, so they can be in any container.
+    const corrupt = tables.map((table) => first.store.containerOf(table))
+    const other = ['fine/a', 'fine/b', 'fine/c', 'fine/d'].find(
+      (name) => !corrupt.includes(first.store.containerOf(`${name}/0.#epoch.0`)),
+    )!
+    const healthy = store.stream<string>(other, { key: () => '' })
     await healthy.write('0')
-    const transaction = await orders.transaction()
-    const tables = first.store.containers.flatMap((container) => container.describe().map(({ name }) => name))
     await first.close()
     node.crash()
-    for (const table of tables.filter((name) => name.includes('/shop/members.')))
-      await corruptText(node, table)
+    for (const table of tables) await corruptText(node, table)
     const server = await serve(node.host)
     const refused = rejects(transaction.write('x'), { code: 'data-loss' })
     for (const value of ['1', '2', '3']) await healthy.write(value)
