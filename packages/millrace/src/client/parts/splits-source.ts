@@ -4,7 +4,7 @@
  */
 import { type KeyRange, overlap } from '../../protocol/key-range.ts'
 import { showSegmentId } from '../../protocol/names.ts'
-import { segmentNotRetained } from '../errors.ts'
+import { segmentNotRetained, streamReplaced } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 import type { EventBatch } from '../read/events.ts'
@@ -75,7 +75,8 @@ export class SplitsSource implements EventSource {
           break
         case 'missing':
           // Rejects with `stream-not-found` if the whole stream was deleted.
-          await this.#metadata.current({ signal })
+          if ((await this.#metadata.after(split.id, { signal })) === 'replaced')
+            throw streamReplaced(this.#metadata.stream)
           throw this.#notRetained(split)
         case 'failed':
           throw chunk.error

@@ -180,6 +180,9 @@ export class StreamProgress {
         await this.#leave(id, signal)
         break
       case 'missing':
+        // Only a truncation is a gap. The lookup rejects if the whole stream was deleted.
+        if ((await this.#metadata.after(id, { signal })) === 'replaced')
+          throw streamReplaced(this.#metadata.stream)
         this.#options.onGap({ segment, from: chunk.from, to: undefined })
         await this.#leave(id, signal)
         break
