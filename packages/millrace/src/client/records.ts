@@ -41,13 +41,18 @@ export function needsMetadata({ headers, timestamp, value }: NewRecord): boolean
 export function recordStream(
   store: Store,
   name: string,
-  { metadata, spreads }: { readonly metadata: boolean; readonly spreads: boolean },
+  {
+    metadata,
+    spreads,
+    mustExist,
+  }: { readonly metadata: boolean; readonly spreads: boolean; readonly mustExist?: boolean },
 ): StreamHandle<NewRecord> {
+  const policy = metadata ? { metadata } : undefined
   const options = {
     codec: RECORDS,
     key: spreads ? null : undefined,
-    create: metadata ? { metadata } : undefined,
-  }
+    create: mustExist === true ? false : policy,
+  } as const
   return new StreamHandle(contextOf(store), parseSpelledName(name), options, {
     acceptsAnyKind: true,
     optionsOf: ({ key, headers, timestamp, value }) => ({

@@ -17,6 +17,11 @@ test('listing: a prefix selects streams, and a token lists only what it can read
   deepStrictEqual(await namesOf(store.streams({ prefix: 'chat/' })), [...own, 'chat/adam'])
   for (const options of [{ prefix: 'chat/a*' }, { prefix: 'a/b/c' }, { scope: 'shop', prefix: 'chat/a' }])
     throws(() => store.streams(options), { code: 'invalid-argument' })
+  throws(() => connect(url).streams(undefined as never), /needs a `prefix`/)
+  const page = connect(url, {
+    token: await store.token({ prefix: 'chat/ada-', permission: 'write', ttlMs: 600_000 }),
+  })
+  await rejects(page.stream('chat/ada-gone').write(1), { code: 'stream-not-found' })
 
   const send = fetch
   t.mock.method(globalThis, 'fetch', (address: string, request: RequestInit) =>

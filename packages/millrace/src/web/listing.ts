@@ -21,9 +21,10 @@ export interface ListedStream {
 }
 
 export function listStreams(transport: Transport, options: ListOptions): AsyncIterable<ListedStream> {
+  if (typeof options?.prefix !== 'string')
+    throw invalidArgument('streams() needs a `prefix`, such as chat/42-')
   checkOptions('streams()', options, { prefix: true, signal: true })
   const { prefix, signal } = options
-  if (typeof prefix !== 'string') throw invalidArgument('streams() needs a `prefix`, such as chat/42-')
   // A retry continues after the last complete page.
   const query = new URLSearchParams({ prefix })
   return transport.retrying(prefix, signal, async function* (attempt) {

@@ -210,6 +210,8 @@ export async function writeEvents(
   const stream = recordStream(request.session.store, scopedName(params.scope, request.spelling), {
     metadata: isNeeded || (records === true && events.some(({ key }) => key !== null)),
     spreads: spread === true,
+    // A stream token cannot create streams, and its holder must learn that this one is missing.
+    mustExist: request.caller?.identity?.isStreamToken === true,
   })
   try {
     // The client refuses events one by one. It would store the others, or abort their transaction.
