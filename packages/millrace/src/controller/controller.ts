@@ -535,6 +535,7 @@ function assemble(
     }),
     tenants: (): Tenants => tenants,
     sets: {
+      defaultExpiry: (...call) => sets.defaultExpiry(...call),
       withPolicy: (...call) => sets.withPolicy(...call),
       onChange: (...call) => sets.onChange(...call),
     },

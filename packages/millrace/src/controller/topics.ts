@@ -173,10 +173,15 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
         isProtected: protection === 'true',
       })
+      const open = await scopeOf(scope)
       const outcome = await streams.create(
-        await scopeOf(scope),
+        open,
         stream,
-        { ...settings, ...spellingField(stream, name), ...firstRetention(configs, parts.retentionOfNew) },
+        await streams.withDefaultExpiry(open, stream, {
+          ...settings,
+          ...spellingField(stream, name),
+          ...firstRetention(configs, parts.retentionOfNew),
+        }),
         { topic: { configs } },
       )
       return {

@@ -333,6 +333,13 @@ test(
     const describe = async (): Promise<string> => (await run(['stream', 'describe', 'shop/chat'])).stdout
     await run(['stream', 'create', 'shop/chat', '--expire-after', '30d', '--protect'])
     match(await describe(), /expires +after 30 days without a write, but not while it is protected\n/)
+    match((await run(['stream', 'list', '-l'])).stdout, /unlimited; expires after 30 days/)
+    match(
+      (await run(['stream', 'update', 'shop/chat', '--expire-after', '0s'])).stderr,
+      /at least 1s.* or none/,
+    )
+    await run(['set', 'create', 'shop/all', '--prefix', 'c', '--expire-after', '7d'])
+    match((await run(['set', 'describe', 'shop/all'])).stdout, /new members +expire after 7 days/)
     await run(['stream', 'update', 'shop/chat', '--expire-after', 'none'])
     strictEqual((await describe()).includes('expires'), false)
   }),

@@ -10,6 +10,7 @@ import {
 } from '../../client/metadata/policy.ts'
 import type { PolicyPatch } from '../../client/metadata/policy-patch.ts'
 import { EXPIRY_OBSTACLES, type ExpiryObstacle } from '../../protocol/admin/policy.ts'
+import { EXPIRE_AFTER_MS_MIN } from '../../protocol/limits.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showBytes, showCount, showDuration } from '../show.ts'
 import { parseBytesPerSecond, parseSize, parseDuration, parsePositiveInteger } from '../units.ts'
@@ -116,7 +117,7 @@ export function addKindOptions(command: Command): Command {
       option(
         '--expire-after <duration>',
         'delete the stream after this long without a write, such as 30d; none keeps it',
-        orNone(parseDuration),
+        parseExpiry,
       ),
     )
 }
@@ -166,6 +167,13 @@ export function addRetentionOptions(command: Command): Command {
 /** `none` stands for no limit. */
 export function orNone(parse: (text: string) => number): (text: string) => number | 'none' {
   return (text) => (text === 'none' ? text : parse(text))
+}
+
+export function parseExpiry(text: string): number | 'none' {
+  if (text === 'none' || text === 'never') return 'none'
+  const ms = readSpan(text)
+  if (Number.isSafeInteger(ms) && ms >= EXPIRE_AFTER_MS_MIN) return ms
+  throw new InvalidArgumentError('It must be a duration of at least 1s, such as 12h or 30d, or none.')
 }
 
 /** Unlike other durations, these may be 0. */

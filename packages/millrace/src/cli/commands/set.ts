@@ -14,9 +14,11 @@ import {
   addRetentionOptions,
   orNone,
   type PolicyOptions,
+  parseExpiry,
   patchOf,
   policyOf,
   removeTagOption,
+  showExpiry,
   showRetention,
 } from './policy-options.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
@@ -83,18 +85,24 @@ function addSettings(verb: Command): Command {
       'delete the oldest events of all members beyond this total, such as 50GiB; none removes the limit',
       orNone(parseSize),
     )
+    .option(
+      '--expire-after <duration>',
+      'the default expiry of streams that are created as members; none removes it',
+      parseExpiry,
+    )
     .option('--writes-to <stream>', 'the member that gets the events written to the name of the set')
     .option('--dry-run', 'change nothing, and show the members and how much would be deleted')
     .option('--yes', 'skip the confirmation prompt before events are deleted')
 }
 
-function updateOf(options: Options, { tags, retention }: PolicyPatch): SetPatch {
+function updateOf(options: Options, { tags, retention, expireAfterMs }: PolicyPatch): SetPatch {
   const { prefix, size, writesTo } = options
   return {
     prefix: prefix === false ? null : prefix,
     tags: options.tags === false ? null : tags,
     policy: options.policy === false ? null : retention === undefined ? undefined : { retention },
     bytesMax: size === 'none' ? null : size,
+    expireAfterMs,
     writesTo: writesTo === false ? null : writesTo,
   }
 }
@@ -141,13 +149,22 @@ async function describe(terminal: Terminal, set: StreamSet, options: Options): P
   await terminal.result(options, info, `${info.name}\n${showTable(rowsOf(info), { indent: '  ' })}`)
 }
 
-function rowsOf({ prefix, tags = {}, policy, bytesMax, writesTo, streams }: SetInfo): string[][] {
+function rowsOf({
+  prefix,
+  tags = {},
+  policy,
+  bytesMax,
+  expireAfterMs,
+  writesTo,
+  streams,
+}: SetInfo): string[][] {
   const shownTags = Object.entries(tags).map(([name, value]) => (value === '' ? name : `${name}=${value}`))
   return [
     ['prefix', prefix ?? 'any'],
     ['tags', shownTags.join(', ') || 'any'],
     ['retention', policy ? showRetention(policy.retention) : 'as each member has it'],
     ['size', bytesMax === undefined ? 'unlimited' : showBytes(bytesMax)],
+    ...(expireAfterMs ? [['new members', `expire ${showExpiry(expireAfterMs, undefined)}`]] : []),
     ['writes to', writesTo ?? 'none'],
     ['members', String(streams.length)],
   ]

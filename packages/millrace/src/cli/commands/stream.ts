@@ -115,7 +115,10 @@ export function streamCommand(terminal: Terminal): Command {
     .addHelpText('after', CREATE_HELP)
     .action((name: string, options: Options) => create(terminal, name, options))
   addVerb(command, 'list', ['[scope]'], 'list the streams in a scope, or in all scopes')
-    .option('--prefix <prefix>', 'only streams whose names start with this, such as chat/42-')
+    .option(
+      '--prefix <prefix>',
+      'only streams whose names start with this, such as chat/42- or, for a whole scope, chat/',
+    )
     .option('--tag <tag>', 'only streams with this tag')
     .option('-l, --long', 'also show segments, sizes and policies')
     .option('--all', 'include internal streams')
@@ -226,7 +229,14 @@ async function listLong(terminal: Terminal, scope: string | undefined, options: 
 
 function rowOf({ name, sealed, topology, bytes, policy }: StreamInfo): string[] {
   const segments = sealed ? 'sealed' : showNumber(topology.segments.length)
-  return [name, segments, showBytes(bytes), showScaling(policy.scaling), showRetention(policy.retention)]
+  const expiry = policy.expireAfterMs ? `; expires ${showExpiry(policy.expireAfterMs, undefined)}` : ''
+  return [
+    name,
+    segments,
+    showBytes(bytes),
+    showScaling(policy.scaling),
+    showRetention(policy.retention) + expiry,
+  ]
 }
 
 async function describe(terminal: Terminal, text: string, options: DescribeOptions): Promise<void> {

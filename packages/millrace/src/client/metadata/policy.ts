@@ -122,7 +122,7 @@ function scalingOfTopic({ partitions, scaling }: StreamPolicy, present: StreamCo
   throw invalidArgument('A topic has one segment for each partition. Set `partitions` instead of `scaling`')
 }
 
-function expiryOf(ms: number | null): bigint {
+export function expiryOf(ms: number | null): bigint {
   if (ms === null) return 0n
   if (Number.isSafeInteger(ms) && ms >= EXPIRE_AFTER_MS_MIN) return BigInt(ms)
   throw invalidArgument(

@@ -84,7 +84,14 @@ export interface StreamSet<T = Json> {
   delete(): Promise<void>
 }
 
-const SETTINGS = { prefix: true, tags: true, policy: true, bytesMax: true, writesTo: true } as const
+const SETTINGS = {
+  prefix: true,
+  tags: true,
+  policy: true,
+  bytesMax: true,
+  expireAfterMs: true,
+  writesTo: true,
+} as const
 const SEALS_AT_ONCE = 8
 
 export class SetHandle<T> implements StreamSet<T> {

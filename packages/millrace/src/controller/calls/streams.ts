@@ -224,13 +224,17 @@ export function streamCalls(
       try {
         const { SUCCESS, STREAM_EXISTS } = CreateStreamStatus
         const cleanup = asked.retentionPolicy === undefined ? 'compact' : 'compact,delete'
+        const complete =
+          config.expireAfterMs === undefined
+            ? await streams.withDefaultExpiry(open, stream, settings)
+            : settings
         const origin = {
           ...(isGroupOrMarkStream(stream) && { isOfClient: true }),
           ...(config.compact && { topic: { configs: { 'cleanup.policy': cleanup } } }),
         }
         return {
           status:
-            (await streams.create(open, stream, settings, origin)) === 'created' ? SUCCESS : STREAM_EXISTS,
+            (await streams.create(open, stream, complete, origin)) === 'created' ? SUCCESS : STREAM_EXISTS,
         }
       } catch (error) {
         if (error instanceof NoTableError) return { status: CreateStreamStatus.SCOPE_NOT_FOUND }

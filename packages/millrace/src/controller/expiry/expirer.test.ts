@@ -170,6 +170,53 @@ test('expiry: only a write starts the period again, and the next write creates a
     deepStrictEqual(await scene.values(), ['new'])
   }))
 
+test('expiry: a read that it cuts short fails, also if the stream is created again', () =>
+  play(async (scene) => {
+    for (const isRecreated of [false, true]) {
+      const stream = scene.site.store.stream<string>('s', { key: null, create: { expireAfterMs: PERIOD_MS } })
+      await Promise.all(Array.from({ length: 24 }, () => stream.write('x'.repeat(500_000))))
+      const read = async (): Promise<void> => {
+        let count = 0
+        for await (const _ of stream.read({ until: 'tail' })) {
+          if (count++ > 0) continue
+          await scene.expires()
+          if (isRecreated) await stream.create()
+        }
+      }
+      await rejects(read(), { code: 'stream-not-found' })
+    }
+  }))
+
+test('expiry: a set gives its period to each new member that names none', () =>
+  play(async (scene) => {
+    const { store } = scene.site
+    const plain = (name: string) => store.stream<string>(name, { key: null })
+    await plain('c-old').create()
+    await rejects(store.set('all').create({ prefix: 'c-', expireAfterMs: 1 }), { code: 'invalid-argument' })
+    await store.set('all').create({ prefix: 'c-', expireAfterMs: PERIOD_MS })
+    await plain('c-kept').create({ expireAfterMs: null })
+    await plain('other').create()
+    for (let nth = 0; nth < 2; nth++) {
+      await plain('c-1').write('hello')
+      await scene.expires('c-1')
+    }
+    for (const name of ['c-old', 'c-kept', 'other']) ok(await scene.exists(name), name)
+    await (await scene.kafka()).request('Metadata', 12, {
+      topics: [{ name: 'c-topic' }],
+      allowAutoTopicCreation: true,
+    })
+    strictEqual((await plain('c-topic').info()).policy.expireAfterMs, PERIOD_MS)
+  }, WITH_KAFKA))
+
+test('expiry: retention with a maximum age ends the wait for a group', () =>
+  play(async (scene) => {
+    const stream = scene.stream('s', { retention: { ageMs: 60_000, ageMsMax: 60_000 } })
+    await stream.group('g', { keeps: 'unread' }).create()
+    await stream.write('unread')
+    await scene.isBlockedBy('unread')
+    await scene.expires('s', 600_000)
+  }))
+
 test('expiry: a new setting starts the period again, and only an update that names it removes it', () =>
   play(async (scene) => {
     const { world, site } = scene

@@ -140,6 +140,18 @@ export class Sets {
     return found === undefined ? record : withRetention(record, found.set)
   }
 
+  /** The `expireAfterMs` that its sets give a new stream. The longest wins, because a deletion cannot be undone. */
+  async defaultExpiry(
+    open: ScopeTable,
+    stream: string,
+    tags: readonly string[],
+  ): Promise<bigint | undefined> {
+    let ms = 0
+    for (const set of (await setsOf(this.#with.names, open)).values())
+      if (selects(set, stream, tags)) ms = Math.max(ms, set.expireAfterMs ?? 0)
+    return ms > 0 ? BigInt(ms) : undefined
+  }
+
   /**
    * Returns a check for a caller's change of a stream's tags. The members of a set with `bytesMax` displace each other's events, so
    * joining by a tag needs the rights to change the set. Names need no check, because an administrator grants them.

@@ -1,6 +1,11 @@
 /** Validates the definition of a set, and decides which streams it selects. */
 import { isMillraceError } from '../../client/errors.ts'
-import { retentionOf as publicRetentionOf, retentionPolicyOf, tagsOf } from '../../client/metadata/policy.ts'
+import {
+  expiryOf,
+  retentionOf as publicRetentionOf,
+  retentionPolicyOf,
+  tagsOf,
+} from '../../client/metadata/policy.ts'
 import { merged, mergedRetention } from '../../client/metadata/policy-patch.ts'
 import { checkOptions } from '../../client/options.ts'
 import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
@@ -47,7 +52,14 @@ function completed(before: SetSettings, update: SetPatch): SetPatch {
 }
 
 function validate(set: SetSettings): void {
-  checkOptions('a set', set, { prefix: true, tags: true, policy: true, bytesMax: true, writesTo: true })
+  checkOptions('a set', set, {
+    prefix: true,
+    tags: true,
+    policy: true,
+    bytesMax: true,
+    expireAfterMs: true,
+    writesTo: true,
+  })
   const { prefix = '', policy, bytesMax = 1, writesTo } = set
   const tags = tagsOf(set.tags ?? {})
   check(prefix !== '' || tags.length > 0, 'A set needs a prefix or at least one tag to select its streams')
@@ -61,6 +73,7 @@ function validate(set: SetSettings): void {
   )
   check(Number.isSafeInteger(bytesMax) && bytesMax >= 1, 'bytesMax must be a positive integer')
   check(writesTo === undefined || isName(writesTo), 'writesTo must be the name of a stream, without a scope')
+  expiryOf(set.expireAfterMs ?? null)
   if (policy === undefined) return
   checkOptions("a set's policy", policy, { retention: true })
   check(policy.retention !== undefined, "A set's policy needs `retention`")

@@ -119,6 +119,7 @@ export interface TenantHooks {
 
 /** Lets sets follow the streams that are created or reconfigured. */
 export interface SetHooks {
+  defaultExpiry(scope: ScopeTable, stream: string, tags: readonly string[]): Promise<bigint | undefined>
   /** Called under the stream's lock. Resolves with the record to store, or rejects to refuse the change. */
   withPolicy(scope: ScopeTable, stream: string, record: StreamRecord): Promise<StreamRecord>
   /** Called after the write, without `tags` if its outcome is unknown. */
@@ -320,6 +321,17 @@ export class Streams {
         await this.#retention?.remember({ scope: scope.scope, stream })
       return { next, answerFor: () => 'created' }
     })
+  }
+
+  /** For a stream that a client creates without naming an expiry. Mirrors, restores and forks get no default. */
+  async withDefaultExpiry(
+    scope: ScopeTable,
+    stream: string,
+    settings: StreamSettings,
+  ): Promise<StreamSettings> {
+    if (isInternalName(stream)) return settings
+    const expireAfterMs = await this.#sets?.defaultExpiry(scope, stream, settings.tags)
+    return expireAfterMs === undefined ? settings : { ...settings, expireAfterMs }
   }
 
   /** See `Tombstones.lastIncarnation`. */

@@ -20,6 +20,8 @@ export interface SetSettings {
   readonly policy?: SetPolicy | undefined
   /** The total size of the members, in bytes. Beyond it their oldest events are deleted, read or not. */
   readonly bytesMax?: number | undefined
+  /** The `expireAfterMs` of each stream that is created as a member without its own. Existing members do not change. */
+  readonly expireAfterMs?: number | undefined
   /** The member that gets the events written to the set's name, without its scope. By default such writes fail. */
   readonly writesTo?: string | undefined
 }

@@ -2,6 +2,7 @@
 import type { FastifyRequest } from 'fastify'
 import type { StreamSet } from '../../../client/set/set.ts'
 import { scopedName } from '../../../protocol/names.ts'
+import { EXPIRE_AFTER_MS_MIN } from '../../../protocol/limits.ts'
 import type { SetSettings, SetUpdate } from '../../../protocol/admin/sets.ts'
 import { signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, NAME, object, response, type Schema, TEXT } from '../openapi.ts'
@@ -36,6 +37,12 @@ const settingsOf = (tag: Schema, limit: Schema): Readonly<Record<keyof SetSettin
     description: 'Replaces the retention of every member',
   },
   bytesMax: { ...POSITIVE, description: 'The total size beyond which the oldest events are deleted' },
+  expireAfterMs: {
+    type: 'integer',
+    minimum: EXPIRE_AFTER_MS_MIN,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description: 'The default expiry of streams that are created as members',
+  },
   writesTo: { ...NAME, description: 'The member that gets the events written to the name of the set' },
 })
 const SETTINGS = settingsOf(TEXT, POSITIVE)
