@@ -41,6 +41,7 @@ import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
 import type { SiteOptions } from './mirror/parts.ts'
 import { Aliases } from './aliases/aliases.ts'
 import { Expirer } from './expiry/expirer.ts'
+import { MirrorLedger } from './expiry/mirror-ledger.ts'
 import { Names, NAMES_CODEC } from './names/names.ts'
 import { everyName, type NameOverview } from './name-overview.ts'
 import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
@@ -674,7 +675,7 @@ function assemble(
     streams,
   })
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
-  const shared = { aliases, scopes, streams, transactions, registry }
+  const shared = { aliases, scopes, streams, transactions, registry, ledger: new MirrorLedger(batched) }
   const expirer = new Expirer({
     ...options,
     storeId: options.sites?.storeId ?? '',

@@ -17,6 +17,7 @@ import { pause } from '../../base/concurrency/waiting.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import type { Clock } from '../../base/host.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { type HeldRange, partitionSegmentName } from '../../protocol/kafka/topics.ts'
@@ -43,8 +44,9 @@ import {
 import { refuse } from '../stream/refusal.ts'
 import { SegmentWorker } from '../stream/segment-worker.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
-import type { ReadByAll } from '../stream/subscribers.ts'
+import { MIRROR_SUBSCRIBER, type ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
+import type { MirrorLedger } from './mirror-ledger.ts'
 import { type Check, Schedule } from './schedule.ts'
 
 interface Parts {
@@ -56,6 +58,7 @@ interface Parts {
   readonly storeId: string
   readonly scopes: Pick<Scopes, 'find'>
   readonly streams: Streams
+  readonly ledger: MirrorLedger
   readonly transactions: Pick<Transactions, 'firstEpoch' | 'deleteUnlessInUse'>
   readonly aliases: Pick<Aliases, 'endStream'>
   readonly sets: Pick<Sets, 'writingTo' | 'releaseFinished'>
@@ -173,6 +176,10 @@ export class Expirer implements ExpiryHooks {
     }
   }
 
+  announce(at: Located, record: StreamRecord, subscribers: readonly string[]): Promise<void> {
+    return this.#with.ledger.addExpired(at, record, subscribers)
+  }
+
   async #run(check: Check): Promise<void> {
     const { scopes, streams, tasks } = this.#with
     const open = await scopes.find(check.scope)
@@ -218,8 +225,7 @@ export class Expirer implements ExpiryHooks {
     if ((await streams.refusalOf(at, at.stream, 'expire')) !== undefined)
       return (await sets.writingTo(at, at.stream)) === undefined ? 'alias' : 'set'
     if (transactions.firstEpoch(at) !== Infinity) return 'transaction'
-    const hasUnread = async (): Promise<boolean> =>
-      this.#hasUnread(at, record, await streams.readByAll(at, at.stream))
+    const hasUnread = async (): Promise<boolean> => this.#hasUnread(at, record, await this.#readByAll(at))
     if (await hasUnread()) {
       if (!isSealed(record)) return 'unread'
       await sets.releaseFinished({ open: at, stream: at.stream, record })
@@ -324,6 +330,15 @@ export class Expirer implements ExpiryHooks {
       guard(unlessMissing(this.#with.segments.ask(segmentNameOfId(scope, stream, id), { about, value: 0 }))),
     )
     return answers.filter((answer) => answer !== undefined)
+  }
+
+  /** The mirror of a scope has read nothing of a stream that it has not found yet. */
+  async #readByAll(at: Located): Promise<ReadByAll> {
+    const { streams, ledger } = this.#with
+    const holders = at.stream.endsWith(UNREPLICATED_SUFFIX) ? [] : await ledger.holdersOf(at.scope)
+    const names = holders.length === 0 ? [] : await streams.subscribers(at, at, (all) => all.names())
+    const isFound = holders.every((holder) => names.includes(MIRROR_SUBSCRIBER + holder))
+    return isFound ? streams.readByAll(at, at.stream) : 'nothing'
   }
 
   /** Whether a subscriber, such as a group or a mirror, still needs events. */

@@ -12,7 +12,7 @@ import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
 import { restoreStream } from './restore/restore.ts'
 import { Rounds } from './sources/rounds.ts'
-import { type Rule, Rules } from './rules.ts'
+import { followsExpiry, type Rule, Rules } from './rules.ts'
 import { schemaHooks } from './schemas.ts'
 import { selectionCalls } from './selection.ts'
 import { Sites } from './sites.ts'
@@ -52,12 +52,22 @@ export class Mirroring {
         groupCopies,
         new AliasCopies({ ...parts, sites, copiers: () => copiers, rules: () => this.#rules }),
       ],
+      isSelected: (...mirror) => this.#rules.covers(...mirror),
       sourceOf: ({ info, context, holder }, name) =>
         (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, holder),
     }))
-    const create = ({ scope, table, site, groups }: Rule, stream: string): Promise<'created' | 'exists'> =>
-      copiers.create({ scope, table }, stream, { site, groups })
-    const rules = (this.#rules = new Rules({ ...parts, sites, create }))
+    const create = (rule: Rule, stream: string): Promise<'created' | 'exists'> =>
+      copiers.create({ scope: rule.scope, table: rule.table }, stream, {
+        site: rule.site,
+        groups: rule.groups,
+        isKept: followsExpiry(rule) ? undefined : true,
+      })
+    const rules = (this.#rules = new Rules({
+      ...parts,
+      sites,
+      create,
+      reviewExpired: (open) => copiers.reviewExpired(open),
+    }))
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
       ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
@@ -79,6 +89,8 @@ export class Mirroring {
         rules,
         mirrors,
         create,
+        refresh: (open, stream) =>
+          copiers.paused(open, stream, async (copier) => copier?.round().catch(() => undefined)),
         promote: (...call) => failover.promote(...call),
         rejoin: (...call) => failover.rejoin(...call),
         rejoinOne: (...call) => failover.rejoinOne(...call),
@@ -89,9 +101,13 @@ export class Mirroring {
 
   /** Of all mirrors, also those that wait for their source. Sorted by name. */
   statuses(): MirrorStatus[] {
-    const running = this.copiers.statuses()
+    const missing = new Map(this.#rules.statuses().map((status) => [status.name, status]))
+    const running = this.copiers.statuses().map((status) => {
+      const more = status.state === 'stopped' ? missing.get(status.name)?.reason : undefined
+      return more === undefined ? status : { ...status, reason: `${status.reason}. ${more}` }
+    })
     const names = new Set(running.map(({ name }) => name))
-    const waiting = this.#rules.statuses().filter(({ name }) => !names.has(name))
+    const waiting = [...missing.values()].filter(({ name }) => !names.has(name))
     return [...running, ...waiting].sort((one, other) => (one.name < other.name ? -1 : 1))
   }
 

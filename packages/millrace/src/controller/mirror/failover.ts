@@ -19,6 +19,7 @@ import {
 } from '../../protocol/admin/mirrors.ts'
 import { scopedName, segmentNameOfId } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
+import { periodOf } from '../stream/expiry.ts'
 import {
   currentEpoch,
   currentSegments,
@@ -219,7 +220,7 @@ export class Failover implements CopierHooks {
     const response = await this.#with.copiers().paused(open, stream, async (): Promise<StepDownResponse> => {
       const record = await streams.read(open, stream)
       if (record === undefined || (forced && forced.createdAtMs !== record.createdAtMs))
-        return { refusal: 'it was deleted' }
+        return { refusal: 'it was deleted', ...(record && !record.mirror && { isReplaced: true }) }
       if (record.mirror?.successor !== successor || record.term !== term) {
         const own = record.term ?? 0
         if (record.mirror !== undefined)
@@ -300,9 +301,14 @@ export class Failover implements CopierHooks {
     const request = { scope: open.scope, stream, successor: storeId, term, groups, forced }
     const kind = (await sites.list()).find(({ name }) => name === site)?.kind
     if (kind === 'millrace') {
-      const { refusal, isWritable } = await sites.ask(site, (calls, signal) =>
+      const { refusal, isWritable, isReplaced } = await sites.ask(site, (calls, signal) =>
         calls.stepDown(request, { signal }),
       )
+      if (isReplaced === true && record.mirror === undefined)
+        throw new SourceLost(
+          'recreated',
+          `Site ${site} has a new stream of this name, which was not copied and is not fenced. Save the events that you need, and delete one of the two streams`,
+        )
       if (isWritable === true && record.mirror === undefined)
         throw new Error(
           `Site ${site} was promoted too, and ${refusal}. Run \`millrace mirror rejoin\` at the site that is to be the mirror`,
@@ -319,7 +325,11 @@ export class Failover implements CopierHooks {
   #outcomeOf(attempt: Promise<Fencing>): Promise<Fencing> {
     const { host, closing } = this.#with
     const late = (): Error => new Error(`It has not answered within ${FENCE_WAIT_MS / 1000} s`)
-    const unfenced = (error: unknown): Fencing => ({ isFenced: false, unfencedReason: reasonOf(error) })
+    const unfenced = (error: unknown): Fencing => ({
+      isFenced: false,
+      unfencedReason: reasonOf(error),
+      ...(error instanceof SourceLost && { missingBytes: undefined }),
+    })
     const outcome = attempt.catch(unfenced)
     return withDeadline(host.clock, { ms: FENCE_WAIT_MS, error: late, signal: closing }, () => outcome).catch(
       unfenced,
@@ -395,7 +405,13 @@ export class Failover implements CopierHooks {
           'conflict',
           `Site ${site} lacks events of ${name}, and was not promoted by force. Wait until it has caught up, or promote this copy with --force`,
         )
-      const mirror = { groups: true, isComplete: true, ...before.mirror, site, stop: undefined }
+      const mirror: MirrorRecord = {
+        groups: true,
+        isComplete: true,
+        ...(before.mirror ?? { expireAfterMs: periodOf(before) }),
+        site,
+        stop: undefined,
+      }
       const stop = {
         code: 'forked',
         reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
@@ -615,11 +631,16 @@ export class Failover implements CopierHooks {
   async #demote(
     open: ScopeTable,
     stream: string,
-    fields: Pick<StreamRecord, 'term' | 'mirror'>,
+    fields: Pick<MirroredRecord, 'term' | 'mirror'>,
     as: 'stepDown' | 'progress',
   ): Promise<void> {
     const to = (record: StreamRecord): { record: StreamRecord } => ({
-      record: withAttributesPending({ ...record, ...fields, promotesNext: undefined }),
+      record: withAttributesPending({
+        ...record,
+        ...fields,
+        mirror: { ...(!record.mirror && { expireAfterMs: periodOf(record) }), ...fields.mirror },
+        promotesNext: undefined,
+      }),
     })
     const outcome = await this.#with.transactions.endStream(open, stream, { kind: 'change', as, to })
     if (outcome !== 'done') throw outcome === 'missing' ? deleted(open, stream) : rejectionOf(outcome)

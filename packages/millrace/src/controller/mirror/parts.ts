@@ -8,6 +8,7 @@ import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
 import type { SegmentRange } from '../../protocol/admin/mirror-rounds.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { Aliases } from '../aliases/aliases.ts'
+import type { MirrorLedger } from '../expiry/mirror-ledger.ts'
 import type { Names } from '../names/names.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
 import type { Scopes } from '../scopes.ts'
@@ -40,6 +41,7 @@ export interface MirrorParts extends SiteOptions {
   readonly streams: Streams
   readonly transactions: Transactions
   readonly names: Names
+  readonly ledger: MirrorLedger
   readonly aliases: Aliases
   readonly registry: LazyRegistry
   readonly closing: AbortSignal

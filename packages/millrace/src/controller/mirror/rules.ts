@@ -6,12 +6,17 @@ import { inParallel, toArray } from '../../base/concurrency/queues.ts'
 import { anyOf, orAborted, pause } from '../../base/concurrency/waiting.ts'
 import { namesIn } from '../../client/metadata/listing.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import type { MirrorName, MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { isInternalName, parseScopedName, scopedName } from '../../protocol/names.ts'
 import { RECORD_CACHE_BYTES } from '../limits.ts'
 import { plainCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
+import { setsOf } from '../sets/members.ts'
+import { selects } from '../sets/settings.ts'
+import { isSourceGone } from '../stream/mirror.ts'
 import type { ScopeTable } from '../stream/streams.ts'
+import type { MirroredRecord } from './copying/replica.ts'
 import { type MirrorParts, SITES_TABLE, STREAMS_AT_ONCE } from './parts.ts'
 import type { Sites } from './sites.ts'
 
@@ -35,10 +40,13 @@ interface Running {
 interface Parts extends MirrorParts {
   readonly sites: Sites
   create(rule: Rule, stream: string): Promise<unknown>
+  /** See `Copiers`. */
+  reviewExpired(open: ScopeTable): Promise<void>
 }
 
 const KEY = { table: SITES_TABLE, key: 'rules' }
 const POLL_MS = 2000
+const RELEASE_RETRIES = { delayMsMin: 1000, delayMsMax: 60_000, growth: 2 }
 
 export class Rules {
   readonly #with: Parts
@@ -66,6 +74,8 @@ export class Rules {
     await this.#stop(rule)
     await this.#records.update(KEY, (all = []) => [...all.filter((one) => keyOf(one) !== keyOf(rule)), rule])
     this.#start(rule, selected)
+    // The rule repeats this, and reports a failure.
+    await this.#hold(rule, true).catch(() => undefined)
   }
 
   /** Without `stream`, removes all rules of the scope. Afterwards they create nothing. False if there were none. */
@@ -76,8 +86,19 @@ export class Rules {
     for (const rule of named) {
       await this.#forget(rule)
       await this.#stop(rule)
+      this.#release(rule)
     }
     return named.length > 0
+  }
+
+  /** Whether the rule of a scope or a set selects this mirror. */
+  async covers(open: ScopeTable, stream: string, { mirror, settings }: MirroredRecord): Promise<boolean> {
+    const sets = await setsOf(this.#with.names, open)
+    return (await this.all()).some((rule) => {
+      if (rule.table !== open.table || rule.site !== mirror.site) return false
+      const set = rule.kind === 'set' ? sets.get(rule.stream!) : undefined
+      return set === undefined ? rule.kind === 'scope' : selects(set, stream, settings.tags)
+    })
   }
 
   /** What a mirrored alias last stood for at its site. Empty for any other name. */
@@ -132,11 +153,21 @@ export class Rules {
     signal?: AbortSignal,
   ): Promise<Map<string, string>> {
     const failed = new Map<string, string>()
+    if (followsExpiry(rule)) await this.#with.reviewExpired(rule)
     await inParallel(names, STREAMS_AT_ONCE, async (stream) => {
       const record = await this.#with.streams.peek(rule, stream)
+      if (followsExpiry(rule) && record?.mirror && isSourceGone(record.mirror))
+        failed.set(
+          stream,
+          `The new stream of this name at site ${rule.site} is not copied until you delete this mirror`,
+        )
       // A stream with a term was promoted here.
       if (record?.mirror !== undefined || record?.term !== undefined || signal?.aborted === true) return
-      await this.#with.create(rule, stream).catch((error: unknown) => failed.set(stream, reasonOf(error)))
+      await this.#with.create(rule, stream).catch((error: unknown) => {
+        // It may have expired since it was listed.
+        if (!followsExpiry(rule) || parseRejection(error)?.code !== 'not-found')
+          failed.set(stream, reasonOf(error))
+      })
     })
     if (signal?.aborted !== true) await this.#copySets(rule)
     return failed
@@ -206,10 +237,14 @@ export class Rules {
     while (!signal.aborted) {
       try {
         // A rule ends with its scope, and does not apply to a new scope of the same name.
-        if ((await scopes.open(rule.scope))?.table !== rule.table) return await this.#forget(rule)
+        if ((await scopes.open(rule.scope))?.table !== rule.table) {
+          await this.#forget(rule)
+          return this.#release(rule)
+        }
         const names = rule.kind === 'stream' ? [rule.stream!] : await orAborted(this.selected(rule), signal)
         running.selected = names
         running.waiting = await this.createMissing(rule, names, signal)
+        if (!signal.aborted) await orAborted(this.#hold(rule, true), signal)
         if (rule.kind === 'stream' && running.waiting.size === 0 && !signal.aborted)
           return await this.#forget(rule)
       } catch (error) {
@@ -219,9 +254,39 @@ export class Rules {
     }
   }
 
+  /** Keeps the streams of a scope from expiring before the rule has found them, or ends that. */
+  async #hold({ kind, site, scope }: Rule, isHeld: boolean): Promise<void> {
+    if (kind !== 'scope') return
+    const { sites } = this.#with
+    const { info, holder } = await sites.connect(site)
+    if (info.kind !== 'millrace') return
+    await sites.ask(site, (at, signal) =>
+      at.holdScopeForMirror({ scope, holder, isHeld }, { signal }).catch((error: unknown) => {
+        // Credentials for a part of the scope must not hold the rest.
+        if (!(error instanceof ControllerError && error.code === 'permission-denied')) throw error
+      }),
+    )
+  }
+
+  /** Retries while the site is known. A new rule holds the scope again with its next poll. */
+  #release(rule: Rule): void {
+    const task = { name: 'mirror-release', subject: keyOf(rule), part: `rule ${rule.site}` } as const
+    void this.#with.tasks.retry(task, RELEASE_RETRIES, async () => {
+      if ((await this.find(rule))?.site === rule.site) return
+      await this.#hold(rule, false).catch((error: unknown) => {
+        if (parseRejection(error)?.code !== 'not-found') throw error
+      })
+    })
+  }
+
   #forget(rule: Rule): Promise<void> {
     return this.#records.update(KEY, (all) => all?.filter((one) => keyOf(one) !== keyOf(rule)))
   }
+}
+
+/** Whether the rule's copies are deleted when their sources expire. */
+export function followsExpiry({ kind }: Rule): boolean {
+  return kind === 'scope' || kind === 'set'
 }
 
 export function bareName(scoped: string): string {

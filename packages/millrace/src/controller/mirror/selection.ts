@@ -23,7 +23,7 @@ import { streamsBefore } from '../names/chain.ts'
 import { membersOf, setsOf } from '../sets/members.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { type MirrorParts, STREAMS_AT_ONCE } from './parts.ts'
-import { bareName, reasonOf, type Rule, type Rules } from './rules.ts'
+import { bareName, followsExpiry, reasonOf, type Rule, type Rules } from './rules.ts'
 import type { Sites } from './sites.ts'
 
 const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?(?!_)[\w.-]{1,255}$/
@@ -37,12 +37,14 @@ interface Parts extends MirrorParts {
   mirrors(): Promise<readonly MirrorStatus[]>
   create(rule: Rule, stream: string): Promise<'created' | 'exists'>
   promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promoted[]>
+  /** Tries one round of a mirror, whose status shows a failure. */
+  refresh(open: ScopeTable, stream: string): Promise<unknown>
   rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining[]>
   rejoinOne(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining>
   delete(open: ScopeTable, stream: string): Promise<unknown>
 }
 
-export type Fencing = Pick<Promotion, 'isFenced' | 'unfencedReason'>
+export type Fencing = Pick<Promotion, 'isFenced' | 'unfencedReason' | 'missingBytes'>
 
 /** `fencing` settles later, so that a site that is down does not delay the promotion of the next stream. */
 export interface Promoted extends Promotion {
@@ -106,6 +108,27 @@ export function selectionCalls(parts: Parts): Calls {
       next = round?.aliases?.some(({ switches }) => switches > 0) ? round.continues?.stream : undefined
     }
     return chain
+  }
+
+  /** A planned promotion under a rule. Until the source steps down, it may expire and be created again. */
+  async function promoteUnlessExpired(rule: Rule, open: ScopeTable, stream: string): Promise<Promoted[]> {
+    const before = await streams.peek(open, stream)
+    try {
+      if (before?.mirror?.isComplete === false) await parts.refresh(open, stream)
+      return await parts.promote(open, stream, { force: false })
+    } catch (error) {
+      if (parseRejection(error)?.code === 'unavailable') throw error
+      await parts.refresh(open, stream)
+      const now = await streams.peek(open, stream)
+      const isSame = now !== undefined && now.createdAtMs === before?.createdAtMs
+      if (isSame && now.mirror?.stop?.code !== 'expired') throw error
+      const name = { scope: open.scope, stream }
+      const { exists } = await sites.ask(rule.site, (at, signal) => at.checkStreamExists(name, { signal }))
+      if (!exists) return []
+      await parts.create(rule, stream)
+      await parts.refresh(open, stream)
+      return parts.promote(open, stream, { force: false })
+    }
   }
 
   const calls: Calls = {
@@ -178,7 +201,9 @@ export function selectionCalls(parts: Parts): Calls {
       const mirrors = kind === 'stream' ? all : await mirrorsAmong(open, named)
       if (mirrors.length === 0 && rule === undefined) throw noMirror(name)
       const promoted = await forEach(open, mirrors, (one) =>
-        parts.promote(open, one, { force: force === true }),
+        rule && followsExpiry(rule) && force !== true
+          ? promoteUnlessExpired(rule, open, one)
+          : parts.promote(open, one, { force: force === true }),
       )
       await rules.remove(name)
       // The streams of a switch promote each other. Only the call that did so knows `source`.
@@ -204,6 +229,9 @@ export function selectionCalls(parts: Parts): Calls {
         groups: (await rules.find(name))?.groups ?? true,
       }
       const selected = new Set(await rules.selected(rule))
+      // The rule replaces the copy of an expired stream.
+      for (const one of all)
+        if ((await streams.peek(open, one))?.mirror?.stop?.code === 'expired') selected.delete(one)
       const rejoined = await forEach(
         open,
         all.filter((one) => selected.has(one)),

@@ -10,6 +10,8 @@ export const EXPIRING_TABLE = '_system/_tables/expiring-streams'
 type StreamKey = StreamName & { readonly table: string }
 
 export interface ExpiryHooks {
+  /** Called before an expired stream, or the copy of one, loses its subscribers. May be repeated. */
+  announce(key: StreamKey, record: StreamRecord, subscribers: readonly string[]): Promise<void>
   /** Called under the stream's lock, before each change. Resolves with the record to store instead of `next`. */
   prepare(key: StreamKey, before: StreamRecord | undefined, next: StreamRecord): Promise<StreamRecord>
   /** Called without the lock, after a change that has replaced or removed this `expiry`. Never rejects. */
@@ -23,6 +25,10 @@ export function obstacleOf({ settings, mirror, expiry }: StreamRecord): ExpiryOb
   if (settings.expireAfterMs === undefined) return undefined
   if (mirror !== undefined) return 'mirror'
   return settings.isProtected ? 'protected' : expiry?.obstacle
+}
+
+export function periodOf({ settings }: StreamRecord): number | undefined {
+  return settings.expireAfterMs === undefined ? undefined : Number(settings.expireAfterMs)
 }
 
 /** `expireAfterMs`, unless the stream needs no checks until its record changes. */

@@ -123,7 +123,7 @@ export type StreamState =
   | { readonly kind: 'sealed' }
   /** See expiry/expirer.ts. Only `ExpiryHooks.confirm` leads to `deleting`. */
   | { readonly kind: 'expiring' | 'unfencing'; readonly isSealed?: true }
-  | { readonly kind: 'deleting' }
+  | { readonly kind: 'deleting'; readonly isExpired?: true }
 
 /** Segment ids or, if there are too many for the record, the earliest epoch that created one of them. */
 export type Obsolete = readonly bigint[] | { readonly sinceEpoch: number }

@@ -7,6 +7,11 @@ export function readOnlyReason({ site }: MirrorRecord, refused: string): string 
   return `The stream is a mirror of site ${site}, and ${refused}. Use the stream there, or \`millrace mirror promote\` or \`millrace mirror delete\``
 }
 
+/** Whether the stream that the mirror has copied no longer exists at its site. */
+export function isSourceGone({ stop }: MirrorRecord): boolean {
+  return stop?.code === 'deleted' || stop?.code === 'expired' || stop?.code === 'recreated'
+}
+
 export interface MirrorRecord {
   /** The name of the source's site. */
   readonly site: string
@@ -32,6 +37,10 @@ export interface MirrorRecord {
   readonly continuesIn?: Continuation | undefined
   /** The source's tags at the last full round. The mirror repeats their changes, and keeps its own. */
   readonly tags?: readonly string[] | undefined
+  /** The source's period at the last full round. The mirror repeats its changes. */
+  readonly expireAfterMs?: number | undefined
+  /** It was created by the name of its stream or alias, so it stays when its source expires. */
+  readonly isKept?: true | undefined
   readonly rescue?: Rescue | undefined
   /** The fields with which the stream begins again once it is deleted. */
   readonly restart?: object | undefined
@@ -41,6 +50,7 @@ export interface MirrorRecord {
 export interface MirrorStop {
   readonly code:
     | 'deleted'
+    | 'expired'
     | 'recreated'
     | 'restored'
     | 'corrupt'

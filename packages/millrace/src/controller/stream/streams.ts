@@ -737,7 +737,14 @@ export class Streams {
     const readByAll = (): Promise<ReadByAll> =>
       this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
     if (record.state.kind === 'expiring' && (await this.#expiry?.().confirm(key, record, readByAll)))
-      return { ...record, state: { kind: 'deleting' } }
+      return { ...record, state: { kind: 'deleting', isExpired: true } }
+    if (
+      record.state.kind === 'deleting' &&
+      (record.state.isExpired || record.mirror?.stop?.code === 'expired')
+    ) {
+      const subscribers = await unlessCorrupt(this.#subscribers.of(key, record).names())
+      await this.#expiry?.().announce(key, record, subscribers ?? [])
+    }
     for (const stage of await this.#records.ask(key, record, workOf)) {
       const blocked = await this.#doAll(stage, (work) => this.#do(key, record, work))
       const elsewhere = renumbered(record, blocked)

@@ -42,6 +42,14 @@ export const stream =
   (permission: Permission) =>
   ({ scope, stream: name }: StreamInfo): readonly Right[] => [right(permission, streamResource(scope, name))]
 
+/** Also covers the streams that do not exist yet. */
+export const everyStream =
+  (permission: Permission) =>
+  ({ scope }: ScopeInfo): readonly Right[] => {
+    const resource = scopeResource(scope)
+    return [right(permission, resource && `${resource}/stream:*`)]
+  }
+
 export const inStream =
   (permission: Permission) =>
   ({ streamInfo }: { readonly streamInfo: StreamInfo }): readonly Right[] =>
@@ -102,8 +110,7 @@ export function aliasChange({ scope, target }: AliasChange): readonly Right[] {
 
 /** A set can delete the events of streams that do not exist yet, so it needs a right that covers every name. */
 export function setChange({ scope }: { readonly scope: string }): readonly Right[] {
-  const resource = scopeResource(scope)
-  return [right('update', resource), right('update', resource && `${resource}/stream:*`)]
+  return [...inScope('update')({ scope }), ...everyStream('update')({ scope })]
 }
 
 /** The subjects `S-value` and `S-key` have the rights of the stream `S`. Others, and the registry itself, have the scope's. */

@@ -6,7 +6,19 @@ import type { KeyRange } from '../key-range.ts'
 import type { StreamName } from '../names.ts'
 import type { Continuation, Continues } from './aliases.ts'
 
+/** Tells a stream from others of its name, and from its own forks and restored backups. See `Round` for the fields. */
+export interface Incarnation {
+  readonly createdAtMs: number
+  readonly firstNumber: number
+  readonly term: number
+  readonly originId?: string | undefined
+}
+
 export interface RoundRequest {
+  /** What the mirror has copied. With `holder`, it asks for `isExpired`. */
+  readonly copied?: Incarnation | undefined
+  /** See `HoldRequest`. */
+  readonly holder?: string | undefined
   /** The mirror's current epoch. Absent before the mirror exists. */
   readonly sinceEpoch?: number | undefined
   /** The `digest` of an earlier round. The source then waits up to a second for a round that differs. */
@@ -100,6 +112,7 @@ export interface Round {
     readonly kind?: StreamKind | undefined
     readonly wasCompacted?: true | undefined
     readonly isProtected?: true | undefined
+    readonly expireAfterMs?: number | undefined
     /** Of the kind `topic`, whose homes cannot be created without them. */
     readonly partitions?: TopicRound['partitions'] | undefined
   }
@@ -115,20 +128,24 @@ export interface StepDownResponse {
   readonly refusal?: string
   /** With a refusal: the stream goes on accepting writes. */
   readonly isWritable?: boolean
+  /** With a refusal: the name now belongs to another stream, which is no mirror. */
+  readonly isReplaced?: boolean
   /** False if the successor is none of the source's sites. */
   readonly isReversed?: boolean
 }
 
 /* biome-ignore format: one line an RPC */
 export interface MirrorSourceService {
-  /** Takes a cut between commits. Without `round`, there is no such stream. `loss` is one of its accepted losses. */
-  getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round; readonly loss?: SegmentRange }>
+  /** Takes a cut between commits. Without `round`, there is no such stream. `loss` is one of its accepted losses. `isExpired` is about `copied`. */
+  getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round; readonly loss?: SegmentRange; readonly isExpired?: true }>
   /** Makes the source a mirror of its successor. Idempotent. */
   stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse>
   /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read, also those of its aliases. */
   getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[] }>
   /** Subscribes a mirror to the stream, moves its position, or removes it. */
   holdForMirror(request: HoldRequest, call?: CallContext): Promise<object>
+  /** While a scope is held, its streams do not expire before the holder has copied them. */
+  holdScopeForMirror(request: { readonly scope: string; readonly holder: string; readonly isHeld: boolean }, call?: CallContext): Promise<object>
 }
 
 /** Where a forced promotion left the old source: the last shared epoch, and its segment ids with their lengths. */

@@ -7,6 +7,7 @@ import {
   aliasChange,
   authenticated,
   emptyScope,
+  everyStream,
   group,
   groupOfStreams,
   inScope,
@@ -415,6 +416,16 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
     names: ['scope', 'stream', 'holder'],
     rights: (request) => [
       ...stream('read')(request),
+      right('read', groupResource(request.scope, `mirror-${request.holder}`)),
+    ],
+    streamPath: null,
+  },
+  holdScopeForMirror: {
+    ...ROUTINE,
+    servedBy: 'mirrors',
+    names: ['scope', 'holder'],
+    rights: (request) => [
+      ...everyStream('read')(request),
       right('read', groupResource(request.scope, `mirror-${request.holder}`)),
     ],
     streamPath: null,

@@ -11,9 +11,11 @@ import type { Round, RoundSegment } from '../../../protocol/admin/mirror-rounds.
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
 import { isCompacted, partitionSegmentName } from '../../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
+import { incarnationOf } from '../../expiry/mirror-ledger.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
 import { currentEpoch, currentSegments, firstNumber } from '../../stream/history.ts'
-import type { StreamRecord } from '../../stream/lifecycle.ts'
+import { type StreamRecord, withSettings } from '../../stream/lifecycle.ts'
+import { isSourceGone } from '../../stream/mirror.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import type { MirrorParts } from '../parts.ts'
 import { type MirroredRecord, NotMirrored, Replica } from './replica.ts'
@@ -110,6 +112,10 @@ export class Copier {
     return this.#record.mirror.stop !== undefined
   }
 
+  get hasExpired(): boolean {
+    return this.#record.mirror.stop?.code === 'expired'
+  }
+
   /** Whether the record continues the mirror that this copier knows. */
   isOf(open: ScopeTable, { mirror, createdAtMs }: MirroredRecord): boolean {
     const isSame = open.table === this.replica.open.table && createdAtMs === this.#record.createdAtMs
@@ -137,7 +143,8 @@ export class Copier {
       reason: mirror.stop?.reason ?? failure,
       term: term ?? 0,
       isComplete: mirror.isComplete,
-      lagBytes: this.#lagBytes,
+      // The name may belong to a new stream, of any size.
+      lagBytes: isSourceGone(mirror) ? undefined : this.#lagBytes,
       lagMs: isCurrent ? 0 : Math.round(this.#nowMs - this.#caughtUpMs),
       lastContactAgoMs: this.#contactMs === undefined ? undefined : silentMs,
       copiedBytes: this.#copiedBytes,
@@ -185,14 +192,15 @@ export class Copier {
     } catch (error) {
       this.replica.forgetLengths()
       this.#compared = undefined
-      if (!signal.aborted) this.#failure = messageOf(error)
+      const isExpired = error instanceof SourceLost && error.code === 'expired'
+      if (!signal.aborted && !isExpired) this.#failure = messageOf(error)
       if (error instanceof SourceLost) {
         const { scope, stream } = this.replica.name
         const reason = `${scopedName(scope, stream)} at site ${this.site} ${error.message}`
         await this.replica.settle()
         await this.replica.update({ stop: { code: error.code, reason } })
         this.#record = await this.replica.record()
-        this.#with.onFailure(new Error(`A mirror has stopped: ${reason}`))
+        if (!isExpired) this.#with.onFailure(new Error(`A mirror has stopped: ${reason}`))
       }
       throw error
     } finally {
@@ -277,7 +285,7 @@ export class Copier {
     })
     const sinceEpoch = currentEpoch(record)
     const unless = waits && this.#failure === undefined ? this.#last?.digest : undefined
-    const given = await source.round({ sinceEpoch, unless }, { signal })
+    const given = await source.round({ sinceEpoch, unless, copied: incarnationOf(record) }, { signal })
     // A restore copies only this stream, and links it to the next one at the end.
     const round =
       record.mirror.isRestore && given.continuedIn && !record.continuedIn
@@ -360,8 +368,11 @@ export class Copier {
     const completed = (record: MirroredRecord): StreamRecord => {
       const scalingPolicy = round.settings.scalingPolicy as ScalingPolicy
       const { spelling } = round.settings
+      const expireAfterMs = followedPeriod(record, round)
+      const isNewPeriod = expireAfterMs !== record.mirror.expireAfterMs
+      const period = { expireAfterMs: expireAfterMs === undefined ? undefined : BigInt(expireAfterMs) }
       const settings = {
-        ...record.settings,
+        ...(isNewPeriod ? withSettings(record, period) : record).settings,
         ...(spelling !== undefined && { spelling }),
         scalingPolicy,
         tags: followedTags(record, round.settings.tags),
@@ -378,6 +389,7 @@ export class Copier {
           ...record.mirror,
           isComplete: true,
           tags: round.settings.tags,
+          ...(isNewPeriod && { expireAfterMs }),
           ...(round.originId && { originId: round.originId }),
         },
       }
@@ -530,6 +542,12 @@ function requireHistoryKept(
 function needsProof({ mirror, topic, term = 0 }: MirroredRecord, round: Round): boolean {
   const isRestored = (mirror.originId ?? round.originId) !== round.originId && (round.term ?? 0) <= term
   return isRestored && isCompacted(topic?.configs ?? {})
+}
+
+/** A promotion must not start a period that the source's protection suspends. A restore leaves the period out. */
+function followedPeriod({ mirror, settings }: MirroredRecord, round: Round): number | undefined {
+  const { expireAfterMs, isProtected } = round.settings
+  return mirror.isRestore || (isProtected && !settings.isProtected) ? undefined : expireAfterMs
 }
 
 /** Tags decide the members of sets, so a set must select the same streams at both sites. */

@@ -23,6 +23,8 @@ import { type MirrorSource, SourceLost } from '../sources/source.ts'
 interface Parts extends MirrorParts {
   readonly sites: Sites
   readonly hooks: readonly CopierHooks[]
+  /** Whether the rule of a scope or a set covers the mirror. */
+  isSelected(open: ScopeTable, stream: string, record: MirroredRecord): Promise<boolean>
   sourceOf(connection: SiteConnection, name: StreamName): MirrorSource
 }
 
@@ -37,6 +39,8 @@ export class Copiers {
   readonly #with: Parts & CopierParts
   /** By `scope/stream`, also the stopped ones. */
   readonly #copiers = new Map<string, Copier>()
+  /** Those whose source has expired, and whose copy has stayed. */
+  readonly #kept = new Set<Copier>()
   readonly #budgets = new Map<string, ByteBudget>()
 
   constructor(parts: Parts) {
@@ -52,9 +56,13 @@ export class Copiers {
     }
   }
 
-  /** Sorted by name. */
+  /** Sorted by name. A copy that is about to be deleted needs no administrator, and is left out. */
   statuses(): MirrorStatus[] {
-    return [...this.#copiers.keys()].toSorted().map((name) => this.#copiers.get(name)!.status())
+    return [...this.#copiers.keys()]
+      .toSorted()
+      .map((name) => this.#copiers.get(name)!)
+      .filter((copier) => !copier.hasExpired || this.#kept.has(copier))
+      .map((copier) => copier.status())
   }
 
   /** Whether the stream is a mirror that has not stopped. */
@@ -76,7 +84,7 @@ export class Copiers {
   create(
     open: ScopeTable,
     stream: string,
-    { site, groups, isRestore }: Pick<MirrorRecord, 'site' | 'groups' | 'isRestore'>,
+    { site, groups, isRestore, isKept }: Pick<MirrorRecord, 'site' | 'groups' | 'isRestore' | 'isKept'>,
   ): Promise<'created' | 'exists'> {
     const { streams, closing } = this.#with
     const name = scopedName(open.scope, stream)
@@ -100,6 +108,9 @@ export class Copiers {
               : `Cannot copy ${name} from site ${site}: ${text}`,
           )
         })
+        // Two sites may mirror each other's scope. A stream that has just expired here must not come back as a mirror.
+        if (!isKept && !isRestore && round.isMirror && round.originId === this.#with.storeId)
+          throw rejection('not-found', `Site ${site} has only a copy of ${name}, which was deleted here`)
         const { scalingPolicy, tags, validate, kind, wasCompacted, isProtected } = round.settings
         // After a switch, this site's policy for the alias goes on in the new stream.
         const before = round.continues && (await streams.peek(open, round.continues.stream))
@@ -119,7 +130,14 @@ export class Copiers {
         }
         const fields = {
           ...beginningOf(round, { stream: name, containers: this.#with.containers }),
-          mirror: { site, groups, tags, isComplete: false, ...(isRestore && { isRestore }) },
+          mirror: {
+            site,
+            groups,
+            tags,
+            isComplete: false,
+            ...(isRestore && { isRestore }),
+            ...(isKept && { isKept }),
+          },
         }
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
         return 'created'
@@ -131,16 +149,13 @@ export class Copiers {
 
   /** Deletes the local copy. Resolves with false if the stream is not a mirror. */
   delete(open: ScopeTable, stream: string): Promise<boolean> {
-    const { streams, transactions, aliases } = this.#with
-    return this.#halted(open, stream, async () => {
-      if ((await streams.peek(open, stream))?.mirror === undefined) return false
-      const event = { kind: 'delete', force: true, as: 'deleteMirror' } as const
-      const outcome = await aliases.endStream(open, stream, event, () =>
-        transactions.endStream(open, stream, event),
-      )
-      if (typeof outcome === 'object') throw rejectionOf(outcome)
-      return true
-    })
+    return this.#halted(open, stream, () => this.#delete(open, stream))
+  }
+
+  /** Decides again about the copies of expired streams that have stayed, because a rule or a protection may have changed. */
+  async reviewExpired(open: ScopeTable): Promise<void> {
+    for (const { replica } of this.#kept)
+      if (replica.open.table === open.table) await this.resume(open, replica.name.stream)
   }
 
   /**
@@ -158,6 +173,36 @@ export class Copiers {
   /** Call after `closing` has aborted. */
   async close(): Promise<void> {
     await Promise.all([...this.#copiers.values()].map((copier) => copier.halt()))
+  }
+
+  async #delete(open: ScopeTable, stream: string): Promise<boolean> {
+    const { streams, transactions, aliases } = this.#with
+    if ((await streams.peek(open, stream))?.mirror === undefined) return false
+    const event = { kind: 'delete', force: true, as: 'deleteMirror' } as const
+    const outcome = await aliases.endStream(open, stream, event, () =>
+      transactions.endStream(open, stream, event),
+    )
+    if (typeof outcome === 'object') throw rejectionOf(outcome)
+    return true
+  }
+
+  /** Deletes the copy of an expired stream, if it only exists as a part of a scope or a set. */
+  async #followExpiry(copier: Copier, record: MirroredRecord): Promise<void> {
+    const { streams, tasks, isSelected } = this.#with
+    const { open, name } = copier.replica
+    const subject = scopedName(name.scope, name.stream)
+    const isObsolete = (): boolean => this.#copiers.get(subject) !== copier
+    await tasks.run({ name: 'mirroring', subject, part: 'expiry', isObsolete }, async () => {
+      if (record.mirror.isKept || record.mirror.isRestore || !(await isSelected(open, name.stream, record)))
+        return
+      if ((await streams.refusalOf(open, name.stream, 'deleteMirror')) !== undefined) return
+      await this.#delete(open, name.stream)
+      await this.#find(open, name.stream)
+    })
+    if (isObsolete() || this.#kept.has(copier)) return
+    this.#kept.add(copier)
+    this.#with.onFailure(new Error(`A mirror has stopped: ${record.mirror.stop!.reason}`))
+    void this.#release(copier)
   }
 
   #locked<T>(open: ScopeTable, stream: string, work: () => Promise<T>): Promise<T> {
@@ -183,6 +228,8 @@ export class Copiers {
   async #reconcile(open: ScopeTable, stream: string): Promise<void> {
     const found = await this.#find(open, stream)
     found?.copier.start(found.record)
+    if (found?.copier.hasExpired) return this.#followExpiry(found.copier, found.record)
+    if (found !== undefined) this.#kept.delete(found.copier)
     if (found?.record.mirror.stop !== undefined) void this.#release(found.copier)
   }
 
@@ -198,6 +245,7 @@ export class Copiers {
     if (record && known?.isOf(open, record)) return { copier: known, record }
     await known?.halt()
     this.#copiers.delete(name)
+    if (known !== undefined) this.#kept.delete(known)
     const copier = record && new Copier(this.#with, open, stream, record)
     if (copier !== undefined) this.#copiers.set(name, copier)
     if (known !== undefined) void this.#release(known)

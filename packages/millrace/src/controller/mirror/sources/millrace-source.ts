@@ -13,12 +13,13 @@ export function millraceSource(
   return {
     segments,
     async round(request, { signal }) {
-      const { round } = await controller
-        .getMirrorRound({ ...name, ...request }, { signal })
+      const { round, isExpired } = await controller
+        .getMirrorRound({ ...name, ...request, holder }, { signal })
         .catch((error: unknown) => {
           const isCorrupt = error instanceof ControllerError && error.code === 'data-loss'
           throw isCorrupt ? new SourceLost('corrupt', `is corrupt: ${error.message}`) : error
         })
+      if (isExpired) throw new SourceLost('expired', 'has expired')
       if (round === undefined) throw new SourceLost('deleted', 'was deleted')
       return round
     },

@@ -6,6 +6,7 @@ import { type CallContext, ControllerError } from '../../../protocol/controller/
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import type {
   HoldRequest,
+  Incarnation,
   MirrorSourceService,
   Round,
   RoundRequest,
@@ -15,6 +16,7 @@ import { scopedName, segmentName, type StreamName } from '../../../protocol/name
 import { randomUuid, uuidHex } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
 import { cutOf } from '../../stream/cut.ts'
+import { periodOf } from '../../stream/expiry.ts'
 import {
   currentEpoch,
   findEpoch,
@@ -42,6 +44,10 @@ const POLL_MS_MAX = 200
 const EPOCHS_MAX = 256
 const CREATED_MAX = 2000
 
+function isHolder(id: unknown): id is string {
+  return typeof id === 'string' && /^[\w-]{1,64}$/.test(id)
+}
+
 export class Rounds {
   readonly topics: SourceTopics
   readonly #with: Parts
@@ -56,11 +62,31 @@ export class Rounds {
   readonly calls: Omit<MirrorSourceService, 'stepDown'> = {
     getMirrorRound: async (request, call) => {
       const found = await this.#next(request, call)
+      if (await this.#hasExpired(request, found.round)) return { isExpired: true }
       const loss = found.round && request.findsLoss && (await findLoss(this.#with, request, call?.signal))
       return loss ? { ...found, loss } : found
     },
     getTopicOffsets: ({ scope, stream }, call) => this.topics.offsets({ scope, stream }, call),
     holdForMirror: (request) => this.#hold(request),
+    holdScopeForMirror: async ({ scope, holder, isHeld }) => {
+      if (!isHolder(holder) || typeof isHeld !== 'boolean')
+        throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and `isHeld`')
+      const { scopes, ledger } = this.#with
+      if (!isHeld || (await scopes.open(scope))) await ledger.holdScope(scope, holder, isHeld)
+      return {}
+    },
+  }
+
+  async #hasExpired({ copied, holder, ...name }: StreamName & RoundRequest, now?: Round): Promise<boolean> {
+    if (!copied || !isHolder(holder)) return false
+    const isCopied = (one: Round | Incarnation): boolean =>
+      one.createdAtMs === copied.createdAtMs && one.firstNumber === copied.firstNumber
+    if (now !== undefined && isCopied(now)) return false
+    const expired = await this.#with.ledger.findExpired(name, holder)
+    if (expired === undefined || !isCopied(expired)) return false
+    // After a fork or a restore, the copy may have events that the expired stream never had.
+    const originId = expired.originId ?? this.#with.storeId
+    return expired.term === copied.term && (copied.originId ?? originId) === originId
   }
 
   async #next(request: StreamName & RoundRequest, call?: CallContext): Promise<{ round?: Round }> {
@@ -161,7 +187,17 @@ export class Rounds {
       topic,
       run: this.#run,
       commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
-      settings: { spelling, scalingPolicy, tags, validate, kind, wasCompacted, isProtected, partitions },
+      settings: {
+        spelling,
+        scalingPolicy,
+        tags,
+        validate,
+        kind,
+        wasCompacted,
+        isProtected,
+        partitions,
+        expireAfterMs: periodOf(record),
+      },
     }
     return { ...round, digest: Object.values(murmur3OfText(JSON.stringify(round), 0)).join() }
   }
@@ -171,8 +207,9 @@ export class Rounds {
     const isEntry = (entry: unknown): boolean =>
       Array.isArray(entry) && /^\d{1,19}$/.test(String(entry[0])) && Number.isSafeInteger(entry[1])
     const isCut = Array.isArray(cut) && cut.length <= SEGMENTS_MAX && cut.every(isEntry)
-    if (!/^[\w-]{1,64}$/.test(holder) || !(isCut || cut === 'head' || cut === 'none'))
+    if (!isHolder(holder) || !(isCut || cut === 'head' || cut === 'none'))
       throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and a cut')
+    if (cut === 'none') await this.#with.ledger.removeExpired({ scope, stream }, holder)
     const open = await scopes.open(scope)
     if (open === undefined) return {}
     const name = MIRROR_SUBSCRIBER + holder

@@ -34,6 +34,14 @@ export async function expireStreams(run: Run, random: SimRandom): Promise<void> 
     return undefined
   })
   for (const stream of exempt) await stream.update({ expireAfterMs: null })
+  // A copy that was promoted before it has followed that change would expire.
+  await run.eventually(async () => {
+    for (const site of run.sitesOf(feed)) {
+      const info = await run.retry(() => site.stream(feed.target).info().catch(unless('stream-not-found')))
+      if (info && info.policy.expireAfterMs) return `still expiring: ${feed.target} at ${site.name}`
+    }
+    return undefined
+  })
   run.count('a stream expires')
 }
 
