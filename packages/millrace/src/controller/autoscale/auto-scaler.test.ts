@@ -533,6 +533,17 @@ play(
   },
 )
 
+play('streams that got a few events cost nothing soon afterwards, beside a busy one', async (scene) => {
+  scene.start()
+  scene.stream('chat/busy').rate = TARGET / 2
+  for (let number = 0; number < 10; number++) {
+    const { segments } = scene.stream(`chat/idle${number}`)
+    scene.loads.appended({ segment: segments[0]!.stored, eventCount: 3, length: 3000 })
+  }
+  await scene.pass(2 * MINUTE)
+  deepStrictEqual([scene.callsOf('describe chat/idle').length, scene.loads.loads().length], [10, 1])
+})
+
 test('auto-scaler: invalid settings are refused before any call is made', () => {
   const never = (): never => {
     throw new Error('Nothing is called')

@@ -24,7 +24,7 @@ import { decide, nextCheckMs, type PlannedScale } from './decide.ts'
 import { RememberedPages, type RememberedStreams } from './remembered-streams.ts'
 import { canAutoScale, type ScalableStreams, type StreamDescription } from './scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings, retryDelayMs } from './settings.ts'
-import { type Sample, observe, type LoadHistory } from './load-history.ts'
+import { type Sample, observe, remembersScale, type LoadHistory } from './load-history.ts'
 
 /** The load that the segment store measures. */
 export interface LoadSource {
@@ -75,7 +75,7 @@ const TRAFFIC_MS = 15_000
 /** Polling interval without traffic. The store drops expired loads only when it is polled. */
 const FORGETTING_MS = 60_000
 
-/** How long the load history of a stream without traffic is kept. */
+/** How long the load history of a scaled stream without traffic is kept. */
 const IDLE_MS_MAX = 3_600_000
 
 /** Limit on watched streams, including fixed ones with traffic. Each scope gets a fair share. */
@@ -375,7 +375,8 @@ function parsed(segment: string): ParsedSegmentName | undefined {
 function isIdle(watched: WatchedStream, nowMs: number): boolean {
   if (watched.loads.size > 0 || watched.isBusy || watched.described === undefined) return false
   if (watched.isRemembered || watched.nextCheckMs !== undefined) return false
-  return watched.history === undefined || nowMs - watched.trafficAtMs > IDLE_MS_MAX
+  const { history, trafficAtMs } = watched
+  return history === undefined || !remembersScale(history) || nowMs - trafficAtMs > IDLE_MS_MAX
 }
 
 /** When the stream must be checked even if nothing is appended. */

@@ -77,6 +77,16 @@ export function peakOf(segment: SegmentHistory): number {
   return segment.peaks.reduce((peak, each) => Math.max(peak, each), 0)
 }
 
+/** Whether an earlier split or merge still matters for decisions. All else is measured again when the load returns. */
+export function remembersScale({ caution, segments }: LoadHistory): boolean {
+  return (
+    caution > 1 ||
+    segments.some(
+      ({ parent, mergedAtMs, noSplitBeforeMs }) => (parent ?? mergedAtMs ?? noSplitBeforeMs) !== undefined,
+    )
+  )
+}
+
 export function observe(
   history: LoadHistory | undefined,
   sample: Sample,

@@ -47,6 +47,10 @@ export class MovingRates {
     return this.#over10s
   }
 
+  get over60s(): number {
+    return this.#over60s
+  }
+
   get rates(): Rates {
     return { over2s: this.#over2s, over10s: this.#over10s, over60s: this.#over60s }
   }

@@ -27,6 +27,9 @@ import { StreamTraffic } from './traffic.ts'
 /** After this much idle time, a segment's slowest rate has decayed below 1%, and it is no longer tracked. */
 const FORGOTTEN_AFTER_MS = 5 * 60_000
 
+/** A tenth of the lowest targets that a policy can have. A quiet segment below both is no longer tracked either. */
+const NEGLIGIBLE = { eventsPerSecond: 0.1, bytesPerSecond: 100 }
+
 /** The events of a longer transaction count at their true rate, but only for this long. */
 const SPREAD_MS_MAX = 10 * 60_000
 
@@ -94,7 +97,7 @@ export class SegmentLoads {
     if (this.#onAppended !== undefined) this.#resume()
   }
 
-  /** The load of every segment that had events in the last minutes. */
+  /** The load of every segment with recent traffic. */
   loads(): readonly SegmentLoad[] {
     const nowMs = this.#clock.monotonicMs()
     this.#update(nowMs)
@@ -148,8 +151,7 @@ export class SegmentLoads {
       const { beganAtMs } = measure
       if (beganAtMs >= nowMs) continue
       measure.advance(beganAtMs > this.#updatedAtMs ? timeStep(nowMs - beganAtMs) : step, nowMs)
-      const isOver = segment.deleted || segment.sealed || nowMs - measure.lastEventAtMs > FORGOTTEN_AFTER_MS
-      if (isOver) this.#forget(segment)
+      if (segment.deleted || segment.sealed || measure.isIdle(nowMs)) this.#forget(segment)
     }
     this.#updatedAtMs = nowMs
   }
@@ -241,6 +243,13 @@ class Measure {
   decay(step: TimeStep): void {
     this.eventRates.advance(step, 0)
     this.byteRates.advance(step, 0)
+  }
+
+  isIdle(nowMs: number): boolean {
+    const isNegligible =
+      this.eventRates.over60s < NEGLIGIBLE.eventsPerSecond &&
+      this.byteRates.over60s < NEGLIGIBLE.bytesPerSecond
+    return nowMs - this.lastEventAtMs > (isNegligible ? QUIET_MS : FORGOTTEN_AFTER_MS)
   }
 
   describe(nowMs: number): SegmentLoad {
