@@ -5,6 +5,7 @@ import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { pipeline } from 'node:stream'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'millrace'
+import { openObjectStore } from '../../packages/millrace/src/base/node/objects/open.ts'
 import type { PravegaCase } from '../pravega/cases.ts'
 import { deploy } from '../deployment.ts'
 import { type NumberedEvent, sizedStream } from '../numbered.ts'
@@ -90,8 +91,8 @@ async function withHistory(play: (scene: Scene) => Promise<void>): Promise<void>
     const newJava = (): JavaPeer => peers.use(new JavaPeer(uri))
     const java = newJava()
     const history = await writeHistory(uri, java)
-    let archivedBytes = await evict(uri)
-    const untilEvicted = async (): Promise<void> => void (archivedBytes = await evict(uri))
+    const untilEvicted = (): Promise<void> => evict(uri)
+    await untilEvicted()
     await java.command('group', 'shop', 'readers', 'orders')
     const crash = (): Promise<void> => server.crash()
     const fromBucket: Scene['fromBucket'] = async (...command) => {
@@ -99,6 +100,7 @@ async function withHistory(play: (scene: Scene) => Promise<void>): Promise<void>
       const before = meter.bytes
       const events = await java.events(...command)
       const sent = meter.bytes - before
+      const archivedBytes = await chunkBytes(minio)
       assert.ok(sent >= archivedBytes, `MinIO has sent ${sent} of ${archivedBytes} bytes`)
       return events
     }
@@ -128,8 +130,8 @@ async function writeHistory(uri: string, java: JavaPeer): Promise<NumberedEvent[
   return [...before, ...committed, ...after]
 }
 
-/** Resolves with the size of the stream when all of it is only in the archive. */
-async function evict(uri: string): Promise<number> {
+/** Resolves when all of the stream is only in the archive. */
+async function evict(uri: string): Promise<void> {
   await using store = await connect(uri)
   const orders = sizedStream(store, 'shop/orders')
   await orders.update({ tiering: { archiveAfterMs: 1000, keepLocalMs: 0 } })
@@ -140,8 +142,21 @@ async function evict(uri: string): Promise<number> {
       continue
     }
     assert.ok(tiers.archived > 2 * COUNT * BYTES)
-    return tiers.archived
+    return
   }
+}
+
+/** The size of the stream's compressed chunks. */
+async function chunkBytes(minio: S3Server): Promise<number> {
+  using cleanup = new DisposableStack()
+  cleanup.adopt(process.env, (env) => (process.env = env))
+  process.env = { ...process.env, ...minio.env }
+  const objects = await openObjectStore(minio.url)
+  const chunks = await Array.fromAsync(objects.list('streams/shop/orders/')).finally(() => objects.close())
+  assert.ok(chunks.length > 0)
+  // A small chunk stays for a while after a longer one with the same start has replaced it.
+  const byStart = new Map(chunks.map(({ name, bytes }) => [name.replace(/-\w+-\w+$/, ''), bytes]))
+  return byStart.values().reduce((sum, bytes) => sum + bytes)
 }
 
 /** A TCP proxy that counts the bytes that MinIO sends. */
