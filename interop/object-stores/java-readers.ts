@@ -156,7 +156,7 @@ async function chunkBytes(minio: S3Server): Promise<number> {
   assert.ok(chunks.length > 0)
   // A small chunk stays for a while after a longer one with the same start has replaced it.
   const byStart = new Map(chunks.map(({ name, bytes }) => [name.replace(/-\w+-\w+$/, ''), bytes]))
-  return byStart.values().reduce((sum, bytes) => sum + bytes)
+  return [...byStart.values()].reduce((sum, bytes) => sum + bytes)
 }
 
 /** A TCP proxy that counts the bytes that MinIO sends. */
