@@ -11,6 +11,14 @@ export type { Event, StreamEvent } from './client/read/events.ts'
 export type { EventHeaders, EventOptions } from './client/write/event-metadata.ts'
 export type { Checkpoint } from './client/group/checkpoint.ts'
 export type { ConsumeOptions } from './client/group/consume.ts'
+export type {
+  Job,
+  Queue,
+  QueueConsumeOptions,
+  QueueInfo,
+  QueueOptions,
+  ReceiveOptions,
+} from './client/queue/types.ts'
 export type { Lag } from './client/group/lag.ts'
 export type { Group, GroupOptions, GroupReadOptions, GroupSegmentsOptions } from './client/group/group.ts'
 export type { GroupSegment } from './client/group/handout.ts'

@@ -310,6 +310,8 @@ export interface WorkerProcess {
 export interface Processes {
   /** Absent in simulations. */
   startWorker?(module: URL, options: WorkerOptions): WorkerProcess
+  /** The name of this machine, to show to operators. Absent in simulations. */
+  hostname?(): string
   /** Gives a name to something that this process does until `end` is called. */
   begin(): Run
   /**

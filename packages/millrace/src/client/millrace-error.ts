@@ -26,6 +26,8 @@ const RETRYABLE = {
   'group-not-found': false,
   'group-mismatch': false,
   'reader-replaced': false,
+  /** The lease of a queue's job has ended, or the job is settled. The call has changed nothing. */
+  'lease-expired': false,
   locked: true,
   'disk-full': true,
   'memory-full': true,

@@ -64,6 +64,8 @@ import { withRegistry } from './registry/codec.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
 import { eventTimeOf, type TimeOwner, WriterTime } from './time/writer-time.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
+import { QueueHandle } from './queue/queue.ts'
+import type { Queue, QueueOptions } from './queue/types.ts'
 import { writeOnce } from './transaction/idempotent-write.ts'
 import { writeIfTail } from './write/if-tail.ts'
 import { codecs } from './codecs.ts'
@@ -169,6 +171,17 @@ export interface Stream<T = Json> {
    * ```
    */
   group(name: string, options?: GroupOptions): Group<T>
+  /**
+   * Returns a handle to a work queue, whose workers acknowledge and retry single events. This does no I/O: the first use creates
+   * the queue. From now on, this handle creates a missing stream with `metadata: true`.
+   *
+   * @param name Unique among the queues of the stream's scope. Up to 250 ASCII letters, digits, `_`, `.` and `-`.
+   * @example
+   * ```ts
+   * await orders.queue('billing', { ordered: true }).consume(({ value }) => bill(value), { concurrency: 50 })
+   * ```
+   */
+  queue(name: string, options?: QueueOptions): Queue<T>
   /**
    * Begins a transaction. Its events become readable when it commits, or never.
    *
@@ -303,6 +316,7 @@ export class StreamHandle<T> implements Stream<T> {
   #guard: KindGuard
   /** Registering a schema creates the stream before the held writes reach a sink. */
   #holdsMetadata = false
+  #hasQueue = false
   readonly #isAskedToCreate: boolean
   readonly #rethrow = (error: unknown): never => {
     throw asMillraceError(error, this.name)
@@ -384,10 +398,10 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => this.write(TOMBSTONE as T, removalOf(key, options)))
   }
 
-  #onHold(value: unknown, { headers, time }: EventOptions): void {
+  #onHold(value: unknown, { headers, time, notBefore }: EventOptions): void {
     this.#holdsMetadata ||=
       value === TOMBSTONE ||
-      time !== undefined ||
+      (time ?? notBefore) !== undefined ||
       Object.values(headers ?? {}).some((one) => one !== undefined)
   }
 
@@ -641,6 +655,15 @@ export class StreamHandle<T> implements Stream<T> {
       openOther: (other, create) =>
         new StreamHandle(this.#context, other, { codec: codecs.bytes, create }, { acceptsAnyKind: true }),
     })
+  }
+
+  queue(name: string, options: QueueOptions = {}): Queue<T> {
+    this.#context.closing.throwIfAborted()
+    checkedGroupName(this.#metadata.info.scope, name)
+    this.#hasQueue = true
+    const source = { ...this.#metadata.info, queue: name }
+    const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait)
+    return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
   }
 
   transaction(options: TransactionOptions = {}): Promise<Transaction<T>> {
@@ -943,8 +966,9 @@ export class StreamHandle<T> implements Stream<T> {
     } catch (error) {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
       const creation = { create: this.#create, guard: this.#guard, ...ofWrites?.() }
-      const create = creation.create ?? creation.guard.defaultPolicy(creation.needsMetadata === true)
+      let create = creation.create ?? creation.guard.defaultPolicy(creation.needsMetadata === true)
       if (!isMissing || create === false) throw error
+      if (this.#hasQueue) create = { metadata: true, ...create }
       try {
         await orAborted(this.#changes.create(create), wait.signal)
       } catch (failure) {

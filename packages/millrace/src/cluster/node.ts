@@ -73,7 +73,7 @@ export interface NodeServices extends ControllerHost {
   /** Known before `join`. */
   readonly kafkaAddress: () => KafkaAddress | undefined
   takeFrontend(connection: Connection): void
-  serveBroker(request: object): Promise<object>
+  serveBroker(request: object, signal: AbortSignal | undefined): Promise<object>
   serveReader(request: object, signal: AbortSignal): Promise<object>
   serveActivity(part: 'vitals' | 'lists' | 'tasks'): Promise<object>
   /** Called after containers have left this node. */
@@ -741,7 +741,9 @@ export class ClusterNode {
   > = {
     activity: async ({ part }) => ({ share: await this.#started!.services.serveActivity(part) }),
 
-    broker: async ({ request }) => ({ response: await this.#started!.services.serveBroker(request) }),
+    broker: async ({ request }, { signal }) => ({
+      response: await this.#started!.services.serveBroker(request, signal),
+    }),
 
     reader: async ({ request }, { signal }) => ({
       response: await this.#started!.services.serveReader(request, signal!),

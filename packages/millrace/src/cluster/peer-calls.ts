@@ -52,7 +52,7 @@ export interface PeerCalls extends CutCalls {
   /** See `PolledReaders.serveForwarded`. */
   reader(request: { request: object }, context: CallContext): Promise<{ response: object }>
   /** See `Broker.serve`. */
-  broker(request: { request: object }): Promise<{ response: object }>
+  broker(request: { request: object }, context: CallContext): Promise<{ response: object }>
   /** The controller asks each node once a second. `isRepeat` says that the previous reply was lost. */
   report(request: {
     term: number

@@ -24,6 +24,7 @@ import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { HeldRange, TopicCall, TopicLeaders } from '../protocol/kafka/topics.ts'
 import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
+import type { QueueCatalog } from '../protocol/admin/queues.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams } from './autoscale/remembered-streams.ts'
@@ -47,6 +48,7 @@ import { everyName, type NameOverview } from './name-overview.ts'
 import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
 import { chainOf } from './names/chain.ts'
 import { aliasKind } from './names/through-alias.ts'
+import { QUEUE_CODEC, queueCatalog } from './queue/catalog.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { withBatching } from './records/batched-tables.ts'
 import { withThrottledWrites } from './records/throttled-writes.ts'
@@ -260,16 +262,19 @@ export function createController(options: ControllerOptions): Controller {
     ...tableCalls(scopes),
     ...tenantCalls(tenants),
   }
-  const topics = topicCalls({
-    aliases,
-    scopes,
-    streams,
-    segments: options.segments,
-    clock: host.clock,
-    containers: options.containers,
-    retentionOfNew: options.retention?.ofNew,
-    inUseSince: (stream) => transactions.firstEpoch(stream),
-  })
+  const topics = {
+    ...assembled.queues,
+    ...topicCalls({
+      aliases,
+      scopes,
+      streams,
+      segments: options.segments,
+      clock: host.clock,
+      containers: options.containers,
+      retentionOfNew: options.retention?.ofNew,
+      inUseSince: (stream) => transactions.firstEpoch(stream),
+    }),
+  }
   const autoScaler = autoScalerOf(options, scopes, streams)
   const responses = new ResponseCache()
   /** A separate cache, because hundreds of commits per second would evict every other response. */
@@ -492,6 +497,7 @@ function assemble(
   sets: Sets
   registry: LazyRegistry
   mirrors: LazyMirrors
+  queues: QueueCatalog
 } {
   const { host, containers, tasks, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
@@ -705,7 +711,9 @@ function assemble(
     tasks: tasks.child({ signal: closing }),
     onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
   })
-  return { ...shared, tenants, watermarks, retainer, expirer, resolver, sets, mirrors }
+  const queueRecords = new Records(stored, { codec: QUEUE_CODEC, cacheBytesMax: 0 })
+  const queues = queueCatalog({ scopes, streams, records: queueRecords, locks: queue, containers })
+  return { ...shared, tenants, watermarks, retainer, expirer, resolver, sets, mirrors, queues }
 }
 
 function wallTime(clock: Clock): StoreTime {

@@ -5,6 +5,7 @@ import type { Clock } from '../base/host.ts'
 import { inParallel, mapInParallel } from '../base/concurrency/queues.ts'
 import { type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
+import type { QueueCatalog } from '../protocol/admin/queues.ts'
 import { type RetentionPolicy, ScaleType } from '../protocol/controller/messages.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
@@ -74,7 +75,7 @@ export interface TopicParts {
   inUseSince(stream: StreamName): number
 }
 
-export function topicCalls(parts: TopicParts): TopicCalls {
+export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatalog> {
   const { scopes, streams, segments, clock, containers } = parts
 
   async function scopeOf(scope: string): Promise<ScopeTable> {
@@ -101,16 +102,6 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     })
     if (typeof outcome === 'object') throw new ControllerError('failed-precondition', outcome.refused.reason)
     return { topic: await ask(key, (record) => topicOf(key, record)) }
-  }
-
-  function withLayout(name: StreamName, record: StreamRecord): StreamRecord & { topic: { layout: Layout } } {
-    if (record.topic?.layout !== undefined) return record as ReturnType<typeof withLayout>
-    const layout = {
-      stream: scopedName(name.scope, name.stream),
-      containers,
-      partitions: partitionsOf(record),
-    }
-    return { ...record, topic: { configs: {}, ...record.topic, layout } }
   }
 
   async function allNames(open: ScopeTable): Promise<string[]> {
@@ -208,7 +199,9 @@ export function topicCalls(parts: TopicParts): TopicCalls {
     },
 
     addPartitions: ({ count, ...key }) =>
-      change(key, 'addPartitions', (record) => withPartitions(withLayout(key, record), count, clock.now())),
+      change(key, 'addPartitions', (record) =>
+        withPartitions(withLayout(key, record, containers), count, clock.now()),
+      ),
 
     settle: async ({ scope, stream }) => streams.hold(await scopeOf(scope), stream, async () => ({})),
 
@@ -233,7 +226,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
               : { ...before, topic: { configs: {}, ...before.topic, awaits: 'source' } },
           }
         }
-        const record = withLayout(key, before)
+        const record = withLayout(key, before, containers)
         const { layout } = record.topic
         // An earlier release, which knows nothing of partitions, may have scaled the stream.
         const misplaced = asked
@@ -317,6 +310,21 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       hasHold: (await streams.readByAll(await scopeOf(scope), stream, 'readByMirrors')) !== 'no-subscribers',
     }),
   }
+}
+
+/** Fixes the partitions of a stream. */
+export function withLayout(
+  name: StreamName,
+  record: StreamRecord,
+  containers: number,
+): StreamRecord & { topic: { layout: Layout } } {
+  if (record.topic?.layout !== undefined) return record as ReturnType<typeof withLayout>
+  const layout = {
+    stream: scopedName(name.scope, name.stream),
+    containers,
+    partitions: partitionsOf(record),
+  }
+  return { ...record, topic: { configs: {}, ...record.topic, layout } }
 }
 
 type SegmentsByLow = ReadonlyMap<number, readonly PartitionSegment[]>
@@ -496,6 +504,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     ...(record.pendingCut && { hasPendingCut: true }),
     ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),
     ...(record.topic?.continues && { continues: record.topic.continues }),
+    ...(record.queues && { queues: record.queues }),
     ...(record.mirror && { mirrorOf: record.mirror.site }),
     ...(record.mirror?.stop && { hasStopped: true }),
     ...(record.term !== undefined && { term: record.term }),

@@ -22,6 +22,8 @@ import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
+import { type QueueCalls, QueueLeader } from './queues/leader.ts'
+import { Queues } from './queues/queues.ts'
 import { Shards } from './shards.ts'
 import { isServed, type BrokerEnv, type Changes, unlessMoving, withTimeout } from './env.ts'
 import { REFRESH_MS, type Topics } from './topics.ts'
@@ -64,7 +66,7 @@ interface GroupName {
 }
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
-export interface BrokerCalls extends RecordCalls, SwitchCalls, MirrorCalls, LeaderCalls {
+export interface BrokerCalls extends RecordCalls, SwitchCalls, MirrorCalls, LeaderCalls, QueueCalls {
   /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
   endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
   /** See `TransactionCoordinator.join`. */
@@ -97,6 +99,8 @@ export class Broker {
   readonly aliases: Aliases = new Aliases(this)
   readonly mirrors: Mirrors = new Mirrors(this)
   readonly leaders: PartitionLeaders = new PartitionLeaders(this)
+  readonly queueLeader: QueueLeader = new QueueLeader(this)
+  readonly queues: Queues = new Queues(this)
   readonly groups: Shards<GroupCoordinator>
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
@@ -165,17 +169,17 @@ export class Broker {
     const { cluster, store } = this.env
     const isHere = cluster === undefined || store.containers[container]!.failure === undefined
     const served = (await (isHere
-      ? this.serve({ name, request })
+      ? this.serve({ name, request }, signal)
       : cluster.forward(container, { name, request }, signal))) as Served
     if ('code' in served) throw new KafkaError(served.code, served.message)
     return served.response as Awaited<ReturnType<BrokerCalls[N]>>
   }
 
   /** Answers `call`. */
-  async serve(call: object): Promise<Served> {
+  async serve(call: object, signal?: AbortSignal): Promise<Served> {
     const { name, request } = call as { name: keyof BrokerCalls; request: never }
     try {
-      return { response: await this.#calls[name](request) }
+      return { response: await this.#calls[name](request, signal) }
     } catch (error) {
       if (error instanceof KafkaError) return { code: error.code, message: error.message }
       throw error
@@ -267,6 +271,7 @@ export class Broker {
     ...this.aliases.calls,
     ...this.mirrors.calls,
     ...this.leaders.calls,
+    ...this.queueLeader.calls,
 
     joinTransaction: async (request) => ({
       number: await this.transactions.of(request.scope, request.id).join(request, request),

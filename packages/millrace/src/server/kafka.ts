@@ -9,6 +9,7 @@ export { CRC_LOADED }
 export { figuresOf, groupFigures } from '../kafka/figures.ts'
 export { groupResource } from '../kafka/groups/names.ts'
 export { listenForKafka, settingsOf } from '../kafka/listener.ts'
+export { queueService } from '../kafka/queues/service.ts'
 export { topicService } from '../kafka/service.ts'
 
 export async function openBroker(

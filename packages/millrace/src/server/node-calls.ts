@@ -11,6 +11,7 @@ import {
   STREAM_SORTS,
   type FailingTask,
 } from '../protocol/admin/activity.ts'
+import type { QueueService } from '../protocol/controller/queues.ts'
 import { isUserChange } from '../protocol/admin/users.ts'
 import type { NodeService } from '../protocol/controller/admin.ts'
 import {
@@ -28,6 +29,7 @@ interface Parts {
   activityFor(query: ActivityQuery, caller: Caller, guard?: AccessControl): Promise<Activity>
   failingTasksFor(caller: Caller, guard?: AccessControl): Promise<readonly FailingTask[]>
   topicsOf(caller: Caller, guard?: AccessControl): Promise<TopicService>
+  queuesOf(caller: Caller, guard?: AccessControl): Promise<QueueService>
 }
 
 const CODES: Readonly<Partial<Record<ErrorCode, ControllerErrorCode>>> = {
@@ -50,7 +52,15 @@ export function withNodeCalls(
       // With `unavailable`, the command would report that the server is down.
       throw new ControllerError(CODES[error.code] ?? 'failed-precondition', error.message)
     })
+  const queues = (call: CallContext | undefined): Promise<QueueService> =>
+    parts.queuesOf(callerOf(call), guard)
   const calls: NodeService = {
+    putQueue: async (request, call) => (await queues(call)).putQueue(request, call),
+    listQueues: async (request, call) => (await queues(call)).listQueues(request, call),
+    describeQueue: async (request, call) => (await queues(call)).describeQueue(request, call),
+    deleteQueue: async (request, call) => (await queues(call)).deleteQueue(request, call),
+    receiveJobs: async (request, call) => (await queues(call)).receiveJobs(request, call),
+    settleJobs: async (request, call) => (await queues(call)).settleJobs(request, call),
     async describeCluster(_request, call) {
       if (parts.node === undefined) return {}
       // The status names hosts and storage, so it needs the same right as the metrics.

@@ -69,6 +69,7 @@ export const nodeProcesses: Processes = {
     running.add(name)
     return { name, end: () => void running.delete(name) }
   },
+  hostname,
   machineMs: () => uptime() * 1000,
   stateOf(name) {
     self ??= findSelf()

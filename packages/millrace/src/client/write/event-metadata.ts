@@ -26,6 +26,11 @@ export interface EventOptions {
    * event is queued for its segment. It does not affect watermarks. A plain stream rejects it with `unsupported`.
    */
   readonly time?: Date | undefined
+  /**
+   * Queues deliver the event no earlier than this, by the server's clock. Readers and groups get it at once. It is stored as the
+   * header `millrace-not-before`, so a plain stream rejects it with `unsupported`.
+   */
+  readonly notBefore?: Date | undefined
 }
 
 /** Bytes only if they are not UTF-8. */

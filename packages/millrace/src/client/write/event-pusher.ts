@@ -2,6 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import { isSignal } from '../../base/concurrency/waiting.ts'
 import type { Completion } from './completion.ts'
+import { NOT_BEFORE_HEADER } from '../../protocol/admin/queues.ts'
 import { invalidArgument } from '../errors.ts'
 import type { EventSink, WaitingEvent } from './event-sink.ts'
 import type { KeyHashes } from './key-hashes.ts'
@@ -19,10 +20,10 @@ import {
   keyIn,
   refusalOf,
 } from './event-metadata.ts'
-import { isBytes } from './headers.ts'
+import { isBytes, pairsOf } from './headers.ts'
 import { SINGLE_ORDER } from './routing.ts'
 
-export const EVENT_OPTIONS = { key: true, headers: true, time: true } as const
+export const EVENT_OPTIONS = { key: true, headers: true, time: true, notBefore: true } as const
 
 /** Written in place of a value. */
 export const TOMBSTONE: unique symbol = Symbol('tombstone')
@@ -181,7 +182,8 @@ export class EventPusher<T> {
       typeof key !== 'object' &&
       timeMs === undefined &&
       options?.headers === undefined &&
-      options?.time === undefined
+      options?.time === undefined &&
+      options?.notBefore === undefined
     const metadata =
       metadataOf?.(checked) ??
       (isOnlyKey ? key : this.#metadata({ key, timeMs, isTombstone: false }, options))
@@ -196,8 +198,12 @@ export class EventPusher<T> {
 
   #metadata(
     { key, timeMs, isTombstone }: Pick<FullMetadata, 'key' | 'timeMs' | 'isTombstone'>,
-    { headers: given, time }: EventOptions = {},
+    { headers: own, time, notBefore }: EventOptions = {},
   ): FullMetadata {
+    const given =
+      notBefore === undefined
+        ? own
+        : [...pairsOf(own ?? {}), [NOT_BEFORE_HEADER, `${checkedTime(notBefore, 'notBefore')}`] as const]
     const headers = given === undefined ? undefined : encodeHeaders(given, this.#form.values.prefixHeader)
     const metadata = {
       key,

@@ -111,8 +111,14 @@ export class SegmentWorker {
   }
 
   /** The order log goes first, because a broker creates a base only while that exists. */
-  deletePartition(stream: StreamName, home: number): Promise<void> {
-    return eachOfPartition(stream, home, (name) => this.#segments.deleteSegment(name))
+  async deletePartition(
+    stream: StreamName,
+    home: number,
+    { hasQueues }: { hasQueues: boolean },
+  ): Promise<void> {
+    await eachOfPartition(stream, home, (name) => this.#segments.deleteSegment(name))
+    if (hasQueues)
+      await unlessCorrupt(this.#segments.deleteTable(partitionSegmentName(stream, home, 'queues')))
   }
 
   /** A later base gets the policy of the order log. */

@@ -44,6 +44,7 @@ const STATUSES: Readonly<Record<ErrorCode, number>> = {
   'schema-incompatible': 409,
   'group-mismatch': 409,
   'reader-replaced': 409,
+  'lease-expired': 409,
   'segment-not-open': 409,
   'stream-sealed': 409,
   'read-only': 409,

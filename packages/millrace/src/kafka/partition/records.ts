@@ -49,13 +49,13 @@ export interface RecordCalls {
   readStable(request: ViewName & Range): Promise<StableBatches>
 }
 
-interface Broker {
+export interface RecordsBroker {
   readonly env: BrokerEnv
   readonly aliases: Aliases
   readonly callLeader: LeaderCall<RecordCalls>
 }
 
-export function recordCalls(broker: Broker): RecordCalls {
+export function recordCalls(broker: RecordsBroker): RecordCalls {
   const using = <T>(name: ViewName, work: (view: View, signal: AbortSignal) => Promise<T>): Promise<T> =>
     withTimeout(broker.env.host.clock, READY, async (signal) =>
       work(await broker.aliases.open(name, signal), signal),
@@ -117,7 +117,7 @@ export function recordCalls(broker: Broker): RecordCalls {
 
 /** `timestamp` is as in ListOffsets. The offset is -1 if no record is that late. */
 export async function offsetAt(
-  broker: Broker,
+  broker: RecordsBroker,
   view: View,
   timestamp: number,
   { isCommitted, signal }: { readonly isCommitted: boolean; readonly signal: AbortSignal },
@@ -146,7 +146,12 @@ export async function offsetAt(
   return { offset: record.offset + shift, timestamp: record.timestamp }
 }
 
-async function offsetOf(broker: Broker, view: View, from: From, signal: AbortSignal): Promise<number> {
+export async function offsetOf(
+  broker: RecordsBroker,
+  view: View,
+  from: From,
+  signal: AbortSignal,
+): Promise<number> {
   const at = async (timestamp: number): Promise<number> =>
     (await offsetAt(broker, view, timestamp, { isCommitted: true, signal })).offset
   if (typeof from === 'number' && from < view.stable) return from
@@ -159,7 +164,7 @@ async function offsetOf(broker: Broker, view: View, from: From, signal: AbortSig
 }
 
 /** Reads from one stream, which may be an earlier one of an alias. */
-export async function readStable(broker: Broker, view: View, range: Range): Promise<StableBatches> {
+export async function readStable(broker: RecordsBroker, view: View, range: Range): Promise<StableBatches> {
   const { from, until = Infinity, bytesMax, isComplete = false } = range
   const { partition, shift, earlier } = view
   const { log, cleaner } = partition

@@ -1,4 +1,5 @@
 /** The permissions of Kafka's APIs, and of the calls by which HTTP and the command line use topics. `kafka/rights.ts` enforces them. */
+import type { QueueService } from '../controller/queues.ts'
 import type { ApiName } from '../kafka/codec.ts'
 import type { TopicService } from '../kafka/service.ts'
 import type { Permission } from './resources.ts'
@@ -99,4 +100,14 @@ export const TOPIC_SERVICE_RIGHTS: Readonly<
   resetGroup: { call: 'resetKafkaGroup', ...API_RIGHTS.OffsetCommit, fixesPartitions: true },
   listTransactions: { call: 'listTransactions', topic: 'describe' },
   abortTransaction: { call: 'abortKafkaTransaction', topic: 'update' },
+}
+
+/** A queue has the rights of the group with its name. */
+export const QUEUE_SERVICE_RIGHTS: Readonly<Record<keyof QueueService, KafkaRights>> = {
+  putQueue: { ...API_RIGHTS.OffsetCommit, fixesPartitions: true },
+  listQueues: { scope: 'describe', group: 'describe' },
+  describeQueue: { group: 'describe', topic: 'describe' },
+  deleteQueue: { group: 'update' },
+  receiveJobs: API_RIGHTS.OffsetCommit,
+  settleJobs: API_RIGHTS.OffsetCommit,
 }

@@ -7,6 +7,7 @@ import type { AliasChange, StoredAlias, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
 import type { GroupInfo, GroupName, GroupPosition, TopicInfo } from '../kafka/service.ts'
 import type { MirrorService } from '../admin/mirrors.ts'
+import type { QueueService } from './queues.ts'
 import type { StreamName } from '../names.ts'
 import type { SetChange, SetInfo, SetName, SetRequest } from '../admin/sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts'
@@ -22,7 +23,7 @@ export type NameKind = 'stream' | 'alias' | 'set'
 
 /** Any node answers these itself, also while the cluster has no controller. Their handlers check rights and audit. */
 /* biome-ignore format: one line an RPC */
-export interface NodeService {
+export interface NodeService extends QueueService {
   /** A single server has no `status`. */
   describeCluster(request: object, call?: CallContext): Promise<{ readonly status?: ClusterStatus }>
   /** For administrators. With `name`, it lists at most that user, who may also ask. */

@@ -495,6 +495,13 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   createKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group', 'topic'] },
   resetKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group'] },
   deleteKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group'] },
+  putQueue: { ...ON_NODE, names: ['scope', 'queue'] },
+  listQueues: { ...ON_NODE, names: ['scope'], large: 'response' },
+  describeQueue: { ...ON_NODE, names: ['scope', 'queue'], large: 'response' },
+  deleteQueue: { ...ON_NODE, retry: 'never', names: ['scope', 'queue'] },
+  // A worker repeats these two itself, because its demand and its leases change meanwhile.
+  receiveJobs: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'], large: 'response' },
+  settleJobs: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'], large: 'request' },
 }
 
 export const CALLS: typeof PRAVEGA & typeof ADMIN = { ...PRAVEGA, ...ADMIN }

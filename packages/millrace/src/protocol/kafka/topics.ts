@@ -1,5 +1,6 @@
 /** A topic is a stream. These are the names that connect the two, and what a broker asks the controller about topics. */
 import type { StreamKind } from '../admin/policy.ts'
+import type { QueueCatalog, Subscriptions } from '../admin/queues.ts'
 import type { KeyRange } from '../key-range.ts'
 import { type StreamName, userStreamOf } from '../names.ts'
 
@@ -23,7 +24,7 @@ export const PARTITION_SEGMENTS = ['log', 'base0', 'base1'] as const
 export function partitionSegmentName(
   { scope, stream }: StreamName,
   home: number,
-  which: (typeof PARTITION_SEGMENTS)[number],
+  which: (typeof PARTITION_SEGMENTS)[number] | 'queues',
 ): string {
   return `${scope}/${stream}/${home}.#epoch.0#kafka.${which}`
 }
@@ -75,6 +76,8 @@ export interface Topic extends StreamName {
   /** Part of a `truncate` is still waiting. */
   readonly hasPendingCut?: true
   readonly continues?: Continuation
+  /** Absent if the stream has never had a queue. */
+  readonly queues?: Subscriptions
   /** The site from which the stream is mirrored. */
   readonly mirrorOf?: string
   /** The mirror has stopped, so what a partition lacks will not arrive. */
@@ -127,7 +130,7 @@ export interface ConfigChange {
  * The calls check no rights. They reject with `ControllerError`: `not-found` if there is no such scope or topic, and
  * `failed-precondition` if the stream refuses a change.
  */
-export interface TopicCalls {
+export interface TopicCalls extends QueueCatalog {
   /** Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal, and all aliases. */
   describe(request: { scope: string; streams?: readonly string[] | undefined }): Promise<{ topics: Topic[] }>
   /** Creates a stream with one fixed segment for each partition. `topic` is undefined if the stream exists. */

@@ -10,6 +10,7 @@ import type { Caller } from '../../frontends/backend.ts'
 import type { KafkaAddress } from '../../cluster/roster.ts'
 import type { Broker } from '../../kafka/broker.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
+import type { QueueService } from '../../protocol/controller/queues.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { orderLogOf } from '../../segment-store/container/computed.ts'
@@ -40,6 +41,7 @@ interface LazyBroker {
   readonly loadedBroker: () => Promise<Broker> | undefined
   /** Without `guard`, the caller has all rights. */
   readonly topicsOf: (caller: Caller, guard?: AccessControl) => Promise<TopicService>
+  readonly queuesOf: (caller: Caller, guard?: AccessControl) => Promise<QueueService>
 }
 
 export function createControlPlane(context: Context, served: ServedStore): ControlPlane {
@@ -104,9 +106,9 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
 export async function serveCalls(
   { host, shutdown, storeFailed }: Context,
   { store, node, segmentServer, access, listeners, localListeners }: ServedStore,
-  { own, forLocal, forNetwork, activityFor, failingTasksFor, topicsOf }: ControlPlane,
+  { own, forLocal, forNetwork, activityFor, failingTasksFor, topicsOf, queuesOf }: ControlPlane,
 ): Promise<void> {
-  const nodeCalls = { node, activityFor, failingTasksFor, topicsOf }
+  const nodeCalls = { node, activityFor, failingTasksFor, topicsOf, queuesOf }
   const forCommands = withNodeCalls(forLocal, nodeCalls)
   const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
   shutdown.add('parts', () => local.close())
@@ -133,15 +135,16 @@ function lazyBroker(
   plane: () => ControlPlane,
 ): LazyBroker {
   const { options, host, admission, modules, shutdown, onFailure } = context
+  let { kafka } = modules
   let broker: Promise<Broker> | undefined
   shutdown.add('broker', async () => (await broker?.catch(() => undefined))?.close())
   const loadKafka = (): Promise<NonNullable<typeof modules.kafka>> => {
-    const loading = import('../kafka.ts').then((kafka) => kafka.CRC_LOADED.then(() => kafka))
+    const loading = import('../kafka.ts').then((loaded) => loaded.CRC_LOADED.then(() => loaded))
     return host.whileLoading?.(loading) ?? loading
   }
   const loadBroker = (): Promise<Broker> =>
     (broker ??= (async () => {
-      const { openBroker } = modules.kafka ?? (await loadKafka())
+      const { openBroker } = (kafka ??= await loadKafka())
       shutdown.requireRunning()
       const transactionMsMax = transactionLimits(options.transactions).leaseMsMax
       const { tenants } = admission
@@ -184,17 +187,24 @@ function lazyBroker(
       return partitions.decoder.decode(read)
     },
   }
-  const topicsOf = async (caller: Caller, guard?: AccessControl): Promise<TopicService> => {
-    const { topicService, settingsOf } = modules.kafka ?? (await import('../kafka.ts'))
+  const servicesOf = async (caller: Caller, guard?: AccessControl) => {
+    const loaded = await loadBroker()
+    const { topicService, queueService, settingsOf } = kafka!
     const backend = {
       controller: plane().forNetwork,
       requiresLogin: () => guard?.requiresLogin() ?? false,
       audit: (...call: Parameters<AccessControl['audit']>) => guard?.audit(...call),
       authorize: (...call: Parameters<AccessControl['authorize']>) => guard?.authorize(...call),
     }
-    return topicService(await loadBroker(), { backend, caller, settings: settingsOf(options.listen?.kafka) })
+    const client = { backend, caller, settings: settingsOf(options.listen?.kafka) }
+    return { topics: () => topicService(loaded, client), queues: () => queueService(loaded, client) }
   }
-  return { loadBroker, loadedBroker: () => broker, topicsOf }
+  return {
+    loadBroker,
+    loadedBroker: () => broker,
+    topicsOf: async (caller, guard) => (await servicesOf(caller, guard)).topics(),
+    queuesOf: async (caller, guard) => (await servicesOf(caller, guard)).queues(),
+  }
 }
 
 function attachNode(
@@ -231,7 +241,7 @@ function attachNode(
     takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
     onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
     disconnectClients: (reason) => admission.disconnectClients(reason),
-    serveBroker: async (request) => (await loadBroker()).serve(request),
+    serveBroker: async (request, signal) => (await loadBroker()).serve(request, signal),
     serveReader: (request, signal) => context.late.http!.serveReader(request, signal),
     serveActivity: async (part) => (await loadActivity()).own[part](),
     state: () => ({

@@ -1,0 +1,64 @@
+import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
+import { test } from 'node:test'
+import { codecs } from '../codecs.ts'
+import { withBroker } from '../../testing/kafka/sim-broker.ts'
+
+test(
+  'queue: consume runs 50 jobs at a time on one segment, and renews their leases',
+  withBroker(async ({ store, world }) => {
+    const stream = store.stream<number>('shop/jobs')
+    await stream.writeAll(Array.from({ length: 200 }, (_, nth) => nth))
+    const { clock } = world.node('client').host
+    const beganMs = clock.monotonicMs()
+    const attempts: number[] = []
+    await stream.queue('work', { leaseMs: 1000 }).consume(
+      async ({ attempt }) => {
+        attempts.push(attempt)
+        await world.sleep(2000)
+      },
+      { concurrency: 50, until: 'tail' },
+    )
+    deepStrictEqual(
+      attempts,
+      Array.from({ length: 200 }, () => 1),
+    )
+    const tookMs = clock.monotonicMs() - beganMs
+    ok(tookMs > 8000 && tookMs < 9000, `${tookMs} ms`)
+  }),
+)
+
+test(
+  'queue: an ordered key waits for a retry and for notBefore, and an undecodable job fails alone',
+  withBroker(async ({ store, world }) => {
+    const stream = store.stream<string>('shop/jobs', { key: (value) => value[0]! })
+    const queue = stream.queue('work', { ordered: true, backoffMs: 1000 })
+    await stream.writeAll(['a1', 'a2'])
+    await stream.write('b1', { notBefore: new Date(world.node('server').host.clock.now() + 3_600_000) })
+    await store.stream('shop/jobs', { codec: codecs.bytes }).write(Buffer.from('{'), { key: 'c' })
+    await stream.writeAll(['b2', 'c1'])
+    const seen: string[] = []
+    await queue.consume(
+      ({ value, attempt }) => {
+        seen.push(value)
+        if (value === 'a1' && attempt === 1) throw new Error('Not yet')
+      },
+      { concurrency: 10, until: 'tail' },
+    )
+    deepStrictEqual(seen, ['a1', 'c1', 'a1', 'a2', 'b1', 'b2'])
+    deepStrictEqual((await queue.info()).failed, 1)
+  }),
+)
+
+test(
+  'queue: a job whose lease has expired aborts its signal, and cannot be settled',
+  withBroker(async ({ store }) => {
+    const stream = store.stream<string>('shop/jobs')
+    await stream.write('a')
+    const queue = stream.queue('work', { leaseMs: 1000, backoffMs: 500 })
+    const [[first], [second]] = [await queue.receive(), await queue.receive()]
+    deepStrictEqual([first!.signal.aborted, second!.attempt], [true, 2])
+    await rejects(first!.ack(), { code: 'lease-expired' })
+    await second!.ack()
+    deepStrictEqual(await queue.receive({ waitMs: 5000 }), [])
+  }),
+)

@@ -1,0 +1,102 @@
+/** The public types of work queues. */
+import type { Event } from '../read/events.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+
+/**
+ * Options of `stream.queue()`. The server stores them, and they apply to all workers. An option that you pass replaces the
+ * stored one, and an omitted one stays as it is.
+ */
+export interface QueueOptions {
+  /**
+   * Runs the jobs of a key one at a time and in order, also through retries and delays. The default is false. It needs a topic or
+   * a stream with metadata, and cannot change later.
+   */
+  readonly ordered?: boolean | undefined
+  /** How often a job is delivered before it fails: a positive integer, or `Infinity`. The default is 5. */
+  readonly attempts?: number | undefined
+  /** How long a job stays with a worker that neither settles nor renews it. The default is 30,000. */
+  readonly leaseMs?: number | undefined
+  /** The delay before the second attempt. It doubles with each further one, up to 15 minutes. The default is 100. */
+  readonly backoffMs?: number | undefined
+  /**
+   * The stream that receives failed jobs, with their error and origin as headers. It is named as in `store.stream()`, and created if
+   * it is missing. Without one, or with null, a failed job stays in the queue until you retry or skip it.
+   */
+  readonly deadLetter?: string | null | undefined
+  /** Where a new queue starts. The default is the head. An existing queue ignores it. */
+  readonly from?: 'head' | 'tail' | Date | undefined
+}
+
+/**
+ * One delivery of an event. Its functions are safe to destructure, and resolve once their effect is durable. They reject with
+ * `lease-expired`, and change nothing, if the lease has ended or the job was settled in another way.
+ */
+export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'time' | 'raw' | 'stream'> {
+  /** `partition:offset`. It is unique in the stream and the same on each attempt, so it works as an idempotency key. */
+  readonly id: string
+  /** Starts at 1. */
+  readonly attempt: number
+  /** Aborts when the lease ends before the job is settled, and when `consume()` stops. Another worker may then get the job. */
+  readonly signal: AbortSignal
+  /** Finishes the job. */
+  readonly ack: (options?: Wait) => Promise<void>
+  /** Delivers the job again after `delayMs`, or after the queue's backoff. On the last attempt, the job fails. */
+  readonly retry: (
+    options?: Wait & { readonly delayMs?: number | undefined; readonly error?: unknown },
+  ) => Promise<void>
+  /** Fails the job without further attempts. */
+  readonly reject: (options?: Wait & { readonly error?: unknown }) => Promise<void>
+  /** Extends the lease to `leaseMs` from now. */
+  readonly renew: (options?: Wait) => Promise<void>
+}
+
+/** Options of `queue.receive()`. */
+export interface ReceiveOptions extends Wait {
+  /** The most jobs to return, from 1 to 1,000. The default is 1. */
+  readonly limit?: number | undefined
+  /** How long to wait for the first job. By default the call waits until there is one. */
+  readonly waitMs?: number | undefined
+}
+
+/** Options of `queue.consume()`. If the `signal` aborts, the call waits for the running handlers and then rejects. */
+export interface QueueConsumeOptions extends Wait {
+  /** How many handlers run at a time. The default is 1. */
+  readonly concurrency?: number | undefined
+  /** Resolves once the events that were written before the call are finished or have failed, in whichever worker. */
+  readonly until?: 'tail' | undefined
+}
+
+/** The result of `queue.info()`. */
+export interface QueueInfo {
+  /** Jobs that wait for a worker or for their key. It includes all events that the queue has not read yet. */
+  readonly waiting: number
+  /** Jobs that a worker has. */
+  readonly active: number
+  /** Jobs that wait for their `notBefore` or for a retry. */
+  readonly delayed: number
+  /** Jobs that have failed, and have not moved to a dead-letter stream. */
+  readonly failed: number
+  /** Why the queue makes no progress, and what to do. Usually empty. */
+  readonly problems: readonly string[]
+}
+
+/** A work queue on a stream. Each event is a job, which is delivered at least once. A Kafka share group of its name is the same queue. */
+export interface Queue<T> {
+  /** As `scope/queue`. */
+  readonly name: string
+  /**
+   * Runs the handler for each job, and renews its lease meanwhile. The job is acknowledged when the handler returns, and retried
+   * when it throws, unless the handler has settled it. A job that cannot be decoded fails without reaching the handler.
+   *
+   * @throws `not-found` if the queue or its stream is deleted meanwhile.
+   */
+  consume(handler: (job: Job<T>) => unknown, options?: QueueConsumeOptions): Promise<void>
+  /** Waits for jobs. Settle or renew each one within `leaseMs`. The result is empty only if `waitMs` has passed. */
+  receive(options?: ReceiveOptions): Promise<Job<T>[]>
+  /** Creates the queue before its first worker starts, so that it holds back retention. Resolves with false if it existed. */
+  create(options?: Wait): Promise<boolean>
+  /** Counts the jobs. Like `consume` and `receive`, it creates a missing queue. */
+  info(options?: Wait): Promise<QueueInfo>
+  /** Deletes the queue and its progress, but no events. Resolves with false if it did not exist. */
+  delete(options?: Wait): Promise<boolean>
+}

@@ -1,0 +1,328 @@
+/**
+ * The state machine of one queue in one partition, without I/O. It has a cursor, and the unfinished and failed jobs before it.
+ * Every other offset before the cursor is finished. So a long delay holds up no later job.
+ *
+ *     delayed ──due──► waiting ──lease──► active ──ack──► (finished)
+ *        ▲                                  │ └──reject, or the last attempt──► failed
+ *        └────retry, or the lease expires───┘
+ *
+ * A job that kills its worker also ends the leases of that worker's other jobs. So a last attempt that follows an expired
+ * lease runs alone, and an expired lease fails a job only if it ran alone. A policy of one attempt never repeats a job.
+ */
+import { assert, unreachable } from '../../base/assert.ts'
+import { SortedList } from '../../base/collections/sorted-list.ts'
+import {
+  type JobStatus,
+  QUEUE_LIMITS,
+  type QueuePolicy,
+  type SettleResult,
+  type Verdict,
+  type WorkerName,
+} from '../../protocol/admin/queues.ts'
+
+/** Part of the stored format. Jobs are stored in pages, so that a batch costs a few table entries. */
+const PAGE_OFFSETS = 64
+
+/** Stored as JSON. It is never modified, and the jobs of one delivery share it. */
+export interface JobState {
+  readonly status: JobStatus
+  readonly attempt: number
+  /** The end of the delay or the lease, in store time. */
+  readonly dueMs?: number | undefined
+  /** Names the last delivery. It is removed when the lease expires. */
+  readonly lease?: string | undefined
+  readonly worker?: WorkerName | undefined
+  readonly error?: string | undefined
+  /** The attempt runs alone, or the next one must. */
+  readonly isAlone?: true | undefined
+}
+
+export interface Job {
+  readonly offset: number
+  /** A digest of the key, in an ordered queue. Otherwise 0. */
+  readonly key: number
+  state: JobState
+  /** Its neighbours among the unfinished jobs of its key. */
+  earlier: Job | undefined
+  later: Job | undefined
+  /** See `RecordCache`. */
+  cachedIn: number
+}
+
+/** Each run has the consecutive jobs that share a state. `keys` is present if one of them has a key. */
+export type Page = [offset: number, count: number, state: JobState, keys?: number[]][]
+
+export interface Cursor {
+  next: number
+  discarded: number
+  lost: number
+}
+
+export interface Delivery {
+  readonly lease: string
+  readonly worker: WorkerName
+  readonly isAlone: boolean
+}
+
+const NEW: JobState = { status: 'waiting', attempt: 0 }
+const EXPIRED = 'The lease expired: the worker stopped, or did not renew it in time'
+
+const byOffset = (): SortedList<number, Job> => new SortedList((job: Job) => job.offset)
+
+export class Jobs {
+  policy: QueuePolicy
+  readonly cursor: Cursor
+  readonly all: SortedList<number, Job> = byOffset()
+  /** The jobs that a worker can take now: with others, or only alone. */
+  readonly ready: SortedList<number, Job> = byOffset()
+  readonly isolated: SortedList<number, Job> = byOffset()
+  readonly failed: SortedList<number, Job> = byOffset()
+  readonly counts: Record<JobStatus, number> = { waiting: 0, delayed: 0, active: 0, failed: 0 }
+  /** Since it was loaded. */
+  readonly totals = { delivered: 0, acked: 0, retried: 0, expired: 0, failed: 0 }
+  readonly #timers = new SortedList<number, { dueMs: number; jobs: Set<Job> }>(({ dueMs }) => dueMs)
+  readonly #lastOfKey = new Map<number, Job>()
+  readonly #changedPages = new Set<number>()
+  /** No unfinished job is before it. It saves `start` from passing the failed jobs each time. */
+  #searchFrom = 0
+
+  constructor(policy: QueuePolicy, cursor: Cursor, pages: readonly Page[] = []) {
+    this.policy = policy
+    this.cursor = cursor
+    const isActive = ([, , { status }]: Page[number]): number => Number(status === 'active')
+    // A job that an operator has retried can have a lower offset than the running job of its key.
+    const runs = pages.flat().toSorted((a, b) => isActive(b) - isActive(a) || a[0] - b[0])
+    for (const [offset, count, state, keys] of runs)
+      for (let nth = 0; nth < count; nth++) this.#insert(offset + nth, keys?.[nth] ?? 0, state)
+    this.#changedPages.clear()
+    // A large change takes several frames, and the cursor is in the last. These jobs were never delivered.
+    for (const job of this.all.from(cursor.next)) this.remove(job)
+  }
+
+  /** The lowest offset that is neither finished nor failed. */
+  get start(): number {
+    for (const { offset, state } of this.all.from(this.#searchFrom))
+      if (state.status !== 'failed') return (this.#searchFrom = offset)
+    return (this.#searchFrom = this.cursor.next)
+  }
+
+  /** When `tick` has something to do. */
+  get dueMs(): number | undefined {
+    return this.#timers.from(-Infinity).next().value?.dueMs
+  }
+
+  /** Adds the job at the cursor or after it, or one that was finished before. */
+  add(offset: number, key: number, dueMs?: number): Job {
+    this.cursor.next = Math.max(this.cursor.next, offset + 1)
+    return this.#insert(offset, key, dueMs === undefined ? NEW : { status: 'delayed', attempt: 0, dueMs })
+  }
+
+  lease(jobs: readonly Job[], { lease, worker, isAlone }: Delivery, nowMs: number): void {
+    const dueMs = nowMs + this.policy.leaseMs
+    const next = shared(({ attempt, error }) => ({
+      status: 'active',
+      attempt: attempt + 1,
+      dueMs,
+      lease,
+      worker,
+      error,
+      isAlone: isAlone || undefined,
+    }))
+    for (const job of jobs) {
+      assert(
+        this.isReady(job),
+        'Only the first unfinished job of a key is delivered, and only when it is due',
+      )
+      this.#set(job, next(job.state))
+    }
+    this.totals.delivered += jobs.length
+  }
+
+  isReady(job: Job): boolean {
+    return job.state.status === 'waiting' && job.earlier === undefined && this.all.get(job.offset) === job
+  }
+
+  /** Returns a result for each offset. */
+  settle(offsets: readonly number[], lease: string, verdict: Verdict, nowMs: number): SettleResult[] {
+    this.tick(nowMs)
+    const next = shared((state) => this.#afterVerdict(state, verdict, nowMs))
+    return offsets.map((offset) => {
+      const job = this.all.get(offset)
+      if (job === undefined) return offset < this.cursor.next ? 'finished' : 'expired'
+      if (job.state.lease !== lease) return 'expired'
+      if (job.state.status !== 'active') return 'finished'
+      if (verdict.outcome === 'ack') this.totals.acked++
+      if (verdict.outcome === 'retry') this.totals.retried++
+      this.#set(job, next(job.state))
+      return 'ok'
+    })
+  }
+
+  /** Ends the delays and the leases that are due. */
+  tick(nowMs: number): void {
+    const next = shared((state) =>
+      state.status === 'active'
+        ? this.#afterExpiry(state)
+        : { ...state, status: 'waiting', dueMs: undefined },
+    )
+    for (let dueMs = this.dueMs; dueMs !== undefined && dueMs <= nowMs; dueMs = this.dueMs)
+      for (const job of this.#timers.get(dueMs)!.jobs) {
+        if (job.state.status === 'active') this.totals.expired++
+        this.#set(job, next(job.state))
+      }
+  }
+
+  /** Gives a failed job all its attempts again. It runs after the unfinished jobs of its key. */
+  revive(job: Job): void {
+    assert(job.state.status === 'failed', 'Only a failed job is revived')
+    this.remove(job)
+    this.#insert(job.offset, job.key, NEW)
+  }
+
+  remove(job: Job): void {
+    this.#set(job, undefined)
+  }
+
+  /** The pages that have changed since the last call, by ascending number. An empty page is to be removed. */
+  *takeChanges(): Generator<[number: number, page: Page]> {
+    for (const number of [...this.#changedPages].toSorted((a, b) => a - b)) {
+      this.#changedPages.delete(number)
+      const page: Page = []
+      for (const { offset, key, state } of this.all.from(number * PAGE_OFFSETS)) {
+        if (offset >= (number + 1) * PAGE_OFFSETS) break
+        let run = page.at(-1)
+        if (run?.[2] !== state || run[0] + run[1] !== offset) page.push((run = [offset, 0, state]))
+        if (key !== 0) run[3] ??= Array.from({ length: run[1] }, () => 0)
+        run[3]?.push(key)
+        run[1]++
+      }
+      yield [number, page]
+    }
+  }
+
+  #afterVerdict(
+    state: JobState,
+    { outcome, delayMs, error: text }: Verdict,
+    nowMs: number,
+  ): JobState | undefined {
+    const { attempt, lease, worker } = state
+    const error = text?.slice(0, QUEUE_LIMITS.errorLength).toWellFormed()
+    switch (outcome) {
+      case 'ack':
+        return undefined
+      case 'renew':
+        return { ...state, dueMs: nowMs + this.policy.leaseMs }
+      case 'release': {
+        const isAlone = attempt >= this.policy.attempts && state.error === EXPIRED ? true : undefined
+        return { ...state, status: 'waiting', attempt: attempt - 1, dueMs: undefined, isAlone }
+      }
+      case 'reject':
+        return { status: 'failed', attempt, lease, worker, error: error ?? 'A worker rejected the job' }
+      case 'retry':
+        return attempt < this.policy.attempts
+          ? {
+              status: 'delayed',
+              attempt,
+              dueMs: nowMs + (delayMs ?? this.#backoffMs(attempt)),
+              lease,
+              worker,
+              error,
+            }
+          : { status: 'failed', attempt, lease, worker, error: error ?? 'The job has used all its attempts' }
+      default:
+        return unreachable(outcome)
+    }
+  }
+
+  #afterExpiry({ attempt, dueMs, worker, isAlone }: JobState): JobState {
+    const { attempts } = this.policy
+    if (attempt >= attempts && (isAlone || attempts === 1))
+      return { status: 'failed', attempt, worker, error: EXPIRED }
+    return {
+      status: 'delayed',
+      attempt: Math.min(attempt, attempts - 1),
+      dueMs: dueMs! + this.#backoffMs(attempt),
+      worker,
+      error: EXPIRED,
+      isAlone: attempt >= attempts - 1 || undefined,
+    }
+  }
+
+  #backoffMs(attempt: number): number {
+    return Math.min(QUEUE_LIMITS.backoffMs, this.policy.backoffMs * 2 ** Math.min(30, attempt - 1))
+  }
+
+  #insert(offset: number, key: number, state: JobState): Job {
+    const job: Job = { offset, key, state, earlier: undefined, later: undefined, cachedIn: 0 }
+    assert(this.all.set(job) === undefined, 'An offset has one job')
+    this.#searchFrom = Math.min(this.#searchFrom, offset)
+    if (key !== 0 && state.status !== 'failed') {
+      job.earlier = this.#lastOfKey.get(key)
+      if (job.earlier !== undefined) job.earlier.later = job
+      this.#lastOfKey.set(key, job)
+    }
+    this.#index(job)
+    return job
+  }
+
+  /** Undefined finishes the job. */
+  #set(job: Job, state: JobState | undefined): void {
+    const fails = state?.status === 'failed'
+    const isDiscarded = fails && this.policy.deadLetter === null && !this.policy.keepFailed
+    this.#unindex(job)
+    if (state === undefined || fails) this.#unlink(job)
+    if (fails) this.totals.failed++
+    if (isDiscarded) this.cursor.discarded++
+    if (state === undefined || isDiscarded)
+      return assert(this.all.delete(job.offset) === job, 'A job is finished once')
+    job.state = state
+    this.#index(job)
+  }
+
+  #unlink(job: Job): void {
+    const { key, earlier, later } = job
+    if (key === 0 || job.state.status === 'failed') return
+    job.earlier = job.later = undefined
+    if (earlier !== undefined) earlier.later = later
+    if (later !== undefined) {
+      later.earlier = earlier
+      this.#listOf(later)?.set(later)
+    } else if (earlier === undefined) this.#lastOfKey.delete(key)
+    else this.#lastOfKey.set(key, earlier)
+  }
+
+  #index(job: Job): void {
+    const { status, dueMs } = job.state
+    this.#changedPages.add(Math.floor(job.offset / PAGE_OFFSETS))
+    this.counts[status]++
+    this.#listOf(job)?.set(job)
+    if (dueMs === undefined) return
+    const timer = this.#timers.get(dueMs)
+    if (timer === undefined) this.#timers.set({ dueMs, jobs: new Set([job]) })
+    else timer.jobs.add(job)
+  }
+
+  #unindex(job: Job): void {
+    const { status, dueMs } = job.state
+    this.#changedPages.add(Math.floor(job.offset / PAGE_OFFSETS))
+    this.counts[status]--
+    this.#listOf(job)?.delete(job.offset)
+    if (dueMs === undefined) return
+    const { jobs } = this.#timers.get(dueMs)!
+    jobs.delete(job)
+    if (jobs.size === 0) this.#timers.delete(dueMs)
+  }
+
+  #listOf({ state, earlier }: Job): SortedList<number, Job> | undefined {
+    if (state.status === 'failed') return this.failed
+    if (state.status !== 'waiting' || earlier !== undefined) return undefined
+    return state.isAlone ? this.isolated : this.ready
+  }
+}
+
+/** Makes consecutive jobs that share a state share the next one too. */
+function shared(next: (state: JobState) => JobState | undefined): typeof next {
+  let before: JobState | undefined
+  let after: JobState | undefined
+  return (state) => (state === before ? after : (after = next((before = state))))
+}

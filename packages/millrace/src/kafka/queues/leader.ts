@@ -1,0 +1,236 @@
+/** The queues of the partitions that this node leads, and the calls by which any node reaches them. */
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
+import { orAborted, within } from '../../base/concurrency/waiting.ts'
+import type {
+  PartitionReport,
+  ReceivedJob,
+  ReceiveRequest,
+  SettleResult,
+  Subscription,
+  Subscriptions,
+  Verdict,
+} from '../../protocol/admin/queues.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { pack } from '../../protocol/segment/envelope.ts'
+import type { Partition } from '../partition/partition.ts'
+import type { PartitionName, Partitions } from '../partition/partitions.ts'
+import { offsetOf, type RecordsBroker } from '../partition/records.ts'
+import { View } from '../partition/view.ts'
+import { Jobs } from './jobs.ts'
+import { type Demand, type Offer, PartitionQueue } from './partition-queue.ts'
+import { RecordCache } from './records.ts'
+import { QueueTable } from './table.ts'
+
+/** A segment on a failed node must not hold up the jobs that are there already. */
+const CATCH_UP_MS = 1000
+
+export interface QueuePartition extends PartitionName {
+  readonly queue: string
+  /** The leader first asks the controller, if its `Subscriptions` are older. */
+  readonly version?: number | undefined
+}
+
+export interface PartitionOffer extends Offer {
+  readonly partition: number
+}
+
+type OfferRequest = Omit<QueuePartition, 'partition'> &
+  Omit<ReceiveRequest, 'stream'> & { readonly partitions: readonly number[] }
+
+/** They reject with GROUP_ID_NOT_FOUND if the stream has no such queue. */
+export interface QueueCalls {
+  /** Waits until one of the partitions has a job, or all are finished. It rejects only if no partition has a job. */
+  offerJobs(request: OfferRequest, signal?: AbortSignal): Promise<{ offers: PartitionOffer[] }>
+  takeJobs(
+    request: QueuePartition & Demand & Parameters<PartitionQueue['take']>[1],
+  ): Promise<{ jobs: Omit<ReceivedJob, 'receipt'>[]; leaseMs: number }>
+  settleJobs(
+    request: QueuePartition & {
+      batches: readonly (Verdict & { lease: string; offsets: readonly number[] })[]
+    },
+  ): Promise<{ results: SettleResult[] }>
+  /** With `catchUp`, all events that were acknowledged before the call have offsets. */
+  reportQueue(request: QueuePartition & { catchUp: boolean }, signal?: AbortSignal): Promise<PartitionReport>
+}
+
+interface Loaded {
+  readonly table: QueueTable
+  readonly queues: Map<string, PartitionQueue>
+  readonly loading: Mutex
+  /** The newest that the partition has seen. The controller's answers can arrive out of order. */
+  subscriptions: Subscriptions
+}
+
+export class QueueLeader {
+  readonly #broker: RecordsBroker & { readonly partitions: Partitions }
+  readonly #loaded = new WeakMap<Partition, Loaded>()
+  readonly #cache = new RecordCache()
+
+  constructor(broker: RecordsBroker & { readonly partitions: Partitions }) {
+    this.#broker = broker
+  }
+
+  /** Rejects with GROUP_ID_NOT_FOUND, or like `Partitions.open`. */
+  async open(name: QueuePartition, signal?: AbortSignal): Promise<PartitionQueue> {
+    const partition = await this.#broker.partitions.open({ ...name, ifFixed: true }, signal)
+    const { subscriptions, queues } = this.#current(partition)
+    if (subscriptions.version < (name.version ?? 0) || !queues.has(name.queue))
+      await orAborted(partition.follower.refresh.run(), signal)
+    return (
+      this.#current(partition).queues.get(name.queue) ?? orAborted(this.#load(partition, name.queue), signal)
+    )
+  }
+
+  /** The queues of a partition, also those that no request has opened. It removes the state of deleted ones. */
+  async allOf(partition: Partition): Promise<PartitionQueue[]> {
+    if (partition.log.topic.queues === undefined || partition.log.isCopy) return []
+    return Promise.all(
+      this.#current(partition).subscriptions.all.map(({ queue }) => this.#load(partition, queue)),
+    )
+  }
+
+  readonly calls: QueueCalls = {
+    offerJobs: async (request, signal) => ({ offers: await this.#offers(request, signal) }),
+
+    takeJobs: async (request) => {
+      const queue = await this.open(request)
+      const taken = await queue.take(request, request)
+      if (taken.length > 0) await queue.durable()
+      const jobs = taken.map(({ record, attempt }) => ({
+        partition: request.partition,
+        offset: record.offset,
+        attempt,
+        event: pack(record).toString('base64'),
+      }))
+      return { jobs, leaseMs: queue.jobs.policy.leaseMs }
+    },
+
+    settleJobs: async (request) => {
+      const queue = await this.open(request)
+      const results = request.batches.flatMap((batch) => queue.settle(batch.offsets, batch.lease, batch))
+      // A replaced leader would refuse the leases that its successor has given.
+      await Promise.all([queue.durable(), results.includes('ok') ? undefined : queue.log.confirm()])
+      return { results }
+    },
+
+    reportQueue: async (request, signal) => {
+      const queue = await this.open(request, signal)
+      if (request.catchUp) await this.#catchUp(request, signal)
+      const report = queue.report()
+      await queue.durable()
+      return report
+    },
+  }
+
+  async #offers(request: OfferRequest, signal: AbortSignal | undefined): Promise<PartitionOffer[]> {
+    const { clock } = this.#broker.env.host
+    const untilMs = clock.monotonicMs() + request.waitMs
+    const { scope, topic, version, worker, limit, isIdle, until } = request
+    const ask = async (partition: number, catchUp: boolean) => {
+      const name = { scope, topic, partition, queue: request.queue, version }
+      const demand = { worker, limit, isIdle, until: until && (until[partition] ?? 0) }
+      const queue = await this.open(name, signal)
+      if (catchUp && queue.jobs.ready.size < limit)
+        await within(clock, CATCH_UP_MS, (over) => this.#catchUp(name, over))
+      const offer = { ...(await queue.offer(demand)), partition }
+      if (offer.isFinished) await queue.durable()
+      return { queue, demand, offer }
+    }
+    for (let catchUp = request.catchUp === true; ; catchUp = false) {
+      const asked = await Promise.allSettled(request.partitions.map((partition) => ask(partition, catchUp)))
+      const found = asked.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
+      const offers = found.map(({ offer }) => offer)
+      if (offers.some(hasJobs)) return offers
+      for (const one of asked) if (one.status === 'rejected') throw one.reason
+      const unfinished = found.filter(({ offer }) => !offer.isFinished)
+      const leftMs = untilMs - clock.monotonicMs()
+      if (unfinished.length === 0 || leftMs <= 0) return offers
+      const { promise, resolve } = deferred<void>()
+      const stops = unfinished.map(({ queue, demand }) => queue.wait(demand, resolve))
+      await within(clock, Math.ceil(leftMs), (over) => orAborted(promise, signal, over))
+      for (const stop of stops) stop()
+      signal?.throwIfAborted()
+    }
+  }
+
+  async #catchUp(name: PartitionName, signal: AbortSignal | undefined): Promise<void> {
+    const { follower, log } = await this.#broker.partitions.open(name, signal)
+    await follower.catchUp('all', signal)
+    if (log.visible.stable < log.state.stable) await log.durable()
+  }
+
+  /** Applies what the partition has last heard from the controller. */
+  #current(partition: Partition): Loaded {
+    const { log } = partition
+    log.requireWritable()
+    let loaded = this.#loaded.get(partition)
+    if (loaded === undefined) {
+      loaded = {
+        table: new QueueTable(log),
+        queues: new Map(),
+        loading: new Mutex(),
+        subscriptions: { version: 0, all: [] },
+      }
+      this.#loaded.set(partition, loaded)
+    }
+    const { version = 0, all = [] } = log.topic.queues ?? {}
+    if (version <= loaded.subscriptions.version) return loaded
+    loaded.subscriptions = { version, all }
+    const policies = new Map(all.map(({ id, policy }) => [id, policy]))
+    for (const [name, queue] of loaded.queues)
+      if (policies.has(queue.id)) {
+        queue.jobs.policy = policies.get(queue.id)!
+        queue.changed()
+      } else {
+        queue.close(noQueue(partition, name))
+        loaded.queues.delete(name)
+      }
+    loaded.table.removeAll((id) => id <= version && !policies.has(id))
+    return loaded
+  }
+
+  #load(partition: Partition, name: string): Promise<PartitionQueue> {
+    const { loading, queues, table } = this.#current(partition)
+    const find = (): Subscription | undefined =>
+      this.#current(partition).subscriptions.all.find(({ queue }) => queue === name)
+    return loading.run(async () => {
+      for (let subscription = find(); !queues.has(name); subscription = find()) {
+        if (partition.log.isOver) throw partition.log.signal.reason
+        if (subscription === undefined) throw noQueue(partition, name)
+        const { id, policy, from, partitions } = subscription
+        const stored = table.read(id)
+        if (stored === undefined) {
+          const next = await this.#firstOffset(partition, partition.log.index < partitions ? from : 'head')
+          if (find()?.id === id) table.write(id, [], { next, discarded: 0, lost: 0 })
+          continue
+        }
+        const parts = { partition, table, cache: this.#cache }
+        queues.set(
+          name,
+          new PartitionQueue(parts, subscription, new Jobs(policy, stored.cursor, stored.pages)),
+        )
+      }
+      return queues.get(name)!
+    })
+  }
+
+  /** Work on a long stream begins at its head before all its events have offsets. */
+  async #firstOffset(partition: Partition, from: Subscription['from']): Promise<number> {
+    const { log, cleaner } = partition
+    if (from !== 'head') return offsetOf(this.#broker, new View(partition), from, log.signal)
+    await cleaner.trim()
+    return log.state.start
+  }
+}
+
+export function hasJobs({ ready, hasIsolated }: Offer): boolean {
+  return ready > 0 || hasIsolated
+}
+
+function noQueue({ log: { topic } }: Partition, queue: string): KafkaError {
+  return new KafkaError(
+    Code.GROUP_ID_NOT_FOUND,
+    `The stream ${topic.scope}/${topic.name} has no queue ${queue}`,
+  )
+}

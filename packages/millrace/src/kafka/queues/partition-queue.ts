@@ -1,0 +1,441 @@
+/**
+ * One queue at the leader of one partition. It decides in memory, and a caller answers only after `durable`. So a new leader
+ * honors every lease and attempt that a worker has seen, and a replaced leader, which cannot write, cannot deliver.
+ */
+import { LruCache } from '../../base/collections/lru.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
+import type { Timer } from '../../base/host.ts'
+import {
+  type JobReport,
+  NOT_BEFORE_HEADER,
+  type PartitionReport,
+  QUEUE_LIMITS,
+  type SettleResult,
+  type Subscription,
+  type Verdict,
+  type WorkerName,
+  type WorkerReport,
+} from '../../protocol/admin/queues.ts'
+import type { KafkaRecord } from '../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { murmur3OfText } from '../../protocol/murmur3.ts'
+import { packedBytesOf } from '../../protocol/segment/envelope.ts'
+import type { OrderLog } from '../partition/order-log.ts'
+import type { Partition } from '../partition/partition.ts'
+import type { Delivery, Job, Jobs } from './jobs.ts'
+import { findRecord, readCommitted, type RecordCache } from './records.ts'
+import type { QueueTable } from './table.ts'
+
+const READ_BYTES = 64 * 1024
+/** The heap of a job with a state and a timer of its own. The table charges its own bytes. */
+const JOB_BYTES = 500
+/** A scope without memory still gets this many, because finishing jobs is what lets retention free its space. */
+const JOBS_MIN = 1000
+/** How long a woken worker has to take the jobs before the next one is woken. */
+const WAKE_MS = 50
+/** Bounds how late a job is after the clock has stepped forward. */
+const TIMER_MS_MAX = 60_000
+const WORKERS = { max: 1000, forgetMs: 60_000 }
+const NOT_BEFORE = Buffer.from(NOT_BEFORE_HEADER)
+
+/** What a worker can take. See `ReceiveRequest`. */
+export interface Demand {
+  readonly worker: WorkerName
+  readonly limit: number
+  readonly isIdle: boolean
+  readonly until?: number | undefined
+}
+
+export interface Offer {
+  /** At most the demand's limit. */
+  readonly ready: number
+  /** A job must run alone. An idle worker should take it, and a busy one should become idle. */
+  readonly hasIsolated: boolean
+  readonly isFinished: boolean
+}
+
+export interface LeasedRecord {
+  readonly record: KafkaRecord
+  readonly attempt: number
+}
+
+export interface QueueParts {
+  readonly partition: Partition
+  readonly table: QueueTable
+  readonly cache: RecordCache
+}
+
+export class PartitionQueue {
+  readonly name: string
+  readonly id: number
+  readonly log: OrderLog
+  /** Call `changed` after a direct change. */
+  readonly jobs: Jobs
+  readonly #parts: QueueParts
+  readonly #reading = new Mutex()
+  readonly #closing = new AbortController()
+  /** The longest waiting first. */
+  readonly #waiters = new Set<{ readonly demand: Demand; wake(): void }>()
+  readonly #workers = new LruCache<string, Omit<WorkerReport, 'active'>>(WORKERS.max)
+  #timer: { readonly dueMs: number; readonly handle: Timer } | undefined
+  #stopWatching: () => void = () => undefined
+  #wakeAgainMs = Infinity
+  /** Until then, one busy worker is expected to become idle, and no other is asked. */
+  #drainingUntilMs = 0
+  #storedCursor: string
+  #chargedBytes = 0
+  #isChanged = false
+
+  /** The cursor of `jobs` must be in the table. */
+  constructor(parts: QueueParts, { queue, id }: Subscription, jobs: Jobs) {
+    this.#parts = parts
+    this.name = queue
+    this.id = id
+    this.log = parts.partition.log
+    this.jobs = jobs
+    this.#storedCursor = JSON.stringify(jobs.cursor)
+    this.#watchLog()
+    this.changed()
+  }
+
+  /** Aborts with the error that requests then get. */
+  get signal(): AbortSignal {
+    return this.#closing.signal
+  }
+
+  /** Why the cursor cannot advance over the events that wait. */
+  get problem(): string | undefined {
+    const { all, counts, cursor } = this.jobs
+    if (cursor.next >= this.log.visible.stable) return this.#parts.partition.follower.problem?.message
+    if (all.size < JOBS_MIN) return undefined
+    if (all.size < QUEUE_LIMITS.jobs) return this.log.env.store.stateMemory.shortage(this.#parts.table.name)
+    return `The queue has reached its limit of ${QUEUE_LIMITS.jobs} jobs in ${this.log.name}: ${counts.delayed} are delayed, ${counts.waiting} are waiting, and ${counts.failed} have failed. Later events stay in the stream until some of these finish, or are retried or skipped`
+  }
+
+  /** Advances the cursor as far as the demand needs. It reserves nothing. */
+  async offer(demand: Demand): Promise<Offer> {
+    this.#requireOpen()
+    this.#noteWorker(demand.worker)
+    this.jobs.tick(this.#now)
+    this.#dropDeleted()
+    if (this.#mustRead(demand)) await this.#reading.run(() => this.#advance(demand))
+    this.changed()
+    const hasIsolated = this.#hasIsolated(demand)
+    if (hasIsolated && !demand.isIdle) this.#drainingUntilMs = this.#now + this.jobs.policy.leaseMs
+    return { ready: this.#ready(demand).length, hasIsolated, isFinished: this.#isFinished(demand) }
+  }
+
+  /** Calls `wake` once, when `offer` may have something, or the queue is closed. Returns a function that cancels that. */
+  wait(demand: Demand, wake: () => void): () => void {
+    const waiter = { demand, wake }
+    if (this.signal.aborted) wake()
+    else this.#waiters.add(waiter)
+    this.changed()
+    return () => void this.#waiters.delete(waiter)
+  }
+
+  /** Leases ready jobs, in the order of their offsets, or with `isolated` one job that must run alone. The first may exceed `bytesMax`. */
+  take(
+    demand: Demand,
+    { bytesMax, isolated, ...delivery }: Omit<Delivery, 'worker'> & { bytesMax: number; isolated: boolean },
+  ): Promise<LeasedRecord[]> {
+    return this.#reading.run(async () => {
+      const { jobs, log } = this
+      const { worker } = demand
+      this.#requireOpen()
+      if (!log.env.store.takesSmallChanges) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full')
+      const wanted = isolated ? firstOf(jobs.isolated, { ...demand, limit: 1 }) : this.#ready(demand)
+      const found = (await this.recordsOf(wanted, bytesMax)).filter(({ job }) => jobs.isReady(job))
+      const leased = found.map(({ job }) => job)
+      jobs.lease(leased, { ...delivery, worker }, this.#now)
+      for (const job of leased) this.#parts.cache.release(job)
+      if (isolated) this.#drainingUntilMs = 0
+      this.#noteWorker(worker, leased.at(-1)?.offset)
+      this.#wakeAgainMs = Infinity
+      this.changed()
+      return found.map(({ job, record }) => ({ record, attempt: job.state.attempt }))
+    })
+  }
+
+  settle(offsets: readonly number[], lease: string, verdict: Verdict): SettleResult[] {
+    this.#requireOpen()
+    this.changed()
+    return this.jobs.settle(offsets, lease, verdict, this.#now)
+  }
+
+  /** The records of the first of these jobs, up to `bytesMax`. A job whose record is gone is removed, and counted as lost. */
+  async recordsOf(wanted: readonly Job[], bytesMax: number): Promise<{ job: Job; record: KafkaRecord }[]> {
+    const { cache, partition } = this.#parts
+    const { all, cursor } = this.jobs
+    const found = []
+    let bytes = 0
+    let records: readonly KafkaRecord[] = []
+    for (const job of wanted) {
+      let record = cache.get(job) ?? findRecord(records, job.offset)
+      if (record === undefined) {
+        ;({ records } = await readCommitted(partition, job.offset, 0))
+        this.#requireOpen()
+        cache.add(
+          records,
+          records.flatMap(({ offset }) => all.get(offset) ?? []),
+        )
+        record = findRecord(records, job.offset)
+      }
+      if (record !== undefined) {
+        bytes += packedBytesOf(record)
+        if (bytes > bytesMax && found.length > 0) break
+        found.push({ job, record })
+      } else if (all.get(job.offset) === job) {
+        this.jobs.remove(job)
+        cursor.lost++
+        this.changed()
+      }
+    }
+    return found
+  }
+
+  /** Forgets all jobs, which ends their leases, and continues at the offset. */
+  reset(offset: number): Promise<void> {
+    return this.#reading.run(async () => {
+      this.#requireOpen()
+      for (const job of this.jobs.all.from(0)) this.jobs.remove(job)
+      this.jobs.cursor.next = offset
+      this.changed()
+    })
+  }
+
+  report(): PartitionReport {
+    const { jobs, log } = this
+    jobs.tick(this.#now)
+    this.#dropDeleted()
+    this.changed()
+    const { start, counts, cursor } = jobs
+    const end = Math.max(cursor.next, log.visible.stable)
+    const oldest = jobs.all.get(start)
+    return {
+      partition: log.index,
+      ...counts,
+      ...cursor,
+      waiting: counts.waiting + end - cursor.next,
+      start,
+      end,
+      oldest: oldest && this.reportOf(oldest),
+      workers: this.#workerReports(),
+      problem: this.problem,
+    }
+  }
+
+  reportOf({ offset, state: { status, attempt, dueMs, worker, error } }: Job): JobReport {
+    const wallMs = dueMs && Math.round(dueMs - this.#aheadMs)
+    return { partition: this.log.index, offset, status, attempt, dueMs: wallMs, worker, error }
+  }
+
+  /** Stores the changes and wakes a worker, once for all requests that have arrived together. */
+  changed(): void {
+    if (this.#isChanged) return
+    this.#isChanged = true
+    this.log.env.host.clock.defer(() => {
+      this.#isChanged = false
+      if (this.signal.aborted) return
+      this.jobs.tick(this.#now)
+      this.#store()
+      this.#wake()
+      this.#setTimer()
+    })
+  }
+
+  /** Resolves when all changes so far are durable. Rejects with NOT_LEADER_OR_FOLLOWER, or with GROUP_ID_NOT_FOUND. */
+  async durable(): Promise<void> {
+    this.#requireOpen()
+    this.#store()
+    await this.log.durable()
+    this.#requireOpen()
+  }
+
+  close(reason: unknown): void {
+    this.#closing.abort(reason)
+    this.#timer?.handle.cancel()
+    this.#stopWatching()
+    this.#charge()
+    for (const waiter of this.#waiters) waiter.wake()
+    this.#waiters.clear()
+  }
+
+  get #now(): number {
+    return Math.floor(this.log.container.time.now())
+  }
+
+  /** How far store time is ahead of the wall clock. */
+  get #aheadMs(): number {
+    const aheadMs = this.log.container.time.now() - this.log.env.host.clock.now()
+    return aheadMs < 1000 ? 0 : aheadMs
+  }
+
+  #requireOpen(): void {
+    if (this.log.isOver) throw this.log.signal.reason
+    this.signal.throwIfAborted()
+  }
+
+  #ready(demand: Demand): Job[] {
+    return firstOf(this.jobs.ready, demand)
+  }
+
+  #hasIsolated(demand: Demand): boolean {
+    const exists = firstOf(this.jobs.isolated, { ...demand, limit: 1 }).length > 0
+    return exists && (demand.isIdle || this.#now >= this.#drainingUntilMs)
+  }
+
+  #isFinished({ until }: Demand): boolean {
+    if (until === undefined) return false
+    const { start, policy, failed } = this.jobs
+    return start >= until && (policy.deadLetter === null || firstOf(failed, { limit: 1, until }).length === 0)
+  }
+
+  #mustRead({ limit, until = Infinity }: Demand): boolean {
+    const { ready, cursor } = this.jobs
+    return (
+      ready.size < limit &&
+      cursor.next < Math.min(until, this.log.visible.stable) &&
+      this.problem === undefined
+    )
+  }
+
+  async #advance(demand: Demand): Promise<void> {
+    const { jobs, log } = this
+    for (let reads = 0; this.#mustRead(demand); reads++) {
+      // Bytes from the cache never make the loop wait.
+      if (reads > 0) await nextLoopIteration(log.env.host.clock)
+      const { records, end } = await readCommitted(this.#parts.partition, jobs.cursor.next, READ_BYTES)
+      this.#requireOpen()
+      this.#dropDeleted()
+      const fresh = records.filter(({ offset }) => offset >= jobs.cursor.next)
+      const [nowMs, aheadMs] = [this.#now, this.#aheadMs]
+      const added = fresh.slice(0, Math.max(0, QUEUE_LIMITS.jobs - jobs.all.size)).map((record) => {
+        const dueMs = Math.ceil(notBeforeOf(record) + aheadMs)
+        return jobs.add(
+          record.offset,
+          jobs.policy.ordered ? digestOf(record.key) : 0,
+          dueMs > nowMs ? dueMs : undefined,
+        )
+      })
+      if (added.length === fresh.length) jobs.cursor.next = Math.max(jobs.cursor.next, end)
+      this.#parts.cache.add(
+        records,
+        added.filter(({ state }) => state.status === 'waiting'),
+      )
+      this.changed()
+    }
+  }
+
+  /** A running job stays, because its worker has the event. */
+  #dropDeleted(): void {
+    const { start } = this.log.state
+    const { all, cursor } = this.jobs
+    for (const job of firstOf(all, { limit: Infinity, until: start }))
+      if (job.state.status !== 'active') {
+        this.jobs.remove(job)
+        cursor.lost++
+      }
+    cursor.lost += Math.max(0, start - cursor.next)
+    cursor.next = Math.max(cursor.next, start)
+  }
+
+  #store(): void {
+    const { cursor } = this.jobs
+    const text = JSON.stringify(cursor)
+    this.#parts.table.write(
+      this.id,
+      this.jobs.takeChanges(),
+      text === this.#storedCursor ? undefined : cursor,
+    )
+    this.#storedCursor = text
+    this.#charge()
+  }
+
+  #charge(): void {
+    const bytes = this.signal.aborted ? 0 : this.jobs.all.size * JOB_BYTES
+    if (bytes !== this.#chargedBytes)
+      this.log.env.store.stateMemory.add(this.#parts.table.name, bytes - this.#chargedBytes)
+    this.#chargedBytes = bytes
+  }
+
+  /** Wakes one worker at a time. Its `take` wakes the next, so one job does not cost a call from every worker. */
+  #wake(): void {
+    const nowMs = this.#now
+    if (nowMs >= this.#wakeAgainMs || this.jobs.ready.size === 0) this.#wakeAgainMs = Infinity
+    for (const waiter of this.#waiters) {
+      const demand = { ...waiter.demand, limit: 1 }
+      const isNext =
+        this.#wakeAgainMs === Infinity &&
+        (this.#ready(demand).length > 0 || this.#mustRead(demand) || this.#hasIsolated(demand))
+      if (isNext) this.#wakeAgainMs = nowMs + WAKE_MS
+      else if (!this.#isFinished(demand)) continue
+      this.#waiters.delete(waiter)
+      waiter.wake()
+    }
+  }
+
+  #setTimer(): void {
+    const dueMs = Math.min(this.jobs.dueMs ?? Infinity, this.#wakeAgainMs)
+    if (dueMs >= (this.#timer?.dueMs ?? Infinity)) return
+    this.#timer?.handle.cancel()
+    const onTime = (): void => {
+      this.#timer = undefined
+      this.changed()
+    }
+    const delayMs = Math.min(TIMER_MS_MAX, Math.max(1, dueMs - this.#now))
+    this.#timer = { dueMs, handle: this.log.env.host.clock.setTimer(delayMs, onTime, { weak: true }) }
+  }
+
+  #watchLog(): void {
+    const { log } = this
+    if (log.isOver) return this.close(log.signal.reason)
+    this.#stopWatching = log.changes.once(() => this.#watchLog())
+    if (this.#waiters.size > 0) this.changed()
+  }
+
+  #noteWorker(worker: WorkerName, offset = this.#workers.peek(worker.id)?.offset): void {
+    this.#workers.set(worker.id, { ...worker, offset, seenMs: Math.floor(this.log.env.host.clock.now()) })
+  }
+
+  /** Those that have asked lately, and those that hold a lease. */
+  #workerReports(): WorkerReport[] {
+    const sinceMs = this.log.env.host.clock.now() - WORKERS.forgetMs
+    const reports = new Map(Array.from(this.#workers.values(), (one) => [one.id, { ...one, active: 0 }]))
+    const { all, counts, policy } = this.jobs
+    const shiftMs = policy.leaseMs + Math.round(this.#aheadMs)
+    for (const {
+      offset,
+      state: { status, worker, dueMs },
+    } of counts.active > 0 ? all.from(0) : []) {
+      if (status !== 'active') continue
+      const known = reports.get(worker!.id) ?? { ...worker!, offset, seenMs: 0, active: 0 }
+      reports.set(known.id, {
+        ...known,
+        seenMs: Math.max(known.seenMs, dueMs! - shiftMs),
+        active: known.active + 1,
+      })
+    }
+    return [...reports.values()].filter(({ active, seenMs }) => active > 0 || seenMs >= sinceMs)
+  }
+}
+
+function firstOf(list: Jobs['all'], { limit, until = Infinity }: Pick<Demand, 'limit' | 'until'>): Job[] {
+  const jobs: Job[] = []
+  if (list.size > 0) for (const job of list.from(0)) if (job.offset >= until || jobs.push(job) >= limit) break
+  return jobs
+}
+
+/** 0 without a valid header. */
+function notBeforeOf({ headers }: KafkaRecord): number {
+  const text = headers.findLast(({ key }) => key.equals(NOT_BEFORE))?.value?.toString()
+  return text !== undefined && /^\d{1,16}$/.test(text) ? Number(text) : 0
+}
+
+/** 52 bits, and never 0 for a key. A collision only makes two keys take turns. */
+function digestOf(key: Buffer | null): number {
+  if (key === null) return 0
+  const { firstHigh, firstLow } = murmur3OfText(key.toString('latin1'), 0)
+  return 1 + (firstHigh >>> 12) * 2 ** 32 + (firstLow >>> 0)
+}

@@ -1,0 +1,152 @@
+/** Implements `QueueService` for one caller: it checks requests and `QUEUE_SERVICE_RIGHTS`. */
+import { QUEUE_SERVICE_RIGHTS } from '../../protocol/access/kafka-rights.ts'
+import {
+  JOB_OUTCOMES,
+  QUEUE_LIMITS,
+  type QueueName,
+  queuePolicyProblem,
+} from '../../protocol/admin/queues.ts'
+import type { QueueService } from '../../protocol/controller/queues.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { Broker } from '../broker.ts'
+import { checkGroupId } from '../groups/names.ts'
+import { DeniedError, Rights } from '../rights.ts'
+import type { Client } from '../service.ts'
+
+const WORKER_LENGTH_MAX = 255
+
+export function queueService(broker: Broker, client: Client): QueueService {
+  const { queues } = broker
+  const rightsOf = (call: keyof QueueService, scope: string): Rights =>
+    new Rights(broker.topics, { ...client, scope }, call, QUEUE_SERVICE_RIGHTS[call])
+  const authorized = (
+    call: keyof QueueService,
+    { scope, queue, stream }: QueueName & { stream?: string | undefined },
+  ): Rights => {
+    const rights = rightsOf(call, scope)
+    checkGroupId(queue)
+    rights.require('group', queue)
+    if (stream !== undefined) rights.requireOnStream(stream)
+    return rights
+  }
+
+  return {
+    putQueue: ({ scope, queue, stream, policy, from }) =>
+      translating(async () => {
+        const rights = authorized('putQueue', { scope, queue, stream })
+        const problem = queuePolicyProblem(policy ?? {})
+        check(problem === undefined, problem ?? '')
+        check(
+          from === undefined || from === 'head' || from === 'tail' || isInteger(from?.ms, 0),
+          "from must be 'head', 'tail' or a time",
+        )
+        const result = await queues.put({ scope, queue, stream, policy, from })
+        if (result.created) rights.audit('group', queue, 'done')
+        return result
+      }),
+
+    listQueues: ({ scope }) =>
+      translating(async () => {
+        const rights = rightsOf('listQueues', scope)
+        rights.require('scope')
+        const { definitions } = await broker.env.topics('listQueues', { scope })
+        return { definitions: definitions.filter(({ queue }) => rights.may('group', queue)) }
+      }),
+
+    describeQueue: (name, call) =>
+      translating(async () => {
+        const rights = authorized('describeQueue', name)
+        const definition = await queues.definitionOf(name)
+        for (const stream of definition.streams) rights.requireOnStream(stream)
+        return queues.report(definition, { catchUp: true, signal: call?.signal })
+      }),
+
+    deleteQueue: ({ scope, queue }) =>
+      translating(async () => {
+        const rights = authorized('deleteQueue', { scope, queue })
+        const wasDeleted = await queues.delete({ scope, queue })
+        if (wasDeleted) rights.audit('group', queue, 'done')
+        return { wasDeleted }
+      }),
+
+    receiveJobs: ({ scope, queue, stream, worker, limit, waitMs, isIdle, catchUp, until }, call) =>
+      translating(async () => {
+        authorized('receiveJobs', { scope, queue, stream })
+        check(
+          isInteger(limit, 1, QUEUE_LIMITS.batch),
+          `limit must be an integer from 1 to ${QUEUE_LIMITS.batch}`,
+        )
+        check(
+          isInteger(waitMs, 0, QUEUE_LIMITS.waitMs),
+          `waitMs must be an integer from 0 to ${QUEUE_LIMITS.waitMs}`,
+        )
+        check(
+          until === undefined || (Array.isArray(until) && until.every((one) => isInteger(one, 0))),
+          'until must be a list of offsets',
+        )
+        const { id, host } = { ...worker }
+        check(
+          [id, host].every((text) => typeof text === 'string' && text.length <= WORKER_LENGTH_MAX),
+          `worker must have an id and a host of up to ${WORKER_LENGTH_MAX} characters`,
+        )
+        return queues.receive(
+          {
+            scope,
+            queue,
+            stream,
+            worker: { id, host },
+            limit,
+            waitMs,
+            isIdle: isIdle === true,
+            catchUp,
+            until,
+          },
+          call?.signal,
+        )
+      }),
+
+    settleJobs: ({ jobs, ...source }) =>
+      translating(async () => {
+        authorized('settleJobs', source)
+        check(
+          Array.isArray(jobs) && jobs.length <= QUEUE_LIMITS.batch,
+          `jobs must be a list of up to ${QUEUE_LIMITS.batch}`,
+        )
+        for (const job of jobs) {
+          const { receipt, outcome, delayMs = 0, error = '' } = { ...job }
+          check(typeof receipt === 'string' && typeof error === 'string', 'receipt and error must be strings')
+          check(JOB_OUTCOMES.includes(outcome), 'outcome must be ack, retry, reject, renew or release')
+          check(
+            isInteger(delayMs, 0, QUEUE_LIMITS.delayMs),
+            `delayMs must be an integer from 0 to ${QUEUE_LIMITS.delayMs}`,
+          )
+        }
+        return { results: await queues.settle(source, jobs) }
+      }),
+  }
+}
+
+function isInteger(value: unknown, min: number, max = Infinity): boolean {
+  return Number.isSafeInteger(value) && (value as number) >= min && (value as number) <= max
+}
+
+function check(isValid: boolean, rule: string): void {
+  if (!isValid) throw new ControllerError('invalid-argument', rule)
+}
+
+async function translating<T>(work: () => Promise<T>): Promise<T> {
+  try {
+    return await work()
+  } catch (error) {
+    if (error instanceof DeniedError) throw error.cause
+    if (!(error instanceof KafkaError)) throw error
+    const { code, message } = error
+    if (code === Code.GROUP_ID_NOT_FOUND || code === Code.UNKNOWN_TOPIC_OR_PARTITION)
+      throw rejection('not-found', message)
+    if (code === Code.POLICY_VIOLATION) throw rejection('read-only', message)
+    if (code === Code.CORRUPT_MESSAGE) throw rejection('conflict', message)
+    throw new ControllerError(code === Code.INVALID_GROUP_ID ? 'invalid-argument' : 'unavailable', message)
+  }
+}

@@ -1,0 +1,228 @@
+/** Work queues: their policy, and the JSON of their calls. A Kafka share group is the queue of the same name. */
+
+/** Its value is a time in milliseconds since 1970, as decimal text. */
+export const NOT_BEFORE_HEADER = 'millrace-not-before'
+
+export const QUEUE_LIMITS = {
+  /** Unfinished and failed jobs that a queue tracks in one partition. */
+  jobs: 100_000,
+  /** Jobs in one `receiveJobs` or `settleJobs`. */
+  batch: 1000,
+  /** Of the events in one `receiveJobs`. The first job may be larger. */
+  batchBytes: 1_048_576,
+  waitMs: 20_000,
+  /** Longer errors are cut off. */
+  errorLength: 500,
+  backoffMs: 900_000,
+  /** Of a retry: about 30 years. */
+  delayMs: 1e12,
+} as const
+
+export interface QueuePolicy {
+  /** A job waits until the earlier jobs of its key are finished or have failed. */
+  readonly ordered: boolean
+  readonly attempts: number
+  readonly leaseMs: number
+  /** The delay before the second attempt. It doubles with each further one, up to `QUEUE_LIMITS.backoffMs`. */
+  readonly backoffMs: number
+  /** The `scope/stream` that receives failed jobs. */
+  readonly deadLetter: string | null
+  /** Without `deadLetter`: whether a failed job stays until an operator retries or skips it. Otherwise it is only counted. */
+  readonly keepFailed: boolean
+}
+
+export const DEFAULT_QUEUE_POLICY: QueuePolicy = {
+  ordered: false,
+  attempts: 5,
+  leaseMs: 30_000,
+  backoffMs: 100,
+  deadLetter: null,
+  keepFailed: true,
+}
+
+const POLICY_RANGES = {
+  attempts: [1, Number.MAX_SAFE_INTEGER],
+  leaseMs: [100, 43_200_000],
+  backoffMs: [0, QUEUE_LIMITS.backoffMs],
+} as const
+
+/** Says what is wrong with a part of a `QueuePolicy`. Undefined if it is valid. */
+export function queuePolicyProblem(policy: unknown): string | undefined {
+  if (typeof policy !== 'object' || policy === null) return 'The policy of a queue must be an object'
+  for (const [name, value] of Object.entries(policy) as [keyof QueuePolicy, unknown][]) {
+    if (!Object.hasOwn(DEFAULT_QUEUE_POLICY, name)) return `A queue has no setting '${name}'`
+    if (name === 'deadLetter') {
+      if (value !== null && typeof value !== 'string')
+        return 'deadLetter must be the name of a stream, or null'
+    } else if (name === 'ordered' || name === 'keepFailed') {
+      if (typeof value !== 'boolean') return `${name} must be true or false`
+    } else {
+      const [min, max] = POLICY_RANGES[name]
+      if (typeof value !== 'number' || !Number.isInteger(value) || value < min || value > max)
+        return `${name} must be ${name === 'attempts' ? 'a positive integer' : `an integer from ${min} to ${max}`}`
+    }
+  }
+  return undefined
+}
+
+/** `ms` is a time in milliseconds since 1970. */
+export type QueueStart = 'head' | 'tail' | { readonly ms: number }
+
+export interface QueueName {
+  readonly scope: string
+  readonly queue: string
+}
+
+/** A queue in one of its streams, which is in the same scope. */
+export interface QueueSource extends QueueName {
+  readonly stream: string
+}
+
+export interface QueueDefinition extends QueueName {
+  readonly policy: QueuePolicy
+  /** Only Kafka's clients can give a queue more than one. */
+  readonly streams: readonly string[]
+}
+
+/** A queue, as the record of one of its streams has it. */
+export interface Subscription {
+  readonly queue: string
+  /** The `version` that added it. A queue that is created again gets another one. */
+  readonly id: number
+  readonly policy: QueuePolicy
+  readonly from: QueueStart
+  /** `from` applies to this many partitions. Those that are added later start at their head. */
+  readonly partitions: number
+}
+
+export interface Subscriptions {
+  /** Rises with each change, so a leader can tell a deleted queue from one that it has not heard of yet. */
+  readonly version: number
+  readonly all: readonly Subscription[]
+}
+
+export interface QueueChange extends QueueName {
+  /** Absent settings stay as they are, or get their defaults. */
+  readonly policy?: Partial<QueuePolicy> | undefined
+  /** Subscribes the queue to this stream, unless it is subscribed. */
+  readonly stream?: string | undefined
+  /** Where a new subscription starts. The default is the head. */
+  readonly from?: QueueStart | undefined
+}
+
+/** What a broker asks the controller. See `TopicCalls`. */
+export interface QueueCatalog {
+  /** Creates or updates a queue. It is idempotent. Without `mayAddStream`, a queue of another stream is a `conflict`. */
+  putQueue(
+    request: QueueChange & { defaults?: QueuePolicy; mayAddStream?: boolean },
+  ): Promise<{ definition: QueueDefinition; created: boolean }>
+  /** Sorted by name. With `queue`, at most that one. */
+  listQueues(request: { scope: string; queue?: string }): Promise<{ definitions: QueueDefinition[] }>
+  /** With `stream`, it only ends that subscription. `definition` is the queue as it was. */
+  deleteQueue(request: QueueName & { stream?: string }): Promise<{ definition: QueueDefinition | undefined }>
+}
+
+/**
+ * - `waiting`: for a worker, or for an earlier job of its key.
+ * - `delayed`: by `notBefore` or by a retry.
+ * - `active`: a worker has its lease.
+ * - `failed`: it was rejected, or has used all attempts. With `deadLetter`, it is about to move there.
+ */
+export type JobStatus = 'waiting' | 'delayed' | 'active' | 'failed'
+
+/** `release` returns a job that was not started, and does not count the attempt. */
+export const JOB_OUTCOMES = ['ack', 'retry', 'reject', 'renew', 'release'] as const
+
+export interface Verdict {
+  readonly outcome: (typeof JOB_OUTCOMES)[number]
+  /** For `retry`. It replaces the policy's backoff. */
+  readonly delayMs?: number | undefined
+  readonly error?: string | undefined
+}
+
+/**
+ * Only `ok` has changed something.
+ * - `finished`: the job is gone, or this delivery is settled. A call that is repeated after a lost reply gets this.
+ * - `expired`: the lease has ended.
+ * - `invalid`: it is not a receipt of this queue.
+ */
+export type SettleResult = 'ok' | 'finished' | 'expired' | 'invalid'
+
+export interface WorkerName {
+  readonly id: string
+  readonly host: string
+}
+
+export interface ReceiveRequest extends QueueSource {
+  readonly worker: WorkerName
+  readonly limit: number
+  readonly waitMs: number
+  /** Whether the worker holds no job. See `Received.isAlone`. */
+  readonly isIdle: boolean
+  /** Considers all events that were acknowledged before the call, which can take one more write to the log. */
+  readonly catchUp?: boolean | undefined
+  /** By partition: only jobs before this offset. */
+  readonly until?: readonly number[] | undefined
+}
+
+export interface ReceivedJob {
+  readonly receipt: string
+  readonly partition: number
+  readonly offset: number
+  /** Starts at 1. */
+  readonly attempt: number
+  /** An envelope, in base64. */
+  readonly event: string
+}
+
+export interface Received {
+  readonly jobs: readonly ReceivedJob[]
+  /** 0 without jobs. */
+  readonly leaseMs: number
+  /** The one job may have killed its last worker, and this is its last attempt. Receive nothing else until it is settled. */
+  readonly isAlone?: true
+  /** Such a job waits. Finish the running jobs, and then receive with `isIdle`. */
+  readonly needsIdle?: true
+  /** All jobs before `until` are finished or have failed. */
+  readonly isFinished?: true
+}
+
+export interface JobReport {
+  readonly partition: number
+  readonly offset: number
+  readonly status: JobStatus
+  /** The deliveries so far. */
+  readonly attempt: number
+  /** The end of its delay or lease, in milliseconds since 1970. */
+  readonly dueMs?: number | undefined
+  /** The last one that received it. */
+  readonly worker?: WorkerName | undefined
+  readonly error?: string | undefined
+}
+
+export interface WorkerReport extends WorkerName {
+  readonly seenMs: number
+  /** The offset of the last job that it has received. */
+  readonly offset?: number | undefined
+  readonly active: number
+}
+
+/** `waiting` includes the offsets that the queue has not read yet. Some of those may be markers or aborted records. */
+export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
+  readonly partition: number
+  /** The lowest offset that is neither finished nor failed, the first that the queue has not read, and the end of the committed records. */
+  readonly start: number
+  readonly next: number
+  readonly end: number
+  /** Failed jobs that were not kept, and offsets that were deleted before they were finished. */
+  readonly discarded: number
+  readonly lost: number
+  readonly oldest?: JobReport | undefined
+  readonly workers: readonly WorkerReport[]
+  /** Why the queue reads no further events. */
+  readonly problem?: string | undefined
+}
+
+export interface QueueReport extends QueueDefinition {
+  readonly partitions: readonly (PartitionReport & { readonly stream: string })[]
+}
