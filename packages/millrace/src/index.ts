@@ -13,11 +13,14 @@ export type { Checkpoint } from './client/group/checkpoint.ts'
 export type { ConsumeOptions } from './client/group/consume.ts'
 export type {
   Job,
+  JobInfo,
   Queue,
   QueueConsumeOptions,
   QueueInfo,
   QueueOptions,
   ReceiveOptions,
+  RedriveCounts,
+  RedriveOptions,
 } from './client/queue/types.ts'
 export type { Lag } from './client/group/lag.ts'
 export type { Group, GroupOptions, GroupReadOptions, GroupSegmentsOptions } from './client/group/group.ts'

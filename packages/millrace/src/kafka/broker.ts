@@ -23,6 +23,8 @@ import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
 import { type QueueCalls, QueueLeader } from './queues/leader.ts'
+import { DeadLetters } from './queues/operations/dead-letters.ts'
+import { type OperationCalls, operationCalls } from './queues/operations/leader-calls.ts'
 import { Queues } from './queues/queues.ts'
 import { Shards } from './shards.ts'
 import { isServed, type BrokerEnv, type Changes, unlessMoving, withTimeout } from './env.ts'
@@ -66,7 +68,13 @@ interface GroupName {
 }
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
-export interface BrokerCalls extends RecordCalls, SwitchCalls, MirrorCalls, LeaderCalls, QueueCalls {
+export interface BrokerCalls
+  extends RecordCalls,
+    SwitchCalls,
+    MirrorCalls,
+    LeaderCalls,
+    QueueCalls,
+    OperationCalls {
   /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
   endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
   /** See `TransactionCoordinator.join`. */
@@ -99,6 +107,7 @@ export class Broker {
   readonly aliases: Aliases = new Aliases(this)
   readonly mirrors: Mirrors = new Mirrors(this)
   readonly leaders: PartitionLeaders = new PartitionLeaders(this)
+  readonly deadLetters: DeadLetters = new DeadLetters(this)
   readonly queueLeader: QueueLeader = new QueueLeader(this)
   readonly queues: Queues = new Queues(this)
   readonly groups: Shards<GroupCoordinator>
@@ -268,6 +277,7 @@ export class Broker {
 
   readonly #calls: BrokerCalls = {
     ...recordCalls(this),
+    ...operationCalls(this),
     ...this.aliases.calls,
     ...this.mirrors.calls,
     ...this.leaders.calls,

@@ -1,9 +1,11 @@
 /** Connects the Kafka broker to its server. Loaded only when it is needed. */
+import { connectLocalController } from '../client/wire/local-controller.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { Member } from '../cluster/roster.ts'
 import { Broker } from '../kafka/broker.ts'
 import type { BrokerAddress, BrokerEnv, Cluster } from '../kafka/env.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
+import { CONTROLLER_ADDRESS } from './locate.ts'
 
 export { CRC_LOADED }
 export { figuresOf, groupFigures } from '../kafka/figures.ts'
@@ -13,11 +15,12 @@ export { queueService } from '../kafka/queues/service.ts'
 export { topicService } from '../kafka/service.ts'
 
 export async function openBroker(
-  env: Omit<BrokerEnv, 'cluster'>,
+  env: Omit<BrokerEnv, 'cluster' | 'connectController'>,
   node: ClusterNode | undefined,
 ): Promise<Broker> {
   await CRC_LOADED
-  return new Broker({ ...env, cluster: node && clusterOf(node) })
+  const connectController = () => connectLocalController(env.host, CONTROLLER_ADDRESS)
+  return new Broker({ ...env, connectController, cluster: node && clusterOf(node) })
 }
 
 function addressOf(broker: Member['broker'], listener: number): BrokerAddress | undefined {

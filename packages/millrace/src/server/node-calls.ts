@@ -55,6 +55,11 @@ export function withNodeCalls(
   const queues = (call: CallContext | undefined): Promise<QueueService> =>
     parts.queuesOf(callerOf(call), guard)
   const calls: NodeService = {
+    listJobs: async (request, call) => (await queues(call)).listJobs(request, call),
+    skipJob: async (request, call) => (await queues(call)).skipJob(request, call),
+    retryJobs: async (request, call) => (await queues(call)).retryJobs(request, call),
+    redriveJobs: async (request, call) => (await queues(call)).redriveJobs(request, call),
+    resetQueue: async (request, call) => (await queues(call)).resetQueue(request, call),
     putQueue: async (request, call) => (await queues(call)).putQueue(request, call),
     listQueues: async (request, call) => (await queues(call)).listQueues(request, call),
     describeQueue: async (request, call) => (await queues(call)).describeQueue(request, call),

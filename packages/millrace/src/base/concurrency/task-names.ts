@@ -5,6 +5,7 @@ export const TASKS = {
   'auto-scaling': 'scale automatically',
   cleanup: 'delete expired metadata',
   cluster: 'maintain the cluster',
+  'dead-letters': 'write dead letters',
   expiry: 'apply the expiry of streams',
   fencing: 'fence the old source',
   'kafka-cleaner': "apply Kafka's retention and compaction",

@@ -12,6 +12,7 @@ import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'
 import { Worker, type WorkerParts } from './worker.ts'
 
@@ -20,7 +21,7 @@ interface QueueParts<T> extends WorkerParts<T> {
   ensureStream(wait: Wait): Promise<unknown>
 }
 
-export class QueueHandle<T> implements Queue<T> {
+export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly name: string
   readonly #parts: QueueParts<T>
   readonly #change: QueueChange
@@ -29,6 +30,7 @@ export class QueueHandle<T> implements Queue<T> {
   #receiver: Worker<T> | undefined
 
   constructor(parts: QueueParts<T>, options: QueueOptions) {
+    super(parts)
     this.name = `${parts.source.scope}/${parts.source.queue}`
     this.#parts = parts
     this.#change = { ...parts.source, ...settingsOf(options) }

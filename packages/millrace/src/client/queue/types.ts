@@ -1,4 +1,5 @@
 /** The public types of work queues. */
+import type { RedriveCounts } from '../../protocol/admin/queue-operations.ts'
 import type { Event } from '../read/events.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
@@ -80,6 +81,39 @@ export interface QueueInfo {
   readonly problems: readonly string[]
 }
 
+/** An unfinished or failed job, from `queue.jobs()`. `key`, `time` and `preview` need the right to read the stream. */
+export interface JobInfo {
+  /** As `Job.id`. */
+  readonly id: string
+  /** See {@link QueueInfo}. */
+  readonly status: 'waiting' | 'delayed' | 'active' | 'failed'
+  /** The deliveries so far. */
+  readonly attempt: number
+  /** The end of its delay or lease. */
+  readonly due: Date | undefined
+  /** The host of the last worker that received it. */
+  readonly host: string | undefined
+  /** Why its last attempt failed. */
+  readonly error: string | undefined
+  /** The first 200 bytes of its key, as text. */
+  readonly key: string | undefined
+  /** The time of its event. */
+  readonly time: Date | undefined
+  /** The first 200 bytes of its encoded value, as text. */
+  readonly preview: string | undefined
+}
+
+/** Options of `queue.redrive()`. */
+export interface RedriveOptions extends Wait {
+  /**
+   * What becomes of a dead letter whose event is no longer in the stream. `'rewrite'` appends it again, at least once, so all
+   * readers of the stream get it again. `'skip'` passes over it for good. By default the call stops with `conflict`.
+   */
+  readonly ifDeleted?: 'rewrite' | 'skip' | undefined
+}
+
+export type { RedriveCounts }
+
 /** A work queue on a stream. Each event is a job, which is delivered at least once. A Kafka share group of its name is the same queue. */
 export interface Queue<T> {
   /** As `scope/queue`. */
@@ -97,6 +131,31 @@ export interface Queue<T> {
   create(options?: Wait): Promise<boolean>
   /** Counts the jobs. Like `consume` and `receive`, it creates a missing queue. */
   info(options?: Wait): Promise<QueueInfo>
+  /**
+   * Lists the unfinished and failed jobs, by partition and offset.
+   *
+   * @throws `not-found` if there is no such queue. So do `skip`, `retry`, `redrive` and `reset`.
+   */
+  jobs(options?: Wait & { readonly status?: JobInfo['status'] | undefined }): AsyncIterable<JobInfo>
+  /** Finishes a job in any status, without a dead letter. Its worker loses the lease. Resolves with false if there is no such job. */
+  skip(id: string, options?: Wait): Promise<boolean>
+  /** Gives the failed job `id`, or all failed jobs, their attempts again. Resolves with their number. */
+  retry(options?: Wait & { readonly id?: string | undefined }): Promise<number>
+  /**
+   * Makes this queue's dead letters jobs again, with their old ids. Other readers of the stream do not get them again. Each dead
+   * letter goes back once, so it is safe to repeat the call. It deletes nothing from the dead-letter stream.
+   *
+   * @throws `conflict` without a dead-letter stream, or if the queue reaches its limit. See also {@link RedriveOptions.ifDeleted}.
+   */
+  redrive(options?: RedriveOptions): Promise<RedriveCounts>
+  /**
+   * Forgets all jobs, also running and failed ones, and continues at the position. `offsets` is by partition, and leaves the other
+   * partitions as they are. After a failure, some partitions may be reset, so repeat the call.
+   */
+  reset(
+    to: 'head' | 'tail' | Date | { readonly offsets: Readonly<Record<number, number>> },
+    options?: Wait,
+  ): Promise<void>
   /** Deletes the queue and its progress, but no events. Resolves with false if it did not exist. */
   delete(options?: Wait): Promise<boolean>
 }

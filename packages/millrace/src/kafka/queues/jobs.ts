@@ -56,6 +56,10 @@ export interface Cursor {
   next: number
   discarded: number
   lost: number
+  /** Offsets from `next` on that an operator has skipped. */
+  skipped?: readonly number[] | undefined
+  /** By the id and the partition of a dead-letter stream: the dead letters before this offset have been sent back. */
+  redriven?: Readonly<Record<string, Readonly<Record<number, number>>>>
 }
 
 export interface Delivery {

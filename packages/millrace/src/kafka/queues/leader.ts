@@ -18,7 +18,7 @@ import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
 import { View } from '../partition/view.ts'
 import { Jobs } from './jobs.ts'
-import { type Demand, type Offer, PartitionQueue } from './partition-queue.ts'
+import { type Demand, type Offer, PartitionQueue, type QueueParts } from './partition-queue.ts'
 import { RecordCache } from './records.ts'
 import { QueueTable } from './table.ts'
 
@@ -54,6 +54,8 @@ export interface QueueCalls {
   reportQueue(request: QueuePartition & { catchUp: boolean }, signal?: AbortSignal): Promise<PartitionReport>
 }
 
+type Broker = RecordsBroker & { readonly partitions: Partitions } & Pick<QueueParts, 'deadLetters'>
+
 interface Loaded {
   readonly table: QueueTable
   readonly queues: Map<string, PartitionQueue>
@@ -63,11 +65,11 @@ interface Loaded {
 }
 
 export class QueueLeader {
-  readonly #broker: RecordsBroker & { readonly partitions: Partitions }
+  readonly #broker: Broker
   readonly #loaded = new WeakMap<Partition, Loaded>()
   readonly #cache = new RecordCache()
 
-  constructor(broker: RecordsBroker & { readonly partitions: Partitions }) {
+  constructor(broker: Broker) {
     this.#broker = broker
   }
 
@@ -205,7 +207,7 @@ export class QueueLeader {
           if (find()?.id === id) table.write(id, [], { next, discarded: 0, lost: 0 })
           continue
         }
-        const parts = { partition, table, cache: this.#cache }
+        const parts = { partition, table, cache: this.#cache, deadLetters: this.#broker.deadLetters }
         queues.set(
           name,
           new PartitionQueue(parts, subscription, new Jobs(policy, stored.cursor, stored.pages)),

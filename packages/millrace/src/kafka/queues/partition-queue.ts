@@ -64,6 +64,10 @@ export interface QueueParts {
   readonly partition: Partition
   readonly table: QueueTable
   readonly cache: RecordCache
+  readonly deadLetters: {
+    moveFailed(queue: PartitionQueue): void
+    problemOf(queue: PartitionQueue): string | undefined
+  }
 }
 
 export class PartitionQueue {
@@ -97,6 +101,10 @@ export class PartitionQueue {
     this.#storedCursor = JSON.stringify(jobs.cursor)
     this.#watchLog()
     this.changed()
+  }
+
+  get partition(): Partition {
+    return this.#parts.partition
   }
 
   /** Aborts with the error that requests then get. */
@@ -201,6 +209,7 @@ export class PartitionQueue {
       this.#requireOpen()
       for (const job of this.jobs.all.from(0)) this.jobs.remove(job)
       this.jobs.cursor.next = offset
+      this.jobs.cursor.skipped = undefined
       this.changed()
     })
   }
@@ -222,7 +231,7 @@ export class PartitionQueue {
       end,
       oldest: oldest && this.reportOf(oldest),
       workers: this.#workerReports(),
-      problem: this.problem,
+      problem: this.#parts.deadLetters.problemOf(this) ?? this.problem,
     }
   }
 
@@ -242,6 +251,7 @@ export class PartitionQueue {
       this.#store()
       this.#wake()
       this.#setTimer()
+      this.#parts.deadLetters.moveFailed(this)
     })
   }
 
@@ -309,7 +319,8 @@ export class PartitionQueue {
       const { records, end } = await readCommitted(this.#parts.partition, jobs.cursor.next, READ_BYTES)
       this.#requireOpen()
       this.#dropDeleted()
-      const fresh = records.filter(({ offset }) => offset >= jobs.cursor.next)
+      const { skipped } = jobs.cursor
+      const fresh = records.filter(({ offset }) => offset >= jobs.cursor.next && !skipped?.includes(offset))
       const [nowMs, aheadMs] = [this.#now, this.#aheadMs]
       const added = fresh.slice(0, Math.max(0, QUEUE_LIMITS.jobs - jobs.all.size)).map((record) => {
         const dueMs = Math.ceil(notBeforeOf(record) + aheadMs)
@@ -320,6 +331,7 @@ export class PartitionQueue {
         )
       })
       if (added.length === fresh.length) jobs.cursor.next = Math.max(jobs.cursor.next, end)
+      jobs.cursor.skipped = skipped?.filter((offset) => offset >= jobs.cursor.next)
       this.#parts.cache.add(
         records,
         added.filter(({ state }) => state.status === 'waiting'),
@@ -434,7 +446,7 @@ function notBeforeOf({ headers }: KafkaRecord): number {
 }
 
 /** 52 bits, and never 0 for a key. A collision only makes two keys take turns. */
-function digestOf(key: Buffer | null): number {
+export function digestOf(key: Buffer | null): number {
   if (key === null) return 0
   const { firstHigh, firstLow } = murmur3OfText(key.toString('latin1'), 0)
   return 1 + (firstHigh >>> 12) * 2 ** 32 + (firstLow >>> 0)

@@ -21,13 +21,15 @@ import type { Topic } from '../../protocol/kafka/topics.ts'
 import type { Partitions } from '../partition/partitions.ts'
 import type { Topics } from '../topics.ts'
 import { type BrokerEnv, isMoving, unknownTopic, unlessMoving } from '../env.ts'
-import { hasJobs, type PartitionOffer, type QueueCalls } from './leader.ts'
+import { hasJobs, type PartitionOffer, type QueueCalls as WorkerCalls } from './leader.ts'
+import type { OperationCalls } from './operations/leader-calls.ts'
 
 const CALLS_AT_ONCE = 64
 /** How long jobs of one leader wait for the offers of the others. */
 const LINGER_MS = 5
 const LEASE_BYTES = 9
 
+type QueueCalls = WorkerCalls & OperationCalls
 type PartitionCall = Exclude<keyof QueueCalls, 'offerJobs'>
 
 interface Broker {

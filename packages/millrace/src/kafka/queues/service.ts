@@ -7,13 +7,12 @@ import {
   queuePolicyProblem,
 } from '../../protocol/admin/queues.ts'
 import type { QueueService } from '../../protocol/controller/queues.ts'
-import { rejection } from '../../protocol/controller/rejection.ts'
-import { ControllerError } from '../../protocol/controller/service.ts'
-import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Broker } from '../broker.ts'
 import { checkGroupId } from '../groups/names.ts'
-import { DeniedError, Rights } from '../rights.ts'
+import { Rights } from '../rights.ts'
 import type { Client } from '../service.ts'
+import { prepareDeadLetters, queueOperations } from './operations/service.ts'
+import { check, isInteger, translating } from './requests.ts'
 
 const WORKER_LENGTH_MAX = 255
 
@@ -33,6 +32,8 @@ export function queueService(broker: Broker, client: Client): QueueService {
   }
 
   return {
+    ...queueOperations(broker, client, authorized),
+
     putQueue: ({ scope, queue, stream, policy, from }) =>
       translating(async () => {
         const rights = authorized('putQueue', { scope, queue, stream })
@@ -42,6 +43,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
           from === undefined || from === 'head' || from === 'tail' || isInteger(from?.ms, 0),
           "from must be 'head', 'tail' or a time",
         )
+        await prepareDeadLetters(broker, client, { scope, queue, stream, policy })
         const result = await queues.put({ scope, queue, stream, policy, from })
         if (result.created) rights.audit('group', queue, 'done')
         return result
@@ -125,28 +127,5 @@ export function queueService(broker: Broker, client: Client): QueueService {
         }
         return { results: await queues.settle(source, jobs) }
       }),
-  }
-}
-
-function isInteger(value: unknown, min: number, max = Infinity): boolean {
-  return Number.isSafeInteger(value) && (value as number) >= min && (value as number) <= max
-}
-
-function check(isValid: boolean, rule: string): void {
-  if (!isValid) throw new ControllerError('invalid-argument', rule)
-}
-
-async function translating<T>(work: () => Promise<T>): Promise<T> {
-  try {
-    return await work()
-  } catch (error) {
-    if (error instanceof DeniedError) throw error.cause
-    if (!(error instanceof KafkaError)) throw error
-    const { code, message } = error
-    if (code === Code.GROUP_ID_NOT_FOUND || code === Code.UNKNOWN_TOPIC_OR_PARTITION)
-      throw rejection('not-found', message)
-    if (code === Code.POLICY_VIOLATION) throw rejection('read-only', message)
-    if (code === Code.CORRUPT_MESSAGE) throw rejection('conflict', message)
-    throw new ControllerError(code === Code.INVALID_GROUP_ID ? 'invalid-argument' : 'unavailable', message)
   }
 }

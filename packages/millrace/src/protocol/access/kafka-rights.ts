@@ -110,4 +110,15 @@ export const QUEUE_SERVICE_RIGHTS: Readonly<Record<keyof QueueService, KafkaRigh
   deleteQueue: { group: 'update' },
   receiveJobs: API_RIGHTS.OffsetCommit,
   settleJobs: API_RIGHTS.OffsetCommit,
+  listJobs: { group: 'describe', topic: 'describe' },
+  skipJob: API_RIGHTS.OffsetCommit,
+  retryJobs: API_RIGHTS.OffsetCommit,
+  redriveJobs: API_RIGHTS.OffsetCommit,
+  resetQueue: API_RIGHTS.OffsetCommit,
+}
+
+/** On the two streams between which a queue copies events: for setting `deadLetter`, and for a redrive. */
+export const DEAD_LETTER_RIGHTS: Readonly<Record<'read' | 'write', KafkaRights>> = {
+  read: { topic: 'read', fixesPartitions: true },
+  write: { topic: 'write', newTopic: 'update' },
 }

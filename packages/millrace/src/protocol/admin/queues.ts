@@ -219,7 +219,7 @@ export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
   readonly lost: number
   readonly oldest?: JobReport | undefined
   readonly workers: readonly WorkerReport[]
-  /** Why the queue reads no further events. */
+  /** Why the queue reads no further events, or writes no dead letters. */
   readonly problem?: string | undefined
 }
 

@@ -1,5 +1,13 @@
 /** The calls by which our clients use work queues. */
 import type {
+  JobsPage,
+  JobsQuery,
+  QueuePosition,
+  QueueReset,
+  Redriven,
+  RedriveRequest,
+} from '../admin/queue-operations.ts'
+import type {
   QueueChange,
   QueueDefinition,
   QueueName,
@@ -12,9 +20,24 @@ import type {
 } from '../admin/queues.ts'
 import type { CallContext } from './call-context.ts'
 
+/** For operators. `job` is `partition:offset`. */
+/* biome-ignore format: one line an RPC */
+export interface QueueOperations {
+  /** Events that the queue has not read yet are `waiting`. */
+  listJobs(request: JobsQuery, call?: CallContext): Promise<JobsPage>
+  /** Finishes a job in any status, without a dead letter. False if it is finished, or there is no such event. */
+  skipJob(request: QueueSource & { readonly job: string }, call?: CallContext): Promise<{ readonly wasSkipped: boolean }>
+  /** Gives one failed job, or all of them, their attempts again. */
+  retryJobs(request: QueueSource & { readonly job?: string | undefined }, call?: CallContext): Promise<{ readonly retried: number }>
+  /** Sends dead letters back for a few seconds. See `redriveAll`. */
+  redriveJobs(request: RedriveRequest, call?: CallContext): Promise<Redriven>
+  /** Forgets all jobs, also running and failed ones. Partitions change one by one, so repeat it after a failure. */
+  resetQueue(request: QueueSource & { readonly to: QueuePosition }, call?: CallContext): Promise<QueueReset>
+}
+
 /** Part of `NodeService`. A missing queue or stream is the rejection `not-found`. */
 /* biome-ignore format: one line an RPC */
-export interface QueueService {
+export interface QueueService extends QueueOperations {
   /** Resolves when every partition has its starting offset and the new policy. */
   putQueue(request: QueueChange, call?: CallContext): Promise<{ readonly definition: QueueDefinition; readonly created: boolean }>
   listQueues(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly definitions: readonly QueueDefinition[] }>

@@ -1,0 +1,84 @@
+/** The methods of a queue that operators use. None of them creates the queue. */
+import { redriveAll } from '../../protocol/admin/queue-operations.ts'
+import type { QueueSource } from '../../protocol/admin/queues.ts'
+import { called } from '../errors.ts'
+import { checkOptions } from '../options.ts'
+import type { StoreContext } from '../store-context.ts'
+import { checkedTime } from '../time/writer-time.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import type { JobInfo, Queue, RedriveCounts, RedriveOptions } from './types.ts'
+
+export class QueueAdmin {
+  readonly #controller: StoreContext['controller']
+  readonly #source: QueueSource
+
+  constructor({ context, source }: { readonly context: StoreContext; readonly source: QueueSource }) {
+    this.#controller = context.controller
+    this.#source = source
+  }
+
+  async *jobs(options: Parameters<Queue<unknown>['jobs']>[0] = {}): AsyncIterable<JobInfo> {
+    checkOptions('jobs()', options, { status: true, signal: true })
+    const { signal } = options
+    let from: string | undefined
+    do {
+      const query = { ...this.#source, status: options.status, from }
+      const page = await this.#call(() => this.#controller.listJobs(query, { signal }))
+      for (const { id, status, attempt, dueMs, worker, error, key, timeMs, preview } of page.jobs)
+        yield {
+          id,
+          status,
+          attempt,
+          due: dateOf(dueMs),
+          host: worker?.host,
+          error,
+          key,
+          time: dateOf(timeMs),
+          preview,
+        }
+      from = page.next
+    } while (from !== undefined)
+  }
+
+  skip(id: string, options: Wait = {}): Promise<boolean> {
+    return this.#call(async () => {
+      checkOptions('skip()', options, { signal: true })
+      return (await this.#controller.skipJob({ ...this.#source, job: id }, options)).wasSkipped
+    })
+  }
+
+  retry(options: Parameters<Queue<unknown>['retry']>[0] = {}): Promise<number> {
+    return this.#call(async () => {
+      checkOptions('retry()', options, { id: true, signal: true })
+      const { id, signal } = options
+      return (await this.#controller.retryJobs({ ...this.#source, job: id }, { signal })).retried
+    })
+  }
+
+  redrive(options: RedriveOptions = {}): Promise<RedriveCounts> {
+    return this.#call(async () => {
+      checkOptions('redrive()', options, { ifDeleted: true, signal: true })
+      const { ifDeleted, signal } = options
+      return redriveAll((until) =>
+        this.#controller.redriveJobs({ ...this.#source, ifDeleted, until }, { signal }),
+      )
+    })
+  }
+
+  reset(position: Parameters<Queue<unknown>['reset']>[0], options: Wait = {}): Promise<void> {
+    return this.#call(async () => {
+      checkOptions('reset()', options, { signal: true })
+      const isTime = typeof position === 'object' && position !== null && !('offsets' in position)
+      const to = isTime ? { ms: checkedTime(position, 'The time of a reset') } : position
+      await this.#controller.resetQueue({ ...this.#source, to }, options)
+    })
+  }
+
+  #call<T>(work: () => Promise<T>): Promise<T> {
+    return called(`${this.#source.scope}/${this.#source.stream}`, work)
+  }
+}
+
+function dateOf(ms: number | undefined): Date | undefined {
+  return ms === undefined ? undefined : new Date(ms)
+}

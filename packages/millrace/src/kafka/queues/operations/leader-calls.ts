@@ -1,0 +1,227 @@
+/** An operator's changes to a queue, at the leader of one partition. */
+import type { ListedJob, QueueReset } from '../../../protocol/admin/queue-operations.ts'
+import {
+  type JobReport,
+  type JobStatus,
+  QUEUE_LIMITS,
+  type QueueStart,
+} from '../../../protocol/admin/queues.ts'
+import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
+import type { Partition } from '../../partition/partition.ts'
+import type { Partitions } from '../../partition/partitions.ts'
+import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
+import { View } from '../../partition/view.ts'
+import type { Jobs } from '../jobs.ts'
+import type { QueueLeader, QueuePartition } from '../leader.ts'
+import type { PartitionQueue } from '../partition-queue.ts'
+import { findRecord, readCommitted } from '../records.ts'
+
+const PREVIEW_BYTES = 200
+/** A page ends early once its previews have needed this many bytes of the stream. */
+const LIST_BYTES = 16 * 1024 * 1024
+/** These two bound the cursor, which is stored with each delivery. */
+const SKIPPED_MAX = 1000
+const TARGETS_MAX = 8
+
+/** The dead letters of one partition of a queue, from a range of one partition of the dead-letter stream. */
+export interface Requeue {
+  readonly queueId: number
+  readonly target: { readonly id: string; readonly partition: number }
+  /** `at` is the dead letter's own offset. */
+  readonly letters: readonly { readonly at: number; readonly offset: number; readonly key: number }[]
+  /** The end of the range. */
+  readonly next: number
+}
+
+export interface Requeued {
+  readonly requeued: number
+  readonly skipped: number
+  /** The dead letters before this offset have been sent back. */
+  readonly next: number
+  /** The log start, if it has passed one of the jobs. Nothing was changed then. */
+  readonly deletedBefore?: number
+}
+
+export interface OperationCalls {
+  listJobs(
+    request: QueuePartition & {
+      status: JobStatus | undefined
+      from: number
+      limit: number
+      mayRead: boolean
+    },
+    signal?: AbortSignal,
+  ): Promise<{ jobs: ListedJob[]; next?: number }>
+  skipJob(request: QueuePartition & { offset: number }): Promise<{ wasSkipped: boolean }>
+  /** Without `offset`, all failed jobs. */
+  retryJobs(request: QueuePartition & { offset: number | undefined }): Promise<{ retried: number }>
+  /** An offset outside the partition means its head or its tail. */
+  resetQueue(request: QueuePartition & { to: QueueStart | number }): Promise<QueueReset['offsets'][number]>
+  /** It stops early if the queue is at its limit. */
+  requeueJobs(request: QueuePartition & Requeue): Promise<Requeued>
+}
+
+type Broker = RecordsBroker & { readonly partitions: Partitions; readonly queueLeader: QueueLeader }
+
+export function operationCalls(broker: Broker): OperationCalls {
+  async function changing<T>(
+    name: QueuePartition,
+    change: (queue: PartitionQueue) => T | Promise<T>,
+  ): Promise<T> {
+    const queue = await broker.queueLeader.open(name)
+    const result = await change(queue)
+    queue.changed()
+    // A replaced leader must not report that there was nothing to change.
+    await Promise.all([queue.durable(), queue.log.confirm()])
+    return result
+  }
+  const offsetIn = ({ partition, signal }: PartitionQueue, place: QueueStart | number): Promise<number> =>
+    offsetOf(broker, new View(partition), place, signal)
+
+  return {
+    async listJobs({ status, from, limit, mayRead, ...name }, signal) {
+      const queue = await broker.queueLeader.open(name, signal)
+      const { all, failed, cursor } = queue.jobs
+      const end = (status ?? 'waiting') === 'waiting' ? await offsetIn(queue, 'tail') : 0
+      const unread = queue.report().next
+      const tracked: JobReport[] = []
+      for (const job of (status === 'failed' ? failed : all).from(from))
+        if (job.state.status === (status ?? job.state.status) && tracked.push(queue.reportOf(job)) > limit)
+          break
+      const reader = new Reader(queue.partition)
+      const jobs: ListedJob[] = []
+      const isFull = (): boolean => jobs.length === limit || reader.bytes >= LIST_BYTES
+      for (const report of tracked) {
+        if (isFull()) return { jobs, next: report.offset }
+        jobs.push(listed(report, mayRead ? await reader.find(report.offset) : undefined))
+      }
+      for (
+        let offset = Math.max(from, unread);
+        offset < end;
+        offset = Math.max(offset + 1, queue.log.state.start)
+      ) {
+        if (isFull()) return { jobs, next: offset }
+        const record = await reader.find(offset)
+        const report = { partition: name.partition, offset, status: 'waiting', attempt: 0 } as const
+        if (record !== undefined && cursor.skipped?.includes(offset) !== true)
+          jobs.push(listed(report, mayRead ? record : undefined))
+      }
+      return { jobs }
+    },
+
+    skipJob: ({ offset, ...name }) =>
+      changing(name, async (queue) => {
+        const exists =
+          queue.jobs.all.get(offset) !== undefined ||
+          (offset < (await offsetIn(queue, 'tail')) &&
+            (await new Reader(queue.partition).find(offset)) !== undefined)
+        return { wasSkipped: exists && skip(queue.jobs, offset) }
+      }),
+
+    retryJobs: ({ offset, ...name }) =>
+      changing(name, ({ jobs }) => {
+        const failed = [...jobs.failed.from(offset ?? 0)].filter(
+          (job) => job.offset === (offset ?? job.offset),
+        )
+        for (const job of failed) jobs.revive(job)
+        return { retried: failed.length }
+      }),
+
+    resetQueue: (request) =>
+      changing(request, async (queue) => {
+        const wanted = await offsetIn(queue, request.to)
+        const to = Math.max(await offsetIn(queue, 'head'), Math.min(wanted, queue.log.visible.stable))
+        const from = queue.jobs.start
+        await queue.reset(to)
+        return { partition: request.partition, from, to }
+      }),
+
+    requeueJobs: (request) =>
+      changing(request, async (queue) => {
+        if (queue.id !== request.queueId)
+          throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `The queue ${queue.name} was deleted meanwhile`)
+        if (request.letters.length > 0) await queue.partition.cleaner.trim()
+        return requeue(queue, request)
+      }),
+  }
+}
+
+function skip(jobs: Jobs, offset: number): boolean {
+  const { cursor } = jobs
+  const job = jobs.all.get(offset)
+  if (job !== undefined) jobs.remove(job)
+  if (offset < cursor.next) return job !== undefined
+  const skipped = cursor.skipped ?? []
+  if (skipped.includes(offset)) return false
+  if (skipped.length >= SKIPPED_MAX)
+    throw new KafkaError(
+      Code.INVALID_REQUEST,
+      `A partition can have ${SKIPPED_MAX} skipped jobs that no worker has reached. Start a worker, or reset the queue`,
+    )
+  cursor.skipped = [...skipped, offset]
+  return true
+}
+
+/** The jobs and the position in the dead-letter stream are stored together, so a repeated call sends nothing back twice. */
+function requeue(queue: PartitionQueue, { target, ...range }: Requeue): Requeued {
+  const { jobs, log } = queue
+  const { cursor } = jobs
+  const { [target.id]: positions = {}, ...others } = cursor.redriven ?? {}
+  const before = positions[target.partition] ?? 0
+  const result = { requeued: 0, skipped: 0, next: before }
+  if (range.next <= before) return result
+  const letters = range.letters.filter(({ at }) => at >= before)
+  if (letters.some(({ offset }) => offset < log.state.start))
+    return { ...result, deletedBefore: log.state.start }
+  result.next = range.next
+  for (const { at, offset, key } of letters) {
+    const job = jobs.all.get(offset)
+    // The leader may not have removed the job yet, although its dead letter is written.
+    if (job?.state.status === 'failed') jobs.revive(job)
+    else if (job !== undefined || offset >= cursor.next) {
+      result.skipped++
+      continue
+    } else if (jobs.all.size < QUEUE_LIMITS.jobs) jobs.add(offset, jobs.policy.ordered ? key : 0)
+    else {
+      result.next = at
+      break
+    }
+    result.requeued++
+  }
+  cursor.redriven = {
+    ...Object.fromEntries(Object.entries(others).slice(1 - TARGETS_MAX)),
+    [target.id]: { ...positions, [target.partition]: result.next },
+  }
+  return result
+}
+
+/** Finds records by ascending offset, and keeps only one batch. */
+class Reader {
+  bytes = 0
+  readonly #partition: Partition
+  #read: Awaited<ReturnType<typeof readCommitted>> = { records: [], end: 0 }
+
+  constructor(partition: Partition) {
+    this.#partition = partition
+  }
+
+  async find(offset: number): Promise<KafkaRecord | undefined> {
+    if (offset >= this.#read.end) {
+      this.#read = await readCommitted(this.#partition, offset, 0)
+      for (const record of this.#read.records) this.bytes += packedBytesOf(record)
+    }
+    return findRecord(this.#read.records, offset)
+  }
+}
+
+function listed(report: JobReport, record: KafkaRecord | undefined): ListedJob {
+  return {
+    id: `${report.partition}:${report.offset}`,
+    ...report,
+    key: record?.key?.toString('utf8', 0, PREVIEW_BYTES),
+    preview: record?.value?.toString('utf8', 0, PREVIEW_BYTES),
+    timeMs: record === undefined || record.timestamp < 0 ? undefined : record.timestamp,
+  }
+}

@@ -1,0 +1,185 @@
+/**
+ * Sends dead letters back by making their original offsets jobs again. Nothing is appended, so other readers of the stream notice
+ * nothing. Each partition of the queue stores how far it has taken dead letters back, so this keeps no state, and runs on any node.
+ */
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
+import {
+  DEAD_LETTER_HEADERS,
+  parseJobId,
+  type Redriven,
+  type RedriveRequest,
+} from '../../../protocol/admin/queue-operations.ts'
+import { QUEUE_LIMITS, type Subscription } from '../../../protocol/admin/queues.ts'
+import { rejection } from '../../../protocol/controller/rejection.ts'
+import { decodeRecords, type KafkaRecord } from '../../../protocol/kafka/batch.ts'
+import type { Topic } from '../../../protocol/kafka/topics.ts'
+import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
+import type { Broker } from '../../broker.ts'
+import { digestOf } from '../partition-queue.ts'
+import { incarnationOf } from './dead-letters.ts'
+import type { Requeue, Requeued } from './leader-calls.ts'
+
+const CALLS_AT_ONCE = 32
+/** Well below the deadline of a call. */
+const CALL_MS = 5000
+
+interface Letter {
+  readonly record: KafkaRecord
+  /** Of its job. */
+  readonly partition: number
+  readonly offset: number
+}
+
+interface Parts {
+  readonly broker: Broker
+  readonly topic: Topic
+  readonly subscription: Subscription
+  readonly target: Topic
+}
+
+export async function redrive(
+  parts: Parts,
+  request: RedriveRequest,
+  signal: AbortSignal | undefined,
+): Promise<Redriven> {
+  const { broker, topic, subscription, target } = parts
+  const { clock } = broker.env.host
+  const endMs = clock.monotonicMs() + CALL_MS
+  const counts = { requeued: 0, rewritten: 0, skipped: 0, foreign: 0 }
+
+  function requeue(
+    partition: number,
+    range: Pick<Requeue, 'target' | 'next'>,
+    own: readonly Letter[] = [],
+  ): Promise<Requeued> {
+    const letters = own.map(({ record, offset }) => ({
+      at: record.offset,
+      offset,
+      key: digestOf(record.key),
+    }))
+    const { queue, id: queueId } = subscription
+    return broker.queues.call('requeueJobs', topic, { queue, queueId, partition, ...range, letters })
+  }
+
+  async function onDeleted(letters: readonly Letter[]): Promise<void> {
+    const name = `${topic.scope}/${topic.name}`
+    if (request.ifDeleted === undefined)
+      throw rejection(
+        'conflict',
+        `The redrive has stopped, because the event of job ${letters[0]!.partition}:${letters[0]!.offset} is no longer in ${name}. Repeat it with ifDeleted: 'rewrite' to append such events again for all readers, or with 'skip' to leave them in the dead-letter stream`,
+      )
+    counts[request.ifDeleted === 'skip' ? 'skipped' : 'rewritten'] += letters.length
+    if (request.ifDeleted === 'skip') return
+    const events = letters.map(({ record }) => ({ record, facts: {} }))
+    await Promise.all(broker.deadLetters.write(topic, events)).catch((error: unknown) => {
+      throw rejection(
+        'conflict',
+        `The redrive has stopped, because it cannot write to ${name}. ${(error as Error).message}`,
+      )
+    })
+  }
+
+  async function sendBack(
+    partition: number,
+    range: Pick<Requeue, 'target' | 'next'>,
+    letters: readonly Letter[] = [],
+  ): Promise<void> {
+    let answer = await requeue(partition, range, letters)
+    for (let left = letters; answer.deletedBefore !== undefined; ) {
+      const { deletedBefore, next } = answer
+      await onDeleted(left.filter(({ record, offset }) => record.offset >= next && offset < deletedBefore))
+      left = left.filter(({ offset }) => offset >= deletedBefore)
+      answer = await requeue(partition, range, left)
+    }
+    counts.requeued += answer.requeued
+    counts.skipped += answer.skipped
+    if (answer.next < range.next)
+      throw rejection(
+        'conflict',
+        `The redrive has stopped, because the queue has ${QUEUE_LIMITS.jobs} jobs in partition ${partition}. Repeat it when workers have finished some`,
+      )
+  }
+
+  const ranges = await eachPartition(target, (partition) =>
+    broker.call(broker.partitions.containerOf(target, partition).id, 'offsetsOf', {
+      scope: target.scope,
+      topic: target.name,
+      partition,
+    }),
+  )
+  // A partition that is done gets 0, so the next call passes over it.
+  const until = ranges.map(({ partition, stable }) =>
+    Math.min(stable, request.until ? (request.until[partition] ?? 0) : stable),
+  )
+  for (const { partition, start } of ranges) {
+    const end = until[partition]!
+    if (start >= end) continue
+    const place = { id: target.id, partition }
+    const positions = await eachPartition(topic, (one) => requeue(one, { target: place, next: 0 }))
+    for (let from = Math.max(start, Math.min(...positions.map(({ next }) => next))); from < end; ) {
+      signal?.throwIfAborted()
+      const { records, next } = await read(parts, partition, from, end)
+      const letters = records.flatMap((record) => letterOf(parts, record) ?? [])
+      const groups = Map.groupBy(letters, (letter) => letter.partition)
+      await eachPartition(topic, (one) => sendBack(one, { target: place, next }, groups.get(one)))
+      counts.foreign += records.length - letters.length
+      from = next
+      if (clock.monotonicMs() >= endMs) return { ...counts, until }
+    }
+    until[partition] = 0
+  }
+  return counts
+}
+
+export function eachPartition<T>(
+  { partitions }: Topic,
+  work: (partition: number) => Promise<T>,
+): Promise<T[]> {
+  return mapInParallel([...partitions.keys()], CALLS_AT_ONCE, work)
+}
+
+async function read(
+  { broker, target }: Parts,
+  partition: number,
+  from: number,
+  end: number,
+): Promise<{ records: KafkaRecord[]; next: number }> {
+  const request = {
+    scope: target.scope,
+    topic: target.name,
+    partition,
+    from,
+    bytesMax: QUEUE_LIMITS.batchBytes,
+    waitMs: 0,
+  }
+  const { batches, next } = await broker.call(
+    broker.partitions.containerOf(target, partition).id,
+    'readCommitted',
+    request,
+  )
+  const records: KafkaRecord[] = []
+  let bytes = 0
+  for (const batch of batches) {
+    for (const record of decodeRecords(Buffer.from(batch, 'base64'))) {
+      bytes += packedBytesOf(record)
+      if (record.offset >= from && record.offset < end) records.push(record)
+    }
+    // Compressed batches can be much larger than the read.
+    if (bytes >= QUEUE_LIMITS.batchBytes && records.length > 0)
+      return { records, next: records.at(-1)!.offset + 1 }
+  }
+  return { records, next: Math.min(next, end) }
+}
+
+/** Undefined unless this queue has written it. */
+function letterOf({ topic, subscription }: Parts, record: KafkaRecord): Letter | undefined {
+  const header = (name: string): string | undefined =>
+    record.headers.findLast(({ key }) => key.toString() === name)?.value?.toString()
+  const job = parseJobId(header(DEAD_LETTER_HEADERS.id))
+  const isOwn =
+    header(DEAD_LETTER_HEADERS.queue) === `${topic.scope}/${subscription.queue}` &&
+    header(DEAD_LETTER_HEADERS.incarnation) === incarnationOf(topic, subscription.id)
+  return isOwn && job !== undefined && job.partition < topic.partitions.length
+    ? { ...job, record }
+    : undefined
+}

@@ -1,0 +1,259 @@
+/** Implements `QueueOperations` for one caller, and checks the dead-letter stream of a policy. */
+import { isMillraceError } from '../../../client/errors.ts'
+import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
+import { contextOf } from '../../../client/store.ts'
+import { DEAD_LETTER_RIGHTS, QUEUE_SERVICE_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import {
+  JOB_STATUSES,
+  type ListedJob,
+  parseJobId,
+  type QueuePosition,
+} from '../../../protocol/admin/queue-operations.ts'
+import {
+  QUEUE_LIMITS,
+  type QueueChange,
+  type QueueSource,
+  type QueueStart,
+} from '../../../protocol/admin/queues.ts'
+import type { QueueOperations } from '../../../protocol/controller/queues.ts'
+import { rejection } from '../../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../../protocol/controller/service.ts'
+import { streamOfTopic, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import type { Broker } from '../../broker.ts'
+import { Rights } from '../../rights.ts'
+import type { Client } from '../../service.ts'
+import { check, isInteger, translating } from '../requests.ts'
+import { eachPartition, redrive } from './redrive.ts'
+
+const PAGE_JOBS = 100
+
+export function queueOperations(
+  broker: Broker,
+  client: Client,
+  authorized: (call: keyof QueueOperations, source: QueueSource) => Rights,
+): QueueOperations {
+  const { queues, topics, deadLetters } = broker
+
+  /** The cached topic may lack new partitions, or have an old policy. */
+  const topicOf = (source: QueueSource): Promise<Topic> => queues.topicOf(source, Infinity)
+
+  function changing<T>(
+    call: keyof QueueOperations,
+    source: QueueSource,
+    change: (topic: Topic) => Promise<T>,
+  ): Promise<T> {
+    return translating(async () => {
+      const rights = authorized(call, source)
+      const result = await change(await topicOf(source)).catch((error: unknown) => {
+        const isRefused = error instanceof ControllerError && error.code === 'invalid-argument'
+        // Some partitions may have changed.
+        rights.audit('group', source.queue, isRefused ? 'failed' : 'unknown')
+        throw error
+      })
+      rights.audit('group', source.queue, 'done')
+      return result
+    })
+  }
+
+  /** By partition. It checks all offsets before any partition changes. */
+  async function placesOf(topic: Topic, to: QueuePosition): Promise<(QueueStart | number | undefined)[]> {
+    const { ms, offsets } = { ...(to as object) } as { ms?: number; offsets?: Record<number, number> }
+    if (to === 'head' || to === 'tail' || isInteger(ms, 0))
+      return topic.partitions.map(() => to as QueueStart)
+    check(
+      typeof offsets === 'object' && offsets !== null,
+      "A queue can be reset to 'head', 'tail', a time or offsets",
+    )
+    for (const partition of Object.keys(offsets!))
+      check(
+        /^\d+$/.test(partition) && partition in topic.partitions,
+        `The partitions of ${topic.scope}/${topic.name} are 0 to ${topic.partitions.length - 1}`,
+      )
+    return eachPartition(topic, async (partition) => {
+      const offset = offsets![partition]
+      if (offset === undefined) return undefined
+      const name = { scope: topic.scope, topic: topic.name, partition }
+      const { start, stable } = await broker.call(
+        broker.partitions.containerOf(topic, partition).id,
+        'offsetsOf',
+        name,
+      )
+      check(
+        isInteger(offset, start, stable),
+        `The offset of partition ${partition} must be from ${start} to ${stable}`,
+      )
+      return offset
+    })
+  }
+
+  return {
+    listJobs: ({ status, from = '0:0', limit = PAGE_JOBS, ...source }, call) =>
+      translating(async () => {
+        const rights = authorized('listJobs', source)
+        check(
+          status === undefined || JOB_STATUSES.includes(status),
+          'status must be waiting, delayed, active or failed',
+        )
+        check(
+          isInteger(limit, 1, QUEUE_LIMITS.batch),
+          `limit must be an integer from 1 to ${QUEUE_LIMITS.batch}`,
+        )
+        const first = checkedJobId(from)
+        const topic = await topicOf(source)
+        const query = {
+          queue: source.queue,
+          status,
+          mayRead: rights.may('topic', topic.name, QUEUE_SERVICE_RIGHTS.receiveJobs),
+        }
+        const jobs: ListedJob[] = []
+        for (
+          let { partition, offset } = first;
+          partition < topic.partitions.length;
+          partition++, offset = 0
+        ) {
+          const page = await queues.call(
+            'listJobs',
+            topic,
+            { ...query, partition, from: offset, limit: limit - jobs.length },
+            call?.signal,
+          )
+          jobs.push(...page.jobs)
+          if (page.next !== undefined) return { jobs, next: `${partition}:${page.next}` }
+        }
+        return { jobs }
+      }),
+
+    skipJob: ({ job, ...source }) =>
+      changing('skipJob', source, async (topic) => {
+        const place = checkedJobId(job)
+        if (place.partition >= topic.partitions.length) return { wasSkipped: false }
+        return queues.call('skipJob', topic, { queue: source.queue, ...place })
+      }),
+
+    retryJobs: ({ job, ...source }) =>
+      changing('retryJobs', source, async (topic) => {
+        const only = job === undefined ? undefined : checkedJobId(job)
+        const answers = await eachPartition(topic, async (partition) =>
+          partition === (only?.partition ?? partition)
+            ? queues.call('retryJobs', topic, { queue: source.queue, partition, offset: only?.offset })
+            : { retried: 0 },
+        )
+        return { retried: answers.reduce((sum, { retried }) => sum + retried, 0) }
+      }),
+
+    resetQueue: (request) =>
+      changing('resetQueue', request, async (topic) => {
+        const places = await placesOf(topic, request.to)
+        const moves = await eachPartition(topic, async (partition) => {
+          const to = places[partition]
+          return to === undefined
+            ? []
+            : [await queues.call('resetQueue', topic, { queue: request.queue, partition, to })]
+        })
+        return { offsets: moves.flat() }
+      }),
+
+    redriveJobs: (request, call) =>
+      changing('redriveJobs', request, async (topic) => {
+        const { ifDeleted, until = [] } = request
+        check([undefined, 'rewrite', 'skip'].includes(ifDeleted), "ifDeleted must be 'rewrite' or 'skip'")
+        check(
+          Array.isArray(until) && until.every((one) => isInteger(one, 0)),
+          'until must be that of the previous answer',
+        )
+        const subscription = topic.queues!.all.find(({ queue }) => queue === request.queue)!
+        const { deadLetter } = subscription.policy
+        if (deadLetter === null)
+          throw rejection(
+            'conflict',
+            `The queue ${topic.scope}/${request.queue} has no dead-letter stream. Retry its failed jobs instead`,
+          )
+        const { scope, stream, spelling = stream } = parseSpelledName(deadLetter)
+        new Rights(topics, { ...client, scope }, 'redriveJobs', DEAD_LETTER_RIGHTS.read).requireOnStream(
+          spelling,
+        )
+        if (ifDeleted === 'rewrite')
+          new Rights(
+            topics,
+            { ...client, scope: topic.scope },
+            'redriveJobs',
+            DEAD_LETTER_RIGHTS.write,
+          ).requireOnStream(topic.name)
+        const target = await deadLetters.find(deadLetter)
+        if (target === undefined || target.alias !== undefined)
+          throw rejection('not-found', `There is no dead-letter stream ${deadLetter}`)
+        return redrive({ broker, topic, subscription, target }, request, call?.signal)
+      }),
+  }
+}
+
+/**
+ * Call before a policy is stored. It creates a missing dead-letter stream. Leaders copy events there without a check of rights,
+ * so whoever sets that up must be allowed to do the same. A worker that repeats the stored setting needs nothing.
+ */
+export async function prepareDeadLetters(broker: Broker, client: Client, change: QueueChange): Promise<void> {
+  const { topics, deadLetters } = broker
+  const [before] = (await broker.env.topics('listQueues', { scope: change.scope, queue: change.queue }))
+    .definitions
+  const { deadLetter: name = before?.policy.deadLetter ?? null } = change.policy ?? {}
+  const sources = [
+    ...new Set([
+      ...(before?.streams ?? []),
+      ...(change.stream === undefined ? [] : [streamOfTopic(change.stream)]),
+    ]),
+  ]
+  if (name === null || (name === before?.policy.deadLetter && sources.length === before.streams.length))
+    return
+  const refusal = (reason: string): string =>
+    `${name.slice(0, 600)} cannot be the dead-letter stream of the queue ${change.scope}/${change.queue}. ${reason}`
+  try {
+    const { scope, stream, spelling = stream } = parseSpelledName(name)
+    check(
+      name.includes('/') && topicNameProblem(spelling) === undefined,
+      refusal(
+        "Name it as scope/stream, with up to 249 ASCII letters, digits, '.', '_' and '-' for the stream",
+      ),
+    )
+    const reading = new Rights(
+      topics,
+      { ...client, scope: change.scope },
+      'putQueue',
+      DEAD_LETTER_RIGHTS.read,
+    )
+    for (const source of sources) reading.requireOnStream(source)
+    const writing = new Rights(topics, { ...client, scope }, 'putQueue', DEAD_LETTER_RIGHTS.write)
+    writing.requireOnStream(spelling)
+    const names = sources.map((source) => `${change.scope}/${source}`)
+    for (const source of names)
+      if ((await deadLetters.find(source)) === undefined)
+        throw rejection('not-found', `There is no stream ${source}`)
+    const target = await deadLetters.find(name)
+    const reason = target && (await deadLetters.refusalOf(target, names))
+    if (reason !== undefined) throw rejection('conflict', refusal(reason))
+    if (target !== undefined) return
+    writing.require('newTopic', spelling)
+    const { backend, caller } = client
+    if (
+      backend.requiresLogin() &&
+      !(await contextOf(deadLetters.store).controller.checkScopeExists({ scope })).exists
+    )
+      await backend.controller.createScope({ scope }, caller)
+    if (await deadLetters.store.stream(name).create({ metadata: true }))
+      writing.audit('topic', spelling, 'done', 'createStream')
+  } catch (error) {
+    if (!isMillraceError(error)) throw error
+    const { code, message, retryable } = error
+    check(code !== 'invalid-argument', refusal(message))
+    if (code === 'closed') throw new ControllerError('unavailable', 'The server is stopping')
+    throw rejection(
+      code === 'quota-exceeded' ? code : retryable ? 'unavailable' : 'conflict',
+      refusal(message),
+    )
+  }
+}
+
+function checkedJobId(id: string): { partition: number; offset: number } {
+  const job = parseJobId(id)
+  check(job !== undefined, 'The id of a job must be partition:offset, such as 0:17')
+  return job!
+}

@@ -1,0 +1,113 @@
+/** What an operator does to a queue, and the headers of dead letters. */
+import type { JobReport, JobStatus, QueueSource, QueueStart } from './queues.ts'
+
+/** Their values are text. A dead letter has `queue` and `incarnation`, or `group`. */
+export const DEAD_LETTER_HEADERS = {
+  error: 'millrace-error',
+  attempts: 'millrace-attempts',
+  stream: 'millrace-origin-stream',
+  /** The job's id, or for a group the event's pointer. */
+  id: 'millrace-origin-id',
+  queue: 'millrace-origin-queue',
+  /** Differs from that of every earlier queue of the name. */
+  incarnation: 'millrace-origin-incarnation',
+  group: 'millrace-origin-group',
+} as const
+
+const HEADER_NAMES = new Set<string>(Object.values(DEAD_LETTER_HEADERS))
+
+export type DeadLetterFacts = Partial<Record<keyof typeof DEAD_LETTER_HEADERS, string | number>>
+
+/** An event's own headers, followed by the facts. Those of an earlier failure are removed. */
+export function withDeadLetterHeaders<Value>(
+  headers: readonly { readonly name: string; readonly value: Value }[],
+  facts: DeadLetterFacts,
+): { readonly name: string; readonly value: Value | string }[] {
+  const added = Object.entries(facts).map(([fact, value]) => ({
+    name: DEAD_LETTER_HEADERS[fact as keyof DeadLetterFacts],
+    value: String(value),
+  }))
+  return [...headers.filter(({ name }) => !HEADER_NAMES.has(name)), ...added]
+}
+
+export const JOB_STATUSES: readonly JobStatus[] = ['waiting', 'delayed', 'active', 'failed']
+
+/** Reads `partition:offset`. Undefined for anything else. */
+export function parseJobId(id: unknown): { partition: number; offset: number } | undefined {
+  const match = typeof id === 'string' ? /^(\d{1,9}):(\d{1,15})$/.exec(id) : null
+  return match === null ? undefined : { partition: Number(match[1]), offset: Number(match[2]) }
+}
+
+export interface JobsQuery extends QueueSource {
+  readonly status?: JobStatus | undefined
+  /** The `next` of the previous page, or the id of a job. */
+  readonly from?: string | undefined
+  /** From 1 to `QUEUE_LIMITS.batch`. The default is 100. */
+  readonly limit?: number | undefined
+}
+
+/** The fields of the event are absent unless the caller may read the stream. */
+export interface ListedJob extends JobReport {
+  /** `partition:offset`. */
+  readonly id: string
+  /** The first 200 bytes of the key and of the value, read as UTF-8. */
+  readonly key?: string | undefined
+  readonly preview?: string | undefined
+  /** The event's time, in milliseconds since 1970. */
+  readonly timeMs?: number | undefined
+}
+
+export interface JobsPage {
+  /** By partition and offset. */
+  readonly jobs: readonly ListedJob[]
+  /** Absent on the last page. An earlier page can be shorter than the limit. */
+  readonly next?: string | undefined
+}
+
+/** `offsets` is by partition. The partitions that it leaves out stay as they are. */
+export type QueuePosition = QueueStart | { readonly offsets: Readonly<Record<number, number>> }
+
+export interface QueueReset {
+  /** `from` was the lowest unfinished offset. */
+  readonly offsets: readonly { readonly partition: number; readonly from: number; readonly to: number }[]
+}
+
+export interface RedriveRequest extends QueueSource {
+  /**
+   * What becomes of a dead letter whose event is no longer in the stream. `rewrite` appends it again, so all readers get it again.
+   * `skip` passes over it for good. By default the call stops there with `conflict`.
+   */
+  readonly ifDeleted?: 'rewrite' | 'skip' | undefined
+  /** From the previous answer. It keeps jobs that fail again out of this redrive. */
+  readonly until?: readonly number[] | undefined
+}
+
+/** Counts of dead letters. */
+export interface RedriveCounts {
+  /** Their jobs are in the queue again. */
+  readonly requeued: number
+  /** Appended to the stream again, by `ifDeleted: 'rewrite'`. */
+  readonly rewritten: number
+  /** Passed over by `ifDeleted: 'skip'`, or because the queue has the job already. */
+  readonly skipped: number
+  /** Events that this queue did not write, such as the dead letters of a group, or of a deleted queue of its name. */
+  readonly foreign: number
+}
+
+export interface Redriven extends RedriveCounts {
+  /** Set if dead letters remain. Repeat the call with it. */
+  readonly until?: readonly number[] | undefined
+}
+
+/** Repeats `redriveJobs` until it is done, and adds up its counts. */
+export async function redriveAll(
+  call: (until: RedriveRequest['until']) => Promise<Redriven>,
+): Promise<RedriveCounts> {
+  const counts = { requeued: 0, rewritten: 0, skipped: 0, foreign: 0 }
+  let answer: Redriven | undefined
+  do {
+    answer = await call(answer?.until)
+    for (const name of Object.keys(counts) as (keyof RedriveCounts)[]) counts[name] += answer[name]
+  } while (answer.until !== undefined)
+  return counts
+}
