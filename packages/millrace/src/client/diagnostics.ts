@@ -70,6 +70,30 @@ export type Diagnostic =
       readonly error: unknown
     }
   | {
+      /** An attempt at a queue's job has failed in this process: its handler threw or rejected it, or it cannot be decoded. */
+      readonly kind: 'job-failed'
+      /** The queue, as `scope/queue`. */
+      readonly queue: string
+      /** The job's `id`. */
+      readonly job: string
+      /** Starts at 1. */
+      readonly attempt: number
+      /** The cause. The server stores only its text. */
+      readonly error: unknown
+      /** Whether the job gets another attempt. */
+      readonly retrying: boolean
+    }
+  | {
+      /** This process has lost the lease of a queue's job before it could settle the job. Another worker may run it again. */
+      readonly kind: 'lease-expired'
+      /** The queue, as `scope/queue`. */
+      readonly queue: string
+      /** The job's `id`. */
+      readonly job: string
+      /** Starts at 1. */
+      readonly attempt: number
+    }
+  | {
       /** A group's segment count, published when reading starts and whenever the count changes. */
       readonly kind: 'segments-changed'
       /** The group, as `scope/group`. */

@@ -3,6 +3,7 @@ import type { Host } from '../base/host.ts'
 import type { KeyedQueue } from '../base/concurrency/queues.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import type { Report } from './diagnostics.ts'
+import type { QueueWorkers } from './queue/workers.ts'
 import type { Meter } from './stats.ts'
 import type { Author } from './write/conditional-writer.ts'
 import type { EventSink } from './write/event-sink.ts'
@@ -68,6 +69,7 @@ export interface StoreContext {
   readonly open: Set<Closeable>
   /** The running iterations of `table.watch`, which this store's own writes wake. */
   readonly tableWatchers: Set<{ readonly segment: string; readonly wake: () => void }>
+  readonly queueWorkers: QueueWorkers
   /** See `StoreParts`. */
   readonly keepAliveMs?: number | undefined
   /** All open sinks. They are closed with the store. */

@@ -18,6 +18,7 @@ import {
   siteHandle,
 } from './metadata/mirror.ts'
 import { parseSpelledName, parseStreamName } from './metadata/stream-name.ts'
+import { QueueWorkers } from './queue/workers.ts'
 import { checkOptions } from './options.ts'
 import { listStreams, resolvePrefix } from './metadata/listing.ts'
 import { Locations } from './wire/locations.ts'
@@ -191,7 +192,7 @@ export interface Store extends Closeable {
   /** Returns a snapshot of this client's traffic and resource usage. It does no I/O. */
   stats(): StoreStats
   /**
-   * Waits up to 5 s for pending writes, closes all readers and writers, and disconnects. Writes that are still pending
+   * Waits up to 5 s for pending writes and running jobs, closes all readers and writers, and disconnects. Writes that are still pending
    * then reject with `closed`. An embedded store also releases its directory. Calling it again has no further effect.
    */
   close(): Promise<void>
@@ -340,6 +341,7 @@ class StoreHandle implements Store {
       open: new Set(),
       sharedReads: new Map(),
       tableWatchers: new Set(),
+      queueWorkers: new QueueWorkers(host.clock),
       sinks: new Set(),
     }
   }
@@ -453,8 +455,9 @@ class StoreHandle implements Store {
   }
 
   async #close(): Promise<void> {
-    const { pools, open, sinks } = this.#context
-    await this.#finishWrites()
+    const { pools, open, sinks, queueWorkers } = this.#context
+    queueWorkers.stop()
+    await this.#finishWork()
     const { writerTimes } = this.#context
     if (writerTimes.size > 0)
       await Promise.all([...writerTimes.values()].map((time) => time.close(CLOSE_MS_MAX)))
@@ -467,11 +470,13 @@ class StoreHandle implements Store {
     await this.#parts.onClose?.()
   }
 
-  /** Gives writes that the application did not await a chance to finish. */
-  async #finishWrites(): Promise<void> {
+  /** Gives writes that the application did not await, and running jobs, a chance to finish. */
+  async #finishWork(): Promise<void> {
     const { clock } = this.#parts.host
     const startMs = clock.monotonicMs()
-    const isPending = (): boolean => this.stats().pendingBytes > 0 || !this.#context.heldWrites.isEmpty
+    const { heldWrites, queueWorkers } = this.#context
+    const isPending = (): boolean =>
+      this.stats().pendingBytes > 0 || !heldWrites.isEmpty || queueWorkers.isBusy
     while (isPending() && clock.monotonicMs() - startMs < CLOSE_MS_MAX) await sleep(clock, CLOSE_STEP_MS)
   }
 }

@@ -65,6 +65,7 @@ export function withNodeCalls(
     describeQueue: async (request, call) => (await queues(call)).describeQueue(request, call),
     deleteQueue: async (request, call) => (await queues(call)).deleteQueue(request, call),
     receiveJobs: async (request, call) => (await queues(call)).receiveJobs(request, call),
+    cancelReceives: async (request, call) => (await queues(call)).cancelReceives(request, call),
     settleJobs: async (request, call) => (await queues(call)).settleJobs(request, call),
     async describeCluster(_request, call) {
       if (parts.node === undefined) return {}

@@ -1,7 +1,13 @@
 /** The jobs that one worker holds. It watches and renews their leases, and settles them in batches. */
 import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
-import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
-import { QUEUE_LIMITS, type QueueSource, type Verdict } from '../../protocol/admin/queues.ts'
+import { Backoff, nextLoopIteration, orAborted, pause } from '../../base/concurrency/waiting.ts'
+import {
+  QUEUE_LIMITS,
+  type QueueSource,
+  type Received,
+  type ReceivedJob,
+  type Verdict,
+} from '../../protocol/admin/queues.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { asMillraceError, MillraceError } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -14,19 +20,28 @@ export class Lease {
   readonly receipt: string
   readonly jobId: string
   readonly lengthMs: number
-  /** On the monotonic clock. */
+  readonly attempt: number
+  readonly isLastAttempt: boolean
+  /** On the monotonic clock. It counts from the request, so it is never after the end that the server has. */
   endMs: number
   isRenewing = false
+  isLost = false
   /** Set by the first verdict other than `renew`. */
   settlement: { readonly outcome: Verdict['outcome']; readonly done: Promise<void> } | undefined
   /** Made on first use, because it costs more than the rest of a job. */
   #aborter: AbortController | undefined
 
-  constructor(receipt: string, jobId: string, lengthMs: number, nowMs: number) {
+  constructor(
+    { receipt, partition, offset, attempt }: ReceivedJob,
+    { leaseMs, waitedMs = 0, attempts = Infinity }: Received,
+    sentMs: number,
+  ) {
     this.receipt = receipt
-    this.jobId = jobId
-    this.lengthMs = lengthMs
-    this.endMs = nowMs + lengthMs
+    this.jobId = `${partition}:${offset}`
+    this.attempt = attempt
+    this.isLastAttempt = attempt >= attempts
+    this.lengthMs = leaseMs
+    this.endMs = sentMs + waitedMs + leaseMs
   }
 
   get aborter(): AbortController {
@@ -34,9 +49,12 @@ export class Lease {
   }
 }
 
+/** A verdict with the error as it was thrown. */
+export type Decision = Omit<Verdict, 'error'> & { readonly error?: unknown }
+
 interface Pending extends Deferred<void> {
   readonly lease: Lease
-  readonly verdict: Verdict
+  readonly verdict: Decision
 }
 
 export class Leases {
@@ -46,6 +64,9 @@ export class Leases {
   readonly #source: QueueSource
   readonly #renews: boolean
   readonly #pending: Pending[] = []
+  /** The leases of the receives that have to be cancelled, oldest first. */
+  readonly #unseen: string[] = []
+  readonly #calls = new Set<Promise<void>>()
   #hasTimer = false
 
   constructor(context: StoreContext, source: QueueSource, { renews }: { readonly renews: boolean }) {
@@ -60,21 +81,65 @@ export class Leases {
   }
 
   /** Retries until the server has answered. Repeating a job's outcome returns the first call's result. */
-  settle(lease: Lease, verdict: Verdict): Promise<void> {
+  settle(lease: Lease, verdict: Decision): Promise<void> {
     const { outcome } = verdict
     if (lease.settlement !== undefined)
       return lease.settlement.outcome === outcome
         ? lease.settlement.done
         : Promise.reject(this.#expired(lease))
     const pending = { ...deferred<void>(), lease, verdict }
-    if (this.#pending.push(pending) === 1)
-      this.#context.host.clock.defer(() => {
-        while (this.#pending.length > 0) void this.#send(this.#pending.splice(0, QUEUE_LIMITS.batch))
-      })
+    if (this.#pending.push(pending) === 1) this.#track(this.#sendPending())
     if (outcome === 'renew') return pending.promise
     lease.settlement = { outcome, done: pending.promise }
     this.held.delete(lease)
     return pending.promise
+  }
+
+  /** Returns the jobs that a receive without a reply may have leased. */
+  cancel(lease: string): void {
+    const count = this.#unseen.push(lease)
+    // In a long outage, only the first and the last receives are likely to have reached a leader.
+    if (count > QUEUE_LIMITS.cancels) this.#unseen.splice(QUEUE_LIMITS.cancels / 2, 1)
+    if (count === 1) this.#track(this.#sendCancels())
+  }
+
+  /** Resolves when the calls so far have ended. Never rejects. */
+  flush(): Promise<unknown> {
+    return Promise.all(this.#calls)
+  }
+
+  #track(call: Promise<void>): void {
+    const { queueWorkers } = this.#context
+    queueWorkers.calls++
+    this.#calls.add(call)
+    void call.finally(() => {
+      queueWorkers.calls--
+      this.#calls.delete(call)
+    })
+  }
+
+  async #sendCancels(): Promise<void> {
+    const { host, controllerOnce, closing } = this.#context
+    const unseen = this.#unseen
+    try {
+      for (const backoff = new Backoff(host); unseen.length > 0 && !closing.aborted; ) {
+        const leases = [...unseen]
+        const call = controllerOnce.cancelReceives({ ...this.#source, leases }, { signal: closing })
+        if ((await call.catch(unlessTransient)) === undefined)
+          await pause(host.clock, backoff.nextDelayMs(), closing, { weak: true })
+        else while (leases.includes(unseen[0]!)) unseen.shift()
+      }
+    } catch {
+      // The leases expire by themselves, and the next receive reports the error.
+      unseen.length = 0
+    }
+  }
+
+  async #sendPending(): Promise<void> {
+    await nextLoopIteration(this.#context.host.clock)
+    const sent = []
+    while (this.#pending.length > 0) sent.push(this.#send(this.#pending.splice(0, QUEUE_LIMITS.batch)))
+    await Promise.all(sent)
   }
 
   async #send(batch: readonly Pending[]): Promise<void> {
@@ -85,18 +150,27 @@ export class Leases {
         if (isRepeat) await backoff.wait(closing)
         closing.throwIfAborted()
         const sentMs = host.clock.monotonicMs()
-        const jobs = left.map(({ lease, verdict }) => ({ ...verdict, receipt: lease.receipt }))
-        const answer = await orAborted(controllerOnce.settleJobs({ ...this.#source, jobs }), closing).catch(
-          unlessTransient,
-        )
+        const jobs = left.map(({ lease: { receipt }, verdict: { outcome, delayMs, error } }) => ({
+          receipt,
+          outcome,
+          delayMs,
+          error: error === undefined ? undefined : textOf(error),
+        }))
+        const answer = await orAborted(
+          controllerOnce.settleJobs({ ...this.#source, jobs }, { signal: closing }),
+          closing,
+        ).catch(unlessTransient)
         left = left.filter(({ lease, verdict, resolve, reject }, nth) => {
           const result = answer?.results[nth] ?? 'unavailable'
           if (result === 'unavailable') return true
           // The reply to an earlier attempt may be lost.
           if (result === 'ok' || (result === 'finished' && isRepeat && verdict.outcome !== 'renew')) {
             lease.endMs = sentMs + lease.lengthMs
+            this.#reportFailure(lease, verdict)
             resolve()
-          } else reject(this.#expire(lease))
+          } else if (verdict.outcome === 'renew' && lease.settlement !== undefined)
+            reject(this.#expired(lease))
+          else reject(this.#expire(lease))
           return false
         })
       }
@@ -105,12 +179,18 @@ export class Leases {
     }
   }
 
+  #reportFailure({ jobId: job, attempt, isLastAttempt }: Lease, { outcome, error }: Decision): void {
+    if (outcome !== 'retry' && outcome !== 'reject') return
+    const retrying = outcome === 'retry' && !isLastAttempt
+    if (retrying && error === undefined) return
+    this.#context.report({ kind: 'job-failed', queue: this.#queue, job, attempt, error, retrying })
+  }
+
   #checkLater(lengthMs: number): void {
     if (this.#hasTimer) return
     this.#hasTimer = true
-    this.#context.host.clock.setTimer(lengthMs / CHECKS_PER_LEASE, () => this.#check(), {
-      weak: true,
-    })
+    const { host, closing } = this.#context
+    void pause(host.clock, lengthMs / CHECKS_PER_LEASE, closing, { weak: true }).then(() => this.#check())
   }
 
   #check(): void {
@@ -137,13 +217,24 @@ export class Leases {
   #expire(lease: Lease): MillraceError {
     const error = this.#expired(lease)
     if (this.held.delete(lease)) lease.aborter.abort(error)
+    if (!lease.isLost)
+      this.#context.report({
+        kind: 'lease-expired',
+        queue: this.#queue,
+        job: lease.jobId,
+        attempt: lease.attempt,
+      })
+    lease.isLost = true
     return error
   }
 
   #expired({ jobId }: Lease): MillraceError {
-    const { scope, queue } = this.#source
-    const problem = `The lease of job ${jobId} in the queue ${scope}/${queue} has expired, or the job is settled. Nothing was changed. To keep a job for longer, renew it or raise leaseMs`
+    const problem = `The lease of job ${jobId} in the queue ${this.#queue} has expired, or the job is settled. Nothing was changed. To keep a job for longer, renew it or raise leaseMs`
     return new MillraceError('lease-expired', problem, { stream: this.#stream })
+  }
+
+  get #queue(): string {
+    return `${this.#source.scope}/${this.#source.queue}`
   }
 
   get #stream(): string {
@@ -158,4 +249,13 @@ export function unlessTransient(error: unknown): undefined {
     !['unavailable', 'deadline-exceeded', 'cancelled'].includes(error.code)
   )
     throw error
+}
+
+export function textOf(error: unknown): string {
+  try {
+    const text = String(error)
+    return (text === '[object Object]' ? JSON.stringify(error) : text).slice(0, QUEUE_LIMITS.errorLength)
+  } catch {
+    return 'The handler threw a value that has no text'
+  }
 }

@@ -62,3 +62,17 @@ test(
     deepStrictEqual(await queue.receive({ waitMs: 5000 }), [])
   }),
 )
+
+test(
+  'queue: delete leaves the queue of another stream alone, and ends the workers of its own',
+  withBroker(async ({ store }) => {
+    const queue = store.stream('shop/jobs').queue('work')
+    await queue.create()
+    const ended = rejects(queue.receive(), { code: 'not-found' })
+    deepStrictEqual(
+      [await store.stream('shop/other').queue('work').delete(), await queue.delete()],
+      [false, true],
+    )
+    await ended
+  }),
+)

@@ -1,4 +1,6 @@
 /** `stream.queue()`. */
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import {
   type JobStatus,
   QUEUE_LIMITS,
@@ -6,12 +8,14 @@ import {
   type QueueReport,
   queuePolicyProblem,
 } from '../../protocol/admin/queues.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import { scopedName } from '../../protocol/names.ts'
-import { called, invalidArgument } from '../errors.ts'
+import { called, invalidArgument, MillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { Consumer } from './consumer.ts'
 import { QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'
 import { Worker, type WorkerParts } from './worker.ts'
@@ -25,6 +29,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly name: string
   readonly #parts: QueueParts<T>
   readonly #change: QueueChange
+  readonly #creating = new Mutex()
   /** A queue that another client deletes is not created again, because that would repeat all its work. */
   #isCreated = false
   #receiver: Worker<T> | undefined
@@ -46,9 +51,10 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         throw invalidArgument(`concurrency must be a positive integer, not ${concurrency}`)
       if (options.until !== undefined && options.until !== 'tail')
         throw invalidArgument("The `until` of a queue can only be 'tail'")
-      await this.#ensure({ signal })
-      const until = options.until && (await this.#partitions({ signal })).map(({ end }) => end)
-      await new Worker(this.#parts, { renews: true }).consume(handler, { concurrency, until, signal })
+      await new Consumer(this.#parts, { handler, concurrency, signal }).run(async (wait) => {
+        await this.#ensure(wait)
+        return options.until && (await this.#partitions(wait)).map(({ end }) => end)
+      })
     })
   }
 
@@ -69,7 +75,9 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     return called(this.#parts.form.stream, async () => {
       checkOptions('create()', options, { signal: true })
       await this.#parts.ensureStream(options)
-      const { created } = await this.#parts.context.controller.putQueue(this.#change, options)
+      const { created } = await this.#parts.context.controller
+        .putQueue(this.#change, options)
+        .catch(explainUnsupported)
       this.#isCreated = true
       return created
     })
@@ -95,14 +103,18 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     return called(this.#parts.form.stream, async () => {
       checkOptions('delete()', options, { signal: true })
       const { context, source } = this.#parts
-      const { wasDeleted } = await context.controller.deleteQueue(source, options)
+      const { wasDeleted } = await context.controller.deleteQueue(source, options).catch(explainUnsupported)
       this.#isCreated = false
       return wasDeleted
     })
   }
 
   async #ensure(wait: Wait): Promise<void> {
-    if (!this.#isCreated) await this.create(wait)
+    if (this.#isCreated) return
+    await orAborted(
+      this.#creating.run(async () => this.#isCreated || this.create(wait)),
+      wait.signal,
+    )
   }
 
   async #partitions(wait: Wait): Promise<QueueReport['partitions']> {
@@ -110,6 +122,13 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     const { partitions } = await context.controller.describeQueue(source, wait)
     return partitions.filter(({ stream }) => stream === source.stream)
   }
+}
+
+function explainUnsupported(cause: unknown): never {
+  if (!(cause instanceof ControllerError) || cause.code !== 'unimplemented') throw cause
+  throw new MillraceError('unsupported', 'Queues need a Millrace server. On Pravega, use a reader group', {
+    cause,
+  })
 }
 
 function settingsOf(options: QueueOptions): Pick<QueueChange, 'policy' | 'from'> {

@@ -123,6 +123,8 @@ export interface Queue<T> {
    * when it throws, unless the handler has settled it. A job that cannot be decoded fails without reaching the handler.
    *
    * @throws `not-found` if the queue or its stream is deleted meanwhile.
+   * @throws `closed` if the store closes meanwhile. That waits up to 5 s for the running handlers.
+   * @throws `unsupported` on a Pravega server.
    */
   consume(handler: (job: Job<T>) => unknown, options?: QueueConsumeOptions): Promise<void>
   /** Waits for jobs. Settle or renew each one within `leaseMs`. The result is empty only if `waitMs` has passed. */
@@ -156,6 +158,6 @@ export interface Queue<T> {
     to: 'head' | 'tail' | Date | { readonly offsets: Readonly<Record<number, number>> },
     options?: Wait,
   ): Promise<void>
-  /** Deletes the queue and its progress, but no events. Resolves with false if it did not exist. */
+  /** Deletes the queue and its progress, but no events. Resolves with false if this stream has no such queue. */
   delete(options?: Wait): Promise<boolean>
 }

@@ -46,6 +46,9 @@ const PING_MS = 5000
 /** While a call is pending, the client checks this often whether its node still answers. */
 const CHECK_MS = 1000
 
+/** Half of the calls that the server allows on a connection. Further calls that wait get another connection. */
+const WAITING_MAX = 500
+
 export interface GrpcControllerOptions {
   readonly addresses: readonly Address[]
   /** Whether to use the nodes that the controllers list, too. */
@@ -59,6 +62,7 @@ export interface GrpcControllerOptions {
 export function connectGrpcController(options: GrpcControllerOptions): ControllerClient {
   const { addresses: seeds, discovers = false } = options
   let hasAnswered = false
+  let checkedMs = -Infinity
 
   /** A permanent TLS failure, if there is one. */
   async function refusalOf({ address, secured }: Channel): Promise<TlsError | undefined> {
@@ -88,7 +92,11 @@ export function connectGrpcController(options: GrpcControllerOptions): Controlle
 
   async function isLeft(channel: Channel): Promise<boolean> {
     if (nodes.count === 1) return false
-    await nodes.check()
+    // Each of a thousand waiting calls asks at its own time.
+    if (nodeClock.monotonicMs() - checkedMs >= CHECK_MS / 2) {
+      await nodes.check()
+      checkedMs = nodeClock.monotonicMs()
+    }
     return nodes.current !== channel
   }
 
@@ -131,15 +139,20 @@ class Channel implements NodeChannel {
   readonly #readyMsMax: number
   readonly #isLeft: (channel: Channel) => Promise<boolean>
   readonly #batcher = new Batcher((...batch) => this.#sendBatch(...batch))
+  readonly #openOverflow: () => Channel
+  #overflow: Channel | undefined
+  #waiting = 0
   #isClosed = false
 
   /** `isLeft` is asked while a call is pending. The call rejects `unavailable` once it resolves with true. */
   constructor(
     address: Address,
-    { credentials, pingMs = PING_MS }: GrpcControllerOptions,
+    options: GrpcControllerOptions,
     isLeft: (channel: Channel) => Promise<boolean>,
   ) {
+    const { credentials, pingMs = PING_MS } = options
     this.#isLeft = isLeft
+    this.#openOverflow = () => new Channel(address, options, () => isLeft(this))
     this.address = address
     this.secured = credentials?.(address)
     this.#readyMsMax = 2 * pingMs
@@ -186,10 +199,19 @@ class Channel implements NodeChannel {
   async call(rpc: RpcName, request: object, context: CallContext): Promise<object> {
     const method = methods.get(rpc) as GrpcMethod
     const message = orInternal(`encode the request of ${rpc}`, () => method.encodeRequest(request))
+    if (CALLS[rpc].waits) return this.#sendWaiting(method, message, context)
     const reply = await this.#batcher.call(method, message, context)
     if (reply === 'alone') return this.#sendAlone(method, message, context)
     if (reply.status !== 0) throw fromStatus({ code: reply.status, details: reply.body.toString() }, rpc)
     return orInternal(`decode the response of ${rpc}`, () => method.decodeResponse(reply.body))
+  }
+
+  async #sendWaiting(method: GrpcMethod, message: Buffer, context: CallContext): Promise<object> {
+    if (this.#isClosed) throw closed()
+    if (this.#waiting >= WAITING_MAX)
+      return (this.#overflow ??= this.#openOverflow()).#sendWaiting(method, message, context)
+    this.#waiting++
+    return this.#sendAlone(method, message, context).finally(() => this.#waiting--)
   }
 
   async #sendAlone(
@@ -261,6 +283,7 @@ class Channel implements NodeChannel {
   close(): void {
     this.#isClosed = true
     this.#client.close()
+    this.#overflow?.close()
   }
 }
 

@@ -121,9 +121,15 @@ export class EventPusher<T> {
     given: Wait & EventOptions,
     completion: Completion,
   ): Promise<void> {
-    const { signal, key, headers, time } = given
+    const { signal, key, headers, time, notBefore } = given
     // A waiting event takes more memory than a queued one, so a call that finds capacity pushes all its events.
-    const options = { key, headers, time, waitsForCapacity: isSignal(signal) && sink.capacity !== undefined }
+    const options = {
+      key,
+      headers,
+      time,
+      notBefore,
+      waitsForCapacity: isSignal(signal) && sink.capacity !== undefined,
+    }
     const all: WaitingEvent[] = []
     try {
       for (const value of values) {

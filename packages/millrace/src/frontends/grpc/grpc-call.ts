@@ -115,6 +115,7 @@ export class GrpcCall {
       if (flow.isAnonymous && !isPublic)
         await this.#inFlight(this.#exchange.headerBytes, () => this.#authenticate(method))
       const bytes = this.#exchange.headerBytes + (isPublic ? 0 : this.#decodedBytes)
+      if (CALLS[method.rpc].waits) return await this.#schedule('calls', () => this.#wait(method, bytes))
       if (CALLS[method.rpc].large === 'response')
         // Encoded without a wait, while the advance still covers it.
         return await this.#inFlight(bytes + LIST_BYTES, async () => {
@@ -127,6 +128,23 @@ export class GrpcCall {
       if (!this.#exchange.isOpen()) return
       if (!(error instanceof ControllerError)) options.onFailure?.({ rpc: method?.rpc ?? '', error })
       this.#exchange.refuse(error)
+    }
+  }
+
+  /** As `inFlight` memory, a few waiting calls would block the calls that they wait for. */
+  async #wait(method: GrpcMethod, requestBytes: number): Promise<void> {
+    const { flow } = this.#connection
+    let heldBytes = 0
+    const hold = (bytes: number): void => {
+      heldBytes += bytes
+      flow.charge('session', bytes)
+    }
+    hold(requestBytes)
+    try {
+      const response = await this.#call(method, requestBytes, hold)
+      this.#timed(() => this.#reply(method, response))
+    } finally {
+      hold(-heldBytes)
     }
   }
 
@@ -191,7 +209,7 @@ export class GrpcCall {
     return context
   }
 
-  async #call(method: GrpcMethod, requestBytes: number): Promise<object> {
+  async #call(method: GrpcMethod, requestBytes: number, hold?: CallContext['hold']): Promise<object> {
     const { service } = this.#connection.options
     // Authenticates after any wait: a principal that has lost its rights meanwhile must not use them.
     const context = await this.#authenticate(method)
@@ -201,7 +219,7 @@ export class GrpcCall {
     return this.#timed(() => {
       // Nothing from an unauthenticated client is decoded: a few bytes can expand to megabytes.
       const request = isForAnybody(method.rpc) ? {} : method.decodeRequest(this.#exchange.takeMessage())
-      return callByName(service, { rpc: method.rpc, request, context: { ...context, onAbandoned } })
+      return callByName(service, { rpc: method.rpc, request, context: { ...context, onAbandoned, hold } })
     })
   }
 

@@ -162,6 +162,22 @@ export class Jobs {
     })
   }
 
+  /** Returns the jobs of leases that never reached their worker. */
+  release(leases: ReadonlySet<string | undefined>, nowMs: number): void {
+    const found: Job[] = []
+    let unseen = this.counts.active
+    for (const { jobs } of this.#timers.from(-Infinity)) {
+      if (unseen === 0) break
+      for (const job of jobs) {
+        if (job.state.status !== 'active') continue
+        unseen--
+        if (leases.has(job.state.lease)) found.push(job)
+      }
+    }
+    const next = shared((state) => this.#afterVerdict(state, { outcome: 'release' }, nowMs))
+    for (const job of found) this.#set(job, next(job.state))
+  }
+
   /** Ends the delays and the leases that are due. */
   tick(nowMs: number): void {
     const next = shared((state) =>

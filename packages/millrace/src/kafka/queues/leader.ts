@@ -1,4 +1,6 @@
 /** The queues of the partitions that this node leads, and the calls by which any node reaches them. */
+import { LruCache } from '../../base/collections/lru.ts'
+import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { orAborted, within } from '../../base/concurrency/waiting.ts'
@@ -18,12 +20,15 @@ import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
 import { View } from '../partition/view.ts'
 import { Jobs } from './jobs.ts'
-import { type Demand, type Offer, PartitionQueue, type QueueParts } from './partition-queue.ts'
+import { type Demand, type LeasedRecord, type Offer, PartitionQueue, type QueueParts } from './partition-queue.ts'
 import { RecordCache } from './records.ts'
 import { QueueTable } from './table.ts'
 
 /** A segment on a failed node must not hold up the jobs that are there already. */
 const CATCH_UP_MS = 1000
+/** Of the records whose leases are not durable yet. */
+const TAKING_BYTES_MAX = 16 * 1024 * 1024
+const RELEASED_LEASES_MAX = 10_000
 
 export interface QueuePartition extends PartitionName {
   readonly queue: string
@@ -44,7 +49,9 @@ export interface QueueCalls {
   offerJobs(request: OfferRequest, signal?: AbortSignal): Promise<{ offers: PartitionOffer[] }>
   takeJobs(
     request: QueuePartition & Demand & Parameters<PartitionQueue['take']>[1],
-  ): Promise<{ jobs: Omit<ReceivedJob, 'receipt'>[]; leaseMs: number }>
+  ): Promise<{ jobs: Omit<ReceivedJob, 'receipt'>[]; leaseMs: number; attempts: number }>
+  /** Undoes `takeJobs`, also if that arrives later. */
+  releaseJobs(request: QueuePartition & { leases: readonly string[] }): Promise<object>
   settleJobs(
     request: QueuePartition & {
       batches: readonly (Verdict & { lease: string; offsets: readonly number[] })[]
@@ -68,6 +75,8 @@ export class QueueLeader {
   readonly #broker: Broker
   readonly #loaded = new WeakMap<Partition, Loaded>()
   readonly #cache = new RecordCache()
+  readonly #taking = new ByteBudget({ bytesMax: TAKING_BYTES_MAX })
+  readonly #released = new LruCache<string, true>(RELEASED_LEASES_MAX)
 
   constructor(broker: Broker) {
     this.#broker = broker
@@ -97,15 +106,23 @@ export class QueueLeader {
 
     takeJobs: async (request) => {
       const queue = await this.open(request)
-      const taken = await queue.take(request, request)
-      if (taken.length > 0) await queue.durable()
+      const taken = await this.#take(queue, request)
       const jobs = taken.map(({ record, attempt }) => ({
         partition: request.partition,
         offset: record.offset,
         attempt,
         event: pack(record).toString('base64'),
       }))
-      return { jobs, leaseMs: queue.jobs.policy.leaseMs }
+      const { leaseMs, attempts } = queue.jobs.policy
+      return { jobs, leaseMs, attempts }
+    },
+
+    releaseJobs: async (request) => {
+      for (const lease of request.leases) this.#released.set(lease, true)
+      const queue = await this.open(request)
+      await queue.release(request.leases)
+      await queue.durable()
+      return {}
     },
 
     settleJobs: async (request) => {
@@ -123,6 +140,25 @@ export class QueueLeader {
       await queue.durable()
       return report
     },
+  }
+
+  async #take(
+    queue: PartitionQueue,
+    request: Parameters<QueueCalls['takeJobs']>[0],
+  ): Promise<LeasedRecord[]> {
+    let heldBytes = 0
+    try {
+      const taken = await queue.take(request, request, async (bytes) => {
+        await this.#taking.acquire(bytes, { signal: queue.signal })
+        heldBytes = bytes
+        if (this.#released.peek(request.lease))
+          throw new KafkaError(Code.REQUEST_TIMED_OUT, 'The worker has cancelled this receive')
+      })
+      if (taken.length > 0) await queue.durable()
+      return taken
+    } finally {
+      this.#taking.release(heldBytes)
+    }
   }
 
   async #offers(request: OfferRequest, signal: AbortSignal | undefined): Promise<PartitionOffer[]> {

@@ -82,7 +82,7 @@ export class PartitionQueue {
   /** The longest waiting first. */
   readonly #waiters = new Set<{ readonly demand: Demand; wake(): void }>()
   readonly #workers = new LruCache<string, Omit<WorkerReport, 'active'>>(WORKERS.max)
-  #timer: { readonly dueMs: number; readonly handle: Timer } | undefined
+  #timer: { readonly dueMs: number; readonly weak: boolean; readonly handle: Timer } | undefined
   #stopWatching: () => void = () => undefined
   #wakeAgainMs = Infinity
   /** Until then, one busy worker is expected to become idle, and no other is asked. */
@@ -140,13 +140,19 @@ export class PartitionQueue {
     if (this.signal.aborted) wake()
     else this.#waiters.add(waiter)
     this.changed()
-    return () => void this.#waiters.delete(waiter)
+    return () => {
+      if (this.#waiters.delete(waiter) && this.#timer?.weak === false) this.changed()
+    }
   }
 
-  /** Leases ready jobs, in the order of their offsets, or with `isolated` one job that must run alone. The first may exceed `bytesMax`. */
+  /**
+   * Leases ready jobs, in the order of their offsets, or with `isolated` one job that must run alone. The first may exceed `bytesMax`.
+   * `admit` gets the size of their records, and can delay or refuse the lease.
+   */
   take(
     demand: Demand,
     { bytesMax, isolated, ...delivery }: Omit<Delivery, 'worker'> & { bytesMax: number; isolated: boolean },
+    admit?: (bytes: number) => Promise<void>,
   ): Promise<LeasedRecord[]> {
     return this.#reading.run(async () => {
       const { jobs, log } = this
@@ -154,7 +160,9 @@ export class PartitionQueue {
       this.#requireOpen()
       if (!log.env.store.takesSmallChanges) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full')
       const wanted = isolated ? firstOf(jobs.isolated, { ...demand, limit: 1 }) : this.#ready(demand)
-      const found = (await this.recordsOf(wanted, bytesMax)).filter(({ job }) => jobs.isReady(job))
+      const read = await this.recordsOf(wanted, bytesMax)
+      await admit?.(read.reduce((sum, { record }) => sum + packedBytesOf(record), 0))
+      const found = read.filter(({ job }) => jobs.isReady(job))
       const leased = found.map(({ job }) => job)
       jobs.lease(leased, { ...delivery, worker }, this.#now)
       for (const job of leased) this.#parts.cache.release(job)
@@ -170,6 +178,15 @@ export class PartitionQueue {
     this.#requireOpen()
     this.changed()
     return this.jobs.settle(offsets, lease, verdict, this.#now)
+  }
+
+  /** Undoes the `take` of these leases, also one that is still running. */
+  release(leases: readonly string[]): Promise<void> {
+    return this.#reading.run(async () => {
+      this.#requireOpen()
+      this.jobs.release(new Set(leases), this.#now)
+      this.changed()
+    })
   }
 
   /** The records of the first of these jobs, up to `bytesMax`. A job whose record is gone is removed, and counted as lost. */
@@ -390,14 +407,18 @@ export class PartitionQueue {
 
   #setTimer(): void {
     const dueMs = Math.min(this.jobs.dueMs ?? Infinity, this.#wakeAgainMs)
-    if (dueMs >= (this.#timer?.dueMs ?? Infinity)) return
+    // The clock of `testStore()` skips a short backoff only if somebody waits for its timer.
+    const weak = this.#waiters.size === 0 || this.jobs.counts.delayed === 0
+    if (weak === this.#timer?.weak && dueMs >= this.#timer.dueMs) return
     this.#timer?.handle.cancel()
+    this.#timer = undefined
+    if (dueMs === Infinity) return
     const onTime = (): void => {
       this.#timer = undefined
       this.changed()
     }
     const delayMs = Math.min(TIMER_MS_MAX, Math.max(1, dueMs - this.#now))
-    this.#timer = { dueMs, handle: this.log.env.host.clock.setTimer(delayMs, onTime, { weak: true }) }
+    this.#timer = { dueMs, weak, handle: this.log.env.host.clock.setTimer(delayMs, onTime, { weak }) }
   }
 
   #watchLog(): void {

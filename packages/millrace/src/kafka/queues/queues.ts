@@ -3,8 +3,9 @@ import { crc32 } from 'node:zlib'
 import { LruCache } from '../../base/collections/lru.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { orAborted, within } from '../../base/concurrency/waiting.ts'
+import { Backoff, orAborted, pause, within } from '../../base/concurrency/waiting.ts'
 import {
+  LEASE_BYTES,
   QUEUE_LIMITS,
   type QueueCatalog,
   type QueueDefinition,
@@ -27,7 +28,10 @@ import type { OperationCalls } from './operations/leader-calls.ts'
 const CALLS_AT_ONCE = 64
 /** How long jobs of one leader wait for the offers of the others. */
 const LINGER_MS = 5
-const LEASE_BYTES = 9
+/** About half a minute, which outlasts a fail-over. */
+const RELEASE_TRIES = 60
+/** Beyond this many, jobs wait for their leases to expire. */
+const RELEASING_MAX = 1000
 
 type QueueCalls = WorkerCalls & OperationCalls
 type PartitionCall = Exclude<keyof QueueCalls, 'offerJobs'>
@@ -48,6 +52,7 @@ export class Queues {
   readonly #broker: Broker
   /** By `scope/stream`. The cache of topics knows only their spelled names. */
   readonly #topicNames = new LruCache<string, string>(10_000)
+  #releasing = 0
 
   constructor(broker: Broker) {
     this.#broker = broker
@@ -107,6 +112,7 @@ export class Queues {
         }
       if (!request.isIdle && offers.some(({ hasIsolated }) => hasIsolated))
         return { jobs: [], leaseMs: 0, needsIdle: true }
+      const waitedMs = Math.floor(clock.monotonicMs() - untilMs + request.waitMs)
       const received = await this.#take(topic, request, offers)
       if (signal?.aborted === true) {
         await this.settle(
@@ -115,8 +121,37 @@ export class Queues {
         )
         throw signal.reason
       }
-      if (received.jobs.length > 0) return received
+      if (received.jobs.length > 0) return { ...received, waitedMs }
     }
+  }
+
+  /** See `QueueService.cancelReceives`. A leader that fails does not keep the others from releasing. */
+  async cancel(source: QueueSource, leases: readonly string[]): Promise<void> {
+    const topic = await this.topicOf(source)
+    const errors: unknown[] = []
+    await inParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
+      await this.call('releaseJobs', topic, { queue: source.queue, partition, leases }).catch(
+        (error: unknown) => errors.push(error),
+      )
+    })
+    if (errors.length > 0) throw errors[0]
+  }
+
+  /** For a `takeJobs` whose outcome is unknown. It never rejects, because the lease expires anyway. */
+  async #releaseLater(
+    topic: Topic,
+    request: { queue: string; partition: number; leases: string[] },
+  ): Promise<void> {
+    const { host, tasks } = this.#broker.env
+    if (this.#releasing >= RELEASING_MAX) return
+    this.#releasing++
+    const backoff = new Backoff(host)
+    for (let tries = 0; tries < RELEASE_TRIES && !tasks.signal.aborted; tries++) {
+      const mustRepeat = await this.call('releaseJobs', topic, request).then(() => false, isMoving)
+      if (!mustRepeat) break
+      await pause(host.clock, backoff.nextDelayMs(), tasks.signal, { weak: true })
+    }
+    this.#releasing--
   }
 
   /** See `QueueService.settleJobs`. */
@@ -246,7 +281,7 @@ export class Queues {
     const { random } = this.#broker.env.host
     const { queue, worker, isIdle, until } = request
     const token = random.bytes(LEASE_BYTES)
-    const lease = token.toString('base64url')
+    const lease = request.lease ?? token.toString('base64url')
     const isolated = offers.some(({ hasIsolated }) => hasIsolated)
     const usable = offers.filter((offer) => (isolated ? offer.hasIsolated : offer.ready > 0))
     const first = token.readUInt32BE() % usable.length
@@ -262,6 +297,9 @@ export class Queues {
     const answers = await Promise.allSettled(
       shares.map((share) => this.call('takeJobs', topic, { ...how, ...share })),
     )
+    for (const [nth, { partition }] of shares.entries())
+      if (answers[nth]!.status === 'rejected')
+        void this.#releaseLater(topic, { queue, partition, leases: [lease] })
     const taken = answers.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
     const jobs = taken
       .flatMap((one) => one.jobs)
@@ -270,6 +308,7 @@ export class Queues {
     return {
       jobs,
       leaseMs: Math.min(...taken.map(({ leaseMs }) => leaseMs)),
+      attempts: taken[0]?.attempts,
       ...(isolated && { isAlone: true }),
     }
   }

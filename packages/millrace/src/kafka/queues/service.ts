@@ -1,4 +1,5 @@
 /** Implements `QueueService` for one caller: it checks requests and `QUEUE_SERVICE_RIGHTS`. */
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { QUEUE_SERVICE_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import {
   JOB_OUTCOMES,
@@ -15,6 +16,8 @@ import { prepareDeadLetters, queueOperations } from './operations/service.ts'
 import { check, isInteger, translating } from './requests.ts'
 
 const WORKER_LENGTH_MAX = 255
+/** What a waiting receive keeps for each partition. */
+const WAITER_BYTES = 1024
 
 export function queueService(broker: Broker, client: Client): QueueService {
   const { queues } = broker
@@ -65,15 +68,18 @@ export function queueService(broker: Broker, client: Client): QueueService {
         return queues.report(definition, { catchUp: true, signal: call?.signal })
       }),
 
-    deleteQueue: ({ scope, queue }) =>
+    deleteQueue: ({ scope, queue, stream }) =>
       translating(async () => {
         const rights = authorized('deleteQueue', { scope, queue })
-        const wasDeleted = await queues.delete({ scope, queue })
+        const [{ streams = [] } = {}] = (await broker.env.topics('listQueues', { scope, queue })).definitions
+        const readsOthers = stream !== undefined && streams.some((one) => one !== stream)
+        if (readsOthers && !streams.includes(stream)) return { wasDeleted: false }
+        const wasDeleted = await queues.delete({ scope, queue, ...(readsOthers && { stream }) })
         if (wasDeleted) rights.audit('group', queue, 'done')
         return { wasDeleted }
       }),
 
-    receiveJobs: ({ scope, queue, stream, worker, limit, waitMs, isIdle, catchUp, until }, call) =>
+    receiveJobs: ({ scope, queue, stream, worker, limit, waitMs, isIdle, catchUp, until, lease }, call) =>
       translating(async () => {
         authorized('receiveJobs', { scope, queue, stream })
         check(
@@ -93,7 +99,9 @@ export function queueService(broker: Broker, client: Client): QueueService {
           [id, host].every((text) => typeof text === 'string' && text.length <= WORKER_LENGTH_MAX),
           `worker must have an id and a host of up to ${WORKER_LENGTH_MAX} characters`,
         )
-        return queues.receive(
+        check(lease === undefined || isLease(lease), 'lease must be 12 characters of base64url')
+        call?.hold?.(WAITER_BYTES * (await queues.topicOf({ scope, queue, stream })).partitions.length)
+        const receiving = queues.receive(
           {
             scope,
             queue,
@@ -104,9 +112,23 @@ export function queueService(broker: Broker, client: Client): QueueService {
             isIdle: isIdle === true,
             catchUp,
             until,
+            lease,
           },
           call?.signal,
         )
+        // A wait at another node's leader must not delay this node's shutdown.
+        return orAborted(receiving, broker.env.tasks.signal)
+      }),
+
+    cancelReceives: ({ leases, ...source }) =>
+      translating(async () => {
+        authorized('cancelReceives', source)
+        check(
+          Array.isArray(leases) && leases.length <= QUEUE_LIMITS.cancels && leases.every(isLease),
+          `leases must be a list of up to ${QUEUE_LIMITS.cancels} names of leases`,
+        )
+        await queues.cancel(source, leases)
+        return {}
       }),
 
     settleJobs: ({ jobs, ...source }) =>
@@ -128,4 +150,8 @@ export function queueService(broker: Broker, client: Client): QueueService {
         return { results: await queues.settle(source, jobs) }
       }),
   }
+}
+
+function isLease(value: unknown): boolean {
+  return typeof value === 'string' && /^[\w-]{12}$/.test(value)
 }

@@ -109,6 +109,7 @@ export const QUEUE_SERVICE_RIGHTS: Readonly<Record<keyof QueueService, KafkaRigh
   describeQueue: { group: 'describe', topic: 'describe' },
   deleteQueue: { group: 'update' },
   receiveJobs: API_RIGHTS.OffsetCommit,
+  cancelReceives: API_RIGHTS.OffsetCommit,
   settleJobs: API_RIGHTS.OffsetCommit,
   listJobs: { group: 'describe', topic: 'describe' },
   skipJob: API_RIGHTS.OffsetCommit,

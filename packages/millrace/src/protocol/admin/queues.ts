@@ -11,12 +11,17 @@ export const QUEUE_LIMITS = {
   /** Of the events in one `receiveJobs`. The first job may be larger. */
   batchBytes: 1_048_576,
   waitMs: 20_000,
+  /** Leases in one `cancelReceives`. */
+  cancels: 100,
   /** Longer errors are cut off. */
   errorLength: 500,
   backoffMs: 900_000,
   /** Of a retry: about 30 years. */
   delayMs: 1e12,
 } as const
+
+/** A lease is named by this many random bytes, in base64url. */
+export const LEASE_BYTES = 9
 
 export interface QueuePolicy {
   /** A job waits until the earlier jobs of its key are finished or have failed. */
@@ -157,6 +162,8 @@ export interface ReceiveRequest extends QueueSource {
   readonly worker: WorkerName
   readonly limit: number
   readonly waitMs: number
+  /** Names the lease of the jobs, so that the caller can use `cancelReceives`. Each call needs a new one. See `LEASE_BYTES`. */
+  readonly lease?: string | undefined
   /** Whether the worker holds no job. See `Received.isAlone`. */
   readonly isIdle: boolean
   /** Considers all events that were acknowledged before the call, which can take one more write to the log. */
@@ -179,6 +186,10 @@ export interface Received {
   readonly jobs: readonly ReceivedJob[]
   /** 0 without jobs. */
   readonly leaseMs: number
+  /** With jobs: their lease began at least this long after the call. */
+  readonly waitedMs?: number
+  /** With jobs: the limit of the queue's policy. */
+  readonly attempts?: number | undefined
   /** The one job may have killed its last worker, and this is its last attempt. Receive nothing else until it is settled. */
   readonly isAlone?: true
   /** Such a job waits. Finish the running jobs, and then receive with `isIdle`. */

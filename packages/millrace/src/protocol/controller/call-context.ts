@@ -20,6 +20,8 @@ export interface CallContext {
   readonly standsFor?: ReadonlyMap<string | undefined, readonly string[]> | undefined
   /** From the same resolver: more streams of the scope, for which the token of `getDelegationToken` is valid too. */
   readonly alsoInToken?: readonly string[] | undefined
+  /** Charges memory to the connection until the call ends. Only a call that `waits` has it. */
+  readonly hold?: ((bytes: number) => void) | undefined
   /** Cancels the wait, but does not undo what the call has started. */
   readonly signal?: AbortSignal | undefined
   /** Receives the work that continues after the call was cancelled. */

@@ -67,6 +67,8 @@ interface Call<Request> {
   readonly servedBy: 'controller' | 'registry' | 'mirrors' | 'guard' | 'roster' | 'node'
   /** The message that can take megabytes: a request with a schema, tags or a cut, or a response with a list. */
   readonly large?: 'request' | 'response'
+  /** It waits for other clients, so transports must not let it hold anything that their calls need. */
+  readonly waits?: true
 }
 
 /** The paths to the stream names in a request. */
@@ -504,8 +506,15 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   listQueues: { ...ON_NODE, names: ['scope'], large: 'response' },
   describeQueue: { ...ON_NODE, names: ['scope', 'queue'], large: 'response' },
   deleteQueue: { ...ON_NODE, retry: 'never', names: ['scope', 'queue'] },
+  cancelReceives: { ...ON_NODE, names: ['scope', 'queue', 'stream'] },
   // A worker repeats these two itself, because its demand and its leases change meanwhile.
-  receiveJobs: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'], large: 'response' },
+  receiveJobs: {
+    ...ON_NODE,
+    retry: 'never',
+    names: ['scope', 'queue', 'stream'],
+    large: 'response',
+    waits: true,
+  },
   settleJobs: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'], large: 'request' },
 }
 

@@ -43,9 +43,12 @@ export interface QueueService extends QueueOperations {
   listQueues(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly definitions: readonly QueueDefinition[] }>
   /** Its `end` offsets include all events that were acknowledged before the call. */
   describeQueue(request: QueueName, call?: CallContext): Promise<QueueReport>
-  deleteQueue(request: QueueName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
+  /** With `stream`, the progress of the queue in any other stream stays. */
+  deleteQueue(request: QueueName & { readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Waits for the first job. The leases are durable when it resolves. */
   receiveJobs(request: ReceiveRequest, call?: CallContext): Promise<Received>
+  /** Undoes receives whose replies the caller has not seen, also if they are still in flight. Their attempts do not count. */
+  cancelReceives(request: QueueSource & { readonly leases: readonly string[] }, call?: CallContext): Promise<object>
   /** `results` is in the order of `jobs`. `unavailable` means that the job's leader has not answered, so repeat that part. */
   settleJobs(request: QueueSource & { readonly jobs: readonly (Verdict & { readonly receipt: string })[] }, call?: CallContext): Promise<{ readonly results: readonly (SettleResult | 'unavailable')[] }>
 }

@@ -1,5 +1,7 @@
 /** Tracks the calls that one application instance makes on its store, and on the handles opened from it. */
 import { HandedSegment } from '../../client/group/handout.ts'
+import { QueueHandle } from '../../client/queue/queue.ts'
+import type { Job } from '../../client/queue/types.ts'
 
 export class Call {
   /** The call chain, such as `stream('shop/orders').read().next()`. */
@@ -30,6 +32,7 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   'read',
   'segments',
   'group',
+  'queue',
   'reader',
   'batches',
   'watch',
@@ -72,6 +75,13 @@ export class Calls {
     return new Proxy(target, {
       get: (_, key) => {
         const member: unknown = Reflect.get(target, key, target)
+        if (key === 'consume' && target instanceof QueueHandle)
+          return (...[handler, options]: Parameters<typeof target.consume>) =>
+            this.#call(
+              () => target.consume(this.#handler(handler, name), options),
+              key,
+              nameOf(name, key, []),
+            )
         if (typeof member === 'function')
           return (...args: unknown[]) =>
             this.#call(() => Reflect.apply(member, target, args) as unknown, key, nameOf(name, key, args))
@@ -80,12 +90,23 @@ export class Calls {
     })
   }
 
+  /** The end of a handler counts as a call, so that kills fall between a job's effect and its acknowledgement. */
+  #handler(handler: (job: Job<unknown>) => unknown, queue: string): typeof handler {
+    if (typeof handler !== 'function') return handler
+    return async (job) => {
+      const name = `job ${job.id} of ${queue}`
+      if (!this.#ended) await handler(this.watch(job, name))
+      await this.#answer(Promise.resolve(), `the acknowledgement of ${name}`, () => undefined)
+    }
+  }
+
   #call(call: () => unknown, key: string | symbol, name: string): unknown {
     if (this.#ended && ON_SERVER.has(key)) return new Promise(() => undefined)
     const result = call()
     const asHandle = (value: unknown): unknown => {
       // `stream.segments` returns a plain array. `group.segments` yields handles whose `ack` must be tracked.
       if (HANDLES.has(key) && !Array.isArray(value)) return this.watch(value as object, name)
+      if (key === 'receive') return (value as object[]).map((job) => this.watch(job, name))
       const next = key === 'next' ? (value as IteratorResult<unknown>) : undefined
       return next?.value instanceof HandedSegment ? { ...next, value: this.watch(next.value, name) } : value
     }

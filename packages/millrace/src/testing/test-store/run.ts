@@ -49,6 +49,7 @@ const FAULT_ERRORS: readonly ErrorCode[] = [
   'unknown-outcome',
   'txn-aborted',
   'reader-replaced',
+  'lease-expired',
 ]
 /** Mean restart delays. The longest outlasts the leases of transactions and readers. */
 const RESTARTS_MS: readonly number[] = [10, 10, 10, 1000, 40_000]

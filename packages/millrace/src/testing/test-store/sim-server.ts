@@ -10,6 +10,8 @@ import type { SimNode, World } from '../sim/world.ts'
 
 /** The simulated clock of a {@link TestStore}. */
 export interface TestClock {
+  /** The simulated time in milliseconds since 1970. Use it in place of `Date.now()`, for example for `notBefore`. */
+  now(): number
   /**
    * Advances simulated time without waiting in real time. Leases expire, auto-scaling and retention run, and the
    * readers of a group see each other's changes. Resolves when all work that became due has finished.
@@ -25,7 +27,7 @@ export interface TestClock {
  * test runner's fake timers do not affect it.
  *
  * With `testStore`, disk and network take no time, so most calls finish without help. The clock skips brief internal
- * pauses, such as the wait for a scale operation. Anything longer needs `clock.advance`: leases, auto-scaling, the
+ * pauses, such as the wait for a scale operation. Anything longer needs `clock.advance`: leases, delays of jobs from 1 s on, auto-scaling, the
  * polling of `watch`, and changes made by readers of other `group` handles.
  *
  * In `crashTest`, disk and network have latency, and time advances automatically.
@@ -134,7 +136,7 @@ export class SimServer {
       stats: () => store.stats(),
       close: () => store.close(),
       [Symbol.asyncDispose]: () => store.close(),
-      clock: { advance: async (ms) => advance(checkedMs(ms)) },
+      clock: { now: () => machine.clock.now(), advance: async (ms) => advance(checkedMs(ms)) },
       crash: () => this.crash(),
       failSync: () => this.failSync(),
     }

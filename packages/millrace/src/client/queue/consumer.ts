@@ -1,0 +1,132 @@
+/** The loop of one `queue.consume()`. */
+import { anyOf, nextLoopIteration, orAborted, untilAborted, within } from '../../base/concurrency/waiting.ts'
+import { QUEUE_LIMITS, type ReceiveRequest } from '../../protocol/admin/queues.ts'
+import { isMillraceError } from '../errors.ts'
+import type { StoreContext } from '../store-context.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import type { Decision } from './leases.ts'
+import type { Job } from './types.ts'
+import { type Delivery, Worker, type WorkerParts } from './worker.ts'
+
+/** How long a worker that stops waits for a server that is down. */
+const FLUSH_MS_MAX = 5000
+
+interface ConsumerOptions<T> extends Wait {
+  readonly handler: (job: Job<T>) => unknown
+  readonly concurrency: number
+}
+
+export class Consumer<T> {
+  readonly #context: StoreContext
+  readonly #options: ConsumerOptions<T>
+  readonly #worker: Worker<T>
+  readonly #failing = new AbortController()
+  readonly #stop: AbortSignal
+  #until: ReceiveRequest['until']
+  /** A slot is free when its handler has returned, so the next jobs and the acknowledgements share a write to the log. */
+  #running = 0
+  #unsettled = 0
+  #onChange: (() => void) | undefined
+
+  constructor(parts: WorkerParts<T>, options: ConsumerOptions<T>) {
+    this.#context = parts.context
+    this.#options = options
+    this.#worker = new Worker(parts, { renews: true })
+    this.#stop = anyOf(options.signal, parts.context.queueWorkers.stopping, this.#failing.signal)
+  }
+
+  /** `prepare` creates the queue, and returns the offsets at which to end, if any. */
+  async run(prepare: (wait: Wait) => Promise<ReceiveRequest['until']>): Promise<void> {
+    const { host, queueWorkers, closing } = this.#context
+    const { leases } = this.#worker
+    const stop = this.#stop
+    queueWorkers.consumers++
+    try {
+      this.#until = await prepare({ signal: stop })
+      await this.#loop()
+    } catch (error) {
+      this.#failing.abort(error)
+      for (const lease of leases.held) lease.aborter.abort(stop.reason)
+      await this.#waitFor(() => this.#running === 0, closing)
+      await within(host.clock, FLUSH_MS_MAX, () => leases.flush())
+      throw stop.reason
+    } finally {
+      queueWorkers.consumers--
+    }
+  }
+
+  async #loop(): Promise<void> {
+    const { host, queueWorkers } = this.#context
+    const { concurrency } = this.#options
+    for (;;) {
+      await this.#waitFor(() => this.#running < concurrency && this.#unsettled <= 2 * concurrency)
+      // Handlers that end together share one request.
+      await nextLoopIteration(host.clock)
+      const isIdle = this.#running === 0 && queueWorkers.consumers === 1
+      const { isFinished, needsIdle } = await this.#takeJobs(isIdle, Infinity)
+      if (isFinished ?? needsIdle) await this.#waitFor(() => this.#unsettled === 0)
+      if (isFinished) return
+      for (let isAlone = needsIdle; isAlone; )
+        ({ isAlone } = await orAborted(
+          queueWorkers.alone(() => this.#takeJobs(true, 0)),
+          this.#stop,
+        ))
+    }
+  }
+
+  /** Receives once, and starts the handlers. It waits only for a job that must run alone. */
+  async #takeJobs(isIdle: boolean, untilMs: number): Promise<Delivery<T>> {
+    const limit = Math.min(QUEUE_LIMITS.batch, this.#options.concurrency - this.#running)
+    const delivery = await this.#worker.request({ limit, isIdle, until: this.#until }, untilMs, this.#stop)
+    const isAlone = delivery.isAlone === true
+    for (const one of delivery.jobs) void this.#runJob(one, isAlone)
+    if (isAlone) await this.#waitFor(() => this.#unsettled === 0)
+    return delivery
+  }
+
+  async #runJob({ job, lease }: Delivery<T>['jobs'][number], isAlone: boolean): Promise<void> {
+    const { queueWorkers } = this.#context
+    const { handler } = this.#options
+    const stop = this.#stop
+    this.#running++
+    this.#unsettled++
+    if (!isAlone)
+      while (queueWorkers.pause !== undefined && !stop.aborted)
+        await orAborted(queueWorkers.pause, stop).catch(() => undefined)
+    let decision: Decision = { outcome: 'release' }
+    queueWorkers.countHandler(1)
+    try {
+      if (!stop.aborted && !lease.isLost) {
+        await handler(job)
+        decision = { outcome: 'ack' }
+      }
+    } catch (error) {
+      // A handler that fails because of a shutdown says nothing about its job.
+      if (!stop.aborted) decision = { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
+    }
+    queueWorkers.countHandler(-1)
+    this.#running--
+    this.#onChange?.()
+    try {
+      await (lease.settlement?.done ?? this.#worker.leases.settle(lease, decision))
+    } catch (error) {
+      if (!isMillraceError(error) || error.code !== 'lease-expired') this.#failing.abort(error)
+    }
+    this.#unsettled--
+    this.#onChange?.()
+  }
+
+  async #waitFor(isMet: () => boolean, signal: AbortSignal = this.#stop): Promise<void> {
+    if (isMet()) return
+    await untilAborted<void>(
+      (resolve) => {
+        this.#onChange = () => {
+          if (!isMet()) return
+          this.#onChange = undefined
+          resolve()
+        }
+      },
+      [signal],
+    )
+  }
+}

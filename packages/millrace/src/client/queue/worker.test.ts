@@ -1,0 +1,218 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { deferred } from '../../base/concurrency/deferred.ts'
+import { sleep } from '../../base/concurrency/waiting.ts'
+import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
+import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
+import { withBroker } from '../../testing/kafka/sim-broker.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import type { Diagnostic } from '../diagnostics.ts'
+import { createStore } from '../store.ts'
+import { connectLocalController } from '../wire/local-controller.ts'
+
+/** A client in a process of its own. `replace` stands for the network between it and the server. */
+function workerIn(world: World, replace?: (real: ControllerClient) => Partial<ControllerClient>) {
+  const node = world.node('worker')
+  const host = node.running ? node.host : node.restart()
+  const real = connectLocalController(host, { host: 'server', port: 9090 })
+  const reports: Diagnostic[] = []
+  const store = createStore({
+    host,
+    controller: { ...real, ...replace?.(real) },
+    report: (one) => reports.push(one),
+  })
+  return { node, clock: host.clock, store, reports, stream: store.stream<string>('shop/jobs') }
+}
+
+const LOST = new ControllerError('unavailable', 'The connection was lost')
+
+for (const fault of ['loses its reply', 'is aborted', 'arrives after its cancellation'] as const)
+  test(
+    `queue: a receive that ${fault} costs its job neither an attempt nor a lease`,
+    withBroker(async ({ store, world }) => {
+      const aborter = new AbortController()
+      let calls = 0
+      const { stream } = workerIn(world, (real) => ({
+        async receiveJobs(request) {
+          if (calls++ > 0) return new Promise(() => undefined)
+          if (fault === 'arrives after its cancellation')
+            world
+              .sleep(500)
+              .then(() => real.receiveJobs(request))
+              .catch(() => undefined)
+          else await real.receiveJobs(request)
+          if (fault === 'is aborted') aborter.abort()
+          throw LOST
+        },
+      }))
+      await stream.write('a')
+      const aborted = rejects(stream.queue('work', { attempts: 1 }).receive({ signal: aborter.signal }), {
+        name: 'AbortError',
+      })
+      await world.sleep(2000)
+      const [job] = await store.stream('shop/jobs').queue('work').receive({ waitMs: 0 })
+      deepStrictEqual([job?.value, job?.attempt], ['a', 1])
+      aborter.abort()
+      await aborted
+    }),
+  )
+
+test(
+  'queue: a job that arrives after the end of its lease does not run, and is reported',
+  withBroker(async ({ world }) => {
+    let calls = 0
+    const { stream, reports } = workerIn(world, (real) => ({
+      receiveJobs: (request) =>
+        real.receiveJobs(request).finally(() => world.sleep(calls++ === 0 ? 1500 : 0)),
+    }))
+    await stream.write('a')
+    const attempts: number[] = []
+    await stream
+      .queue('work', { leaseMs: 1000 })
+      .consume(({ attempt }) => attempts.push(attempt), { until: 'tail' })
+    deepStrictEqual(attempts, [2])
+    deepStrictEqual(reports, [{ kind: 'lease-expired', queue: 'shop/work', job: '0:0', attempt: 1 }])
+  }),
+)
+
+test(
+  'queue: each failed attempt is reported with what the handler threw',
+  withBroker(async ({ world }) => {
+    const { stream, reports } = workerIn(world)
+    await stream.write('a')
+    const error = new Error('No address')
+    await stream.queue('work', { attempts: 2 }).consume(() => Promise.reject(error), { until: 'tail' })
+    const failure = { kind: 'job-failed', queue: 'shop/work', job: '0:0', error }
+    deepStrictEqual(reports, [
+      { ...failure, attempt: 1, retrying: true },
+      { ...failure, attempt: 2, retrying: false },
+    ])
+  }),
+)
+
+test(
+  'queue: closing the store acknowledges a job that finishes, returns one that stops, and leaves one that hangs leased',
+  withBroker(async ({ store, world }) => {
+    const { stream, clock, store: own } = workerIn(world)
+    await stream.writeAll(['finishes', 'stops', 'hangs'])
+    const consuming = stream
+      .queue('work')
+      .consume(
+        ({ value, signal }) =>
+          sleep(clock, value === 'finishes' ? 3000 : 1e6, value === 'stops' ? signal : undefined),
+        { concurrency: 5 },
+      )
+    await world.sleep(1000)
+    await Promise.all([own.close(), rejects(consuming, { code: 'closed' })])
+    const queue = store.stream('shop/jobs').queue('work')
+    const jobs = await queue.receive({ limit: 5, waitMs: 0 })
+    deepStrictEqual(
+      jobs.map(({ value, attempt }) => [value, attempt]),
+      [['stops', 1]],
+    )
+    strictEqual((await queue.info()).active, 2)
+  }),
+)
+
+test(
+  'queue: an aborted worker stops although the server is down',
+  withBroker(async ({ world, machine }) => {
+    const { stream } = workerIn(world)
+    await stream.write('a')
+    const aborter = new AbortController()
+    const handler = (): void => {
+      machine.crash()
+      aborter.abort()
+    }
+    await rejects(stream.queue('work').consume(handler, { signal: aborter.signal }), { name: 'AbortError' })
+  }),
+)
+
+for (const [loops, concurrency] of [
+  [1, 6],
+  [6, 1],
+] as const)
+  test(
+    `queue: a job that kills a process with ${loops} workers of concurrency ${concurrency} fails alone`,
+    withBroker(async ({ store, world }) => {
+      await store.stream('shop/jobs').writeAll(['a', 'b', 'poison', 'c', 'd', 'e'])
+      const done: string[] = []
+      let kills = 0
+      for (let isFinished = false; !isFinished; await world.sleep(5000)) {
+        const { stream, node, clock } = workerIn(world)
+        const queue = stream.queue('work', { attempts: 3, leaseMs: 1000 })
+        const killed = deferred<false>()
+        const handler = async ({ value }: { value: string }): Promise<void> => {
+          await sleep(clock, value === 'poison' ? 200 : 500)
+          if (value !== 'poison') return void done.push(value)
+          kills++
+          node.crash()
+          killed.resolve(false)
+        }
+        const all = Array.from({ length: loops }, () =>
+          queue.consume(handler, { concurrency, until: 'tail' }),
+        )
+        isFinished = await Promise.race([Promise.all(all).then(() => true), killed.promise])
+      }
+      deepStrictEqual([done.toSorted(), kills], [['a', 'b', 'c', 'd', 'e'], 3])
+    }),
+  )
+
+test(
+  'queue: receive hands out the jobs that must run alone one at a time, also while it holds another job',
+  withBroker(async ({ world }) => {
+    const { stream } = workerIn(world)
+    const queue = stream.queue('work', { attempts: 2 })
+    await stream.writeAll(['a', 'b', 'c'])
+    await queue.receive({ limit: 2 })
+    await world.sleep(20_000)
+    await queue.receive()
+    await world.sleep(15_000)
+    for (const expected of ['a', 'b']) {
+      const jobs = (await Promise.all([1, 2].map(() => queue.receive({ limit: 5, waitMs: 100 })))).flat()
+      deepStrictEqual(
+        jobs.map(({ value }) => value),
+        [expected],
+      )
+      await jobs[0]!.ack()
+    }
+  }),
+)
+
+test(
+  'queue: a server without queues is unsupported',
+  withBroker(async ({ world }) => {
+    const { stream } = workerIn(world, () => ({
+      putQueue: () => Promise.reject(new ControllerError('unimplemented', 'Method not found')),
+    }))
+    await rejects(stream.queue('work').receive(), { code: 'unsupported', message: /use a reader group/ })
+  }),
+)
+
+test('queue: jobs run once and in order through a hand-over and a fail-over', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 3 })
+    for (const name of ['a', 'b', 'c']) await cluster.start(name)
+    const stream = cluster
+      .client('client')
+      .stream<number>('shop/jobs', { key: (nth) => `${nth % 6}`, create: { partitions: 4 } })
+    const written = Array.from({ length: 120 }, (_, nth) => nth)
+    await stream.writeAll(written)
+    const seen: number[] = []
+    const consuming = stream
+      .queue('work', { ordered: true, attempts: 1 })
+      .consume(({ value }) => world.sleep(500).then(() => seen.push(value)), {
+        concurrency: 20,
+        until: 'tail',
+      })
+    await world.sleep(2000)
+    const stopping = cluster.stop(cluster.controllerNode!)
+    await world.sleep(5000)
+    ok(seen.length > 0 && seen.length < written.length, `${seen.length} jobs are done`)
+    cluster.kill(cluster.controllerNode!)
+    await Promise.all([stopping, consuming])
+    const byKey = (all: number[]): number[] => all.toSorted((a, b) => (a % 6) - (b % 6))
+    deepStrictEqual(byKey(seen), byKey(written))
+  })
+})

@@ -1,0 +1,69 @@
+/** What the queue workers of one store share, because they stop together and die together. */
+import { deferred } from '../../base/concurrency/deferred.ts'
+import { Mutex } from '../../base/concurrency/mutex.ts'
+import { within } from '../../base/concurrency/waiting.ts'
+import type { Clock } from '../../base/host.ts'
+import { storeClosed } from '../errors.ts'
+
+/** Bounds both waits of `alone`: a handler may run for hours, or wait for the job of another queue. */
+const ISOLATION_MS_MAX = 10_000
+
+export class QueueWorkers {
+  /** Running calls of `consume()`. */
+  consumers = 0
+  /** Receives, verdicts and cancellations that the server has not answered. */
+  calls = 0
+  readonly #clock: Clock
+  readonly #stopping = new AbortController()
+  readonly #turns = new Mutex()
+  #handlers = 0
+  #onIdle: (() => void) | undefined
+  #pause: Promise<void> | undefined
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Aborts when the store begins to close. Its calls still work while `isBusy`, for a limited time. */
+  get stopping(): AbortSignal {
+    return this.#stopping.signal
+  }
+
+  get isBusy(): boolean {
+    return this.consumers + this.calls > 0
+  }
+
+  /** Set while no handler may start. */
+  get pause(): Promise<void> | undefined {
+    return this.#pause
+  }
+
+  stop(): void {
+    this.#stopping.abort(storeClosed())
+  }
+
+  countHandler(change: 1 | -1): void {
+    if ((this.#handlers += change) === 0) this.#onIdle?.()
+  }
+
+  /** Waits for the running handlers, and pauses all others during the work. */
+  alone<T>(work: () => Promise<T>): Promise<T> {
+    return this.#turns
+      .run(async () => {
+        const resumed = deferred<void>()
+        this.#pause = resumed.promise
+        if (this.#handlers > 0)
+          await within(
+            this.#clock,
+            ISOLATION_MS_MAX,
+            () => new Promise<void>((resolve) => (this.#onIdle = resolve)),
+          )
+        const result = work()
+        await within(this.#clock, ISOLATION_MS_MAX, () => result)
+        this.#pause = undefined
+        resumed.resolve()
+        return { result }
+      })
+      .then(({ result }) => result)
+  }
+}
