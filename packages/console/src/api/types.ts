@@ -49,6 +49,7 @@ export interface StreamInfo {
   readonly createdAt: string
   readonly lastWriteAt?: string
   readonly expiryBlockedBy?: ExpiryObstacle
+  readonly heldByQueue?: string
   readonly damaged: readonly string[]
   readonly policy: StreamPolicy
   readonly topology: {

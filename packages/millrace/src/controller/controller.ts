@@ -24,7 +24,6 @@ import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { HeldRange, TopicCall, TopicLeaders } from '../protocol/kafka/topics.ts'
 import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
-import type { QueueCatalog } from '../protocol/admin/queues.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams } from './autoscale/remembered-streams.ts'
@@ -48,7 +47,8 @@ import { everyName, type NameOverview } from './name-overview.ts'
 import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
 import { chainOf } from './names/chain.ts'
 import { aliasKind } from './names/through-alias.ts'
-import { QUEUE_CODEC, queueCatalog } from './queue/catalog.ts'
+import { Catalog, QUEUE_CODEC } from './queue/catalog.ts'
+import { queueHolds } from './queue/holds.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { withBatching } from './records/batched-tables.ts'
 import { withThrottledWrites } from './records/throttled-writes.ts'
@@ -252,6 +252,7 @@ export function createController(options: ControllerOptions): Controller {
       transactions,
       clock: host.clock,
       retentionOfNew: options.retention?.ofNew,
+      retainer,
       hasArchive: options.hasArchive === true,
       isCluster: options.isCluster === true,
     }),
@@ -263,7 +264,7 @@ export function createController(options: ControllerOptions): Controller {
     ...tenantCalls(tenants),
   }
   const topics = {
-    ...assembled.queues,
+    ...assembled.queues.calls,
     ...topicCalls({
       aliases,
       scopes,
@@ -497,7 +498,7 @@ function assemble(
   sets: Sets
   registry: LazyRegistry
   mirrors: LazyMirrors
-  queues: QueueCatalog
+  queues: Catalog
 } {
   const { host, containers, tasks, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
@@ -540,6 +541,7 @@ function assemble(
       ...(await aliases.rolesOf(...call)),
       ...(await sets.rolesOf(...call)),
     }),
+    removeQueues: (...call) => queues.removeStream(...call),
     tenants: (): Tenants => tenants,
     sets: {
       defaultExpiry: (...call) => sets.defaultExpiry(...call),
@@ -629,6 +631,7 @@ function assemble(
       names,
       registry,
       closing,
+      removeQueues: (open) => queues.removeUnused(open),
       clientTablesIn: options.tablesIn ?? (async () => []),
       onTenant: (scope, record) => tenants.onScope(scope, record),
       deleteRest: options.deleteAllIn ?? (async () => undefined),
@@ -680,7 +683,12 @@ function assemble(
     scopes,
     streams,
   })
-  const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments }, sets)
+  const findQueueHold = queueHolds({ streams, segments, leaders: options.leaders })
+  const retainer = retainerOf(
+    { ...options, time },
+    { scopes, streams, transactions, segments, findQueueHold },
+    sets,
+  )
   const shared = { aliases, scopes, streams, transactions, registry, ledger: new MirrorLedger(batched) }
   const expirer = new Expirer({
     ...options,
@@ -691,6 +699,7 @@ function assemble(
     clock,
     time,
     heldIn,
+    findQueueHold,
     tasks: tasks.child({ signal: closing }),
   })
   const mirrors = lazyMirrors({
@@ -712,7 +721,15 @@ function assemble(
     onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
   })
   const queueRecords = new Records(stored, { codec: QUEUE_CODEC, cacheBytesMax: 0 })
-  const queues = queueCatalog({ scopes, streams, records: queueRecords, locks: queue, containers })
+  const queues: Catalog = new Catalog({
+    scopes,
+    streams,
+    names,
+    segments,
+    records: queueRecords,
+    locks: queue,
+    containers,
+  })
   return { ...shared, tenants, watermarks, retainer, expirer, resolver, sets, mirrors, queues }
 }
 

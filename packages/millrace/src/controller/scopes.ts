@@ -58,6 +58,7 @@ export class Scopes {
   readonly #groups: Groups
   readonly #names: Names
   readonly #registry: LazyRegistry
+  readonly #removeQueues: (open: ScopeTable) => Promise<boolean>
   readonly #records: Records<ScopeRecord>
   readonly #closing: AbortSignal
   readonly #deleteRest: (scope: string) => Promise<unknown>
@@ -74,6 +75,8 @@ export class Scopes {
       tables: Tables
       names: Names
       registry: LazyRegistry
+      /** Removes the queues that have no stream. Resolves with whether there was one. */
+      removeQueues: (open: ScopeTable) => Promise<boolean>
       clientTablesIn: (scope: string) => Promise<readonly string[]>
       /** Interrupts the deletion of scopes. */
       closing: AbortSignal
@@ -93,6 +96,7 @@ export class Scopes {
     this.clientTablesIn = dependencies.clientTablesIn
     this.#names = dependencies.names
     this.#registry = dependencies.registry
+    this.#removeQueues = dependencies.removeQueues
     this.#records = records
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
@@ -289,7 +293,8 @@ export class Scopes {
       await this.#segments.deleteTable(open.table, { mustBeEmpty: true })
     } catch (error) {
       if (!isSegmentError(error, 'not-empty')) throw error
-      return (await this.#registry.removeIfAlone(open)) && this.#deleteTable(open)
+      const hasRemoved = (await this.#removeQueues(open)) || (await this.#registry.removeIfAlone(open))
+      return hasRemoved && this.#deleteTable(open)
     }
     return true
   }

@@ -54,6 +54,7 @@ import {
   type StreamRecord,
 } from './stream/lifecycle.ts'
 import { areInSameContainer, bordersOf, cutAt, type Layout, type TopicRecord } from './stream/partitions.ts'
+import { subscriptionsOf, withSubscriptions } from './stream/queues.ts'
 import { refuse } from './stream/refusal.ts'
 import { firstAttributesOf, segmentSettingsOf } from './stream/segment-worker.ts'
 import type { StreamSegment } from './stream/segment.ts'
@@ -292,24 +293,43 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
     },
 
     async earlierLayout(key) {
-      const earlier = await ask(key, (record) => {
-        const { sinceEpoch } = topicOf(key, record).partitions.at(-1)!
-        const head = headOf(record)
-        return segmentsBetween(record, { from: head, to: tailFrontier(record) })
-          .filter(({ epoch }) => epoch < sinceEpoch)
-          .flatMap((segment) => retainedPart(head, segment) ?? [])
-      })
-      for (const { id, startOffset } of earlier) {
-        const state = await unlessMissing(segments.segmentState(segmentNameOfId(key.scope, key.stream, id)))
-        if (state !== undefined && state.writeOffset > startOffset) return { isRetained: true }
+      const at = { ...(await scopeOf(key.scope)), stream: key.stream }
+      return {
+        isRetained: await hasEarlierLayout(parts, at, checked(key, await streams.read(at, at.stream))),
       }
-      return { isRetained: false }
+    },
+
+    async fenceHolds(key) {
+      await change(key, 'progress', (record) => ({
+        record: withSubscriptions(record, subscriptionsOf(record)),
+      }))
+      return {}
     },
 
     mirrors: async ({ scope, stream }) => ({
       hasHold: (await streams.readByAll(await scopeOf(scope), stream, 'readByMirrors')) !== 'no-subscribers',
     }),
   }
+}
+
+/** See `TopicCalls.earlierLayout`. */
+export async function hasEarlierLayout(
+  { streams, segments }: Pick<TopicParts, 'streams' | 'segments'>,
+  at: ScopeTable & StreamName,
+  record: StreamRecord,
+): Promise<boolean> {
+  const sinceEpoch = record.topic?.layout?.partitions.at(-1)!.sinceEpoch ?? 0
+  const question = (known: StreamRecord): PartitionSegment[] => {
+    const head = headOf(known)
+    return segmentsBetween(known, { from: head, to: tailFrontier(known) })
+      .filter(({ epoch }) => epoch < sinceEpoch)
+      .flatMap((segment) => retainedPart(head, segment) ?? [])
+  }
+  for (const { id, startOffset } of await streams.ask(at, at.stream, { record, question })) {
+    const state = await unlessMissing(segments.segmentState(segmentNameOfId(at.scope, at.stream, id)))
+    if (state !== undefined && state.writeOffset > startOffset) return true
+  }
+  return false
 }
 
 /** Fixes the partitions of a stream. */
@@ -336,7 +356,7 @@ const listings = new WeakMap<
 >()
 
 /** By a partition's `low`: its retained segments, oldest first. Those that were sealed by `afterEpoch` may be missing. */
-function segmentsByPartition(
+export function segmentsByPartition(
   record: StreamRecord,
   partitions: readonly PartitionRange[],
   afterEpoch: number,

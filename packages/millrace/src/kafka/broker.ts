@@ -22,6 +22,7 @@ import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
+import { type HoldCalls, QueueHolds } from './queues/holds.ts'
 import { type QueueCalls, QueueLeader } from './queues/leader.ts'
 import { DeadLetters } from './queues/operations/dead-letters.ts'
 import { type OperationCalls, operationCalls } from './queues/operations/leader-calls.ts'
@@ -74,7 +75,8 @@ export interface BrokerCalls
     MirrorCalls,
     LeaderCalls,
     QueueCalls,
-    OperationCalls {
+    OperationCalls,
+    HoldCalls {
   /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
   endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
   /** See `TransactionCoordinator.join`. */
@@ -118,6 +120,7 @@ export class Broker {
   wideRequest: Changes | undefined
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
+  readonly #holds = new QueueHolds(this)
   readonly #lags = new Lags()
 
   constructor(given: BrokerEnv) {
@@ -126,6 +129,7 @@ export class Broker {
     this.env = env
     this.partitions = new Partitions(env, tasks.signal, (opened) => {
       const { log } = opened
+      opened.cleaner.firstHeld = () => this.#holds.first(opened)
       void this.mirrors.endInherited(opened)
       // Their commits would succeed without the records in this partition.
       if (log.hasAborted)
@@ -158,7 +162,9 @@ export class Broker {
     tasks.every({ name: 'kafka-coordinator', part: 'tick' }, tickMs, () => this.#tick())
     if (env.cluster !== undefined)
       tasks.every({ name: 'kafka-coordinator', part: 'topics' }, REFRESH_MS, () => this.topics.refresh())
-    tasks.every({ name: 'kafka-cleaner' }, CLEAN_MS, () => this.partitions.clean())
+    tasks.every({ name: 'kafka-cleaner' }, CLEAN_MS, () =>
+      this.partitions.clean(() => this.#holds.visitAll()),
+    )
     if (env.isRescue) return
     tasks.every({ name: 'kafka-coordinator', part: 'offsets' }, CLEAN_GROUPS_MS, async () => {
       const errors = new FirstError()
@@ -281,6 +287,7 @@ export class Broker {
     ...this.aliases.calls,
     ...this.mirrors.calls,
     ...this.leaders.calls,
+    ...this.#holds.calls,
     ...this.queueLeader.calls,
 
     joinTransaction: async (request) => ({

@@ -157,6 +157,8 @@ function Summary({ stream }: { stream: StreamInfo }) {
               Compaction: policy.compact && 'Keeps the last event of each key',
               Retention: policy.compact && !policy.retention ? 'No limit' : text.retention,
               Expiry: `${text.expireAfterMs}${stream.expiryBlockedBy ? `, but not while ${EXPIRY_OBSTACLES[stream.expiryBlockedBy]}` : ''}`,
+              'Held by':
+                stream.heldByQueue && `The queue ${stream.heldByQueue}, which has unfinished or failed jobs`,
               Guarantee: text.guarantee,
               Tiering: tiers && text.tiering,
               Validation: policy.validate !== 'off' && policy.validate,

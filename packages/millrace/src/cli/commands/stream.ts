@@ -306,8 +306,13 @@ function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): strin
     ...(info.damaged.length === 0 ? [] : [['corrupt', info.damaged.join(', ')]]),
     ['scaling', showScaling(policy.scaling)],
     ['retention', showRetention(policy.retention)],
-    ...(failing.some((task) => task.name === 'retention') ? [] : nextDeletion(info, Date.now())),
+    ...(info.heldByQueue || failing.some((task) => task.name === 'retention')
+      ? []
+      : nextDeletion(info, Date.now())),
     ...(policy.expireAfterMs ? [['expires', showExpiry(policy.expireAfterMs, info.expiryBlockedBy)]] : []),
+    ...(info.heldByQueue
+      ? [['held by', `the queue ${JSON.stringify(info.heldByQueue)}, which has unfinished or failed jobs`]]
+      : []),
     ...failing.map((task) => ['failing', showFailure(task)]),
     ...((policy.tiering ?? tiers) === undefined
       ? []

@@ -50,6 +50,8 @@ export interface StreamInfo {
   readonly lastWriteAt: Date | undefined
   /** Why a stream with `expireAfterMs` is not deleted, as of the server's last check. Absent if that found no obstacle. */
   readonly expiryBlockedBy?: ExpiryObstacle
+  /** The queue whose unfinished or failed jobs hold back retention or expiry, as of the server's last check. */
+  readonly heldByQueue?: string
   /**
    * Ids of segments in corrupt containers; normally empty. They accept no writes, and `bytes` and `events` count only
    * their readable part.
@@ -138,6 +140,7 @@ async function describeOnce(
     createdAt: config.createdAtMs === undefined ? undefined : dateOf(Number(config.createdAtMs)),
     lastWriteAt: writtenMs < 0 ? undefined : dateOf(writtenMs),
     ...(config.expiryBlockedBy && { expiryBlockedBy: config.expiryBlockedBy as ExpiryObstacle }),
+    ...(config.heldByQueue && { heldByQueue: config.heldByQueue }),
     damaged: found.filter(({ isCorrupt }) => isCorrupt).map(({ id }) => showSegmentId(id)),
     policy,
     topology,

@@ -45,6 +45,7 @@ import {
   replacedRetention,
   replacedSettings,
 } from './stream-settings.ts'
+import type { Retainer } from '../retention/retainer.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Sets } from '../sets/sets.ts'
 import { rangeOf } from './segments.ts'
@@ -95,6 +96,7 @@ export function streamCalls(
     tenants: Tenants
     clock: Clock
     retentionOfNew: RetentionPolicy | undefined
+    retainer: Pick<Retainer, 'holdingQueue'> | undefined
     hasArchive: boolean
     isCluster: boolean
   },
@@ -348,11 +350,13 @@ export function streamCalls(
       const record = await streams.describe(await scopes.open(scope), { scope, stream })
       const { createdAtMs, truncatedWriteMs } = record
       const expiryBlockedBy = obstacleOf(record)
+      const holder = parts.retainer?.holdingQueue({ scope, stream }) ?? record.expiry?.queue
       return {
         ...configOfRecord({ scope, stream }, record),
         createdAtMs: BigInt(Math.floor(createdAtMs)),
         ...(truncatedWriteMs !== undefined && { truncatedWriteMs: BigInt(Math.floor(truncatedWriteMs)) }),
         ...(expiryBlockedBy && { expiryBlockedBy }),
+        ...(record.queues?.all.some(({ queue }) => queue === holder) && { heldByQueue: holder }),
         ...(hasArchive && { hasArchive }),
         ...(record.mirror && { isMirror: true }),
       }

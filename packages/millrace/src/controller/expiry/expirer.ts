@@ -41,6 +41,7 @@ import {
   type StreamChange,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
+import { type FindQueueHold, haveSameQueues } from '../stream/queues.ts'
 import { refuse } from '../stream/refusal.ts'
 import { SegmentWorker } from '../stream/segment-worker.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
@@ -64,6 +65,7 @@ interface Parts {
   readonly sets: Pick<Sets, 'writingTo' | 'releaseFinished'>
   /** See `TopicLeaders.held`. It may need the stream's lock. */
   readonly heldIn: (name: StreamName, record: StreamRecord) => Promise<readonly HeldRange[]>
+  readonly findQueueHold: FindQueueHold
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
   readonly onExpired?: (name: StreamName) => void
@@ -75,12 +77,15 @@ type Located = ScopeTable & StreamName
 interface Delay {
   readonly inMs: number
   readonly obstacle?: ExpiryObstacle
+  readonly queue?: string | undefined
 }
 
 /** A deletion between its two phases. */
 interface Attempt {
   /** The lengths of the order logs, from before they were found to have no open transaction. */
   readonly logLengths: readonly number[]
+  /** In store time: when the stream's queues were asked, if it has any. Their answers do not cover a later write. */
+  readonly askedMs: number | undefined
   failure?: { readonly error: unknown }
 }
 
@@ -165,8 +170,10 @@ export class Expirer implements ExpiryHooks {
       const worker = new SegmentWorker(this.#with.segments)
       const fences = await this.#with.streams.ask(at, at.stream, { record, question: eachFence })
       await inParallel(fences, CALL_CONCURRENCY, (work) => worker.do(at, record.settings, work))
+      const leftMs = await this.#msLeft(at, record)
+      const sinceAskedMs = attempt.askedMs === undefined ? 0 : this.#with.time.ageOf(attempt.askedMs)
       return (
-        (await this.#msLeft(at, record)) <= 0 &&
+        leftMs <= Math.min(0, periodInForce(record)! - sinceAskedMs) &&
         isDeepStrictEqual(await this.#logLengths(at, record), attempt.logLengths) &&
         !(await this.#hasUnread(at, record, await readByAll()))
       )
@@ -205,8 +212,15 @@ export class Expirer implements ExpiryHooks {
     }
     const leftMs = await this.#msLeft(at, record)
     if (leftMs > 0) return { inMs: this.#with.time.soonest(leftMs) }
-    const attempt = { logLengths: await this.#logLengths(at, record) }
-    const outcome = (await this.#findObstacle(at, record)) ?? (await this.#delete(at, record, attempt))
+    const askedMs = record.queues && this.#with.time.now()
+    const queued = await this.#with.findQueueHold(at, record, 'tail')
+    if (queued?.failure !== undefined) throw queued.failure
+    if (queued !== undefined && queued.queue === undefined) return AGAIN
+    const attempt = { askedMs, logLengths: await this.#logLengths(at, record) }
+    const outcome =
+      (await this.#findObstacle(at, record)) ??
+      (queued && 'queue') ??
+      (await this.#delete(at, record, attempt))
     if (outcome === 'changed') return AGAIN
     if (outcome === 'deleted') {
       this.#with.onExpired?.({ scope: at.scope, stream: at.stream })
@@ -214,7 +228,7 @@ export class Expirer implements ExpiryHooks {
     }
     // A stopped group can hold a million streams, so their checks must become rare.
     const inMs = Math.max(AGAIN.inMs, periodInForce(record)! / 100, -leftMs / 2)
-    return { inMs: Math.min(inMs, OBSTACLE_MS_MAX), obstacle: outcome }
+    return { inMs: Math.min(inMs, OBSTACLE_MS_MAX), obstacle: outcome, queue: queued?.queue }
   }
 
   async #findObstacle(at: Located, record: StreamRecord): Promise<ExpiryObstacle | undefined> {
@@ -245,7 +259,7 @@ export class Expirer implements ExpiryHooks {
     const segmentNumber = firstNumber(record)
     const changed = refuse('conflict', 'The stream has changed since its check')
     const to = (now: StreamRecord): StreamChange => {
-      if (now.expiry?.dueMs !== record.expiry!.dueMs) return changed
+      if (now.expiry?.dueMs !== record.expiry!.dueMs || !haveSameQueues(now, record)) return changed
       this.#attempts.set(nameOf(at), attempt)
       const state = { kind: 'expiring', ...(isSealed(now) && { isSealed: true as const }) } as const
       return { record: { ...now, state, fence: (now.fence ?? 0) + 1 } }
@@ -278,11 +292,13 @@ export class Expirer implements ExpiryHooks {
     await streams.apply(at, at.stream, { kind: 'change', as: 'progress', to })
   }
 
-  async #postpone(at: Located, check: Check, { inMs, obstacle }: Delay): Promise<void> {
+  async #postpone(at: Located, check: Check, { inMs, obstacle, queue }: Delay): Promise<void> {
     const dueMs = Math.max(Math.ceil(this.#with.time.now() + inMs), check.dueMs + 1)
     const to = (now: StreamRecord): StreamChange => ({
       record:
-        now.expiry?.dueMs === check.dueMs ? { ...now, expiry: { ...now.expiry, dueMs, obstacle } } : now,
+        now.expiry?.dueMs === check.dueMs
+          ? { ...now, expiry: { ...now.expiry, dueMs, obstacle, queue } }
+          : now,
     })
     await this.#with.streams.apply(at, at.stream, { kind: 'change', as: 'progress', to })
   }

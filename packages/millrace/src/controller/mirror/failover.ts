@@ -30,6 +30,7 @@ import {
 import { changeStream, type StreamRecord, withAttributesPending } from '../stream/lifecycle.ts'
 import type { MirrorRecord } from '../stream/mirror.ts'
 import { bordersOf, cutAt } from '../stream/partitions.ts'
+import { withSubscriptions } from '../stream/queues.ts'
 import { rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
@@ -636,7 +637,8 @@ export class Failover implements CopierHooks {
   ): Promise<void> {
     const to = (record: StreamRecord): { record: StreamRecord } => ({
       record: withAttributesPending({
-        ...record,
+        // The work continues at the other site, so their positions here would repeat it after a fail-back.
+        ...(record.queues ? withSubscriptions(record, []) : record),
         ...fields,
         mirror: { ...(!record.mirror && { expireAfterMs: periodOf(record) }), ...fields.mirror },
         promotesNext: undefined,

@@ -1,31 +1,42 @@
 /**
  * The definitions of queues. A stream's record has its subscriptions, so they end with the stream, and its rules can see them.
  * The queue's own record, in the scope's table, leads from the name to the streams. It lists a stream before the subscription
- * begins and until it has ended, so a crash leaves no subscription that cannot be found.
+ * begins and until it has ended, so a crash leaves no subscription that cannot be found. A record without a subscription counts
+ * as absent, unless it is standalone.
  */
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
+import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import {
   DEFAULT_QUEUE_POLICY,
+  QUEUE_LIMITS,
   type QueueCatalog,
   type QueueDefinition,
   type QueuePolicy,
   type Subscription,
 } from '../../protocol/admin/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
-import { SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { topicNameProblem } from '../../protocol/kafka/topics.ts'
+import { isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import type { Names } from '../names/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { Scopes } from '../scopes.ts'
+import { firstNumber } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
+import { nextQueuesVersion, subscriptionsOf, withSubscriptions } from '../stream/queues.ts'
+import { rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
-import { withLayout } from '../topics.ts'
+import { hasEarlierLayout, withLayout } from '../topics.ts'
 
 const PREFIX = 'q/'
 
 interface QueueRecord {
   readonly policy: QueuePolicy
   readonly streams: readonly string[]
+  /** It was created without a stream, as by the configs of a Kafka group. So it outlives its streams. */
+  readonly isStandalone?: true
 }
 
 export const QUEUE_CODEC: RecordCodec<QueueRecord> = plainCodec('queue')
@@ -33,107 +44,244 @@ export const QUEUE_CODEC: RecordCodec<QueueRecord> = plainCodec('queue')
 interface Parts {
   readonly scopes: Pick<Scopes, 'open'>
   readonly streams: Streams
+  readonly names: Pick<Names, 'find'>
+  readonly segments: SegmentCalls
   readonly records: Records<QueueRecord>
   readonly locks: KeyedQueue
   readonly containers: number
 }
 
-export function queueCatalog({ scopes, streams, records, locks, containers }: Parts): QueueCatalog {
-  const openScope = async (scope: string): Promise<ScopeTable | undefined> =>
-    scope === SYSTEM_SCOPE ? undefined : scopes.open(scope)
+type PutRequest = Parameters<QueueCatalog['putQueue']>[0]
+type Addition = PutRequest & { readonly stream: string; readonly policy: QueuePolicy }
 
-  async function definitionOf(
-    open: ScopeTable,
-    queue: string,
-    record: QueueRecord,
-  ): Promise<QueueDefinition> {
-    const subscribed: string[] = []
-    for (const stream of record.streams)
-      if (subscriptionOf(await streams.read(open, stream), queue) !== undefined) subscribed.push(stream)
-    return { scope: open.scope, queue, policy: record.policy, streams: subscribed }
+export class Catalog {
+  readonly #with: Parts
+
+  constructor(parts: Parts) {
+    this.#with = parts
   }
 
-  async function change(
-    open: ScopeTable,
-    stream: string,
-    to: (record: StreamRecord) => StreamRecord,
-  ): Promise<void> {
-    const outcome = await streams.apply(open, stream, {
-      kind: 'change',
-      as: 'progress',
-      to: (record) => ({ record: to(record) }),
-    })
-    if (typeof outcome === 'object') throw rejection('conflict', outcome.refused.reason)
-  }
-
-  return {
-    async putQueue({ scope, queue, stream, from = 'head', defaults = DEFAULT_QUEUE_POLICY, ...request }) {
-      const open = await openScope(scope)
-      if (open === undefined) throw rejection('not-found', `There is no scope ${scope}`)
-      const key = keyOf(open, queue)
-      return locks.run(idOf(key), async () => {
-        const stored = await records.get(key)
-        const before = stored && (await definitionOf(open, queue, stored.record))
-        const known = before?.streams ?? []
-        const isAdded = stream !== undefined && !known.includes(stream)
-        if (isAdded && (await streams.read(open, stream)) === undefined)
-          throw rejection('not-found', `There is no stream ${scope}/${stream}`)
-        if (isAdded && known.length > 0 && request.mayAddStream !== true)
-          throw rejection('conflict', `The queue ${scope}/${queue} reads another stream. Choose another name`)
-        const policy = { ...(before?.policy ?? defaults), ...request.policy }
-        if (known.length > 0 && policy.ordered !== before!.policy.ordered)
-          throw rejection(
-            'conflict',
-            `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change`,
-          )
-        const record = { policy, streams: isAdded ? [...known, stream] : known }
-        if (
-          !isDeepStrictEqual(record, stored?.record) &&
-          (await records.put(key, record, stored)) === undefined
-        )
-          throw rejection('unavailable', `The queue ${scope}/${queue} was changed meanwhile. Retry`)
-        for (const one of record.streams)
-          await change(open, one, (current) => {
-            const present = subscriptionOf(current, queue)
-            if (present !== undefined) return withSubscription(current, queue, { ...present, policy })
-            if (one !== stream) return current
-            const fixed = withLayout({ scope, stream }, current, containers)
-            const partitions = fixed.topic.layout.partitions.length
-            return withSubscription(fixed, queue, { queue, id: nextVersion(fixed), policy, from, partitions })
-          })
-        return { definition: { scope, queue, ...record }, created: before === undefined || isAdded }
-      })
+  readonly calls: QueueCatalog = {
+    putQueue: async (request) => {
+      const open = await this.#open(request.scope)
+      if (open === undefined) throw rejection('not-found', `There is no scope ${request.scope}`)
+      return this.#with.locks.run(idOf(keyOf(open, request.queue)), () => this.#put(open, request))
     },
 
-    async listQueues({ scope, queue }) {
-      const open = await openScope(scope)
+    listQueues: async ({ scope, queue }) => {
+      const { records } = this.#with
+      const open = await this.#open(scope)
+      const found: (QueueDefinition | undefined)[] = []
       if (open === undefined) return { definitions: [] }
-      if (queue !== undefined) {
-        const stored = await records.get(keyOf(open, queue))
-        return { definitions: stored === undefined ? [] : [await definitionOf(open, queue, stored.record)] }
-      }
-      const definitions: QueueDefinition[] = []
-      for await (const page of records.list(open.table, PREFIX))
-        for (const { key, record } of page)
-          definitions.push(await definitionOf(open, key.slice(PREFIX.length), record))
-      return { definitions }
+      if (queue !== undefined)
+        found.push(await this.#definitionOf(open, queue, (await records.get(keyOf(open, queue)))?.record))
+      else
+        for await (const page of records.list(open.table, PREFIX))
+          for (const { key, record } of page)
+            found.push(await this.#definitionOf(open, key.slice(PREFIX.length), record))
+      return { definitions: found.filter((one) => one !== undefined) }
     },
 
-    async deleteQueue({ scope, queue, stream }) {
-      const open = await openScope(scope)
+    deleteQueue: async ({ scope, queue, stream }) => {
+      const { records, locks } = this.#with
+      const open = await this.#open(scope)
       if (open === undefined) return { definition: undefined }
       const key = keyOf(open, queue)
       return locks.run(idOf(key), async () => {
-        const stored = await records.get(key)
-        const definition = stored && (await definitionOf(open, queue, stored.record))
+        const definition = await this.#definitionOf(open, queue, (await records.get(key))?.record)
         for (const one of definition?.streams ?? [])
-          if (one === (stream ?? one))
-            await change(open, one, (record) => withSubscription(record, queue, undefined))
-        if (stream === undefined) await records.drop(key)
+          if (one === (stream ?? one)) await this.#update(open, one, queue, () => undefined)
+        await (stream === undefined ? records.drop(key) : this.#unlist(key, stream))
         return { definition }
       })
     },
   }
+
+  /** A step of deleting a stream. It runs under the stream's lock, so it cannot take a queue's. */
+  async removeStream(open: ScopeTable, stream: string, record: StreamRecord): Promise<void> {
+    for (const { queue } of subscriptionsOf(record)) await this.#unlist(keyOf(open, queue), stream)
+  }
+
+  /** A step of deleting a scope. It removes the records without a subscription, and resolves with whether there was one. */
+  async removeUnused(open: ScopeTable): Promise<boolean> {
+    let hasRemoved = false
+    const { records } = this.#with
+    for await (const page of records.list(open.table, PREFIX))
+      for (const { key, ...stored } of page) {
+        const definition = await this.#definitionOf(open, key.slice(PREFIX.length), stored.record)
+        if (!definition?.streams.length && (await records.remove({ table: open.table, key }, stored)))
+          hasRemoved = true
+      }
+    return hasRemoved
+  }
+
+  async #put(open: ScopeTable, request: PutRequest): ReturnType<QueueCatalog['putQueue']> {
+    const { records, streams } = this.#with
+    const { scope, queue, stream, defaults = DEFAULT_QUEUE_POLICY, mayAddStream = false } = request
+    const key = keyOf(open, queue)
+    const stored = await records.get(key)
+    const before = await this.#definitionOf(open, queue, stored?.record)
+    const known = before?.streams ?? []
+    const policy = { ...(before?.policy ?? defaults), ...request.policy }
+    const added = stream === undefined || known.includes(stream) ? undefined : { ...request, stream, policy }
+    if (added && known.length > 0 && !mayAddStream)
+      throw rejection('conflict', `The queue ${scope}/${queue} reads another stream. Choose another name`)
+    if (known.length > 0 && policy.ordered !== before!.policy.ordered)
+      throw rejection(
+        'conflict',
+        `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change`,
+      )
+    const subscribe = added && (await this.#prepare(open, added))
+    const created = before === undefined || added !== undefined
+    const isStandalone = stored?.record.isStandalone ?? (before === undefined && stream === undefined)
+    const record = {
+      policy,
+      streams: added ? [...known, added.stream] : known,
+      ...(isStandalone && { isStandalone }),
+    }
+    if (created || !isDeepStrictEqual(record, stored?.record))
+      await streams.reserveWhile({ ...key, scope }, async (reserve) => {
+        if (created) reserve(1)
+        if ((await records.put(key, record, stored)) === undefined)
+          throw rejection('unavailable', `The queue ${scope}/${queue} was changed meanwhile. Retry`)
+      })
+    await subscribe?.()
+    for (const one of known)
+      await this.#update(open, one, queue, ({ isShareGroup, ...present }) => ({
+        ...present,
+        policy,
+        ...(isShareGroup && (mayAddStream || one !== stream) && { isShareGroup }),
+      }))
+    return { definition: { scope, queue, policy, streams: record.streams }, created }
+  }
+
+  /** Checks a new subscription before anything is written. Resolves with the step that begins it. */
+  async #prepare(open: ScopeTable, added: Addition): Promise<() => Promise<void>> {
+    const { streams, containers } = this.#with
+    const { scope, stream, queue, policy, from = 'head', mayAddStream } = added
+    const name = `${scope}/${stream}`
+    const checked = await this.#streamToRead(open, stream)
+    await streams.requireAllowed(open, stream, 'addQueue')
+    requireFit(checked, added)
+    if (
+      policy.ordered &&
+      from !== 'tail' &&
+      (await hasEarlierLayout(this.#with, { ...open, stream }, checked))
+    )
+      throw rejection(
+        'conflict',
+        `The queue ${scope}/${queue} cannot be ordered: ${name} has events from before partitions were added, so a key can be in two partitions. Start it with from: 'tail', or truncate those events`,
+      )
+    const changed = (): Error => rejection('unavailable', `The stream ${name} was changed meanwhile. Retry`)
+    const grownIn = ({ topic }: StreamRecord): number => topic?.layout?.partitions.at(-1)!.sinceEpoch ?? 0
+    const to = (current: StreamRecord): { record: StreamRecord } => {
+      requireFit(current, added)
+      if (subscriptionOf(current, queue) || (policy.ordered && grownIn(current) !== grownIn(checked)))
+        throw changed()
+      const fixed = withLayout({ scope, stream }, current, containers)
+      const partitions = fixed.topic.layout.partitions.length
+      const id = nextQueuesVersion(fixed)
+      const subscription = {
+        queue,
+        id,
+        policy,
+        from,
+        partitions,
+        ...(mayAddStream && { isShareGroup: mayAddStream }),
+      }
+      return { record: withSubscriptions(fixed, [...subscriptionsOf(fixed), subscription]) }
+    }
+    return async () => {
+      const outcome = await streams.apply(open, stream, {
+        kind: 'change',
+        as: 'addQueue',
+        segmentNumber: firstNumber(checked),
+        to,
+      })
+      if (outcome === 'done') return
+      await this.#unlist(keyOf(open, queue), stream)
+      throw outcome === 'missing' ? changed() : rejectionOf(outcome)
+    }
+  }
+
+  async #streamToRead(open: ScopeTable, stream: string): Promise<StreamRecord> {
+    const { streams, names } = this.#with
+    const name = `${open.scope}/${stream}`
+    const problem = isInternalName(stream) ? 'It is internal' : topicNameProblem(stream)
+    if (problem !== undefined)
+      throw new ControllerError('invalid-argument', `A queue cannot read this stream. ${problem}`)
+    const record = await streams.read(open, stream)
+    if (record !== undefined) return record
+    throw (await names.find(open, stream)) === undefined
+      ? rejection('not-found', `There is no stream ${name}`)
+      : rejection(
+          'conflict',
+          `A queue cannot read ${name}, which is an alias or a set. Name a stream, or use group.consume()`,
+        )
+  }
+
+  /** Changes a subscription if it exists. Undefined ends it. */
+  async #update(
+    open: ScopeTable,
+    stream: string,
+    queue: string,
+    change: (present: Subscription) => Subscription | undefined,
+  ): Promise<void> {
+    const to = (record: StreamRecord): { record: StreamRecord } => {
+      const all = subscriptionsOf(record).flatMap((one) => (one.queue === queue ? (change(one) ?? []) : one))
+      return {
+        record: isDeepStrictEqual(all, subscriptionsOf(record)) ? record : withSubscriptions(record, all),
+      }
+    }
+    const outcome = await this.#with.streams.apply(open, stream, { kind: 'change', as: 'progress', to })
+    if (typeof outcome === 'object') throw rejectionOf(outcome)
+  }
+
+  async #unlist(key: RecordKey, stream: string): Promise<void> {
+    const { records } = this.#with
+    for (let stored; (stored = await records.get(key))?.record.streams.includes(stream); ) {
+      const { record } = stored!
+      const streams = record.streams.filter((one) => one !== stream)
+      if (streams.length > 0 || record.isStandalone) await records.put(key, { ...record, streams }, stored)
+      else await records.remove(key, stored!)
+    }
+  }
+
+  async #definitionOf(
+    open: ScopeTable,
+    queue: string,
+    record: QueueRecord | undefined,
+  ): Promise<QueueDefinition | undefined> {
+    if (record === undefined) return undefined
+    const streams: string[] = []
+    for (const stream of record.streams)
+      if (subscriptionOf(await this.#with.streams.read(open, stream), queue)) streams.push(stream)
+    return streams.length > 0 || record.isStandalone
+      ? { scope: open.scope, queue, policy: record.policy, streams }
+      : undefined
+  }
+
+  async #open(scope: string): Promise<ScopeTable | undefined> {
+    return scope === SYSTEM_SCOPE ? undefined : this.#with.scopes.open(scope)
+  }
+}
+
+/** The refusals that depend on the request. The others are in stream/rules.ts. */
+function requireFit(record: StreamRecord, { scope, stream, queue, policy, from }: Addition): void {
+  const refusal = (why: string): Error =>
+    rejection('conflict', `Cannot add the queue ${queue} to stream ${scope}/${stream}: ${why}`)
+  if (subscriptionsOf(record).length >= QUEUE_LIMITS.perStream)
+    throw refusal(
+      `it has reached the limit of ${QUEUE_LIMITS.perStream} queues. Delete those that are unused`,
+    )
+  if (policy.ordered && record.settings.kind === undefined)
+    throw refusal(
+      'a plain stream stores no keys, so the queue cannot be ordered. Use a stream that was created with metadata: true',
+    )
+  if (from === undefined && record.term !== undefined)
+    throw refusal(
+      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'}, and queues are not copied. Say where to start with \`from\`: 'head' repeats finished jobs, 'tail' skips unfinished ones, and a time starts between them. For a Kafka share group, set share.auto.offset.reset`,
+    )
 }
 
 function keyOf({ table }: ScopeTable, queue: string): RecordKey {
@@ -141,22 +289,5 @@ function keyOf({ table }: ScopeTable, queue: string): RecordKey {
 }
 
 function subscriptionOf(record: StreamRecord | undefined, queue: string): Subscription | undefined {
-  return record?.queues?.all.find((one) => one.queue === queue)
-}
-
-function nextVersion({ queues }: StreamRecord): number {
-  return (queues?.version ?? 0) + 1
-}
-
-function withSubscription(
-  record: StreamRecord,
-  queue: string,
-  subscription: Subscription | undefined,
-): StreamRecord {
-  if (isDeepStrictEqual(subscriptionOf(record, queue), subscription)) return record
-  const others = record.queues?.all.filter((one) => one.queue !== queue) ?? []
-  return {
-    ...record,
-    queues: { version: nextVersion(record), all: subscription ? [...others, subscription] : others },
-  }
+  return subscriptionsOf(record).find((one) => one.queue === queue)
 }

@@ -117,7 +117,7 @@ function isBeforeHead(record: StreamRecord, id: bigint, head = headOf(record)): 
 }
 
 /** The head, moved to the offsets. A segment joins the cut once all its predecessors are at their ends. */
-function advanced(record: StreamRecord, offsets: ReadonlyMap<bigint, number>): Map<bigint, number> {
+export function advanced(record: StreamRecord, offsets: ReadonlyMap<bigint, number>): Map<bigint, number> {
   const head = headOf(record)
   const cut = new Map(cutOf(head))
   const isPassed = (id: bigint): boolean => cut.get(id) === -1 || isBeforeHead(record, id, head)

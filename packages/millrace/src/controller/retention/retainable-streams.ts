@@ -11,6 +11,7 @@ import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import {
   cutOf,
+  earlierOf,
   epochsOf,
   type Frontier,
   frontierOf,
@@ -29,6 +30,7 @@ import {
   isSealed,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
+import { type FindQueueHold, haveSameQueues, type QueueHold, subscriptionsOf } from '../stream/queues.ts'
 import type { StreamSelection } from '../stream/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
@@ -53,6 +55,8 @@ export interface EnforcementResult {
   /** Whether something is kept only because a subscriber has not read it. */
   readonly isHeld: boolean
   readonly truncated: boolean
+  /** Set if a queue keeps events. Queues report no progress, so the check must be repeated. */
+  readonly queued?: QueueHold | undefined
   /** Why one of the streams of a scope could not be truncated. */
   readonly failure?: unknown
 }
@@ -79,6 +83,7 @@ interface Controlled {
   readonly streams: Streams
   readonly transactions: Pick<Transactions, 'firstEpoch'>
   readonly segments: SegmentCalls
+  readonly findQueueHold: FindQueueHold
 }
 
 /**
@@ -111,6 +116,7 @@ export function retainableStreams(
       return {
         next: earlierCheck(byTime.next, bySize.next),
         isHeld: byTime.isHeld || bySize.isHeld,
+        queued: byTime.queued ?? bySize.queued,
         truncated: byTime.truncated || bySize.truncated,
       }
     },
@@ -176,10 +182,11 @@ export function losesOldEvents(record: StreamRecord): boolean {
 
 /** About how many bytes of the streams are beyond their policies, or beyond a total of `bytesMax`. */
 export async function bytesBeyond(
-  controlled: Controlled,
+  parts: Omit<Controlled, 'findQueueHold'>,
   streams: readonly { open: ScopeTable; stream: string; record: StreamRecord }[],
   bytesMax: number = Infinity,
 ): Promise<number> {
+  const controlled = { ...parts, findQueueHold: async () => undefined }
   let [stored, kept] = [0, 0]
   await inParallel(streams, CALL_CONCURRENCY, async (found) => {
     if (!losesOldEvents(found.record)) return
@@ -275,14 +282,14 @@ class RetainedStream {
       const value = Math.min(ageMs, Number.MAX_SAFE_INTEGER)
       return (await cutSince(this.#searched, { head, since: { about: 'younger', value } })) ?? head
     }
-    const { decision, truncated } = await this.#enforce(limits, since)
+    const { decision, truncated, queued } = await this.#enforce(limits, since)
     if (decision === undefined) return { ...CHECK_AGAIN, truncated }
     const { isHeld } = decision
     const ages = await this.#agesAfter(decision.position)
     if (ages.length === 0)
       return { next: nextCheck(limits, { ...decision, oldestAgeMs: undefined }), isHeld, truncated }
     const { inMs } = nextCheck(limits, { ...decision, oldestAgeMs: greatestOf(ages), bytesPerMs })
-    return { next: { inMs: soonest(inMs) }, isHeld, truncated }
+    return { next: { inMs: soonest(inMs) }, isHeld, truncated, queued }
   }
 
   async enforceSize(limits: Limits): Promise<EnforcementResult> {
@@ -297,10 +304,10 @@ class RetainedStream {
       return { next: { inMs: 0 }, isHeld: true, truncated: true }
     const keeping = async (bytes: number): Promise<Cut> =>
       bytes === limits.min ? min : cutKeeping(measured, bytes)
-    const { decision, truncated } = await this.#enforce(limits, keeping)
+    const { decision, truncated, queued } = await this.#enforce(limits, keeping)
     if (decision === undefined) return { ...CHECK_AGAIN, truncated }
     const bytes = await measured.bytesAfter(cutOf(decision.position))
-    const result = resultBySize(limits, { ...decision, bytes, truncated })
+    const result = { ...resultBySize(limits, { ...decision, bytes, truncated }), queued }
     return read === 'no-subscribers' ? result : { ...result, isHeld: true }
   }
 
@@ -325,6 +332,7 @@ class RetainedStream {
     if (!(await this.#isReachable(cut, position))) return false
     const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
       !haveSameRetention(known, this.#record) ||
+      subscriptionsOf(known).length > 0 ||
       typeof byAll === 'string' ||
       isBefore(withFinished(known, laterOf(headOf(known), byAll)), positionOf(known, cut))
     return (await this.truncateAt(cut, isKept)) === 'done'
@@ -338,7 +346,7 @@ class RetainedStream {
     limits: Limits,
     keeping: (limit: number) => Promise<Cut>,
     assumed?: 'nothing',
-  ): Promise<{ decision?: Decision; truncated: boolean }> {
+  ): Promise<{ decision?: Decision; truncated: boolean; queued?: QueueHold | undefined }> {
     const min = await keeping(limits.min)
     const unchanged = await this.#ask((known) => {
       const head = headOf(known)
@@ -346,21 +354,34 @@ class RetainedStream {
     })
     if (unchanged !== undefined) return { decision: unchanged, truncated: false }
     const read = assumed ?? (await this.#controlled.streams.readByAll(this.#open, this.#stream))
-    const max = read === 'no-subscribers' || limits.max === Infinity ? undefined : await keeping(limits.max)
+    const at = { ...this.#open, stream: this.#stream }
+    const queued = assumed ? undefined : await this.#controlled.findQueueHold(at, this.#record, min)
+    const withQueues = (known: StreamRecord, byAll: ReadByAll): ReadByAll => {
+      if (byAll === 'nothing' || !haveSameQueues(known, this.#record)) return 'nothing'
+      if (queued === undefined) return byAll
+      const finished = positionOf(known, queued.cut)
+      return byAll === 'no-subscribers' ? finished : earlierOf(byAll, finished)
+    }
+    const max =
+      (read === 'no-subscribers' && !queued) || limits.max === Infinity
+        ? undefined
+        : await keeping(limits.max)
     const decideFor = (known: StreamRecord, byAll: ReadByAll): Decision => {
       const head = headOf(known)
       const decision = decide({
         head,
         min: positionOf(known, min),
         max: max === undefined ? head : positionOf(known, max),
-        read: byAll,
+        read: withQueues(known, byAll),
       })
       return { ...decision, position: withFinished(known, decision.position) }
     }
     const settle = async (byAll: ReadByAll): Promise<{ decision: Decision; cut: Cut }> => {
       const decision = await this.#ask((known) => decideFor(known, byAll))
-      const cut = await this.#alignToEvents(cutOf(decision.position), [min, max])
-      return typeof byAll === 'string' || (await this.#isReachable(cut, decision.position))
+      const cut = await this.#alignToEvents(cutOf(decision.position), [min, max, queued?.cut])
+      return byAll === 'nothing' ||
+        (byAll === 'no-subscribers' && !queued) ||
+        (await this.#isReachable(cut, decision.position))
         ? { decision, cut }
         : settle('nothing')
     }
@@ -370,7 +391,7 @@ class RetainedStream {
       !haveSameRetention(known, this.#record) ||
       isBefore(decideFor(known, byAll).position, positionOf(known, cut))
     const outcome = await this.truncateAt(cut, isKept)
-    if (outcome !== 'kept') return { decision, truncated: outcome === 'done' }
+    if (outcome !== 'kept') return { decision, truncated: outcome === 'done', queued }
     // Groups could be reset during every check. Data beyond the maximum is deleted even if they have read nothing.
     return { truncated: read !== 'nothing' && (await this.#enforce(limits, keeping, 'nothing')).truncated }
   }

@@ -1,7 +1,7 @@
 /**
  * Schedules the enforcement of retention policies.
  *
- * Each stream has a deadline or a growth threshold at which it may cross a limit (decide.ts). There is no polling: the
+ * Each stream has a deadline or a growth threshold at which it may cross a limit (decide.ts). Only queues are polled: the
  * segment store reports which segments grow, and the controller reports policy changes and subscriber progress. The
  * cost therefore depends only on the streams that are at their limits, and an idle process has almost no timers.
  *
@@ -103,6 +103,8 @@ interface Watched extends Scheduled {
   /** Recent growth rate. */
   bytesPerMs: number
   isHeld: boolean
+  /** The queue that kept events at the last check. */
+  queue?: string | undefined
   isBusy: boolean
   /** Whether to check again soon after the check in flight. */
   isOutdated: boolean
@@ -171,6 +173,11 @@ export class Retainer {
   watchSet({ scope, set }: SetName): void {
     this.#sets.set(scope, (this.#sets.get(scope) ?? new Set<string>()).add(set))
     this.#checkSoon(this.#watch({ scope, set }))
+  }
+
+  /** The queue that kept events beyond the stream's policy at the last check. */
+  holdingQueue({ scope, stream }: StreamName): string | undefined {
+    return this.#watched.get(scopedName(scope, stream))?.queue
   }
 
   // Finding streams.
@@ -346,14 +353,17 @@ export class Retainer {
     }
     if (result === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
     if (result.truncated) this.#report({ kind: 'truncated', ...name })
-    if (result.failure === undefined) this.#parts.tasks.clear(this.#taskOf(watched))
-    else this.#parts.tasks.fail(this.#taskOf(watched), result.failure)
+    const { queued, failure = queued?.failure } = result
+    if (failure === undefined) this.#parts.tasks.clear(this.#taskOf(watched))
+    else this.#parts.tasks.fail(this.#taskOf(watched), failure)
     watched.isHeld = result.isHeld
+    watched.queue = queued?.queue
+    const pollMs = queued === undefined ? Infinity : afterReportsMs(watched)
     const { bytes, inMs, latestMs = Infinity } = result.next
-    if (bytes === undefined) return inMs
+    if (bytes === undefined) return Math.min(inMs, pollMs)
     if (watched.grownBytes > bytes) return Math.max(inMs, SOON_MS)
     watched.growth = { bytes, inMs }
-    return latestMs
+    return Math.min(latestMs, pollMs)
   }
 
   /** False if the stream has been given a new policy meanwhile. */

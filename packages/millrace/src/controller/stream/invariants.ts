@@ -29,6 +29,14 @@ export function checkRecord(before: StreamRecord, after: StreamRecord): void {
     !isCompacted(after.topic?.configs ?? {}) || (kind === 'topic' && wasCompacted === true),
     'Only a marked topic is compacted',
   )
+  assert(
+    (after.queues?.version ?? 0) >= (before.queues?.version ?? 0),
+    "The version of a stream's queues never falls",
+  )
+  assert(
+    !after.queues?.all.length || (after.mirror === undefined && !isCompacted(after.topic?.configs ?? {})),
+    'Mirrors and compacted topics have no queues',
+  )
   const layout = after.topic?.layout
   assert(kind !== 'topic' || layout !== undefined, 'A topic has partitions')
   // A mirror learns of new partitions before it has copied their epoch.

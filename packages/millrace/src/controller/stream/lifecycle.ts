@@ -145,6 +145,8 @@ export interface ExpiryRecord {
   readonly dueMs: number
   /** What kept the stream at its last check, although its period was over. */
   readonly obstacle?: ExpiryObstacle | undefined
+  /** The queue that had unfinished or failed jobs then. */
+  readonly queue?: string | undefined
 }
 
 export interface StreamRecord extends History {
@@ -195,6 +197,7 @@ export type ChangeKind =
   | 'compact'
   | 'scale'
   | 'addPartitions'
+  | 'addQueue'
   | 'truncate'
   | 'seal'
   | 'delete'

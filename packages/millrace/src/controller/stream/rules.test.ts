@@ -30,6 +30,8 @@ const ROW_IN_GUIDE: Record<Role, string> = {
   successor: 'switched to',
   setMember: 'in a set with a policy',
   setTarget: "a set's `writesTo`",
+  queued: 'read by a queue',
+  orderedQueue: 'read by an ordered queue',
   mirror: 'a mirror',
   replica: 'the mirror of a compacted topic',
   incompleteMirror: 'an incomplete mirror',
@@ -48,7 +50,13 @@ function refusedBy(role: Role): string[] {
 
 /** A stream takes at most one entry from each of these lists. */
 const TRAITS: readonly (readonly (readonly Role[])[])[] = [
-  [['topic'], ['topic', 'pendingCut'], ['topic', 'compacted'], ['topic', 'compacted', 'compactedOnly']],
+  [
+    ['topic'],
+    ['topic', 'pendingCut'],
+    ['topic', 'queued', 'orderedQueue'],
+    ['topic', 'compacted'],
+    ['topic', 'compacted', 'compactedOnly'],
+  ],
   [
     ['sealed'],
     ['aliasTarget'],
@@ -57,11 +65,12 @@ const TRAITS: readonly (readonly (readonly Role[])[])[] = [
     ['successor', 'continued', 'sealed'],
   ],
   [['setMember'], ['setTarget']],
-  [['protected']],
+  [['protected'], ['queued']],
   [['mirrorSource'], ['mirror'], ['mirror', 'incompleteMirror']],
 ]
 
 function isReachable(roles: readonly Role[]): boolean {
+  if (roles.includes('queued') && (roles.includes('mirror') || roles.includes('compacted'))) return false
   // A pending cut is never mirrored.
   if (roles.includes('pendingCut') && roles.includes('mirror')) return false
   // A mirror gets its topic, its seal and its aliases with the first complete copy.
@@ -130,6 +139,10 @@ class Scene {
     }
     if (has('sealed')) await this.stream(NAME, origin).seal()
     if (has('protected')) await this.stream(NAME, origin).update({ protected: true })
+    if (has('queued'))
+      await this.stream()
+        .queue('first', { from: 'tail', ordered: has('orderedQueue') })
+        .create()
     if (has('mirror')) await this.mirror('source', 'here', { waits: !has('incompleteMirror') })
     if (has('mirrorSource')) await this.mirror('here', 'copy')
     if (has('setMember'))
@@ -151,6 +164,7 @@ class Scene {
         retention: undefined,
       })),
       await toArray(this.here.store.aliases({ scope: 'default' })),
+      await this.here.controller.listQueues({ scope: 'default' }),
     ]
   }
 }
@@ -187,6 +201,7 @@ const ATTEMPTS: Record<ChangeKind, Attempt> = {
     applies: (has) => !has('compacted'),
     apply: (scene) => scene.configure('cleanup.policy', 'compact,delete'),
   },
+  addQueue: { apply: (scene) => scene.stream().queue('second').create() },
   seal: { apply: ({ here }) => here.controller.sealStream({ scope: 'default', stream: 's' }) },
   delete: {
     async apply({ here }) {
@@ -253,7 +268,7 @@ async function attempt(
     for (const change of refused)
       match(
         `${change}: ${await errorOf(change)}`,
-        /: .*(sealed|protected|compacted|alias|the set|mirror|not complete|a topic)/,
+        /: .*(sealed|protected|compacted|alias|the set|mirror|not complete|a topic|the queue)/,
       )
     deepStrictEqual(await scene.snapshot(), before)
     for (const change of allowed) deepStrictEqual([change, await errorOf(change)], [change, 'allowed'])

@@ -42,6 +42,9 @@ interface Roles extends NamedRoles {
   readonly compactedOnly: boolean
   /** A switch has sealed it. */
   readonly continued: boolean
+  /** The name of one of its queues, and of an ordered one. */
+  readonly queued: string | undefined
+  readonly orderedQueue: string | undefined
   /** The site of its source. */
   readonly mirror: string | undefined
   readonly incompleteMirror: boolean
@@ -54,7 +57,7 @@ interface Roles extends NamedRoles {
 export type Role = keyof Roles
 
 function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
-  const { topic, mirror, continuedIn, settings } = record
+  const { topic, mirror, continuedIn, settings, queues } = record
   const configs = topic?.configs ?? {}
   return {
     ...named,
@@ -67,6 +70,8 @@ function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
     compacted: isCompacted(configs),
     compactedOnly: !isDeleting(configs),
     continued: continuedIn !== undefined,
+    queued: queues?.all[0]?.queue,
+    orderedQueue: queues?.all.find(({ policy }) => policy.ordered)?.queue,
     mirror: mirror?.site,
     incompleteMirror: mirror?.isComplete === false,
     replica: mirror !== undefined && isCompacted(configs),
@@ -131,6 +136,24 @@ const PENDING_CUT: Refusal = [
   () =>
     'some deleted records still wait for a mirror or for an older segment. Let the mirror catch up, or truncate the stream',
 ]
+const NO_QUEUE: Refusal = [
+  'conflict',
+  () => 'it is a compacted topic, and would delete unfinished jobs. Read it with a group',
+]
+const LOSES_JOBS: Refusal = [
+  'conflict',
+  (queue) => `the queue ${queue} would lose unfinished jobs. Delete the queue first`,
+]
+const STRANDS_QUEUE: Refusal = [
+  'conflict',
+  (queue) =>
+    `the queue ${queue} cannot follow into another stream. Point the alias instead, or delete the queue first`,
+]
+const KEY_ORDER: Refusal = [
+  'conflict',
+  (queue) =>
+    `the queue ${queue} is ordered, and keys would move to other partitions. Let the queue finish, and delete it first`,
+]
 
 type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
 
@@ -138,87 +161,97 @@ type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
 /* biome-ignore format: three lines a role */
 export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSource: Row<undefined> }> = {
   mirror: {
-    configure: OK, setRetention: OK, configureTopic: MIRROR, compact: MIRROR,
+    configure: OK, setRetention: OK, configureTopic: MIRROR, compact: MIRROR, addQueue: MIRROR,
     scale: MIRROR, addPartitions: MIRROR, truncate: OK, seal: MIRROR, delete: MIRROR, expire: MIRROR,
     point: MIRROR, switchFrom: MIRROR, switchTo: MIRROR, promote: OK, stepDown: MIRROR, deleteMirror: OK,
   },
   protected: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: PROTECTED, delete: PROTECTED, expire: PROTECTED,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: PROTECTED,
   },
   incompleteMirror: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: INCOMPLETE, stepDown: OK, deleteMirror: OK,
   },
   aliasTarget: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: TARGET, delete: TARGET, expire: TARGET,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   sealed: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: SEALED, addPartitions: SEALED, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: SEALED, switchFrom: SEALED, switchTo: SEALED, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   open: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_SEALED, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   compacted: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: NO_QUEUE,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: COMPACTED, switchTo: COMPACTED, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   compactedOnly: {
-    configure: OK, setRetention: LAST_VALUES, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: LAST_VALUES, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: LAST_VALUES, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   continued: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   successor: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_OLDEST, expire: NOT_OLDEST,
     point: OK, switchFrom: OK, switchTo: TAKEN, promote: OK, stepDown: OK, deleteMirror: NOT_OLDEST,
   },
   setMember: {
-    configure: OK, setRetention: GOVERNED, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: GOVERNED, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   setTarget: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: WRITES_TO,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   replica: {
-    configure: OK, setRetention: REPLICA, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: REPLICA, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: REPLICA, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   topic: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: PARTITIONED, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   notTopic: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: NO_TOPIC,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: NO_TOPIC, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   pendingCut: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: PENDING_CUT,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: PENDING_CUT, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
+  queued: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: LOSES_JOBS, addQueue: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
+    point: OK, switchFrom: STRANDS_QUEUE, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  orderedQueue: {
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    scale: OK, addPartitions: KEY_ORDER, truncate: OK, seal: OK, delete: OK, expire: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
   mirrorSource: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK,
+    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
@@ -232,6 +265,7 @@ export const CHANGES: Row<string> = {
   compact: 'turn on compaction for',
   scale: 'scale',
   addPartitions: 'add partitions to',
+  addQueue: 'add a queue to',
   truncate: 'truncate',
   seal: 'seal',
   delete: 'delete',

@@ -129,6 +129,8 @@ export interface SetHooks {
 /** Called under the stream's lock, so it must take no lock. */
 type NamedRolesOf = (scope: ScopeTable, stream: string, record: StreamRecord) => Promise<NamedRoles>
 
+type RemoveQueues = (scope: ScopeTable, stream: string, record: StreamRecord) => Promise<void>
+
 export class Streams {
   readonly #segments: SegmentWorker
   readonly #clock: Clock
@@ -141,6 +143,7 @@ export class Streams {
   readonly #mayHaveCorruption: () => boolean
   readonly #isNameTaken: ((scope: ScopeTable, name: string) => Promise<boolean>) | undefined
   readonly #namedRoles: NamedRolesOf
+  readonly #removeQueues: RemoveQueues
   readonly #isOpen: (scope: ScopeTable) => Promise<boolean>
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
@@ -170,6 +173,7 @@ export class Streams {
     /** Whether an alias or a set has the name. */
     isNameTaken?: (scope: ScopeTable, name: string) => Promise<boolean>
     namedRoles: NamedRolesOf
+    removeQueues: RemoveQueues
     /** False once a recursive deletion of the scope has begun. */
     isOpen: (scope: ScopeTable) => Promise<boolean>
     sets?: SetHooks
@@ -195,6 +199,7 @@ export class Streams {
     )
     this.#isNameTaken = dependencies.isNameTaken
     this.#namedRoles = dependencies.namedRoles
+    this.#removeQueues = dependencies.removeQueues
     this.#isOpen = dependencies.isOpen
     this.#queue = queue
     this.#tenants = dependencies.tenants
@@ -797,6 +802,7 @@ export class Streams {
       case 'attach-subscribers':
         return next().moveTo(present())
       case 'detach-subscribers':
+        if (record.queues !== undefined) await this.#removeQueues(key, stream, record)
         return present().moveTo(next())
       case 'continue-subscribers':
         return this.#continueSubscribers(key, present(), work.to)

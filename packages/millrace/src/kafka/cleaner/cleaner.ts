@@ -29,7 +29,16 @@ const TRAILING_BYTES_MIN = 4096
 /** A deletion that has waited for this long is reported as failing. */
 const PENDING_MS_MAX = 10 * 60_000
 
+export interface HeldOffset {
+  readonly queue: string
+  readonly offset: number
+}
+
 export class Cleaner {
+  /** What `retention.bytes` must keep for queues. */
+  firstHeld: () => Promise<HeldOffset | undefined> = async () => undefined
+  /** No queue moves back while another holds this. */
+  readonly holdLock: Mutex = new Mutex()
   readonly #log: OrderLog
   readonly #turns = new Mutex()
   readonly #compactor: Compactor
@@ -43,6 +52,8 @@ export class Cleaner {
   #requestedTo = 0
   /** Since when the controller has had a cut that it cannot apply yet. */
   #pendingSinceMs: number | undefined
+  /** The queue that keeps the partition above `retention.bytes`, and since when it has needed that offset. */
+  #held: (HeldOffset & { readonly sinceMs: number }) | undefined
   #isCompacting = false
 
   constructor(log: OrderLog) {
@@ -63,6 +74,11 @@ export class Cleaner {
     )
   }
 
+  /** Trims, and then drops no entry until `read` has ended. */
+  whileTrimmed<T>(read: () => Promise<T>): Promise<T> {
+    return this.#turns.run(() => this.#trim().then(read))
+  }
+
   /** For DeleteRecords. Records that are still held have no events to truncate, and are only hidden. */
   async deleteBefore(offset: number): Promise<void> {
     this.#log.requireWritable()
@@ -79,7 +95,7 @@ export class Cleaner {
     if (this.#isReplica) return
     if (log.limits.isDeleting) {
       if (this.#pendingSinceMs !== undefined) await this.#request(new Map())
-      await this.#limitSize()
+      await this.holdLock.run(() => this.#limitSize())
     }
     if (!log.isCopy && !log.env.store.isDiskFull && (await this.#turns.run(() => this.#compactor.isDue())))
       await this.#compact()
@@ -88,6 +104,14 @@ export class Cleaner {
       throw new ControllerError(
         'failed-precondition',
         'Deleted records still take space. If partitions were added, delete the records from before that, with DeleteRecords or retention.ms. If a mirror is behind, let it catch up or delete it',
+      )
+    if (
+      log.limits.isDeleting &&
+      log.env.host.clock.monotonicMs() - (this.#held?.sinceMs ?? Infinity) > PENDING_MS_MAX
+    )
+      throw new ControllerError(
+        'failed-precondition',
+        `${log.name} exceeds retention.bytes, because the queue ${this.#held!.queue} still needs offset ${this.#held!.offset}. Finish or skip that job, or delete the queue`,
       )
   }
 
@@ -114,7 +138,7 @@ export class Cleaner {
     const copied = Math.min(offset, state.copiedTo)
     if (copied > this.#requestedTo) {
       await log.durable()
-      await this.#request(await this.#turns.run(() => this.#trim().then(() => cutBefore(log, copied))))
+      await this.#request(await this.whileTrimmed(() => cutBefore(log, copied)))
       this.#requestedTo = copied
     }
     state.start = Math.max(state.start, offset)
@@ -140,11 +164,20 @@ export class Cleaner {
     const { state, limits, visible } = this.#log
     const { bytes } = limits.retention
     const inputs = [bytes, state.size, state.copiedTo, visible.stable].join()
+    const before = this.#held
+    this.#held = undefined
     if (state.size < bytes || inputs === this.#checked.size) return
     const offset = await this.#turns.run(() => this.#offsetKeeping(Math.max(bytes, 1)))
     if (offset > this.#requestedTo && (await this.#currentLimits()).retention.bytes !== bytes) return
-    await this.#deleteBefore(Math.min(offset, visible.stable, state.copiedTo))
-    this.#checked.size = inputs
+    const wanted = Math.min(offset, visible.stable, state.copiedTo)
+    const held = await this.firstHeld()
+    await this.#deleteBefore(Math.min(wanted, held?.offset ?? wanted))
+    if (held === undefined || Math.max(held.offset, state.start) >= wanted) this.#checked.size = inputs
+    else
+      this.#held = {
+        ...held,
+        sinceMs: before?.offset === held.offset ? before.sinceMs : this.#log.env.host.clock.monotonicMs(),
+      }
   }
 
   /** The offset of the last batch from which on the partition has that many bytes. */

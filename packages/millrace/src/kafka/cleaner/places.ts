@@ -58,9 +58,18 @@ async function retainedSegments({
   return { epoch, segments, ids: segments.map((one) => one.id) }
 }
 
-/** The truncation that removes the events of the records before an offset, and no others. See `TopicCalls.truncate`. */
-export async function cutBefore(log: OrderLog, offset: number): Promise<Map<bigint, number>> {
-  if (!log.isTopic) return cutOfStream(log, offset)
+type IsEnough = (cut: ReadonlyMap<bigint, number>) => boolean
+
+/**
+ * The truncation that removes the events of the records before an offset, and no others. See `TopicCalls.truncate`. It may stop
+ * at an earlier one that `isEnough`, which saves reading the rest of the order log.
+ */
+export async function cutBefore(
+  log: OrderLog,
+  offset: number,
+  isEnough?: IsEnough,
+): Promise<Map<bigint, number>> {
+  if (!log.isTopic) return cutOfStream(log, offset, isEnough)
   const place = await placeOf(log, offset)
   const state = place && (await log.source.state(place.segment))
   if (place === undefined || state === undefined) return new Map()
@@ -86,14 +95,14 @@ async function placeOf(log: OrderLog, offset: number): Promise<Place | undefined
   return tail.from > 0 ? tail : undefined
 }
 
-async function cutOfStream(log: OrderLog, offset: number): Promise<Map<bigint, number>> {
+async function cutOfStream(log: OrderLog, offset: number, isEnough?: IsEnough): Promise<Map<bigint, number>> {
   const cut = new Map<bigint, number>()
   /** The segments with an event that stays. */
   const blocked = new Set<bigint>()
   let [heldTo, copiedTo] = [0, 0]
   // Only the next entry with events tells where those of a hole have ended.
   let hole: 'open' | 'passed' | undefined
-  scanning: for await (const page of log.entries.pages(log.entries.segment.startOffset))
+  scanning: for await (const page of log.entries.pages(log.entries.segment.startOffset)) {
     for (const entry of page) {
       const { kind, segment, from, length, isAhead } = entry
       if (entry.offset > offset && copiedTo >= heldTo && hole !== 'open') break scanning
@@ -109,6 +118,8 @@ async function cutOfStream(log: OrderLog, offset: number): Promise<Map<bigint, n
       if (!isAhead)
         cut.set(segment, blocked.has(segment) ? await firstKept(log, entry, offset) : from + length)
     }
+    if (isEnough?.(cut)) break
+  }
   if (hole === undefined) return cut
   // The entry that finishes a segment may be lost. It came before all entries of its successors.
   const { segments } = await retainedSegments(log)

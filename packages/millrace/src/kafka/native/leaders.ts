@@ -4,8 +4,10 @@ import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import {
+  type Deletion,
   GROWTH_WAIT_MS,
   type HeldRange,
+  type PartitionHold,
   partitionSegmentName,
   type Topic,
   type TopicLeaders,
@@ -18,6 +20,7 @@ import type { Leader, LeaderRefusal, Leaders } from '../../segment-store/wire/le
 import { type BrokerEnv, isMoving, unknownTopic, withTimeout } from '../env.ts'
 import type { Partition } from '../partition/partition.ts'
 import { isNotHere, type PartitionName, type Partitions } from '../partition/partitions.ts'
+import type { HoldCalls } from '../queues/holds.ts'
 
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
 const POLL_MS = 50
@@ -37,15 +40,17 @@ export interface LeaderCalls {
   heldRange(request: PartitionName & { fence?: Fence | undefined }): Promise<Held>
 }
 
+type Calls = LeaderCalls & HoldCalls
+
 interface Broker {
   readonly env: BrokerEnv
   readonly partitions: Partitions
-  call(
+  call<N extends keyof Calls>(
     container: number,
-    name: 'heldRange',
-    request: Parameters<LeaderCalls['heldRange']>[0],
+    name: N,
+    request: Parameters<Calls[N]>[0],
     signal: AbortSignal,
-  ): Promise<Held>
+  ): Promise<Awaited<ReturnType<Calls[N]>>>
   abortTransactionsIn(scope: string, topic: string): Promise<void>
 }
 
@@ -91,6 +96,29 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
 
   held(topic: Topic): Promise<HeldRange[]> {
     return this.#held(topic).catch(asUnavailable)
+  }
+
+  async queueHold(topic: Topic, partition: number, deletion: Deletion): Promise<PartitionHold | undefined> {
+    const broker = this.#broker
+    const { signal } = broker.env.tasks
+    const request = {
+      scope: topic.scope,
+      topic: topic.name,
+      partition,
+      version: topic.queues!.version,
+      deletion,
+    }
+    const answer = broker.call(
+      broker.partitions.containerOf(topic, partition).id,
+      'queueHold',
+      request,
+      signal,
+    )
+    const { hold } = await orAborted(answer, signal).catch((error: unknown) => {
+      if (isNotHere(error) || isKafkaError(error, Code.GROUP_ID_NOT_FOUND)) return asUnavailable(error)
+      throw error
+    })
+    return hold
   }
 
   async drain(topic: Topic, { aborts }: { readonly aborts: boolean }): Promise<boolean> {

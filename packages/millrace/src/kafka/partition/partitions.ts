@@ -115,8 +115,8 @@ export class Partitions {
     if (segment.endsWith('#kafka.log')) this.#unopened.add(segment)
   }
 
-  /** Applies retention and compaction to one partition after the other. Never rejects. */
-  async clean(): Promise<void> {
+  /** Applies retention and compaction to one partition after the other. `first` runs before that, once all are open. Never rejects. */
+  async clean(first?: () => Promise<void>): Promise<void> {
     const { tasks } = this.#env
     await inParallel([...this.#unopened].toSorted(), ADOPTED_AT_ONCE, async (segment) => {
       const name = parsePartitionSegment(segment)
@@ -129,6 +129,7 @@ export class Partitions {
         this.#openLog(segment).catch((error: unknown) => isNotHere(error) || unlessMoving(error))
       if (await tasks.run(task, open)) this.#unopened.delete(segment)
     })
+    await first?.()
     for (const [key, { partitions }] of this.#open) {
       for (const [partition, { log, cleaner }] of partitions)
         if (log.isOver) partitions.delete(partition)

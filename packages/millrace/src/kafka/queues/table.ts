@@ -1,6 +1,6 @@
 /**
  * The stored state of all queues of one partition: a table in the container of its order log. The key `ID` has the cursor of the
- * subscription with that id, and `ID/N` has its page `N`.
+ * subscription with that id, `ID/N` has its page `N`, and `ID.used` says when it last had a worker.
  */
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
@@ -37,6 +37,16 @@ export class QueueTable {
       ([number, page]): Change => [`${id}/${number}`, page.length === 0 ? undefined : page],
     )
     this.#submit(cursor === undefined ? changes : [...changes, [`${id}`, cursor]])
+  }
+
+  /** In store time. */
+  usedMs(id: number): number | undefined {
+    const entry = this.#log.container.find(this.name)?.table?.get(Buffer.from(`${id}.used`))
+    return entry && (JSON.parse(entry.value.toString()) as { ms: number }).ms
+  }
+
+  setUsedMs(id: number, ms: number): void {
+    this.#submit([[`${id}.used`, { ms }]])
   }
 
   removeAll(isDeleted: (id: number) => boolean): void {

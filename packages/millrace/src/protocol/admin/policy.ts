@@ -78,8 +78,9 @@ export interface StreamPolicy {
  * - `set`: it takes the writes of a set.
  * - `transaction`: it has an unfinished transaction.
  * - `unread`: a group with `keeps`, or a mirror, has not read all its events.
+ * - `queue`: a queue has unfinished or failed jobs.
  */
-export type ExpiryObstacle = 'protected' | 'mirror' | 'alias' | 'set' | 'transaction' | 'unread'
+export type ExpiryObstacle = 'protected' | 'mirror' | 'alias' | 'set' | 'transaction' | 'unread' | 'queue'
 
 /** Each completes "The stream does not expire while …". */
 export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
@@ -89,6 +90,7 @@ export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
   set: 'it takes the writes of a set',
   transaction: 'it has an unfinished transaction',
   unread: 'a group or a mirror has unread events',
+  queue: 'a queue has unfinished or failed jobs',
 }
 
 /** How a stream stores keys, headers and times: in an envelope around each event, or in Kafka's batches. A plain stream has no kind. */

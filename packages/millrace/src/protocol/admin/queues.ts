@@ -6,6 +6,8 @@ export const NOT_BEFORE_HEADER = 'millrace-not-before'
 export const QUEUE_LIMITS = {
   /** Unfinished and failed jobs that a queue tracks in one partition. */
   jobs: 100_000,
+  /** Queues of one stream. Its record lists them all. */
+  perStream: 100,
   /** Jobs in one `receiveJobs` or `settleJobs`. */
   batch: 1000,
   /** Of the events in one `receiveJobs`. The first job may be larger. */
@@ -98,10 +100,12 @@ export interface Subscription {
   readonly from: QueueStart
   /** `from` applies to this many partitions. Those that are added later start at their head. */
   readonly partitions: number
+  /** Only Kafka's clients have subscribed. It stops holding back retention after 7 days without a worker. */
+  readonly isShareGroup?: true
 }
 
 export interface Subscriptions {
-  /** Rises with each change, so a leader can tell a deleted queue from one that it has not heard of yet. */
+  /** Rises with each change, so a leader can tell a deleted queue from one that it has not heard of yet. See also `fenceHolds`. */
   readonly version: number
   readonly all: readonly Subscription[]
 }

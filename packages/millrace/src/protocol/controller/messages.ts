@@ -158,6 +158,8 @@ export interface StreamConfig {
   readonly expireAfterMs?: bigint | undefined
   /** Only in responses: an `ExpiryObstacle`. */
   readonly expiryBlockedBy?: string | undefined
+  /** Only in responses: the queue that holds back retention or expiry. */
+  readonly heldByQueue?: string | undefined
   /** Only in responses. */
   readonly createdAtMs?: bigint | undefined
   /** Only in responses: the time of the last write to the segments that truncations have deleted. */

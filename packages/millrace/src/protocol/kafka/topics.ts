@@ -180,6 +180,8 @@ export interface TopicCalls extends QueueCatalog {
   earlierLayout(request: TopicKey): Promise<{ isRetained: boolean }>
   /** Whether a mirror has a hold on the stream, even one that is unreachable. */
   mirrors(request: TopicKey): Promise<{ hasHold: boolean }>
+  /** Waits for a deletion that has begun. Retention and expiry then act on no earlier answer to `TopicLeaders.queueHold`. */
+  fenceHolds(request: TopicKey): Promise<object>
 }
 
 export type TopicCall = <N extends keyof TopicCalls>(
@@ -193,6 +195,16 @@ export interface HeldRange {
   readonly to: number
 }
 
+/** The events of one partition that are to be deleted: a segment's id in decimal, and the offset at which they end. */
+export type Deletion = readonly (readonly [segment: string, offset: number])[]
+
+export interface PartitionHold {
+  /** The queue with the oldest unfinished or failed job. */
+  readonly queue: string
+  /** Lower offsets for some segments of the deletion. They can be before the head. */
+  readonly limits: Deletion
+}
+
 /** How long a topic's growth waits for native transactions to end by themselves, and then for Kafka's. */
 export const GROWTH_WAIT_MS = 2000
 
@@ -200,6 +212,8 @@ export const GROWTH_WAIT_MS = 2000
 export interface TopicLeaders {
   /** By partition. */
   held(topic: Topic): Promise<HeldRange[]>
+  /** Undefined if no queue needs one of these events. It may need the stream's lock. */
+  queueHold(topic: Topic, partition: number, deletion: Deletion): Promise<PartitionHold | undefined>
   /**
    * Waits for some seconds until nothing is held, and resolves with whether that is so. With `aborts`, it aborts Kafka's open
    * transactions. Call it under the stream's lock: no such transaction begins until that is released.

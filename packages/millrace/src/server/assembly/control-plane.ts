@@ -164,13 +164,14 @@ function lazyBroker(
       }
       return openBroker(env, node)
     })())
-  /** Only the broker frees and compacts a topic's batches, so it runs wherever a topic is. */
+  /** Only the broker frees and compacts a topic's batches, and moves dead letters. So it runs wherever a topic or a queue is. */
   const onSegment = (segment: Segment): void => {
     // At a mirror, a node may have an order log without its homes.
-    const isOrderLog = store.isNode && parsePartitionSegment(segment.name) !== undefined
-    if (!isOrderLog && !isComputed(segment)) return
+    const isOfPartition =
+      (store.isNode || (segment.table?.size ?? 0) > 0) && parsePartitionSegment(segment.name) !== undefined
+    if (!isOfPartition && !isComputed(segment)) return
     const adopt = async (): Promise<void> =>
-      (await loadBroker()).partitions.adopt(isOrderLog ? segment.name : orderLogOf(segment))
+      (await loadBroker()).partitions.adopt(isOfPartition ? segment.name : orderLogOf(segment))
     const task = { name: 'kafka-cleaner', part: 'start', isObsolete: () => shutdown.hasBegun } as const
     context.running.promise.then(
       () => context.tasks.run(task, adopt),

@@ -130,6 +130,10 @@ const INFO = object(
     oldest: { ...TIME, description: 'When the oldest retained event arrived' },
     createdAt: TIME,
     lastWriteAt: { ...TIME, description: 'When the last write or commit arrived. Absent before the first' },
+    heldByQueue: {
+      ...TEXT,
+      description: 'The queue that holds back retention or expiry, as of the last check',
+    },
     expiryBlockedBy: {
       ...TEXT,
       enum: Object.keys(EXPIRY_OBSTACLES),
@@ -139,7 +143,7 @@ const INFO = object(
     policy: STORED_POLICY,
     topology: object(TOPOLOGY),
   },
-  ['continuedIn', 'mirror', 'tiers', 'oldest', 'lastWriteAt', 'expiryBlockedBy'],
+  ['continuedIn', 'mirror', 'tiers', 'oldest', 'lastWriteAt', 'expiryBlockedBy', 'heldByQueue'],
 )
 const EPOCH = object(
   {

@@ -656,6 +656,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional int64 truncatedWriteMs = 1016;
    */
   truncatedWriteMs?: bigint | undefined;
+
+  /**
+   * Ours, only in responses: the queue that holds back retention or expiry.
+   *
+   * @generated from field: optional string heldByQueue = 1017;
+   */
+  heldByQueue?: string | undefined;
 };
 
 /**
