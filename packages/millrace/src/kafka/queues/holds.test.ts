@@ -125,6 +125,7 @@ for (const [what, policy] of Object.entries({
 }))
   for (const [change, make] of Object.entries({
     'a new queue': (stream: Stream<string>) => stream.queue('late').create(),
+    'a reset': (stream: Stream<string>) => stream.queue('work').reset('head'),
   }))
     test(
       `queue holds: ${what} does not act on an answer from before ${change}`,

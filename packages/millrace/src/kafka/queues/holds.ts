@@ -116,7 +116,7 @@ export class QueueHolds {
 }
 
 /**
- * Runs a change that may make a queue need finished events again. It must be durable when it resolves. Retention and expiry
+ * Runs a change that may make a queue need finished events again. Retention and expiry
  * then keep every event that `change` has found after the log start.
  */
 export function movingBack<T>({ log, cleaner }: Partition, change: () => Promise<T>): Promise<T> {

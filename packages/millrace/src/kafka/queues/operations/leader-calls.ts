@@ -13,6 +13,7 @@ import type { Partition } from '../../partition/partition.ts'
 import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
 import { View } from '../../partition/view.ts'
+import { movingBack } from '../holds.ts'
 import type { Jobs } from '../jobs.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
@@ -131,21 +132,33 @@ export function operationCalls(broker: Broker): OperationCalls {
 
     resetQueue: (request) =>
       changing(request, async (queue) => {
+        if (request.to !== 'tail') await requireKeyOrder(queue)
         const wanted = await offsetIn(queue, request.to)
-        const to = Math.max(await offsetIn(queue, 'head'), Math.min(wanted, queue.log.visible.stable))
-        const from = queue.jobs.start
-        await queue.reset(to)
-        return { partition: request.partition, from, to }
+        return movingBack(queue.partition, async () => {
+          const to = Math.max(await offsetIn(queue, 'head'), Math.min(wanted, queue.log.visible.stable))
+          const from = queue.jobs.start
+          await queue.reset(to)
+          return { partition: request.partition, from, to }
+        })
       }),
 
     requeueJobs: (request) =>
       changing(request, async (queue) => {
         if (queue.id !== request.queueId)
           throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `The queue ${queue.name} was deleted meanwhile`)
-        if (request.letters.length > 0) await queue.partition.cleaner.trim()
-        return requeue(queue, request)
+        if (request.letters.length === 0) return requeue(queue, request)
+        return movingBack(queue.partition, async () => requeue(queue, request))
       }),
   }
+}
+
+async function requireKeyOrder({ name, jobs, log }: PartitionQueue): Promise<void> {
+  const { scope, stream, id } = log.topic
+  if (jobs.policy.ordered && (await log.env.topics('earlierLayout', { scope, stream, id })).isRetained)
+    throw new KafkaError(
+      Code.INVALID_REQUEST,
+      `The queue ${name} is ordered, and ${scope}/${stream} has events from before partitions were added, so a key can be in two partitions. Truncate those events first, or reset to the tail`,
+    )
 }
 
 function skip(jobs: Jobs, offset: number): boolean {
