@@ -21,6 +21,7 @@ import { forgetting } from '../packages/millrace/src/testing/streams/forgetting.
 import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-restarts.ts'
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
 import { KINDS, playKafka } from '../packages/millrace/src/testing/kafka/scenario.ts'
+import { playQueue } from '../packages/millrace/src/testing/queues/scenario.ts'
 import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
 import { mirrors } from '../packages/millrace/src/testing/mirrors/mirrors.ts'
 import { positions } from '../packages/millrace/src/testing/streams/positions.ts'
@@ -55,6 +56,8 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   forgetting,
   full: fullRestarts,
   groups,
+  queue: async (world) => (await playQueue(world, 'server')).jobs,
+  'queue-cluster': async (world) => (await playQueue(world, 'cluster')).jobs,
   kafka: async (world) => (await playKafka(world, 'server')).records,
   'kafka-cluster': async (world) => (await playKafka(world, 'cluster')).records,
   'kafka-cluster-switch': async (world) => (await playKafka(world, 'cluster', { switches: true })).switches,
