@@ -44,7 +44,8 @@ test('queue: notBefore is refused on a plain stream, and unless it is a date', a
 
 test('queue: a registry codec decodes jobs, and an unknown schema fails only its job', async () => {
   await using store = await testStore()
-  const open = () => store.stream<string>('shop/jobs', { codec: registryCodec({ schemaType: 'AVRO', schema: '"string"' }) })
+  const open = () =>
+    store.stream<string>('shop/jobs', { codec: registryCodec({ schemaType: 'AVRO', schema: '"string"' }) })
   await store.stream('shop/jobs', { codec: codecs.bytes }).write(Buffer.of(0, 0, 0, 9, 9, 0))
   await open().write('a')
   const queue = open().queue('work')

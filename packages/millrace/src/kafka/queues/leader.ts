@@ -20,7 +20,13 @@ import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
 import { View } from '../partition/view.ts'
 import { Jobs } from './jobs.ts'
-import { type Demand, type LeasedRecord, type Offer, PartitionQueue, type QueueParts } from './partition-queue.ts'
+import {
+  type Demand,
+  type LeasedRecord,
+  type Offer,
+  PartitionQueue,
+  type QueueParts,
+} from './partition-queue.ts'
 import { RecordCache } from './records.ts'
 import { QueueTable } from './table.ts'
 
