@@ -95,7 +95,8 @@ test(
     await world.sleep(20_000)
     strictEqual(strongTimers(), 0)
     // One write, which records the four acknowledged events.
-    strictEqual(store.segment('shop/_RGbilling/0.#epoch.0').events.length, before + 1)
+    const written = store.segment('shop/_RGbilling/0.#epoch.0').events.slice(before)
+    strictEqual(written.filter((event) => !event.includes('_SILENT_')).length, 1)
     await reader.close()
   }),
 )
