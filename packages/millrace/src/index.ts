@@ -22,6 +22,7 @@ export type {
   RedriveCounts,
   RedriveOptions,
 } from './client/queue/types.ts'
+export type { SkipOptions } from './client/group/unfinished.ts'
 export type { Lag } from './client/group/lag.ts'
 export type { Group, GroupOptions, GroupReadOptions, GroupSegmentsOptions } from './client/group/group.ts'
 export type { GroupSegment } from './client/group/handout.ts'

@@ -16,6 +16,9 @@ import {
   type Timer,
 } from './host.ts'
 
+/** The host from which all connections come. */
+export const MEMORY_CLIENT = 'client.millrace'
+
 const UNSENT_BYTES_MAX = 1024 * 1024
 
 const OVERWRITTEN = 0xdd
@@ -51,7 +54,7 @@ export function memoryNetwork(clock: Clock): Network {
           if (options?.signal?.aborted === true) return reject(options.signal.reason as Error)
           const onConnection = listeners.get(showAddress(address))
           if (onConnection === undefined) return reject(refused(address))
-          const local = { host: 'client.millrace', port: ++portLast }
+          const local = { host: MEMORY_CLIENT, port: ++portLast }
           const [near, far] = connectionPair({ near: local, far: address, nearWire: wire, farWire: wire })
           onConnection(far)
           resolve(near)

@@ -191,6 +191,7 @@ export class ClusterController {
     | 'broker'
     | 'reader'
     | 'activity'
+    | 'locateReaders'
     | keyof CutCalls
   > = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {

@@ -75,6 +75,7 @@ export interface NodeServices extends ControllerHost {
   takeFrontend(connection: Connection): void
   serveBroker(request: object, signal: AbortSignal | undefined): Promise<object>
   serveReader(request: object, signal: AbortSignal): Promise<object>
+  locateReaders(name: { scope: string; group: string }): { reader: string; host: string }[]
   serveActivity(part: 'vitals' | 'lists' | 'tasks'): Promise<object>
   /** Called after containers have left this node. */
   onUnloaded(): void
@@ -312,18 +313,22 @@ export class ClusterNode {
     })
   }
 
-  /** What `serveActivity` returns on the other members. Those that do not answer within the time are left out. */
-  async activityOfPeers(part: 'vitals' | 'lists' | 'tasks', msMax: number): Promise<object[]> {
-    const shares: object[] = []
+  /** The answers of the other members. Those that do not answer within the time are left out. */
+  async askPeers<N extends keyof PeerCalls>(
+    name: N,
+    request: Parameters<PeerCalls[N]>[0],
+    msMax: number,
+  ): Promise<Awaited<ReturnType<PeerCalls[N]>>[]> {
+    const answers: Awaited<ReturnType<PeerCalls[N]>>[] = []
     const reachable = this.peers.all.filter(({ problem }) => problem === undefined)
     await within(this.#host.clock, msMax, (signal) =>
       Promise.allSettled(
         reachable.map(async ({ member }) =>
-          shares.push((await this.peers.call(member.id, 'activity', { part }, { signal })).share),
+          answers.push(await this.peers.call(member.id, name, request, { signal })),
         ),
       ),
     )
-    return [...shares]
+    return [...answers]
   }
 
   /** Makes `controller` usable. Its calls wait until `join` has found one. */
@@ -737,8 +742,18 @@ export class ClusterNode {
 
   readonly #ownCalls: Pick<
     PeerCalls,
-    'heartbeat' | 'dialBack' | 'health' | 'rewrite' | 'chunks' | 'arrivals' | 'broker' | 'reader' | 'activity'
+    | 'heartbeat'
+    | 'dialBack'
+    | 'health'
+    | 'rewrite'
+    | 'chunks'
+    | 'arrivals'
+    | 'broker'
+    | 'reader'
+    | 'activity'
+    | 'locateReaders'
   > = {
+    locateReaders: async (name) => ({ readers: this.#started!.services.locateReaders(name) }),
     activity: async ({ part }) => ({ share: await this.#started!.services.serveActivity(part) }),
 
     broker: async ({ request }, { signal }) => ({

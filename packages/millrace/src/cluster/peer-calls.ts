@@ -51,6 +51,11 @@ export interface PeerCalls extends CutCalls {
   ): Promise<Elsewhere | { response: object }>
   /** See `PolledReaders.serveForwarded`. */
   reader(request: { request: object }, context: CallContext): Promise<{ response: object }>
+  /** See `ReaderWatch.locate`. */
+  locateReaders(request: {
+    scope: string
+    group: string
+  }): Promise<{ readers: { reader: string; host: string }[] }>
   /** See `Broker.serve`. */
   broker(request: { request: object }, context: CallContext): Promise<{ response: object }>
   /** The controller asks each node once a second. `isRepeat` says that the previous reply was lost. */

@@ -91,6 +91,8 @@ export interface BrokerCalls
   deleteGroup(request: GroupName): Promise<object>
   /** Rejects with UNKNOWN_MEMBER_ID if the group has members. */
   resetGroup(request: GroupName & { commits: readonly Commit[] }): Promise<object>
+  /** See `GroupCoordinator.skip`. */
+  skipRecord(request: GroupName & { from: number | undefined; commit: Commit }): Promise<{ isMoved: boolean }>
   listTransactions(request: {
     scope: string
     container: number
@@ -351,6 +353,10 @@ export class Broker {
       await this.groups.of(scope, id).commit(id, { generation: -1, memberId: '', instanceId: null }, commits)
       return {}
     },
+
+    skipRecord: async ({ scope, id, from, commit }) => ({
+      isMoved: await this.groups.of(scope, id).skip(id, from, commit),
+    }),
 
     listTransactions: async ({ scope, container }) => ({
       transactions: (

@@ -11,6 +11,7 @@ import type {
   GroupInfo,
   GroupName,
   Records,
+  RecordSkip,
   TopicInfo,
   TopicName,
   TopicService,
@@ -22,6 +23,7 @@ import type { KafkaSettings } from './apis/call.ts'
 import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'
 import { checkGroupId, groupResource } from './groups/names.ts'
+import { firstRecord, parseRecordName, unfinishedOf } from './groups/unfinished.ts'
 import type { Commit } from './groups/offsets.ts'
 import { limitsOf } from './partition/limits.ts'
 import { unknownTopic } from './env.ts'
@@ -65,6 +67,7 @@ export function topicService(broker: Broker, client: Client): TopicService {
     deleteGroup: (name) => service.deleteGroup(name).catch(translate),
     createGroup: (request) => service.createGroup(request).catch(translate),
     resetGroup: (request) => service.resetGroup(request).catch(translate),
+    skipRecord: (request) => service.skipRecord(request).catch(translate),
     listTransactions: (name) => service.listTransactions(name).catch(translate),
     abortTransaction: (name) => service.abortTransaction(name).catch(translate),
   }
@@ -175,13 +178,17 @@ class Service implements TopicService {
     return groups.map(({ id }) => id).filter((id) => rights.may('group', id))
   }
 
-  async describeGroup({ scope, group }: GroupName): Promise<GroupInfo | undefined> {
+  async describeGroup({
+    scope,
+    group,
+    withUnfinished,
+  }: Parameters<TopicService['describeGroup']>[0]): Promise<GroupInfo | undefined> {
     const rights = this.#rights('describeGroup', { scope, group })
     rights.require('group', group)
     const found = await this.#broker.describeGroup(scope, group).catch(unlessNoGroup)
     if (found === undefined) return undefined
     const isVisible = ({ topic }: { topic: string }): boolean => rights.may('topic', topic)
-    return {
+    const info: GroupInfo = {
       group: `${scope}/${group}`,
       type: found.type,
       state: found.state,
@@ -203,6 +210,38 @@ class Service implements TopicService {
           lagMs,
         })),
     }
+    if (withUnfinished !== true) return info
+    const offsets = info.offsets.filter(({ topic }) => rights.may('topic', topic, TOPIC_SERVICE_RIGHTS.read))
+    return { ...info, unfinished: await unfinishedOf(this, scope, { ...info, offsets }) }
+  }
+
+  async skipRecord({ scope, group: id, event, andEarlier }: RecordSkip): Promise<boolean> {
+    const broker = this.#broker
+    const { offset, ...place } = parseRecordName(event)
+    const rights = this.#rights('skipRecord', { scope, group: id, topic: place.topic })
+    rights.require('group', id)
+    const topic = await broker.topics.current(scope, place.topic)
+    rights.requireOnStream(place.topic, topic?.stream)
+    const container = broker.groups.containerOf(scope, id)
+    const group = await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)
+    if (group === undefined) return false
+    if (topic === undefined) throw unknownTopic(place.topic)
+    const refusal = (why: string): MillraceError =>
+      new MillraceError('conflict', `The group ${scope}/${id} did not skip ${event}: ${why}`)
+    const from = group.commits.find(
+      (one) => one.topicId === topic.id && one.partition === place.partition,
+    )?.offset
+    if (from !== undefined && from > offset) throw refusal('it has already passed that record')
+    const next = await firstRecord(this, { scope, ...place }, andEarlier === true ? offset : (from ?? 0))
+    if (next === undefined || next.offset > offset)
+      throw new KafkaError(Code.INVALID_REQUEST, `There is no committed record ${event}`)
+    if (next.offset < offset)
+      throw refusal(`the records from offset ${next.offset} on are unfinished. Skip those too, or wait`)
+    const commit = { ...place, topicId: topic.id, offset: offset + 1, leaderEpoch: -1, metadata: '' }
+    const { isMoved } = await broker.call(container, 'skipRecord', { scope, id, from, commit })
+    if (!isMoved) throw refusal('it has committed another offset meanwhile')
+    rights.audit('group', id, 'done')
+    return true
   }
 
   async deleteGroup({ scope, group }: GroupName): Promise<boolean> {

@@ -1,8 +1,9 @@
 /** Answers the calls of `NodeService` on the controller's port. */
 import { type ErrorCode, isMillraceError } from '../client/errors.ts'
 import type { ClusterNode } from '../cluster/node.ts'
+import type { ReaderWatch } from '../controller/group/reader-watch.ts'
 import type { Caller } from '../frontends/backend.ts'
-import { EVERYTHING } from '../protocol/access/resources.ts'
+import { EVERYTHING, groupResource } from '../protocol/access/resources.ts'
 import {
   type Activity,
   type ActivityQuery,
@@ -26,12 +27,14 @@ import { userAdminOf } from './security/users.ts'
 
 interface Parts {
   readonly node: ClusterNode | undefined
+  readonly readers: Pick<ReaderWatch, 'locate'>
   activityFor(query: ActivityQuery, caller: Caller, guard?: AccessControl): Promise<Activity>
   failingTasksFor(caller: Caller, guard?: AccessControl): Promise<readonly FailingTask[]>
   topicsOf(caller: Caller, guard?: AccessControl): Promise<TopicService>
   queuesOf(caller: Caller, guard?: AccessControl): Promise<QueueService>
 }
 
+const LOCATE_MS = 1000
 const CODES: Readonly<Partial<Record<ErrorCode, ControllerErrorCode>>> = {
   'stream-not-found': 'not-found',
   'invalid-argument': 'invalid-argument',
@@ -88,6 +91,17 @@ export function withNodeCalls(
         tasks: all.filter(({ subject = scope }) => subject === scope || subject === `${scope}/${stream}`),
       }
     },
+    async locateReaders({ scope, group }, call) {
+      const resource = groupResource(scope, group)
+      if (resource === undefined) throw new ControllerError('invalid-argument', 'The name is not valid')
+      guard?.authorize(callerOf(call), 'locateReaders', { resource, permission: 'read' })
+      // One node has the log of the group, and so the connections of all its readers.
+      const own = parts.readers.locate({ scope, group })
+      if (own.length > 0 || parts.node === undefined) return { readers: own }
+      const others = await parts.node.askPeers('locateReaders', { scope, group }, LOCATE_MS)
+      return { readers: others.flatMap(({ readers }) => readers) }
+    },
+    skipKafkaRecord: async (skip, call) => ({ skipped: await kafka(call, (one) => one.skipRecord(skip)) }),
     getTopicOfStream: async (name, call) => ({ topic: await kafka(call, (one) => one.topicOfStream(name)) }),
     listKafkaGroups: async (scope, call) => ({ ids: await kafka(call, (one) => one.listGroups(scope)) }),
     describeKafkaGroup: async (name, call) => ({ info: await kafka(call, (one) => one.describeGroup(name)) }),

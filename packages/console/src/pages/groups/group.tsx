@@ -27,6 +27,7 @@ import {
 } from '../../ui/index.ts'
 import './groups.css'
 import { ResetDialog } from './reset.tsx'
+import { Unfinished } from './unfinished.tsx'
 
 type Group = Pick<GroupActivity, 'type' | 'name'>
 
@@ -35,7 +36,11 @@ export function GroupPage({ type, name }: Group) {
   const isKafka = type === 'kafka'
   const path = `${isKafka ? 'kafka-groups' : 'groups'}/${scope}/${encodeURIComponent(id)}`
   const may = useMay(`${scope}/group:${readerGroupOfId(id)}`)
-  const query = useGet<Assignment | GroupInfo>(isKafka ? path : `${path}/assignment`, {}, { everyMs: 3000 })
+  const query = useGet<Assignment | GroupInfo>(
+    isKafka ? path : `${path}/assignment`,
+    isKafka ? { unfinished: true } : {},
+    { everyMs: 3000 },
+  )
   const { data } = query
   const activity = useActivity({ group: name }).data
   const listed = activity?.groups.items.find((one) => one.type === type)
@@ -58,6 +63,9 @@ export function GroupPage({ type, name }: Group) {
         format={format.compact}
       />
     </Card>
+  )
+  const unfinished = (
+    <Unfinished events={data?.unfinished ?? []} path={path} maySkip={may.read && listed?.job !== true} />
   )
   const reads = <Stat label="Reads" value={streams.length > 0 ? <StreamLinks names={streams} /> : '–'} />
   return (
@@ -118,6 +126,7 @@ export function GroupPage({ type, name }: Group) {
                 <Stat label="State" value={group.state} />
                 {reads}
               </Stats>
+              {unfinished}
               {trend}
               <Partitions group={group} />
             </>
@@ -133,6 +142,7 @@ export function GroupPage({ type, name }: Group) {
                 <Stat label="Readers" value={listed?.job ? 'A job' : group.readers.length} />
                 {reads}
               </Stats>
+              {unfinished}
               {trend}
               <Segments assignment={group} isJob={listed?.job === true} />
             </>
@@ -175,6 +185,7 @@ const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
         <Badge tone="warning">Unassigned</Badge>
       ),
   },
+  { label: 'Host', wide: true, cell: ({ reader }) => reader?.host ?? '–' },
   { label: 'Last seen', wide: true, cell: ({ reader }) => (reader ? format.ago(reader.lastSeen) : '–') },
   { label: 'Segment', wide: true, cell: ({ segment }) => segment?.id ?? 'None' },
   {
@@ -189,6 +200,7 @@ const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
         </div>
       ),
   },
+  { label: 'Offset', numeric: true, wide: true, cell: ({ segment }) => format.count(segment?.offset) },
   { label: 'Behind by', numeric: true, wide: true, cell: ({ segment }) => format.duration(segment?.lag.ms) },
   { label: 'Lag', numeric: true, cell: ({ segment }) => format.count(segment?.lag.events) },
 ]

@@ -1,5 +1,7 @@
 /** `millrace group`: reader groups, including those of Java clients, and the groups of Kafka's clients. */
 import { Command, Option } from 'commander'
+import type { GroupHandle } from '../../client/group/group.ts'
+import type { Assignment, UnfinishedEvent } from '../../protocol/admin/resource-views.ts'
 import type { Lag } from '../../client/group/lag.ts'
 import { type Position, writtenPosition } from '../../client/read/positions.ts'
 import { fromMessage, type Kept } from '../../client/group/state/configuration.ts'
@@ -25,7 +27,7 @@ import { noScope, scopesOf } from './listing.ts'
 import { parseName, parseNewName, splitName } from '../names.ts'
 import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
-import { showAgo, showBytes, showCount, showTable } from '../show.ts'
+import { showAbout, showAgo, showBytes, showCount, showInLine, showNumber, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parsePosition, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
@@ -56,6 +58,10 @@ interface ResetOptions extends KindOptions {
   readonly to: Position
 }
 
+interface SkipOptions extends KindOptions {
+  readonly andEarlier?: boolean
+}
+
 export function groupCommand(terminal: Terminal): Command {
   const command = new Command('group').description(
     'create, list, describe, reset and delete reader groups and Kafka groups',
@@ -77,7 +83,7 @@ export function groupCommand(terminal: Terminal): Command {
   addVerb(command, 'list', ['[scope]'], 'list the groups in a scope, or in all scopes')
     .option('--kafka', "only the groups of Kafka's clients")
     .action((scope: string | undefined, options: KindOptions) => list(terminal, scope, options))
-  addVerb(command, 'describe', [GROUP], "show a group's streams, lag and readers")
+  addVerb(command, 'describe', [GROUP], "show a group's lag, its readers and its oldest unfinished events")
     .option('--kafka', KAFKA_ONLY)
     .action((name: string, options: KindOptions) => describe(terminal, name, options))
   addVerb(command, 'reset', [GROUP], 'move a group to another position')
@@ -86,6 +92,11 @@ export function groupCommand(terminal: Terminal): Command {
     .option('--kafka', KAFKA_ONLY)
     .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: ResetOptions) => reset(terminal, name, options))
+  addVerb(command, 'skip', [GROUP, '<event>'], 'skip one event that holds up a group, as `describe` names it')
+    .option('--and-earlier', 'also skip the unfinished events before it in its segment or partition')
+    .option('--kafka', KAFKA_ONLY)
+    .option('--yes', 'skip the confirmation prompt')
+    .action((name: string, event: string, options: SkipOptions) => skip(terminal, name, event, options))
   addVerb(command, 'delete', [GROUP], 'delete a group and its position')
     .option('--yes', 'skip the confirmation prompt')
     .option('--kafka', KAFKA_ONLY)
@@ -179,17 +190,9 @@ async function reset(terminal: Terminal, text: string, options: ResetOptions): P
   if (kafka !== undefined) return resetKafkaGroup(terminal, kafka, options)
   const { scope, name } = parseName(text)
   const group = scopedName(scope, name)
-  const streams = streamsOf(
-    await withController(options, (controller) => configOf(controller, { scope, name })),
-  )
-  const stream = ownStream(streams, scope)
+  const stream = await streamToMove({ scope, name }, 'reset', options)
   if (options.topic !== undefined)
     throw new CommandError(Exit.usage, `--topic applies only to Kafka groups, and ${group} is a reader group`)
-  if (stream === undefined)
-    throw new CommandError(
-      Exit.failed,
-      `Cannot reset ${group}, which reads ${streams.join(', ')}. Use the Java client for groups that read only streams of other scopes`,
-    )
   await terminal.confirm(
     `Reset the group ${group} to ${writtenPosition(options.to, Date.now())}?`,
     options.yes === true,
@@ -219,8 +222,38 @@ async function resetKafkaGroup(
   await terminal.result(options, { group, kafka: true, reset: true, ...moved }, text)
 }
 
+async function skip(terminal: Terminal, text: string, event: string, options: SkipOptions): Promise<void> {
+  const { andEarlier = false } = options
+  const kafka = await kafkaGroup(text, options)
+  const { scope, group: name } = parseGroupName(text)
+  const group = scopedName(scope, name)
+  const what = `${event}${andEarlier ? ' and the unfinished events before it' : ''} in the group ${group}`
+  const stream = kafka === undefined ? await streamToMove(parseName(text), 'skip in', options) : undefined
+  await terminal.confirm(`Skip ${what}?`, options.yes === true)
+  if (stream === undefined) {
+    const request = { scope, group: name, event, andEarlier }
+    const { skipped } = await withController(options, (controller) => controller.skipKafkaRecord(request))
+    if (!skipped) throw new CommandError(Exit.notFound, `There is no Kafka group ${group}`)
+  } else await withStore(options, (store) => handle(store, stream).group(name).skip(event, { andEarlier }))
+  await terminal.result(options, { group, ...(kafka && { kafka: true }), skipped: event }, `Skipped ${what}`)
+}
+
+async function streamToMove(group: ScopedName, verb: string, options: VerbOptions): Promise<string> {
+  const streams = streamsOf(await withController(options, (controller) => configOf(controller, group)))
+  const stream = ownStream(streams, group.scope)
+  if (stream !== undefined) return stream
+  throw new CommandError(
+    Exit.failed,
+    `Cannot ${verb} ${scopedName(group.scope, group.name)}, which reads ${streams.join(', ')}. Use the Java client for groups that read only streams of other scopes`,
+  )
+}
+
 /** Undefined if the name means a reader group, or nothing. */
-async function kafkaGroup(text: string, options: KindOptions): Promise<GroupInfo | undefined> {
+async function kafkaGroup(
+  text: string,
+  options: KindOptions,
+  { withUnfinished = false } = {},
+): Promise<GroupInfo | undefined> {
   const name = parseGroupName(text)
   const { scope, group } = name
   const mayBeReaderGroup = spellingProblem('reader group', group) === undefined
@@ -228,7 +261,8 @@ async function kafkaGroup(text: string, options: KindOptions): Promise<GroupInfo
     const isReaderGroup = async (): Promise<boolean> =>
       mayBeReaderGroup && exists(controller, { scope, name: group })
     if (options.kafka !== true && (await isReaderGroup())) return undefined
-    const info = (await controller.describeKafkaGroup(name).catch(unlessUnimplemented))?.info
+    const info = (await controller.describeKafkaGroup({ ...name, withUnfinished }).catch(unlessUnimplemented))
+      ?.info
     if (info !== undefined || options.kafka !== true) return info
     const hint = (await isReaderGroup()) ? '. A reader group has that name: omit --kafka' : ''
     throw new CommandError(Exit.notFound, `There is no Kafka group ${scopedName(scope, group)}${hint}`)
@@ -236,16 +270,22 @@ async function kafkaGroup(text: string, options: KindOptions): Promise<GroupInfo
 }
 
 async function describe(terminal: Terminal, text: string, options: KindOptions): Promise<void> {
-  const kafka = await kafkaGroup(text, options)
-  if (kafka !== undefined) return terminal.result(options, { ...kafka, kafka: true }, showGroup(kafka))
+  const kafka = await kafkaGroup(text, options, { withUnfinished: true })
+  if (kafka !== undefined)
+    return terminal.result(options, { ...kafka, kafka: true }, showGroup(kafka) + showUnfinished(kafka))
   const { scope, name } = parseName(text)
   const config = await withController(options, (controller) => configOf(controller, { scope, name }))
   const streams = streamsOf(config)
   const stream = ownStream(streams, scope)
-  const lag =
+  const { lag, assignment } =
     stream === undefined
-      ? undefined
-      : await withStore(options, (store) => handle(store, stream).group(name).lag())
+      ? {}
+      : await withStore(options, async (store) => {
+          const opened = handle(store, stream).group(name) as GroupHandle<Uint8Array>
+          const found = await opened.lag()
+          const isIdle = found.bytes === 0 && found.readers.length === 0
+          return { lag: found, assignment: isIdle ? undefined : await opened.assignment({}) }
+        })
   const group = scopedName(scope, name)
   const job = isJobGroup(fromMessage(config))
   const facts = [['reads', streams.join(', ')]]
@@ -258,8 +298,38 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
         job && lag.readers.length === 0 ? 'none, a job reports its position' : showReaders(lag.readers),
       ],
     )
-  const value = { group, streams, ...(job && { job }), ...(lag === undefined ? {} : { lag }) }
-  await terminal.result(options, value, `${group}\n${showTable(facts, { indent: '  ' })}`)
+  const value = { group, streams, ...(job && { job }), lag, assignment }
+  const details = assignment === undefined ? '' : showPositions(assignment) + showUnfinished(assignment)
+  await terminal.result(options, value, `${group}\n${showTable(facts, { indent: '  ' })}${details}`)
+}
+
+function showPositions({ readers }: Assignment): string {
+  const rows = readers.flatMap(({ id, host = '-', segments }) =>
+    segments.length === 0
+      ? [[id, host, '-', '-', '-']]
+      : segments.map((one) => [id, host, one.id, String(one.offset ?? '-'), showNumber(one.lag.events)]),
+  )
+  return showRows(['READER', 'HOST', 'SEGMENT', 'OFFSET', 'LAG'], rows, [3, 4])
+}
+
+function showUnfinished({
+  unfinished = [],
+}: {
+  unfinished?: readonly UnfinishedEvent[] | undefined
+}): string {
+  const rows = unfinished.map(({ event, stuck, ageMs, key = '-', preview = '-' }) => [
+    event,
+    stuck ? 'stuck' : 'next',
+    showAbout(ageMs),
+    key,
+    preview,
+  ])
+  return showRows(['UNFINISHED EVENT', 'STATE', 'BEHIND', 'KEY', 'VALUE'], rows, [2])
+}
+
+function showRows(head: string[], rows: string[][], right: number[]): string {
+  const cells = rows.map((row) => row.map(showInLine))
+  return rows.length === 0 ? '' : `\n${showTable([head, ...cells], { indent: '  ', right })}`
 }
 
 function showLag({ bytes, events, ms }: Lag): string {

@@ -1,6 +1,7 @@
 import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Kafka, logLevel } from 'kafkajs'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { showAddress } from '../../base/host.ts'
 import { openDirectory } from '../../open.ts'
 import { millrace } from '../../testing/harness/command-line.ts'
@@ -114,4 +115,43 @@ test('group: creates and resets either kind in a directory, and says which optio
     match(await run('reset shop/billing --to tail --topic orders --yes', 2), /only to Kafka groups/)
     match(await run('reset shop/billing --to tail --yes'), /^Reset the group/)
     match(await run('reset shop/billing --to tail --kafka --yes'), /orders +0 +0 +2\n$/)
+  }))
+
+test('group: shows and skips the event that holds up a group of either kind', () =>
+  inDirectory(async (data) => {
+    const embedded = await openDirectory(data, {
+      listen: { kafkaPort: 0, kafkaScope: 'shop', kafkaPartitions: 2 },
+    })
+    await using store = embedded.store
+    const { kafkaAddress, controllerAddress } = embedded.server!
+    const server = ['--server', `tcp://${showAddress(controllerAddress!)}`]
+    const run = async (...args: string[]): Promise<string> => (await millrace([...args, ...server])).stdout
+
+    const orders = store.stream('shop/orders', { key: () => 'ada', create: { partitions: 1 } })
+    await orders.writeAll(['bad', 'b', 'c', 'd'])
+    const skip = (...args: string[]) => millrace(['group', 'skip', ...args, '--yes', ...server])
+    await run('group', 'create', 'shop/ours', 'shop/orders')
+    const [, pointer] = /(\S+) +next .* ada +"bad"/.exec(await run('group', 'describe', 'shop/ours'))!
+    match((await skip('shop/ours', pointer!)).stdout, /^Skipped/)
+    match(await run('group', 'describe', 'shop/ours'), /ada +"b"/)
+
+    await run('group', 'create', 'shop/theirs', 'shop/orders', '--kafka')
+    const kafka = new Kafka({ brokers: [showAddress(kafkaAddress!)], logLevel: logLevel.NOTHING })
+    const consumer = kafka.consumer({ groupId: 'theirs', maxWaitTimeInMs: 50 })
+    const hang = deferred<void>()
+    try {
+      await consumer.subscribe({ topic: 'orders' })
+      await consumer.run({ autoCommit: false, eachMessage: () => hang.promise })
+      match(await run('group', 'describe', 'shop/theirs'), /Stable.*orders:0:0 +next .* ada +"bad"/s)
+      match((await skip('shop/theirs', 'orders:0:2')).stderr, /from offset 0 on are unfinished/)
+      match((await skip('shop/theirs', 'orders:0:4', '--and-earlier')).stderr, /no committed record/)
+      await skip('shop/theirs', 'orders:0:0')
+      match(await run('group', 'describe', 'shop/theirs'), /Empty.*orders:0:1 +next/s)
+      match((await skip('shop/theirs', 'orders:0:0')).stderr, /already passed/)
+      await skip('shop/theirs', 'orders:0:2', '--and-earlier')
+      match(await run('group', 'describe', 'shop/theirs'), /orders:0:3 +next/)
+    } finally {
+      hang.resolve()
+      await consumer.disconnect()
+    }
   }))

@@ -40,6 +40,7 @@ export interface ConsumeParts<T> {
   read(
     form: EventForm<Undecoded>,
     options: Pick<ConsumeOptions, 'until' | 'signal'> & TombstonesOption,
+    hooks: { onSkipped(): void },
   ): AsyncIterable<Event<Undecoded>>
   /** Returns a handle to another stream, which is created with this policy if needed. */
   openOther(stream: StreamName, create: StreamPolicy): DeadLetters
@@ -89,12 +90,20 @@ export async function consume<T>(
       `deadLetter must be another stream than ${stream}, or failed events would loop forever`,
     )
 
+  /** The event that the loop waits for. An operator's skip ends that wait. */
+  let current: { readonly event: Event<Undecoded>; abandon(outcome: undefined): void } | undefined
+  const onSkipped = (): void => {
+    current?.abandon(undefined)
+    current = undefined
+  }
+
   async function handle(event: Event<Undecoded>): Promise<Failure | undefined> {
     const { value: stored, headers, time, deleted, raw, pointer, ack } = event
     if (stored?.error !== undefined) return { error: stored.error, key: undefined }
     const prefix = raw.headers.findLast(({ name }) => name === form.values.prefixHeader)?.value
     let backoff: Backoff | undefined
     for (let attempt = 1; ; attempt++) {
+      if (event !== current?.event) return undefined
       let value: T
       try {
         // Each attempt decodes its own copy, because the handler may modify the value.
@@ -126,8 +135,11 @@ export async function consume<T>(
     onMalformed: (bytes, error) => ({ bytes, error }),
   }
   let letters: DeadLetters | undefined
-  for await (const event of parts.read(undecoded, { until, tombstones, signal })) {
-    const failure = await handle(event)
+  for await (const event of parts.read(undecoded, { until, tombstones, signal }, { onSkipped })) {
+    const failure = await new Promise<Failure | undefined>((resolve, reject) => {
+      current = { event, abandon: resolve }
+      handle(event).then(resolve, reject)
+    })
     if (failure === undefined) continue
     const { error } = failure
     // The dead letters may be a member of the set, where a failed event would loop forever.

@@ -30,7 +30,6 @@ import {
 } from '../read/reader.ts'
 import { type Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { resolve, unlessNotFound } from '../metadata/resolve.ts'
-import type { OnHeld } from '../wire/segment-connection.ts'
 import { namesOf, streamsInState } from './state/streams.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { checkStreams, configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
@@ -45,7 +44,7 @@ import {
 } from './checkpoint.ts'
 import { type Kept, startOf } from './state/configuration.ts'
 import { consume, type ConsumeOptions, type ConsumeParts } from './consume.ts'
-import { assignmentOf, type Lag, lagOf, movementOf, unreadAfter, unreadOfGroup } from './lag.ts'
+import { type Lag, lagOf, movementOf, unreadAfter, unreadOfGroup } from './lag.ts'
 import { markedReader } from './reader/reader-id.ts'
 import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
@@ -53,6 +52,7 @@ import { boundsAtAll, type ReadingBounds } from './reader/reading-bounds.ts'
 import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
 import { isReplaced, progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
+import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
 import { checkOptions } from '../options.ts'
 import type { Meter } from '../stats.ts'
 
@@ -166,6 +166,15 @@ export interface Group<T> {
    * @throws `unknown-outcome` if the disk filled up midway. The reset completes once there is free space.
    */
   reset(to: Checkpoint | Position): Promise<void>
+  /**
+   * Gives up on one event, which must be the first unfinished one of its segment. The event stays in the stream. A reader
+   * that hangs on it hands its segments to the others, and `consume()` stops waiting for its handler.
+   *
+   * @param pointer The event's `pointer`. `millrace group describe` shows it too.
+   * @throws `conflict` if the group has passed the event, or has not reached it. Nothing is skipped then.
+   * @throws `invalid-argument` if there is no such event.
+   */
+  skip(pointer: string, options?: SkipOptions): Promise<void>
   /** Returns how far the group is behind the tail, and its current readers. */
   lag(options?: Wait): Promise<Lag>
   /**
@@ -189,6 +198,8 @@ export interface GroupParts<T> {
   orCreate<R>(call: () => Promise<R>): Promise<R>
   readonly openOther: ConsumeParts<T>['openOther']
 }
+
+type Hooks = Pick<GroupSourceParts, 'onHeld' | 'onSkipped'>
 
 /** How long readers wait for an interrupted reset before they finish it themselves, and how often they retry. */
 const RESET_MS = 1000
@@ -214,9 +225,9 @@ export class GroupHandle<T> implements Group<T> {
     })
   }
 
-  /** `onHeld` is not part of the public API. */
-  reader(options: GroupReadOptions & Partial<TombstonesOption> = {}, onHeld?: OnHeld): GroupReader<T> {
-    return this.#reader(this.#parts.form, options, onHeld)
+  /** `hooks` is not part of the public API. */
+  reader(options: GroupReadOptions & Partial<TombstonesOption> = {}, hooks: Hooks = {}): GroupReader<T> {
+    return this.#reader(this.#parts.form, options, hooks)
   }
 
   consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
@@ -227,7 +238,7 @@ export class GroupHandle<T> implements Group<T> {
   #reader<V>(
     form: EventForm<V>,
     options: GroupReadOptions & Partial<TombstonesOption>,
-    onHeld?: OnHeld,
+    hooks: Hooks,
   ): GroupReader<V> {
     const { context } = this.#identity
     context.closing.throwIfAborted()
@@ -245,7 +256,7 @@ export class GroupHandle<T> implements Group<T> {
       throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
     const id = this.#checkedId(options)
     const open = (signal: AbortSignal, meter: Meter): Promise<EventSource> =>
-      this.#open(id, { ...options, meter, onHeld }, signal)
+      this.#open(id, { ...options, meter, ...hooks }, signal)
     return new GroupEventReader({ context, form, options, open })
   }
 
@@ -279,6 +290,13 @@ export class GroupHandle<T> implements Group<T> {
     })
   }
 
+  skip(pointer: string, options: SkipOptions = {}): Promise<void> {
+    return this.#call(options.signal, async () => {
+      checkOptions('skip()', options, { andEarlier: true, signal: true })
+      await skipEvent(this.#identity, await this.#caughtUp({ create: false }), pointer, options)
+    })
+  }
+
   lag(options: Wait = {}): Promise<Lag> {
     return this.#call(options.signal, async () => {
       const group = await this.#caughtUp({ create: false })
@@ -292,7 +310,7 @@ export class GroupHandle<T> implements Group<T> {
     return this.#call(wait.signal, async () => {
       const group = await this.#caughtUp({ create: false })
       await removeDead(this.#identity, group)
-      return assignmentOf(this.#identity, group.state, wait)
+      return describeGroup(this.#identity, group, wait)
     })
   }
 
@@ -344,7 +362,7 @@ export class GroupHandle<T> implements Group<T> {
 
   async #open(
     reader: string,
-    options: GroupReadOptions & Pick<GroupSourceParts, 'whole' | 'meter' | 'onHeld'>,
+    options: GroupReadOptions & Pick<GroupSourceParts, 'whole' | 'meter' | 'onHeld' | 'onSkipped'>,
     signal: AbortSignal,
   ): Promise<GroupSource> {
     const { metadata } = this.#identity
@@ -383,6 +401,7 @@ export class GroupHandle<T> implements Group<T> {
     return new GroupSource({
       meter: options.meter,
       onHeld: options.onHeld,
+      onSkipped: options.onSkipped,
       identity: this.#identity,
       group,
       reader: markedReader(reader, run.name),

@@ -97,6 +97,8 @@ test(
     // One write, which records the four acknowledged events.
     const written = store.segment('shop/_RGbilling/0.#epoch.0').events.slice(before)
     strictEqual(written.filter((event) => !event.includes('_SILENT_')).length, 1)
+    // One more names the event that the application has.
+    strictEqual(written.length, 2)
     await reader.close()
   }),
 )

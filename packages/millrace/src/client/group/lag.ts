@@ -69,9 +69,13 @@ export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Pro
 }
 
 /** Who reads which segment, and what is left of each. Segments are sorted by key. */
-export async function assignmentOf(parts: LagParts, state: GroupState, wait: Wait): Promise<Assignment> {
+export async function assignmentOf(
+  parts: LagParts,
+  state: GroupState,
+  { unread, hosts }: { unread: readonly UnreadPart[]; hosts: ReadonlyMap<string, string> },
+  wait: Wait,
+): Promise<Omit<Assignment, 'unfinished'>> {
   const { metadata, context } = parts
-  const unread = await unreadOfGroup(parts, state, wait)
   const ranges = new Map<string, KeyRange>()
   for (const [stream, some] of Map.groupBy(unread, ({ segment }) => streamOfSegment(segment))) {
     const finding = metadata.of(stream).rangesOf(
@@ -94,11 +98,17 @@ export async function assignmentOf(parts: LagParts, state: GroupState, wait: Wai
         left.delete(segment)
         return part === undefined
           ? []
-          : { id: shownSegment(segment, metadata.stream), range: ranges.get(segment), lag: sumOf([part]) }
+          : {
+              id: shownSegment(segment, metadata.stream),
+              range: ranges.get(segment),
+              offset: Number.isFinite(part.from) ? part.from : undefined,
+              lag: sumOf([part]),
+            }
       })
       .toSorted((one, other) => (one.range?.low ?? 0) - (other.range?.low ?? 0))
   const readers = state.readers.map((reader) => ({
     id: shownReader(reader),
+    host: hosts.get(reader),
     lastSeen: lastSeenOf(state, reader, nowMs).toISOString(),
     segments: take(state.segmentsOf(reader)?.keys() ?? []),
   }))

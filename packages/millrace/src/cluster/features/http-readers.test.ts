@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { openLogins } from '../../access/logins.ts'
 import { nodeHost } from '../../base/node/host.ts'
+import type { Assignment } from '../../protocol/admin/resource-views.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { userLine } from '../../testing/harness/users.ts'
 
@@ -49,11 +50,11 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
   for (const name of 'abc') await start(name)
   await untilActive(3)
   let turn = 0
-  const call = async (
+  const call = async <T = Batch>(
     route: string,
     body: unknown,
     { user = 'alice', status = 200 } = {},
-  ): Promise<Batch> => {
+  ): Promise<T> => {
     const [method, path] = route.split(' ') as [string, string]
     const response = await fetch(`http://127.0.0.1:${servers[turn++ % 3]!.httpAddress!.port}/api/${path}`, {
       method,
@@ -62,7 +63,7 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
     })
     const text = await response.text()
     strictEqual(response.status, status, text)
-    return JSON.parse(text) as Batch
+    return JSON.parse(text) as T
   }
   for (let value = 0; value < 12; value++) await call('POST streams/shop/orders/events', value)
   await call('PUT groups/shop/billing', { stream: 'orders' }, { status: 201 })
@@ -78,6 +79,10 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
   const issuer = (): Server => servers.find(({ node }) => receipt.endsWith(`.${node!.self!.id}`))!
 
   await expect(0, 1, 2, 3)
+  for (const _ of servers) {
+    const { readers } = await call<Assignment>('GET groups/shop/billing/assignment', undefined)
+    ok(readers[0]!.host)
+  }
   for (const _ of servers) await call(`POST ${reader}/ack`, { receipt }, { user: 'bob', status: 409 })
   const first = issuer()
   const { name } = first.node!.self!

@@ -34,6 +34,7 @@ import {
 } from '../../client/group/reader/heartbeats.ts'
 import { isMarked, runOf } from '../../client/group/reader/reader-id.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import { groupStreamOf } from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { openGroupChange } from '../../protocol/reader-group/group-changes.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -57,7 +58,7 @@ const GROUPS_MAX = 4096
 const READERS_MAX = 20_000
 const READER_NAME_LENGTH_MAX = 512
 
-type ClientConnection = Pick<Connection, 'isAnswered'>
+type ClientConnection = Pick<Connection, 'isAnswered'> & { readonly remoteHost?: string }
 /** `client` includes a dead client, whose operating system closes its connections. */
 type ClosedBy = 'client' | 'network' | 'server'
 
@@ -163,6 +164,17 @@ export class ReaderWatch {
         if (isDisconnected(member) && this.#processStateOf(member.reader) === 'gone')
           this.#setDeadline(member, 0)
     })
+  }
+
+  /** The addresses of the readers that are connected to this node. */
+  locate({ scope, group }: { scope: string; group: string }): { reader: string; host: string }[] {
+    const prefix = `${scope}/${groupStreamOf(group)}/`
+    return [...this.#groups.values()]
+      .filter(({ segment }) => segment.startsWith(prefix))
+      .flatMap(({ members }) => [...members.values()])
+      .flatMap(({ reader, connection }) =>
+        connection?.remoteHost ? { reader, host: connection.remoteHost } : [],
+      )
   }
 
   /** Stops watching the groups whose logs another node has now. None of their readers counts as dead. */

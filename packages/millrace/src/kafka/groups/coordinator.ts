@@ -29,6 +29,7 @@ import {
 import {
   type Claim,
   groupTooLarge,
+  hasPartition,
   isOutsider,
   type MemberName,
   type Membership,
@@ -177,6 +178,18 @@ export class GroupCoordinator {
       group.membership.checkCommit(claim, { isTransactional: transaction !== undefined })
       group.offsets.commit(commits, this.#parts.time.now(), transaction)
       this.#groups.set(id, group)
+    })
+  }
+
+  /** Commits only if the group is still at `from`. It removes the partition's member, whose position is in its own memory. */
+  skip(id: string, from: number | undefined, commit: Commit): Promise<boolean> {
+    return this.#durably(() => {
+      const { membership, offsets } = this.#existing(id)
+      if (offsets.find(commit)?.offset !== from) return false
+      offsets.commit([commit], this.#parts.time.now())
+      for (const member of membership.describeMembers())
+        if (hasPartition(member.assignments, commit)) membership.leave(member)
+      return true
     })
   }
 

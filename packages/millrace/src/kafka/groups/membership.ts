@@ -106,6 +106,13 @@ export function checkNewMember(members: Members<unknown>, { memberId, instanceId
     throw new KafkaError(Code.GROUP_MAX_SIZE_REACHED, `A group has at most ${MEMBERS_MAX} members`)
 }
 
+export function hasPartition(
+  assigned: readonly TopicPartitions[],
+  { topic, partition }: { readonly topic: string; readonly partition: number },
+): boolean {
+  return assigned.some((one) => one.topic === topic && one.partitions.includes(partition))
+}
+
 export function isOutsider({ generation, memberId, instanceId }: Claim): boolean {
   return generation < 0 && memberId === '' && instanceId === null
 }

@@ -98,6 +98,7 @@ export const TOPIC_SERVICE_RIGHTS: Readonly<
   // Kafka's consumers and tools do these two with OffsetCommit.
   createGroup: { call: 'createKafkaGroup', ...API_RIGHTS.OffsetCommit, fixesPartitions: true },
   resetGroup: { call: 'resetKafkaGroup', ...API_RIGHTS.OffsetCommit, fixesPartitions: true },
+  skipRecord: { call: 'skipKafkaRecord', ...API_RIGHTS.OffsetCommit },
   listTransactions: { call: 'listTransactions', topic: 'describe' },
   abortTransaction: { call: 'abortKafkaTransaction', topic: 'update' },
 }

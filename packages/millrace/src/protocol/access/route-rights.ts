@@ -191,6 +191,7 @@ const TABLE = {
   'DELETE /api/groups/:scope/:group': group('update') as OfPath,
   'GET /api/groups/:scope/:group/assignment': group('read') as OfPath,
   'POST /api/groups/:scope/:group/reset': group('read') as OfPath,
+  'POST /api/groups/:scope/:group/skip': group('read') as OfPath,
   'POST /api/groups/:scope/:group/release': group('read') as OfPath,
   'POST /api/groups/:scope/:group/readers/:reader/poll': group('read') as OfPath,
   'POST /api/groups/:scope/:group/readers/:reader/ack': group('read') as OfPath,
@@ -210,6 +211,7 @@ const TABLE = {
   'GET /api/kafka-groups/:scope': scope('describe') as OfPath,
   'GET /api/kafka-groups/:scope/:groupId': kafkaGroup('describe') as OfPath,
   'POST /api/kafka-groups/:scope/:groupId/reset': kafkaGroup('read') as OfPath,
+  'POST /api/kafka-groups/:scope/:groupId/skip': kafkaGroup('read') as OfPath,
   'DELETE /api/kafka-groups/:scope/:groupId': kafkaGroup('update') as OfPath,
 
   'GET /ping': 'anybody',

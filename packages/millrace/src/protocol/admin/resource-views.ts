@@ -40,7 +40,24 @@ export interface AssignedSegment {
   readonly id: string
   /** Absent if the stream has forgotten the segment. */
   readonly range?: KeyRange | undefined
+  /** The group's saved position, in bytes. Absent once all of the segment is read or deleted. */
+  readonly offset?: number | undefined
   readonly lag: Unread
+}
+
+export const UNFINISHED_MAX = 5
+
+/** The first event that a group has not finished in a segment or a partition. Lists have the stuck ones first, then the oldest. */
+export interface UnfinishedEvent {
+  /** Its pointer. In a Kafka group, `topic:partition:offset`. */
+  readonly event: string
+  readonly ageMs: number
+  readonly key?: string | undefined
+  readonly preview?: string | undefined
+  /** The id of the reader or member that has the segment or partition. */
+  readonly worker?: string | undefined
+  /** A reader has had it for several seconds, or has crashed on it. Only Millrace's readers report that. */
+  readonly stuck: boolean
 }
 
 export interface Assignment {
@@ -48,6 +65,8 @@ export interface Assignment {
   readonly lag: Unread
   readonly readers: readonly {
     readonly id: string
+    /** The address from which it is connected. Absent while it has no connection. */
+    readonly host?: string | undefined
     readonly lastSeen: string
     readonly segments: readonly AssignedSegment[]
   }[]
@@ -55,6 +74,7 @@ export interface Assignment {
   readonly unassigned: readonly AssignedSegment[]
   /** These wait until their predecessors have been read. */
   readonly waiting: readonly AssignedSegment[]
+  readonly unfinished: readonly UnfinishedEvent[]
 }
 
 export interface OpenTransaction {
@@ -122,4 +142,6 @@ export interface GroupInfo {
   }[]
   /** The committed offsets of the topics that the caller may see. */
   readonly offsets: readonly GroupOffset[]
+  /** Only on request, and for the topics that the caller may read. */
+  readonly unfinished?: readonly UnfinishedEvent[] | undefined
 }

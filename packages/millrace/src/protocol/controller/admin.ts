@@ -5,7 +5,7 @@
 import type { Activity, ActivityQuery, FailingTask } from '../admin/activity.ts'
 import type { AliasChange, StoredAlias, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
-import type { GroupInfo, GroupName, GroupPosition, TopicInfo } from '../kafka/service.ts'
+import type { GroupInfo, GroupName, GroupPosition, RecordSkip, TopicInfo } from '../kafka/service.ts'
 import type { MirrorService } from '../admin/mirrors.ts'
 import type { QueueService } from './queues.ts'
 import type { StreamName } from '../names.ts'
@@ -34,7 +34,10 @@ export interface NodeService extends QueueService {
   listFailingTasks(request: StreamName, call?: CallContext): Promise<{ readonly tasks: readonly FailingTask[] }>
   getTopicOfStream(request: StreamName, call?: CallContext): Promise<{ readonly topic?: TopicInfo | undefined }>
   listKafkaGroups(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly ids: readonly string[] }>
-  describeKafkaGroup(request: GroupName, call?: CallContext): Promise<{ readonly info?: GroupInfo | undefined }>
+  /** The addresses of a reader group's connected readers, by their names in the group's state. */
+  locateReaders(request: GroupName, call?: CallContext): Promise<{ readonly readers: readonly { readonly reader: string; readonly host: string }[] }>
+  skipKafkaRecord(request: RecordSkip, call?: CallContext): Promise<{ readonly skipped: boolean }>
+  describeKafkaGroup(request: GroupName & { readonly withUnfinished?: boolean }, call?: CallContext): Promise<{ readonly info?: GroupInfo | undefined }>
   createKafkaGroup(request: GroupPosition & { readonly topic: string }, call?: CallContext): Promise<{ readonly created: boolean }>
   /** Without `moved`, there is no such group. */
   resetKafkaGroup(request: GroupPosition, call?: CallContext): Promise<{ readonly moved?: KafkaReset | undefined }>

@@ -32,6 +32,13 @@ export interface GroupPosition extends GroupName {
   readonly topic?: string | undefined
 }
 
+export interface RecordSkip extends GroupName {
+  /** `topic:partition:offset` */
+  readonly event: string
+  /** Also skips the records between the committed offset and this one. */
+  readonly andEarlier?: boolean | undefined
+}
+
 /** Acts with the rights of one caller, on any node. The calls reject with `MillraceError` or `ControllerError`. */
 export interface TopicService {
   /** Undefined if the stream is not used as a topic. */
@@ -39,7 +46,12 @@ export interface TopicService {
   /** The sorted ids of the groups that the caller may see. */
   listGroups(request: { scope: string }): Promise<string[]>
   /** Undefined if there is no such group. */
-  describeGroup(name: GroupName): Promise<GroupInfo | undefined>
+  describeGroup(name: GroupName & { withUnfinished?: boolean }): Promise<GroupInfo | undefined>
+  /**
+   * Commits the offset after the group's next record, and removes the member that has its partition. False if there is no such
+   * group. Rejects with `conflict` if the group is not at that record.
+   */
+  skipRecord(request: RecordSkip): Promise<boolean>
   /** False if there is no such group. A group with members is refused. */
   deleteGroup(name: GroupName): Promise<boolean>
   describeTopic(name: TopicName): Promise<TopicInfo>

@@ -9,7 +9,8 @@
 import type { AdmissionControl } from '../../admission/control.ts'
 import { EVERYONE, type Flow, type FlowHandler } from '../../admission/flow.ts'
 import type { Tenants } from '../../admission/tenants.ts'
-import { type Connection, showAddress, type Timer } from '../../base/host.ts'
+import { type Connection, isSocketFile, showAddress, type Timer } from '../../base/host.ts'
+import { MEMORY_CLIENT } from '../../base/memory-network.ts'
 import { totalLength } from '../../base/parsing/received-bytes.ts'
 import { needsToken, segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
@@ -89,7 +90,10 @@ export interface GroupWrite {
   readonly isOvertaken: boolean
 }
 
-export type WriterConnection = Pick<Connection, 'isAnswered'> & { readonly user: string | undefined }
+export type WriterConnection = Pick<Connection, 'isAnswered'> & {
+  readonly user: string | undefined
+  readonly remoteHost: string
+}
 
 /** The kernel closes the connections of a process that has died, which counts as `client`. */
 export type ClosedBy = 'client' | 'network' | 'server'
@@ -170,6 +174,11 @@ export class ServerConnection implements ClientConnection {
 
   get remote(): string {
     return showAddress(this.#connection.remote)
+  }
+
+  get remoteHost(): string {
+    const { remote } = this.#connection
+    return isSocketFile(remote) || remote.host === MEMORY_CLIENT ? 'localhost' : remote.host
   }
 
   get receivedMs(): number {

@@ -149,9 +149,9 @@ export class ActivityService {
   async #shares<T>(part: keyof typeof PEER_MS_MAX): Promise<T[]> {
     const [own, others = []] = await Promise.all([
       this.own[part](),
-      this.#server.node?.activityOfPeers(part, PEER_MS_MAX[part]),
+      this.#server.node?.askPeers('activity', { part }, PEER_MS_MAX[part]),
     ])
-    return [own, ...others] as T[]
+    return [own, ...others.map(({ share }) => share)] as T[]
   }
 
   async #gatherVitals(): Promise<Vitals> {

@@ -105,10 +105,10 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
 /** Begins to answer on the ports of the native protocols, and inside the process. */
 export async function serveCalls(
   { host, shutdown, storeFailed }: Context,
-  { store, node, segmentServer, access, listeners, localListeners }: ServedStore,
+  { store, node, segmentServer, access, listeners, localListeners, readers }: ServedStore,
   { own, forLocal, forNetwork, activityFor, failingTasksFor, topicsOf, queuesOf }: ControlPlane,
 ): Promise<void> {
-  const nodeCalls = { node, activityFor, failingTasksFor, topicsOf, queuesOf }
+  const nodeCalls = { node, readers, activityFor, failingTasksFor, topicsOf, queuesOf }
   const forCommands = withNodeCalls(forLocal, nodeCalls)
   const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
   shutdown.add('parts', () => local.close())
@@ -244,6 +244,7 @@ function attachNode(
     disconnectClients: (reason) => admission.disconnectClients(reason),
     serveBroker: async (request, signal) => (await loadBroker()).serve(request, signal),
     serveReader: (request, signal) => context.late.http!.serveReader(request, signal),
+    locateReaders: (name) => readers.locate(name),
     serveActivity: async (part) => (await loadActivity()).own[part](),
     state: () => ({
       http: httpUrl(context),

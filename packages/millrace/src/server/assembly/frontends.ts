@@ -5,6 +5,7 @@ import type { HttpNodes } from '../../frontends/http/context.ts'
 import type { ActivityQuery } from '../../protocol/admin/activity.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Metrics } from '../monitoring/metrics.ts'
+import { withNodeCalls } from '../node-calls.ts'
 import type { Context } from './context.ts'
 import type { ControlPlane } from './control-plane.ts'
 import type { ServedStore } from './store.ts'
@@ -14,15 +15,16 @@ const ISOLATION_CHECK_MS = 500
 /** Undefined if no front end has a port. */
 export async function backendOf(
   { host, admission, modules, onFailure }: Context,
-  { store, node, segmentServer, access }: ServedStore,
-  { control, forLocal, forNetwork }: ControlPlane,
+  { store, node, segmentServer, access, readers }: ServedStore,
+  plane: ControlPlane,
 ): Promise<Backend | undefined> {
+  const { control, forLocal, forNetwork } = plane
   return modules.frontends?.openBackend({
     host,
     admission,
     access,
     trusted: forLocal,
-    controller: forNetwork,
+    controller: withNodeCalls(forNetwork, { ...plane, node, readers }, access),
     topics: control.topics,
     store,
     segmentServer,

@@ -16,7 +16,7 @@ import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
 import { groupMismatch, isMillraceError, MillraceError, readerReplaced } from '../../errors.ts'
-import type { Cut, Cuts, StreamMetadata } from '../../metadata/metadata.ts'
+import type { Cuts, StreamMetadata } from '../../metadata/metadata.ts'
 import { unlessNotFound } from '../../metadata/resolve.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
@@ -33,10 +33,11 @@ import { decide, isMember, leave, type Progress, type ReaderDecision, recordNow 
 import { followingOf, isOutdated } from './following.ts'
 import { LEASE_MS, needsHeartbeats, WATCH_MS } from './heartbeats.ts'
 import { Assignment } from './assignment.ts'
-import { firstTimers, type IgnoredOffers, nextDueMs, NO_OFFERS, type Timers } from './member.ts'
-import { isMarked, shownReader } from './reader-id.ts'
+import { firstTimers, type IgnoredOffers, nextDueMs, NO_OFFERS, positionIn, type Timers } from './member.ts'
+import { shownReader } from './reader-id.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
 import type { GroupSynchronizer, Proposal } from '../state/synchronizer.ts'
+import { type ClaimedBatch, Stalls } from './stalls.ts'
 import type { WholeSegments } from './whole-segments.ts'
 import type { Meter } from '../../stats.ts'
 
@@ -66,6 +67,8 @@ export interface GroupSourceParts {
   readonly bytesMax?: number | undefined
   readonly meter?: Meter | undefined
   readonly onHeld?: OnHeld | undefined
+  /** Called when an operator has skipped the event that the application has. */
+  readonly onSkipped?: (() => void) | undefined
   /** Set for `group.segments()`, whose segments are read elsewhere. */
   readonly whole?: WholeSegments | undefined
   /** Called after each round of the background loop. `reported` says whether the reader has reported for a checkpoint. */
@@ -96,6 +99,7 @@ export class GroupSource implements EventSource {
   readonly #closing = new AbortController()
   readonly #stopListening: () => void
   readonly #alarm: Alarm
+  readonly stalls: Stalls
   #running: Promise<void> | undefined
   /** The last heartbeat that this reader has written; undefined while it has not joined. */
   #heartbeat: Long | undefined
@@ -138,6 +142,7 @@ export class GroupSource implements EventSource {
       )
     this.#timers = firstTimers(host.clock.monotonicMs())
     this.#alarm = new Alarm(host.clock)
+    this.stalls = new Stalls({ ...parts, clock: host.clock, assignments: this.#assignments })
     this.#stopListening = parts.group.onChange(() => {
       const { group, reader } = parts
       this.#prolongLease(group.heartbeats.heardMs(reader))
@@ -147,37 +152,26 @@ export class GroupSource implements EventSource {
 
   /** The position of the whole group, as far as the other readers have recorded theirs. */
   get position(): Cuts {
-    const positions = [...this.#parts.group.state.positions()]
-    return new Map(positions.map(([stream, offsets]) => [stream, this.#positionIn(stream, offsets)]))
-  }
-
-  #positionIn(stream: string, offsets: Map<string, number>): Cut {
     const { state } = this.#parts.group
-    // Java readers record their offsets only at checkpoints, but report them with their lag.
-    const ofJava = state.readers.flatMap((other) =>
-      isMarked(other) ? [] : [...state.segmentsOf(other)!.keys()],
-    )
-    if (ofJava.length > 0) {
-      const reported = state.lastReadPositions(stream)
-      for (const segment of ofJava)
-        if ((reported.get(segment) ?? -1) > (offsets.get(segment) ?? Number.POSITIVE_INFINITY))
-          offsets.set(segment, reported.get(segment)!)
-    }
-    for (const segment of state.segmentsOf(this.#parts.reader)?.keys() ?? [])
-      if (offsets.has(segment))
-        offsets.set(segment, this.#assignments.get(segment)?.position ?? offsets.get(segment)!)
-    return new Map([...offsets].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
+    const own = { reader: this.#parts.reader, assignments: this.#assignments }
+    return new Map([...state.positions()].map(([name, saved]) => [name, positionIn(state, own, name, saved)]))
   }
 
-  next(signal: AbortSignal): Promise<EventBatch | undefined> {
+  async next(signal: AbortSignal): Promise<EventBatch | undefined> {
     if (this.#parts.whole === undefined) this.#delivering.clear()
+    if (this.stalls.isSkipped) this.#alarm.ring()
+    const unfinished = this.stalls.resumed()
+    if (unfinished !== undefined) this.#delivering.add(unfinished)
     if (this.#heartbeat !== undefined) this.#markResumed()
     this.#running ??= this.#run()
-    return this.#awaitChange(() => this.#take(), signal)
+    const batch = await this.#awaitChange(() => this.#take(), signal)
+    if (batch === undefined || this.#parts.whole !== undefined) return batch
+    return this.stalls.deliver(batch, signal, () => this.confirm(signal))
   }
 
   async confirm(signal: AbortSignal): Promise<void> {
-    if (!this.#hasLease) await this.#awaitChange(() => this.#hasLease || undefined, signal)
+    if (!this.#hasLease)
+      await this.#awaitChange(() => this.#hasLease || this.stalls.isSkipped || undefined, signal)
   }
 
   async commit(signal: AbortSignal | undefined): Promise<void> {
@@ -306,8 +300,10 @@ export class GroupSource implements EventSource {
     if (this.#lostAcks !== undefined) this.#lostAcks = 'old'
   }
 
-  #take(): EventBatch | undefined {
+  #take(): ClaimedBatch | undefined {
     if (!this.#hasLease) return undefined
+    const rest = this.stalls.takeRest()
+    if (rest !== undefined) return rest
     for (let taken = this.#readers.take(); taken !== undefined; taken = this.#readers.take()) {
       const { id: assignment, segment, chunk } = taken
       switch (chunk.kind) {
@@ -361,7 +357,9 @@ export class GroupSource implements EventSource {
       while (!this.#closing.signal.aborted && !this.#finished) {
         const retryMs = await this.#roundUnlessDiskFull()
         if (this.#closing.signal.aborted || this.#finished) break
-        const dueMs = nextDueMs(this.#timers, this.#host.clock.monotonicMs())
+        const dueMs = this.stalls.isSkipped
+          ? Infinity
+          : nextDueMs(this.#timers, this.#host.clock.monotonicMs())
         await this.#alarm.wait(retryMs ?? Math.min(dueMs, group.fetchedMs + this.#refreshMs))
       }
     } catch (error) {
@@ -402,7 +400,7 @@ export class GroupSource implements EventSource {
     await group.compactIfNeeded()
     let reported = false
     let again = true
-    while (again && !this.#closing.signal.aborted) {
+    while (again && !this.stalls.isSkipped && !this.#closing.signal.aborted) {
       let writtenMs: number | undefined
       let stopListening: (() => void) | undefined
       const propose = (state: GroupState): Proposal<ReaderDecision | undefined> => {
@@ -422,6 +420,7 @@ export class GroupSource implements EventSource {
       if (decision.kind === 'removed') await group.fetch()
       if (decision.kind === 'progress' && decision.reported) reported = true
     }
+    await this.stalls.noteIfStalled()
     await this.#parts.afterRound({ reported })
   }
 
@@ -462,6 +461,8 @@ export class GroupSource implements EventSource {
   #apply(decision: ReaderDecision): boolean {
     switch (decision.kind) {
       case 'removed':
+        if (this.stalls.removed()) this.#parts.onSkipped?.()
+        this.#wakeConsumer?.()
         this.#recordRemoval()
         this.#dropAll()
         this.#heartbeat = undefined
@@ -506,6 +507,7 @@ export class GroupSource implements EventSource {
         this.#lostAcks = 'new'
       })
       this.#assignments.set(segment, assignment)
+      this.stalls.acquired(assignment)
       this.#read(assignment)
     }
     this.#recordOffers(progress)

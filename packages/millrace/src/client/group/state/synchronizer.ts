@@ -16,6 +16,7 @@ import {
 } from '../../state/synchronizer.ts'
 import { Heartbeats } from '../reader/heartbeats.ts'
 import type { GroupLog } from './log.ts'
+import { Notes } from './notes.ts'
 
 const PAUSE_MS_PER_READER = 10
 const PAUSE_MS_MAX = 1000
@@ -24,10 +25,13 @@ export type Proposal<R> = AnyProposal<GroupUpdate, R>
 
 export class GroupSynchronizer extends Synchronizer<GroupState, GroupInit, GroupUpdate> {
   readonly heartbeats: Heartbeats
+  readonly notes: Notes
 
   constructor(host: Host, log: GroupLog, options: SynchronizerOptions = {}) {
     const heartbeats = new Heartbeats(host.processes)
-    super(host, log, groupModel(host, log, heartbeats), options)
+    const notes = new Notes()
+    super(host, log, groupModel(host, log, heartbeats, notes), options)
+    this.notes = notes
     this.heartbeats = heartbeats
   }
 }
@@ -36,15 +40,18 @@ function groupModel(
   { clock }: Host,
   { group }: GroupLog,
   heartbeats: Heartbeats,
+  notes: Notes,
 ): StateModel<GroupState, GroupInit, GroupUpdate> {
   return {
     decode: decodeGroupChange,
     create(init) {
       const state = new GroupState(init)
+      notes.clear()
       heartbeats.loaded(state, clock.monotonicMs())
       return state
     },
     apply(state, update) {
+      notes.apply(update, state)
       state.apply(update)
       heartbeats.applied(update, state, clock.monotonicMs())
       return state

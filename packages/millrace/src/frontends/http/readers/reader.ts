@@ -81,8 +81,13 @@ export class PolledReader {
     const { backend, caller, session, group, id } = parts
     this.parts = parts
     this.#nonce = backend.host.random.bytes(8).toString('hex')
-    this.#reader = group.reader({ id, bytesMax: AHEAD_BYTES, tombstones: true }, (bytes) =>
-      this.#flow.charge('session', bytes),
+    this.#reader = group.reader(
+      { id, bytesMax: AHEAD_BYTES, tombstones: true },
+      {
+        onHeld: (bytes) => this.#flow.charge('session', bytes),
+        // The next poll would repeat the batch, with the skipped event.
+        onSkipped: () => backend.host.clock.defer(() => void this.close()),
+      },
     )
     this.#batches = this.#reader.batches()[Symbol.asyncIterator]()
     session.hold()

@@ -2,6 +2,7 @@ import { deepStrictEqual, notStrictEqual, ok, strictEqual } from 'node:assert/st
 import { type TestContext, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Lag } from '../../../client/group/lag.ts'
+import type { Assignment } from '../../../protocol/admin/resource-views.ts'
 import type { Stream } from '../../../client/stream.ts'
 import {
   answer,
@@ -188,4 +189,17 @@ test('polling: a reader belongs to its user, and delivers nothing once that user
   notStrictEqual(taken.receipt, receipt)
   await setUsers({ bob: group })
   await refusal(send('bob', 'poll'), 403)
+})
+
+test('groups over HTTP: a skip removes the event from the batch that a reader keeps getting', async (t) => {
+  const { call, poll } = await serveGroup(t, ['bad', 'good'])
+  await poll()
+  const { unfinished } = await answer<Assignment>(call(`${GROUP}/assignment`))
+  deepStrictEqual([unfinished[0]!.preview, unfinished[0]!.worker], ['"bad"', 'one'])
+  const json = { event: unfinished[0]!.event }
+  await answer(call(`${GROUP}/skip`, { json }))
+  await refusal(call(`${GROUP}/skip`, { json }), 409)
+  let values: unknown[] = ['bad']
+  while (values[0] === 'bad' || values.length === 0) values = await poll().then(valuesOf, () => [])
+  deepStrictEqual(values, ['good'])
 })

@@ -34,8 +34,10 @@ import {
   RANGE,
   RESET_PREVIEW,
   routesOf,
+  SKIP,
   streamOf,
   TIME,
+  UNFINISHED,
 } from './resources.ts'
 
 const LAG = object({
@@ -46,7 +48,7 @@ const LAG = object({
   readers: arrayOf(object({ id: TEXT, lastSeen: TIME, events: COUNT })),
 })
 const UNREAD = object({ events: COUNT, bytes: COUNT, ms: COUNT })
-const SEGMENTS = arrayOf(object({ id: TEXT, range: RANGE, lag: UNREAD }, ['range']))
+const SEGMENTS = arrayOf(object({ id: TEXT, range: RANGE, offset: COUNT, lag: UNREAD }, ['range', 'offset']))
 const RECEIPT = { type: 'string', pattern: '^[0-9a-f]{16}(\\.[0-9]{1,15}){1,2}$' }
 const POLL = optional({
   receipt: {
@@ -156,14 +158,15 @@ export function groupRoutes(app: Router, context: GroupContext): void {
     'GET /api/groups/:scope/:group/assignment',
     {
       operationId: 'describeAssignment',
-      summary: 'Get the segments of each reader, and their lag',
+      summary: 'Get the host, segments and lag of each reader, and the oldest unfinished events',
       response: ok('Segments are sorted by key. `ms` is the age of the oldest unread event', {
         group: TEXT,
         stream: TEXT,
         lag: UNREAD,
-        readers: arrayOf(object({ id: TEXT, lastSeen: TIME, segments: SEGMENTS })),
+        readers: arrayOf(object({ id: TEXT, host: TEXT, lastSeen: TIME, segments: SEGMENTS }, ['host'])),
         unassigned: { ...SEGMENTS, description: 'Any reader may take these' },
         waiting: { ...SEGMENTS, description: 'These wait until their predecessors have been read' },
+        unfinished: UNFINISHED,
       }),
     },
     async (request, reply) => {
@@ -219,6 +222,23 @@ export function groupRoutes(app: Router, context: GroupContext): void {
         reset: false,
         ...(await group.previewReset(to, { signal: signalOf(reply) })),
       }
+    },
+  )
+
+  route<{ event: string; andEarlier?: boolean }>(
+    'POST /api/groups/:scope/:group/skip',
+    {
+      operationId: 'skipEvent',
+      summary: 'Skip the event that holds up a group',
+      body: SKIP,
+      response: ok('Skipped', { group: TEXT, skipped: TEXT }),
+    },
+    async (request, reply) => {
+      const { event, andEarlier } = request.body
+      const config = await existing(request)
+      await requireRights(context.backend, request, [rightOnName('read', streamNameOf(config), 'heads')])
+      await handleOf(request, config).skip(event, { andEarlier, signal: signalOf(reply) })
+      return { group: nameOf(request), skipped: event }
     },
   )
 

@@ -270,6 +270,7 @@ test('inspection over HTTP: each route needs its right', async (t) => {
     [`${ORDERS}/event?pointer=default/orders/0.%23epoch.0:0-9`, {}, [200, 200, 403, 403]],
     [`${ORDERS}/truncate?dryRun=true`, { json: { before: 'tail' } }, [200, 403, 403, 403]],
     ['/api/groups/default/billing/assignment', {}, [200, 200, 403, 403]],
+    ['/api/groups/default/billing/skip', { json: { event: 'x' } }, [400, 400, 403, 403]],
     ['/api/groups/default/billing/reset?dryRun=true', { json: { to: 'tail' } }, [200, 200, 403, 403]],
     ['/api/kafka-groups/default/none/reset', { json: { to: 'tail' } }, [404, 404, 403, 403]],
     [`${TOPIC}/transactions/none/abort`, POST, [404, 403, 403, 403]],

@@ -42,6 +42,30 @@ export const MERGE: Properties = {
 }
 /** For a value that `merge` can remove. */
 export const orNull = (schema: Schema): Schema => ({ ...schema, type: [schema['type'], 'null'] })
+export const UNFINISHED: Schema = {
+  ...arrayOf(
+    object({ event: TEXT, ageMs: COUNT, key: TEXT, preview: TEXT, worker: TEXT, stuck: BOOLEAN }, [
+      'key',
+      'preview',
+      'worker',
+    ]),
+  ),
+  description:
+    'The next event in up to five segments or partitions: first those on which a reader is stuck, then the oldest',
+}
+export const SKIP: Schema = object(
+  {
+    event: {
+      ...TEXT,
+      description: 'As in `unfinished`: a pointer, or `topic:partition:offset` for a Kafka group',
+    },
+    andEarlier: {
+      ...BOOLEAN,
+      description: 'Also skip the unfinished events before it in its segment or partition',
+    },
+  },
+  ['andEarlier'],
+)
 export const RESET_PREVIEW: Properties = {
   lag: { ...COUNT, description: 'The events that are unread after the reset' },
   skipped: { ...COUNT, description: 'Unread events that the group will not read' },

@@ -29,6 +29,8 @@ import {
   paging,
   RESET_PREVIEW,
   routesOf,
+  SKIP,
+  UNFINISHED,
 } from './resources.ts'
 import { type Filter, FILTER_QUERY, filterOf, type FilterQuery, PROGRESS } from '../filter.ts'
 import { dateOf } from '../../../base/date.ts'
@@ -280,44 +282,55 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
     },
   )
 
-  route(
+  route<unknown, { unfinished: boolean }>(
     'GET /api/kafka-groups/:scope/:groupId',
     {
       operationId: 'describeKafkaGroup',
       summary: 'Get the members, offsets and lag of a Kafka group',
-      response: ok('A partition whose leader does not answer has no `end`, `lag` or `lagMs`', {
-        group: TEXT,
-        type: { enum: ['classic', 'consumer'] },
-        state: TEXT,
-        members: arrayOf(
-          object(
-            {
-              id: TEXT,
-              instanceId: TEXT,
-              clientId: TEXT,
-              host: TEXT,
-              assignment: arrayOf(object({ topic: TEXT, partitions: arrayOf(COUNT) })),
-            },
-            ['instanceId'],
+      querystring: object(
+        {
+          unfinished: { ...BOOLEAN, default: false, description: 'Also read the oldest unfinished records' },
+        },
+        ['unfinished'],
+      ),
+      response: ok(
+        'A partition whose leader does not answer has no `end`, `lag` or `lagMs`',
+        {
+          group: TEXT,
+          type: { enum: ['classic', 'consumer'] },
+          state: TEXT,
+          members: arrayOf(
+            object(
+              {
+                id: TEXT,
+                instanceId: TEXT,
+                clientId: TEXT,
+                host: TEXT,
+                assignment: arrayOf(object({ topic: TEXT, partitions: arrayOf(COUNT) })),
+              },
+              ['instanceId'],
+            ),
           ),
-        ),
-        offsets: arrayOf(
-          object(
-            {
-              topic: TEXT,
-              partition: COUNT,
-              offset: { type: 'integer' },
-              end: COUNT,
-              lag: COUNT,
-              lagMs: { ...COUNT, description: 'The age of the oldest unread record' },
-            },
-            ['end', 'lag', 'lagMs'],
+          offsets: arrayOf(
+            object(
+              {
+                topic: TEXT,
+                partition: COUNT,
+                offset: { type: 'integer' },
+                end: COUNT,
+                lag: COUNT,
+                lagMs: { ...COUNT, description: 'The age of the oldest unread record' },
+              },
+              ['end', 'lag', 'lagMs'],
+            ),
           ),
-        ),
-      }),
+          unfinished: UNFINISHED,
+        },
+        ['unfinished'],
+      ),
     },
-    async ({ caller, params: { scope, groupId: group } }) =>
-      (await (await topics(caller)).describeGroup({ scope, group })) ??
+    async ({ caller, params: { scope, groupId: group }, query }) =>
+      (await (await topics(caller)).describeGroup({ scope, group, withUnfinished: query.unfinished })) ??
       Promise.reject(notFound(scope, group)),
   )
 
@@ -352,6 +365,20 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
       const moved = await service.resetGroup({ scope, group, to: fromOf(to), topic, isDryRun: dryRun })
       if (moved === undefined) throw notFound(scope, group)
       return { group: `${scope}/${group}`, reset: !dryRun, ...moved }
+    },
+  )
+
+  route<{ event: string; andEarlier?: boolean }>(
+    'POST /api/kafka-groups/:scope/:groupId/skip',
+    {
+      operationId: 'skipKafkaRecord',
+      summary: 'Skip the record that holds up a Kafka group',
+      body: SKIP,
+      response: ok('Skipped', { group: TEXT, skipped: TEXT }),
+    },
+    async ({ caller, params: { scope, groupId: group }, body }) => {
+      if (!(await (await topics(caller)).skipRecord({ ...body, scope, group }))) throw notFound(scope, group)
+      return { group: `${scope}/${group}`, skipped: body.event }
     },
   )
 

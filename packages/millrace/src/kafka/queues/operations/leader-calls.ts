@@ -7,6 +7,7 @@ import {
   type QueueStart,
 } from '../../../protocol/admin/queues.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
+import { previewOf } from '../../../protocol/admin/event-preview.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
 import type { Partition } from '../../partition/partition.ts'
@@ -19,7 +20,6 @@ import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { findRecord, readCommitted } from '../records.ts'
 
-const PREVIEW_BYTES = 200
 /** A page ends early once its previews have needed this many bytes of the stream. */
 const LIST_BYTES = 16 * 1024 * 1024
 /** These two bound the cursor, which is stored with each delivery. */
@@ -233,8 +233,7 @@ function listed(report: JobReport, record: KafkaRecord | undefined): ListedJob {
   return {
     id: `${report.partition}:${report.offset}`,
     ...report,
-    key: record?.key?.toString('utf8', 0, PREVIEW_BYTES),
-    preview: record?.value?.toString('utf8', 0, PREVIEW_BYTES),
+    ...(record && previewOf(record)),
     timeMs: record === undefined || record.timestamp < 0 ? undefined : record.timestamp,
   }
 }

@@ -1,0 +1,130 @@
+/**
+ * Tells the group which event holds up a reader, so that an operator can skip exactly that one.
+ *
+ * A reader whose application hangs writes a note in the background. A process that crashes cannot, and its saved position is
+ * before the event. So after repeated crashes, the next reader saves its position and a note before each event.
+ */
+import { orAborted } from '../../../base/concurrency/waiting.ts'
+import type { Clock } from '../../../base/host.ts'
+import { EventWalker } from '../../read/event-walker.ts'
+import type { EventBatch } from '../../read/events.ts'
+import { noteOf } from '../state/notes.ts'
+import type { GroupSynchronizer } from '../state/synchronizer.ts'
+import { isSegmentError } from '../../wire/segment-calls.ts'
+import type { Assignment } from './assignment.ts'
+import { recordNow } from './decisions.ts'
+
+const STALLED_MS = 5000
+const CRASHES_MIN = 3
+/** Each event costs a write for this long. It covers the work between two saved positions several times. */
+const ISOLATION_MS = 20_000
+
+export type ClaimedBatch = EventBatch & { readonly claim: Assignment }
+
+interface StallParts {
+  readonly clock: Clock
+  readonly group: GroupSynchronizer
+  readonly reader: string
+  readonly assignments: ReadonlyMap<string, Assignment>
+}
+
+export class Stalls {
+  readonly #parts: StallParts
+  #isolatesUntilMs = Number.NEGATIVE_INFINITY
+  /** What is left of a batch that is delivered event by event. */
+  #rest: ClaimedBatch | undefined
+  /** The segment whose events the application has, and since when its position is unchanged. */
+  #current: { readonly assignment: Assignment; position: number; sinceMs: number } | undefined
+  #isSkipped = false
+
+  constructor(parts: StallParts) {
+    this.#parts = parts
+  }
+
+  get isIsolating(): boolean {
+    return this.#parts.clock.monotonicMs() < this.#isolatesUntilMs
+  }
+
+  /** The application still hangs on a skipped event. If the reader rejoined now, it would block its segments again. */
+  get isSkipped(): boolean {
+    return this.#isSkipped
+  }
+
+  acquired({ segment, position }: Assignment): void {
+    const { clock, group } = this.#parts
+    if (group.notes.crashesAt(segment, position) >= CRASHES_MIN)
+      this.#isolatesUntilMs = clock.monotonicMs() + ISOLATION_MS
+  }
+
+  /** The application asks for more events. Returns the segment of an unfinished batch, which must not be released. */
+  resumed(): Assignment | undefined {
+    this.#current = undefined
+    this.#isSkipped = false
+    return this.#rest?.claim
+  }
+
+  takeRest(): ClaimedBatch | undefined {
+    const rest = this.#rest
+    this.#rest = undefined
+    return rest?.claim.lost === false ? rest : undefined
+  }
+
+  /** Returns the part of the batch to deliver now. `confirm` waits for the reader's lease, which a slow write can outlast. */
+  deliver(
+    batch: ClaimedBatch,
+    signal: AbortSignal,
+    confirm: () => Promise<void>,
+  ): ClaimedBatch | Promise<ClaimedBatch> {
+    const { claim: assignment, data } = batch
+    this.#current = { assignment, position: assignment.position, sinceMs: this.#parts.clock.monotonicMs() }
+    if (!this.isIsolating) return batch
+    const first = new EventWalker(batch)
+    first.next()
+    if (!first.done) this.#rest = { ...batch, offset: first.endOffset, data: data.subarray(first.end) }
+    return orAborted(this.#note(assignment), signal)
+      .then(confirm)
+      .then(() => ({ ...batch, data: data.subarray(0, first.end) }))
+  }
+
+  /** Call every few seconds. */
+  async noteIfStalled(): Promise<void> {
+    const { clock, group } = this.#parts
+    const current = this.#current
+    if (current === undefined) return
+    const { segment, position } = current.assignment
+    if (position !== current.position) Object.assign(current, { position, sinceMs: clock.monotonicMs() })
+    const isNoted = group.notes.started.get(segment)?.offset === position
+    if (!isNoted && clock.monotonicMs() - current.sinceMs >= STALLED_MS) await this.#note(current.assignment)
+  }
+
+  /** Call when the reader finds itself removed. Returns whether an operator has skipped the application's event. */
+  removed(): boolean {
+    const { group, reader } = this.#parts
+    const assignment = this.#current?.assignment
+    if (assignment === undefined || assignment.lost) return false
+    const note = group.notes.skipped.get(assignment.segment)
+    if (note?.reader !== reader || note.offset <= assignment.position) return false
+    // A late acknowledgement of the event then loses nothing.
+    assignment.ack(note.offset)
+    assignment.recorded = note.offset
+    this.#isSkipped = true
+    return true
+  }
+
+  async #note(assignment: Assignment): Promise<void> {
+    const { group, reader } = this.#parts
+    const writing = group.update((state) => {
+      const { segment, position: offset, lost } = assignment
+      const isOwned = !lost && state.segmentsOf(reader)?.has(segment) === true
+      const now = isOwned ? recordNow(state, this.#parts) : undefined
+      const updates = now ? [...now.updates, noteOf('started', { reader, segment, offset })] : []
+      return { updates, result: now?.recorded ?? [] }
+    })
+    try {
+      for (const one of await writing) one.assignment.recorded = one.offset
+    } catch (error) {
+      // Readers go on while the disk is full.
+      if (!isSegmentError(error, 'disk-full')) throw error
+    }
+  }
+}

@@ -1,0 +1,121 @@
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  groupHarness,
+  type GroupHarness,
+  idRange,
+  idsOf,
+  numbered,
+  type Order,
+  run,
+  sorted,
+} from '../../testing/harness/group.ts'
+import { collect } from '../../testing/harness/values.ts'
+import type { GroupHandle } from './group.ts'
+
+const POISON = 37
+const OTHERS = idRange(0, 60).filter((id) => id !== POISON)
+const forever = (): Promise<never> => new Promise(() => undefined)
+
+const operatorOf = ({ ordersOf }: GroupHarness): GroupHandle<Order> =>
+  ordersOf('operator').group('billing') as GroupHandle<Order>
+
+async function skipStuck(harness: GroupHarness): Promise<void> {
+  const stuck = (await operatorOf(harness).assignment({})).unfinished.filter((one) => one.stuck)
+  deepStrictEqual(
+    stuck.map(({ preview }) => (JSON.parse(preview!) as Order).id),
+    [POISON],
+  )
+  await operatorOf(harness).skip(stuck[0]!.event)
+  await rejects(operatorOf(harness).skip(stuck[0]!.event), { code: 'conflict' })
+}
+
+test(
+  'group: shows where a reader hangs, and after a skip the others get all its segments',
+  groupHarness(4, async (harness) => {
+    const { world, orders, ordersOf } = harness
+    await orders.writeAll(numbered(0, 60))
+    const seen: number[] = []
+    const hung = orders.group('billing').reader({ id: 'hung' })[Symbol.asyncIterator]()
+    for (let id; (id = ((await hung.next()).value as { value: Order }).value.id) !== POISON; ) seen.push(id)
+    await world.sleep(15_000)
+    const { readers, unfinished } = await operatorOf(harness).assignment({})
+    deepStrictEqual([readers[0]!.host, unfinished[0]!.worker], ['one', 'hung'])
+    await skipStuck(harness)
+    await world.sleep(10_000)
+    deepStrictEqual((await operatorOf(harness).lag()).readers, [])
+    const other = run(ordersOf('two').group('billing').reader(), seen)
+    await world.sleep(5000)
+    await other.stop()
+    deepStrictEqual(sorted(seen), OTHERS)
+    await orders.writeAll(numbered(60, 61))
+    strictEqual(((await hung.next()).value as { value: Order }).value.id, 60)
+  }),
+)
+
+for (const [how, fail] of Object.entries({ hangs: forever, throws: () => Promise.reject(new Error('bad')) }))
+  test(
+    `group: consume() goes on after a skip of the event on which its handler ${how}`,
+    groupHarness(2, async (harness) => {
+      const { world, orders } = harness
+      await orders.writeAll(numbered(0, 60))
+      const seen: number[] = []
+      let attempts = 0
+      const consuming = orders.group('billing').consume(
+        ({ value }) => {
+          if (value.id !== POISON) return seen.push(value.id)
+          attempts++
+          return fail()
+        },
+        { attempts: Infinity, until: 'tail' },
+      )
+      await world.sleep(15_000)
+      await skipStuck(harness)
+      await consuming
+      attempts = 0
+      await world.sleep(60_000)
+      deepStrictEqual([sorted(seen), attempts], [OTHERS, 0])
+    }),
+  )
+
+for (const create of [{ scaling: { segments: 3 } }, { partitions: 3 }])
+  test(
+    `group: a crash loop narrows down to its event, with ${Object.keys(create)[0]}`,
+    groupHarness(3, async (harness) => {
+      const { orders, ordersOf, client } = harness
+      await orders.create(create)
+      await orders.writeAll(numbered(0, 60))
+      let seen: number[] = []
+      for (const name of ['a', 'b', 'c', 'd']) {
+        seen = []
+        const events = ordersOf(name).group('billing').reader({ id: 'worker' })[Symbol.asyncIterator]()
+        for (let id; (id = ((await events.next()).value as { value: Order }).value.id) !== POISON; )
+          seen.push(id)
+        client(name).node.crash()
+      }
+      await skipStuck(harness)
+      seen.push(...(await idsOf(orders.group('billing').reader({ until: 'tail' }))))
+      deepStrictEqual(sorted(seen), OTHERS)
+    }),
+  )
+
+test(
+  'group: skip() takes only a real event, and earlier ones only on request',
+  groupHarness(1, async ({ orders }) => {
+    await orders.writeAll(numbered(0, 5))
+    const group = orders.group('billing')
+    await group.create()
+    const { pointer } = (await collect(orders.read({ until: 'tail' })))[2]!
+    await rejects(group.skip(pointer), { code: 'conflict', message: /earlier unfinished events \(2\)/ })
+    await rejects(group.skip(pointer.replace('orders', 'other')), { code: 'conflict' })
+    for (const forged of [
+      'x',
+      `${pointer}0`,
+      pointer.replace(/:\d+/, ':3'),
+      pointer.replace(/:\d+/, ':9999'),
+    ])
+      await rejects(group.skip(forged, { andEarlier: true }), { code: 'invalid-argument' })
+    await group.skip(pointer, { andEarlier: true })
+    deepStrictEqual(await idsOf(group.reader({ until: 'tail' })), [3, 4])
+  }),
+)
