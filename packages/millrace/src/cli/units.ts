@@ -42,10 +42,19 @@ export function parsePosition(text: string): Position {
   throw new InvalidArgumentError(`It must be ${POSITIONS}.`)
 }
 
+function readLaterTime(text: string): number {
+  const spanMs = readSpan(text)
+  return Number.isNaN(spanMs) ? readTime(text) : Date.now() + spanMs
+}
+
+/** Like `parseExpiry`, but the time may have passed. */
+export function parseDueTime(text: string): number {
+  return checked(readLaterTime(text), 'It must be a duration from now, such as 10m, or a time, such as 2027-12-31T09:00.')
+}
+
 /** Parses a duration from now or a future date. Returns milliseconds since the Unix epoch. */
 export function parseExpiry(text: string): number {
-  const spanMs = readSpan(text)
-  const endMs = Number.isNaN(spanMs) ? readTime(text) : Date.now() + spanMs
+  const endMs = readLaterTime(text)
   if (endMs > Date.now()) return endMs
   throw new InvalidArgumentError(
     'It must be a duration from now, such as 90d, or a future date, such as 2027-12-31.',

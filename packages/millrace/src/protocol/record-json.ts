@@ -3,11 +3,12 @@ import { isUtf8 } from 'node:buffer'
 import { dateOf, msOfDate } from '../base/date.ts'
 import { membersOf } from '../base/parsing/json-scan.ts'
 import { afterByteOrderMark } from '../base/parsing/text.ts'
+import { NOT_BEFORE_HEADER } from './admin/queues.ts'
 import { murmur3OfText } from './murmur3.ts'
 import { type Envelope, type Header, METADATA_BYTES_MAX } from './segment/envelope.ts'
 
 const CONTENTS = ['value', 'text', 'base64']
-const WRITABLE = [...CONTENTS, 'key', 'headers', 'time', 'deleted', 'raw']
+const WRITABLE = [...CONTENTS, 'key', 'headers', 'time', 'notBefore', 'deleted', 'raw']
 /** Reads add these. They are accepted, so that a line can be written as it was read. */
 const ADDED = [
   'position',
@@ -115,20 +116,26 @@ export function parseRecord(
     parsed(raw, 'digest') === digestOf(given.toString())
   const schemaId = isUnedited || !members.has('value') ? undefined : parsed(members, 'schemaId')
   if (schemaId !== undefined && !Number.isSafeInteger(schemaId)) expected('schemaId', 'an integer')
-  const time = parsed(members, 'time')
+  const [time, notBefore] = [parsed(members, 'time'), parsed(members, 'notBefore')]
+  const headers = headersOf(parsed(members, 'headers'), parsed(raw, 'headers'))
   return {
     key: keyOf(parsed(members, 'key'), parsed(raw, 'key')),
     timestamp: time === undefined ? -1 : parseTime(time),
-    headers: headersOf(parsed(members, 'headers'), parsed(raw, 'headers')),
+    headers: notBefore === undefined ? headers : [...headers, notBeforeHeader(parseTime(notBefore, 'notBefore'))],
     value: isUnedited ? fromBase64(stringOf(raw!.get('value')!), 'raw.value') : given,
     schemaId: schemaId as number | undefined,
   }
 }
 
 /** Returns milliseconds. Throws `InvalidRecordError`. */
-export function parseTime(time: unknown): number {
+export function parseTime(time: unknown, member = 'time'): number {
   const ms = typeof time === 'string' && ISO_TIME.test(time) ? msOfDate(time) : NaN
-  return Number.isInteger(ms) ? ms : expected('time', 'a time with a zone, such as 2026-12-17T12:00:00Z')
+  return Number.isInteger(ms) ? ms : expected(member, 'a time with a zone, such as 2026-12-17T12:00:00Z')
+}
+
+/** Queues obey the last such header of an event. */
+export function notBeforeHeader(ms: number): Header {
+  return { key: Buffer.from(NOT_BEFORE_HEADER), value: Buffer.from(`${Math.max(0, ms)}`) }
 }
 
 /** Parses `NAME=VALUE`. Undefined for other text. */

@@ -16,6 +16,8 @@ export interface EventOptions {
   readonly headers?: EventHeaders | undefined
   /** The time to store. The default is the server's clock. A plain stream rejects it with `unsupported`. */
   readonly time?: Date | undefined
+  /** Queues deliver the event no earlier than this, by the server's clock. A plain stream rejects it with `unsupported`. */
+  readonly notBefore?: Date | undefined
 }
 
 /** The stored key and headers of an event, without loss. A write accepts them as its options. */
@@ -29,7 +31,7 @@ export interface RawMetadata {
 const utf8Of = (text: string): Uint8Array => new TextEncoder().encode(text)
 
 /** The members of a record besides its value. Throws `invalid-argument` and `event-too-large`. */
-export function membersOf(stream: string, { key = null, headers = [], time }: EventOptions): object {
+export function membersOf(stream: string, { key = null, headers = [], time, notBefore }: EventOptions): object {
   let size = 0
   const encode = (part: unknown, what: string): string | null => {
     if (part === null) return null
@@ -48,9 +50,10 @@ export function membersOf(stream: string, { key = null, headers = [], time }: Ev
     const problem = `Key and headers too large for ${stream}: ${size} bytes, and the limit is ${METADATA_BYTES_MAX}`
     throw new MillraceError('event-too-large', problem, { stream, bytesMax: METADATA_BYTES_MAX })
   }
-  if (time !== undefined && (!(time instanceof Date) || Number.isNaN(time.getTime())))
-    throw invalidArgument('The `time` of a write must be a valid Date')
-  return { raw, time }
+  for (const [name, date] of Object.entries({ time, notBefore }))
+    if (date !== undefined && (!(date instanceof Date) || Number.isNaN(date.getTime())))
+      throw invalidArgument(`The \`${name}\` of a write must be a valid Date`)
+  return { raw, time, notBefore }
 }
 
 /** The server sends `raw` only where text loses something. */

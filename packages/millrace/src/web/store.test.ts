@@ -263,6 +263,15 @@ test('web: keys, headers, times and tombstones are those of the Node client', as
   }
 })
 
+test('web: notBefore is stored as the header that queues obey', async (t) => {
+  const { url, store } = await serveHttp(t)
+  const orders = webStore(t, url).stream(NAME)
+  await rejects(orders.write(1, { notBefore: new Date(NaN) }), { code: 'invalid-argument' })
+  await orders.write(1, { notBefore: new Date(5) })
+  const [event] = await Array.fromAsync(store.stream(NAME).read({ until: 'tail' }))
+  deepStrictEqual({ ...event?.headers }, { 'millrace-not-before': '5' })
+})
+
 test('web: a refused write does not fail the others of its batch', async (t) => {
   const { url, store } = await serveHttp(t)
   await store.stream(NAME).create()

@@ -2,7 +2,7 @@
 import type { NewRecord } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import { SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
-import { InvalidRecordError, parseRecord } from '../../protocol/record-json.ts'
+import { InvalidRecordError, notBeforeHeader, parseRecord } from '../../protocol/record-json.ts'
 import type { Header } from '../../protocol/segment/envelope.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { type Encode, jsonEncoder } from './framed-events.ts'
@@ -11,6 +11,8 @@ import type { KeySelector } from './keys.ts'
 export interface LineOptions {
   readonly records?: boolean
   readonly header?: readonly Header[]
+  /** In milliseconds since 1970. */
+  readonly notBefore?: number
   readonly encode?: boolean
   readonly message?: string
 }
@@ -23,7 +25,8 @@ export async function lineParser(
   stream: string,
   options: LineOptions & { readonly selector: KeySelector | undefined },
 ): Promise<ParseLine> {
-  const { selector, header: headers = [], message } = options
+  const { selector, header = [], notBefore, message } = options
+  const headers = notBefore === undefined ? header : [...header, notBeforeHeader(notBefore)]
   const latest = options.encode === true ? await jsonEncoder(store, stream, { message }) : undefined
   if (options.records !== true)
     return (line, number) => {

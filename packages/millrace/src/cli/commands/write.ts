@@ -20,6 +20,7 @@ import { splitName } from '../names.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showBytes, showCount, showNumber, showSeconds } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
+import { parseDueTime } from '../units.ts'
 
 const HELP = `
 Each line, without its newline, becomes one event. Events with the same key stay in order, and so do those without a
@@ -30,7 +31,7 @@ With --records, each line is an object as \`millrace read --json\` prints it: "k
 "text", "base64" and "deleted". "raw" restores the exact bytes of what you have not edited. To remove a key or all headers,
 also remove them from "raw". An edited value with a "schemaId" is encoded with that schema.
 Headers, times and tombstones need a topic or a stream with metadata. A missing stream is created with metadata if you pass
---header or --records. An existing plain stream uses the keys of records only for routing, and the command warns of that.
+--header, --not-before or --records. An existing plain stream uses the keys of records only for routing, and the command warns of that.
 
 Examples:
   seq 1 1000 | millrace write demo/orders --key-field 1
@@ -51,6 +52,7 @@ export function writeCommand(terminal: Terminal): Command {
     .argument('<stream>', "scope/name, or just a name for the scope 'default'")
   return addServerOption(addKeyOptions(command))
     .option('--header <name=value>', 'add this header to every event; repeatable', addHeader)
+    .option('--not-before <time>', 'queues deliver the events no earlier than this time or delay, such as 10m', parseDueTime)
     .addOption(
       new Option(
         '--records',

@@ -19,6 +19,7 @@ import {
   InvalidRecordError,
   malformedMembers,
   metadataMembers,
+  notBeforeHeader,
   parseHeader,
   parseRecord,
   parseTime,
@@ -49,6 +50,7 @@ interface WriteQuery {
   readonly key?: string
   readonly header?: string | readonly string[]
   readonly time?: string
+  readonly notBefore?: string
   readonly records?: boolean
   readonly encoding?: 'base64'
   readonly spread?: boolean
@@ -77,10 +79,11 @@ export const WRITE_SCHEMA: {
       description: 'A header of all events, as `NAME=VALUE`. Repeat it for more',
     },
     time: { ...TEXT, format: 'date-time', description: 'The time of all events. The default is now' },
+    notBefore: { ...TEXT, format: 'date-time', description: 'Queues deliver the events no earlier than this' },
     records: {
       ...BOOLEAN,
       description:
-        'Each event is an object as a read returns it: `key`, `headers`, `time`, `raw`, and one of `value`, `text`, `base64` and `deleted`',
+        'Each event is an object as a read returns it: `key`, `headers`, `time`, `raw`, and one of `value`, `text`, `base64` and `deleted`. It may also have `notBefore`',
     },
     encoding: { ...ENCODING, description: 'Each event is such an object, with its value in `base64`' },
     spread: { ...BOOLEAN, description: 'Spreads the events without a key over all segments, in no order' },
@@ -159,7 +162,7 @@ function parserOf(
   query: WriteQuery,
   isJson: boolean,
 ): (bytes: Buffer, subject: string) => NewRecord {
-  const { key: pointer, records, encoding, time, header = [] } = query
+  const { key: pointer, records, encoding, time, notBefore, header = [] } = query
   const keyHeader = request.headers['millrace-key'] as string | undefined
   if (pointer !== undefined && keyHeader !== undefined)
     throw new HttpError(400, 'Give the routing key either as the header Millrace-Key or as ?key=, not both')
@@ -169,6 +172,7 @@ function parserOf(
       throw new HttpError(400, '?header= must be NAME=VALUE, such as ?header=source=web')
     return parsed
   })
+  if (notBefore !== undefined) headers.push(notBeforeHeader(parseTime(notBefore, 'notBefore')))
   if (records === true || encoding !== undefined) {
     if ((pointer ?? keyHeader ?? time) !== undefined)
       throw new HttpError(400, 'In a body of records, give "key" and "time" in each record')
