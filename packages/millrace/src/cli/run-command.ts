@@ -47,6 +47,10 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
       summary: 'create, list, describe and delete reader groups',
       load: async () => (await import('./commands/group.ts')).groupCommand,
     },
+    queue: {
+      summary: 'manage work queues, and skip, retry or redrive their jobs',
+      load: async () => (await import('./commands/queue/queue.ts')).queueCommand,
+    },
     table: {
       summary: 'read, write, list and drop key-value tables',
       load: async () => (await import('./commands/table.ts')).tableCommand,

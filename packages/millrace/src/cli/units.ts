@@ -49,7 +49,10 @@ function readLaterTime(text: string): number {
 
 /** Like `parseExpiry`, but the time may have passed. */
 export function parseDueTime(text: string): number {
-  return checked(readLaterTime(text), 'It must be a duration from now, such as 10m, or a time, such as 2027-12-31T09:00.')
+  return checked(
+    readLaterTime(text),
+    'It must be a duration from now, such as 10m, or a time, such as 2027-12-31T09:00.',
+  )
 }
 
 /** Parses a duration from now or a future date. Returns milliseconds since the Unix epoch. */

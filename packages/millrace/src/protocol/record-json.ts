@@ -121,7 +121,8 @@ export function parseRecord(
   return {
     key: keyOf(parsed(members, 'key'), parsed(raw, 'key')),
     timestamp: time === undefined ? -1 : parseTime(time),
-    headers: notBefore === undefined ? headers : [...headers, notBeforeHeader(parseTime(notBefore, 'notBefore'))],
+    headers:
+      notBefore === undefined ? headers : [...headers, notBeforeHeader(parseTime(notBefore, 'notBefore'))],
     value: isUnedited ? fromBase64(stringOf(raw!.get('value')!), 'raw.value') : given,
     schemaId: schemaId as number | undefined,
   }

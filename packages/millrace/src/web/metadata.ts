@@ -31,7 +31,10 @@ export interface RawMetadata {
 const utf8Of = (text: string): Uint8Array => new TextEncoder().encode(text)
 
 /** The members of a record besides its value. Throws `invalid-argument` and `event-too-large`. */
-export function membersOf(stream: string, { key = null, headers = [], time, notBefore }: EventOptions): object {
+export function membersOf(
+  stream: string,
+  { key = null, headers = [], time, notBefore }: EventOptions,
+): object {
   let size = 0
   const encode = (part: unknown, what: string): string | null => {
     if (part === null) return null

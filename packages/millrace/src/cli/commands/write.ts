@@ -52,7 +52,11 @@ export function writeCommand(terminal: Terminal): Command {
     .argument('<stream>', "scope/name, or just a name for the scope 'default'")
   return addServerOption(addKeyOptions(command))
     .option('--header <name=value>', 'add this header to every event; repeatable', addHeader)
-    .option('--not-before <time>', 'queues deliver the events no earlier than this time or delay, such as 10m', parseDueTime)
+    .option(
+      '--not-before <time>',
+      'queues deliver the events no earlier than this time or delay, such as 10m',
+      parseDueTime,
+    )
     .addOption(
       new Option(
         '--records',

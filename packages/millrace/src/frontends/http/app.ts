@@ -17,6 +17,7 @@ import { addMemoryHooks } from './memory.ts'
 import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
+import { queueRoutes } from './queues/routes.ts'
 import { addRateLimits } from './rate-limits.ts'
 import { PolledReaders } from './readers/readers.ts'
 import { registryUrlOf } from './registry/urls.ts'
@@ -52,6 +53,7 @@ const ROUTES: readonly ((app: Router, context: GroupContext) => void)[] = [
   historyRoutes,
   chunkRoutes,
   groupRoutes,
+  queueRoutes,
   transactionRoutes,
   tableRoutes,
   topicRoutes,

@@ -6,6 +6,7 @@ import type { TaskName } from '../../base/concurrency/task-names.ts'
 import type { Route } from '../../protocol/access/route-rights.ts'
 import type { Activity, ActivityQuery } from '../../protocol/admin/activity.ts'
 import type { ClusterStatus } from '../../protocol/admin/cluster-status.ts'
+import type { QueueService } from '../../protocol/controller/queues.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Backend, Caller } from '../backend.ts'
 import type { Session } from '../sessions.ts'
@@ -18,8 +19,9 @@ export interface HttpOptions {
   readonly monitoring: Monitoring
   /** Absent on a single server. */
   readonly nodes?: HttpNodes | undefined
-  /** The first call loads the Kafka broker. */
+  /** The first call of either loads the Kafka broker. */
   readonly topics: (caller: Caller) => Promise<TopicService>
+  readonly queues: (caller: Caller) => Promise<QueueService>
   /** Its schema registry is also served without `/registry/SCOPE`. Default: `default`. */
   readonly kafkaScope?: string | undefined
   readonly address: Address

@@ -79,7 +79,11 @@ export const WRITE_SCHEMA: {
       description: 'A header of all events, as `NAME=VALUE`. Repeat it for more',
     },
     time: { ...TEXT, format: 'date-time', description: 'The time of all events. The default is now' },
-    notBefore: { ...TEXT, format: 'date-time', description: 'Queues deliver the events no earlier than this' },
+    notBefore: {
+      ...TEXT,
+      format: 'date-time',
+      description: 'Queues deliver the events no earlier than this',
+    },
     records: {
       ...BOOLEAN,
       description:

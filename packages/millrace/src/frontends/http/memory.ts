@@ -33,6 +33,8 @@ const RESERVED_BYTES: Readonly<Partial<Record<Route, number>>> = {
   'GET /registry/:scope/schemas': 8 * MIB,
   // Each of its reads has its own reservation.
   'POST /api/follow': 0,
+  // It reserves only while it takes jobs, and not while it waits for them.
+  'POST /api/queues/:scope/:queue/receive': 0,
   // Thousands of these wait for one fsync, and their responses are small.
   'POST /api/streams/:scope/:stream/events': 0,
   'POST /api/streams/:scope/:stream/transactions/:transaction/events': 0,
@@ -40,6 +42,7 @@ const RESERVED_BYTES: Readonly<Partial<Record<Route, number>>> = {
   'POST /api/streams/:scope/:stream/transactions/:transaction/commit': 0,
   'POST /api/topics/:scope/:topic/partitions/:partition/records': 0,
   'POST /api/groups/:scope/:group/readers/:reader/ack': 0,
+  'POST /api/queues/:scope/:queue/settle': 0,
   'PUT /api/tables/:scope/:table/entries/:key': 0,
   'DELETE /api/tables/:scope/:table/entries/:key': 0,
 }

@@ -73,7 +73,7 @@ export async function addOpenApi(app: FastifyInstance, cookie: string): Promise<
         title: 'Millrace',
         version: '1',
         description:
-          'Streams, events, reader groups and tables over HTTP. Each scope also has a schema registry at `/registry/{scope}`, ' +
+          'Streams, events, reader groups, queues and tables over HTTP. Each scope also has a schema registry at `/registry/{scope}`, ' +
           "with [Confluent's REST API](https://docs.confluent.io/platform/current/schema-registry/develop/api.html).",
       },
       components: {

@@ -19,6 +19,7 @@ const DIRECTIONS: Readonly<Record<string, Direction>> = {
   readEvents: 'read',
   getEvent: 'read',
   pollEvents: 'read',
+  receiveJobs: 'read',
   readRecords: 'read',
 }
 

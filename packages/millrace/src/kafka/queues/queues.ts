@@ -84,20 +84,43 @@ export class Queues {
     return true
   }
 
+  /** With `mayRead`, it also looks up the event of each partition's oldest job. */
   async report(
     definition: QueueDefinition,
-    { catchUp, signal }: { catchUp: boolean; signal?: AbortSignal | undefined },
+    {
+      catchUp,
+      mayRead,
+      signal,
+    }: { catchUp: boolean; mayRead?: (topic: Topic) => boolean; signal?: AbortSignal | undefined },
   ): Promise<QueueReport> {
     const { queue } = definition
-    const partitions = await this.eachPartition(definition, async (topic, partition) => ({
-      stream: topic.stream,
-      ...(await this.call('reportQueue', topic, { queue, partition, catchUp }, signal)),
-    }))
+    const partitions = await this.eachPartition(definition, async (topic, partition) => {
+      const report = {
+        stream: topic.stream,
+        ...(await this.call('reportQueue', topic, { queue, partition, catchUp }, signal)),
+      }
+      if (mayRead === undefined || report.start >= report.end) return report
+      const query = {
+        queue,
+        partition,
+        status: undefined,
+        from: report.start,
+        limit: 1,
+        mayRead: mayRead(topic),
+      }
+      // An event that cannot be read may be why the queue is stuck, and must not hide the report.
+      const page = await this.call('listJobs', topic, query, signal).catch(() => undefined)
+      return { ...report, oldest: page?.jobs.find(({ status }) => status !== 'failed') ?? report.oldest }
+    })
     return { ...definition, partitions }
   }
 
   /** It first asks all leaders what they have, and then takes. So it never leases more jobs than the worker has asked for. */
-  async receive(request: ReceiveRequest, signal?: AbortSignal): Promise<Received> {
+  async receive(
+    request: ReceiveRequest,
+    signal?: AbortSignal,
+    admitReply = (take: () => Promise<Received>): Promise<Received> => take(),
+  ): Promise<Received> {
     const { clock } = this.#broker.env.host
     const untilMs = clock.monotonicMs() + request.waitMs
     for (;;) {
@@ -113,7 +136,7 @@ export class Queues {
       if (!request.isIdle && offers.some(({ hasIsolated }) => hasIsolated))
         return { jobs: [], leaseMs: 0, needsIdle: true }
       const waitedMs = Math.floor(clock.monotonicMs() - untilMs + request.waitMs)
-      const received = await this.#take(topic, request, offers)
+      const received = await admitReply(() => this.#take(topic, request, offers))
       if (signal?.aborted === true) {
         await this.settle(
           request,

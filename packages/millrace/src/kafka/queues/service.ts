@@ -52,11 +52,12 @@ export function queueService(broker: Broker, client: Client): QueueService {
         return result
       }),
 
-    listQueues: ({ scope }) =>
+    listQueues: ({ scope, queue: only }) =>
       translating(async () => {
         const rights = rightsOf('listQueues', scope)
-        rights.require('scope')
-        const { definitions } = await broker.env.topics('listQueues', { scope })
+        if (only === undefined) rights.require('scope')
+        else authorized('listQueues', { scope, queue: only })
+        const { definitions } = await broker.env.topics('listQueues', { scope, ...(only && { queue: only }) })
         return { definitions: definitions.filter(({ queue }) => rights.may('group', queue)) }
       }),
 
@@ -65,7 +66,13 @@ export function queueService(broker: Broker, client: Client): QueueService {
         const rights = authorized('describeQueue', name)
         const definition = await queues.definitionOf(name)
         for (const stream of definition.streams) rights.requireOnStream(stream)
-        return queues.report(definition, { catchUp: true, signal: call?.signal })
+        return queues.report(definition, {
+          catchUp: true,
+          signal: call?.signal,
+          ...(name.withEvents === true && {
+            mayRead: (topic) => rights.may('topic', topic.name, QUEUE_SERVICE_RIGHTS.receiveJobs),
+          }),
+        })
       }),
 
     deleteQueue: ({ scope, queue, stream }) =>
@@ -115,6 +122,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
             lease,
           },
           call?.signal,
+          call?.admitReply,
         )
         // A wait at another node's leader must not delay this node's shutdown.
         return orAborted(receiving, broker.env.tasks.signal)

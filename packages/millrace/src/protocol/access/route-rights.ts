@@ -32,7 +32,9 @@ export interface RouteRight extends Right {
 }
 
 /** The parameters of the path. Pravega's `scopeName`, `streamName` and `readerGroupName` have our names here. */
-type Path = Readonly<Record<'scope' | 'stream' | 'set' | 'topic' | 'group' | 'groupId' | 'table', string>> & {
+type Path = Readonly<
+  Record<'scope' | 'stream' | 'set' | 'topic' | 'group' | 'groupId' | 'queue' | 'table', string>
+> & {
   readonly subject?: string
 }
 
@@ -74,6 +76,10 @@ const kafkaGroup =
       spelling: path.groupId,
     },
   ]
+const queue =
+  (permission: Permission): OfPath =>
+  (path) =>
+    kafkaGroup(permission)({ ...path, groupId: path.queue })
 const newStream: OfPath = (path) => [creation(path)]
 const table = on((path) => tableResource(path.scope, path.table))
 const onlyStream = on((path) => streamResource(path.scope, path.stream))
@@ -196,6 +202,18 @@ const TABLE = {
   'POST /api/groups/:scope/:group/readers/:reader/poll': group('read') as OfPath,
   'POST /api/groups/:scope/:group/readers/:reader/ack': group('read') as OfPath,
   'DELETE /api/groups/:scope/:group/readers/:reader': group('read') as OfPath,
+
+  'GET /api/queues': 'filtered',
+  'GET /api/queues/:scope/:queue': queue('describe') as OfPath,
+  'PUT /api/queues/:scope/:queue': queue('read') as OfPath,
+  'DELETE /api/queues/:scope/:queue': queue('update') as OfPath,
+  'GET /api/queues/:scope/:queue/jobs': queue('describe') as OfPath,
+  'POST /api/queues/:scope/:queue/receive': queue('read') as OfPath,
+  'POST /api/queues/:scope/:queue/settle': queue('read') as OfPath,
+  'POST /api/queues/:scope/:queue/skip': queue('read') as OfPath,
+  'POST /api/queues/:scope/:queue/retry': queue('read') as OfPath,
+  'POST /api/queues/:scope/:queue/redrive': queue('read') as OfPath,
+  'POST /api/queues/:scope/:queue/reset': queue('read') as OfPath,
 
   'GET /api/tables': 'filtered',
   'DELETE /api/tables/:scope/:table': table('update') as OfPath,

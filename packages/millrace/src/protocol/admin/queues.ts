@@ -47,11 +47,13 @@ export const DEFAULT_QUEUE_POLICY: QueuePolicy = {
   keepFailed: true,
 }
 
-const POLICY_RANGES = {
+export const POLICY_RANGES: Readonly<
+  Record<'attempts' | 'leaseMs' | 'backoffMs', readonly [number, number]>
+> = {
   attempts: [1, Number.MAX_SAFE_INTEGER],
   leaseMs: [100, 43_200_000],
   backoffMs: [0, QUEUE_LIMITS.backoffMs],
-} as const
+}
 
 /** Says what is wrong with a part of a `QueuePolicy`. Undefined if it is valid. */
 export function queuePolicyProblem(policy: unknown): string | undefined {

@@ -22,6 +22,8 @@ export interface CallContext {
   readonly alsoInToken?: readonly string[] | undefined
   /** Charges memory to the connection until the call ends. Only a call that `waits` has it. */
   readonly hold?: ((bytes: number) => void) | undefined
+  /** A call that waits runs the step that fills its reply inside this, so the transport reserves memory only then. */
+  readonly admitReply?: (<T>(work: () => Promise<T>) => Promise<T>) | undefined
   /** Cancels the wait, but does not undo what the call has started. */
   readonly signal?: AbortSignal | undefined
   /** Receives the work that continues after the call was cancelled. */

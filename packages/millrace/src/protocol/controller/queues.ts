@@ -40,9 +40,9 @@ export interface QueueOperations {
 export interface QueueService extends QueueOperations {
   /** Resolves when every partition has its starting offset and the new policy. */
   putQueue(request: QueueChange, call?: CallContext): Promise<{ readonly definition: QueueDefinition; readonly created: boolean }>
-  listQueues(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly definitions: readonly QueueDefinition[] }>
-  /** Its `end` offsets include all events that were acknowledged before the call. */
-  describeQueue(request: QueueName, call?: CallContext): Promise<QueueReport>
+  listQueues(request: { readonly scope: string; readonly queue?: string }, call?: CallContext): Promise<{ readonly definitions: readonly QueueDefinition[] }>
+  /** Its `end` offsets include all events that were acknowledged before the call. `withEvents` makes each `oldest` a `ListedJob`, also an unread one. */
+  describeQueue(request: QueueName & { readonly withEvents?: boolean }, call?: CallContext): Promise<QueueReport>
   /** With `stream`, the progress of the queue in any other stream stays. */
   deleteQueue(request: QueueName & { readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Waits for the first job. The leases are durable when it resolves. */

@@ -62,7 +62,7 @@ export async function openKafka(
 export async function openHttp(
   { options: { listen }, modules, shutdown, late, tasks }: Context,
   { store, node, access }: ServedStore,
-  { loadActivity, activityFor, topicsOf }: ControlPlane,
+  { loadActivity, activityFor, topicsOf, queuesOf }: ControlPlane,
   { backend, metrics }: { backend: Backend; metrics: Metrics },
 ): Promise<void> {
   if (listen?.http === undefined) return
@@ -85,6 +85,7 @@ export async function openHttp(
     monitoring,
     nodes: node && httpNodesOf(node),
     topics,
+    queues: (caller) => queuesOf(caller, access),
     kafkaScope: listen.kafka?.scope,
   })
   shutdown.add('frontends', () => late.http?.close())

@@ -79,6 +79,7 @@ type Parameter =
   | 'set'
   | 'site'
   | 'group'
+  | 'queue'
   | 'reader'
   | 'table'
   | 'user'
@@ -99,6 +100,12 @@ const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   set: NAME,
   site: STRICT_NAME,
   group: NAME,
+  queue: {
+    type: 'string',
+    minLength: 1,
+    maxLength: 1024,
+    description: "For a share group, Kafka's `group.id`",
+  },
   reader: STRICT_NAME,
   table: NAME,
   key: { type: 'string', minLength: 1, maxLength: 1024, description: 'Up to 1,024 bytes of UTF-8' },

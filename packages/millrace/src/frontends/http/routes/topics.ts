@@ -14,6 +14,7 @@ import {
 } from '../event-bodies.ts'
 import { EVENT_BYTES_MAX_QUERY } from '../event-text.ts'
 import { arrayOf, BOOLEAN, EXPECTED, object, TEXT } from '../openapi.ts'
+import { END_OR_TIME, endOrTimeOf } from '../positions.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
 import {
@@ -342,11 +343,7 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
       querystring: DRY_RUN,
       body: object(
         {
-          to: {
-            type: 'string',
-            pattern: '^(head|tail|[0-9]{4}-.*)$',
-            [EXPECTED]: "'head', 'tail', or a time such as 2026-12-17T12:00:00Z",
-          },
+          to: END_OR_TIME,
           topic: { ...TEXT, description: 'The default is every topic for which the group has an offset' },
         },
         ['topic'],
@@ -397,16 +394,7 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
 }
 
 function fromOf(text: string): From {
-  if (text === 'head' || text === 'tail') return text
-  if (/^\d+$/.test(text)) return Number(text)
-  // A URL turns the unescaped plus sign of a time zone into a space.
-  const ms = Date.parse(text.replaceAll(' ', '+'))
-  if (Number.isNaN(ms))
-    throw new HttpError(
-      400,
-      `'${text.slice(0, 40)}' is not a valid time. Use one such as 2026-12-17T12:00:00Z`,
-    )
-  return { ms }
+  return /^\d+$/.test(text) ? Number(text) : endOrTimeOf(text)
 }
 
 /** `after` is the offset of the first record that did not fit. */

@@ -1,0 +1,59 @@
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from '../../../client/connect.ts'
+import { withServer } from '../../../testing/harness/command-line.ts'
+
+test(
+  'queue command: shows why work is stuck, and skips, retries, redrives and resets',
+  withServer(async (run, uri) => {
+    const queue = async (line: string, expected = 0): Promise<string> => {
+      const [verb, ...args] = line.split(' ')
+      const { status, stdout, stderr } = await run(['queue', verb!, 'shop/sending', ...args])
+      strictEqual(status, expected, stderr)
+      return stdout
+    }
+    await run(['write', 'shop/emails', '--records'], { input: '{"key":"ada","value":1}\n{"value":2}\n' })
+    await run(['write', 'shop/emails', '--not-before', '1h'], { input: '3\n' })
+    for (const line of ['describe', 'update --attempts 2', 'jobs', 'create none']) await queue(line, 4)
+    await queue('create other/emails', 2)
+    await queue('create emails --ordered --attempts 2')
+    await queue('create shop/emails', 1)
+    match(await queue('create emails --attempts 9 --if-not-exists --json'), /"attempts":2,.*"created":false/)
+    strictEqual((await run(['queue', 'list'])).stdout, 'shop/sending\n')
+    strictEqual((await run(['queue', 'list', 'none'])).status, 4)
+
+    await using store = await connect(uri)
+    const sending = store.stream('shop/emails').queue('sending')
+    const [first, second] = await sending.receive({ limit: 10 })
+    await first!.retry({ delayMs: 3_600_000, error: 'Busy\u001b[2J' })
+    await second!.reject({ error: 'No address' })
+    const described = await queue('describe')
+    match(described, /0 waiting, 0 active, 2 delayed, 1 failed/)
+    match(
+      described,
+      /id +0:0 .*attempts +1\n.*last error +Busy\\u001b\[2J\n +key +ada\n.*WORKER +HOST.* 0:1\n/s,
+    )
+    match(await queue('jobs --status failed'), /^JOB.*\n0:1 +failed .* No address\n$/)
+    deepStrictEqual((await queue('jobs --max 2 --json')).match(/^\{"id":"[\d:]+/gm), [
+      '{"id":"0:0',
+      '{"id":"0:1',
+    ])
+
+    await queue('skip 0:0', 2)
+    await queue('skip 0:0 --yes')
+    await queue('skip 0:0 --yes', 4)
+    await queue('retry 0:2', 4)
+    match(await queue('retry'), /1 failed job of/)
+    match(
+      await queue('update --dead-letter shop/unsent --backoff none'),
+      /no backoff, failed jobs go to shop\/unsent/,
+    )
+    await (await sending.receive())[0]!.reject()
+    while ((await sending.info()).failed > 0) await sleep(10)
+    strictEqual(await queue('redrive'), 'Sent 1 dead letter back to shop/sending\n')
+    match(await queue('reset --to 0:2 --yes --json'), /"from":1,"to":2/)
+    await queue('delete --yes')
+    await queue('delete --yes', 4)
+  }),
+)

@@ -1,0 +1,136 @@
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { JobView, QueueSummary, QueueView } from '../../../protocol/admin/queue-views.ts'
+import { answer, type Call, type HttpTestOptions, refusal, serveHttp } from '../../../testing/harness/http.ts'
+import { sized } from '../../../testing/size.ts'
+
+const QUEUE = '/api/queues/shop/sending'
+const EVENTS = '/api/streams/shop/new_emails/events'
+const ADMIN = 'prn::*,READ_UPDATE'
+
+type Job = { id: string; receipt: string; attempt: number; key?: string; value: unknown }
+type Page<T> = { items: T[]; next?: string }
+
+async function serveQueue(t: TestContext, options?: HttpTestOptions) {
+  const http = await serveHttp(t, options)
+  const call = (path: string, given?: Call) =>
+    http.call(path, { ...(options?.users && { as: 'admin' }), ...given })
+  const post = <T>(verb: string, json: object = {}) => answer<T>(call(`${QUEUE}/${verb}`, { json }))
+  const put = (policy: object, path = QUEUE) =>
+    call(path, { method: 'PUT', json: { stream: 'new_emails', ...policy } })
+  await http.store.stream('shop/new_emails').create({ metadata: true })
+  await answer(put({ ordered: true }), 201)
+  return {
+    ...http,
+    call,
+    post,
+    put,
+    receive: async (json?: object) => (await post<{ jobs: Job[] }>('receive', json)).jobs,
+    settle: async ({ receipt }: { receipt: string }, outcome: string, more?: object) =>
+      (await post<{ results: string[] }>('settle', { jobs: [{ receipt, outcome, ...more }] })).results[0],
+    async viewWhen(isMet: (view: QueueView) => boolean = () => true): Promise<QueueView> {
+      for (; ; await sleep(10)) {
+        const view = await answer<QueueView>(call(QUEUE))
+        if (isMet(view)) return view
+      }
+    },
+  }
+}
+
+test('queues over HTTP: jobs keep key order and notBefore, and operators see and change them', async (t) => {
+  const { call, post, put, receive, settle, viewWhen } = await serveQueue(t)
+  const notBefore = '2200-01-01T00:00:00Z'
+  const lines = [
+    { key: 'ada', value: 1 },
+    { key: 'ada', value: 2 },
+    { value: 3, notBefore },
+  ]
+  await answer(call(`${EVENTS}?records=true`, { lines }))
+  await answer(call(`${EVENTS}?notBefore=${notBefore}`, { json: 4 }))
+  match(
+    (await refusal(call(`${EVENTS}?records=true`, { json: { value: 5, notBefore: 5 } }), 400)).detail,
+    /notBefore/,
+  )
+  strictEqual((await viewWhen()).oldest?.preview, '1')
+
+  const jobs = await receive({ limit: 10, worker: 'mailer' })
+  deepStrictEqual(
+    jobs.map(({ id, key, value, attempt }) => [id, key, value, attempt]),
+    [['0:0', 'ada', 1, 1]],
+  )
+  strictEqual(await settle({ receipt: 'forged' }, 'ack'), 'invalid')
+  strictEqual(await settle(jobs[0]!, 'retry', { delayMs: 1e7, error: 'Busy' }), 'ok')
+  const { oldest, workers, delayed } = await viewWhen()
+  deepStrictEqual([oldest?.id, oldest?.attempt, oldest?.error, delayed], ['0:0', 1, 'Busy', 3])
+  deepStrictEqual(
+    workers.map(({ id, host, positions }) => [id, host, positions[0]?.job]),
+    [['mailer', '127.0.0.1', '0:0']],
+  )
+  deepStrictEqual(await receive({ waitMs: 0 }), [])
+  const list = (query: string) => answer<Page<JobView>>(call(`${QUEUE}/jobs?status=delayed&${query}`))
+  const { items } = await list(`after=${(await list('limit=1')).next}`)
+  deepStrictEqual(
+    items.map(({ id }) => id),
+    ['0:2', '0:3'],
+  )
+
+  deepStrictEqual(await post('skip', { job: '0:0' }), { skipped: true })
+  await settle((await receive())[0]!, 'reject')
+  deepStrictEqual(await post('retry'), { retried: 1 })
+  await answer(put({ deadLetter: 'shop/unsent' }))
+  await settle((await receive())[0]!, 'reject')
+  await viewWhen(({ failed }) => failed === 0)
+  strictEqual((await post<{ requeued: number }>('redrive')).requeued, 1)
+  const [last] = await receive()
+  deepStrictEqual(
+    [last?.value, await settle(last!, 'ack'), await settle(last!, 'ack')],
+    [2, 'ok', 'finished'],
+  )
+  deepStrictEqual(await post('reset', { to: 'tail' }), { offsets: [{ partition: 0, from: 2, to: 4 }] })
+
+  await refusal(put({ ordered: false }), 409)
+  await answer(put({}, '/api/queues/shop/a%2Fb'), 201)
+  const first = await answer<Page<QueueSummary>>(call('/api/queues?limit=1'))
+  const second = await answer<Page<QueueSummary>>(call(`/api/queues?stream=new_emails&after=${first.next}`))
+  deepStrictEqual(
+    [...first.items, ...second.items].map(({ queue }) => queue),
+    ['shop/a/b', 'shop/sending'],
+  )
+  await answer(call(QUEUE, { method: 'DELETE' }))
+  await refusal(call(QUEUE, { method: 'DELETE' }), 404)
+  await refusal(call(`${QUEUE}/receive`, { json: {} }), 404)
+})
+
+test('queues over HTTP: a worker that leaves or loses a right while it waits costs no attempt', async (t) => {
+  const onQueue = 'prn::/scope:shop/reader-group:sending,READ'
+  const onStream = 'prn::/scope:shop/stream:new.emails'
+  const users = { admin: ADMIN, ben: `${onQueue};${onStream},READ` }
+  const { call, receive, setUsers, viewWhen } = await serveQueue(t, { users })
+  const leaving = new AbortController()
+  const left = call(`${QUEUE}/receive`, { json: { worker: 'a' }, signal: leaving.signal }).catch(
+    () => undefined,
+  )
+  const revoked = call(`${QUEUE}/receive`, { json: { worker: 'b' }, as: 'ben' })
+  await viewWhen(({ workers }) => workers.length === 2)
+  leaving.abort()
+  await left
+  await setUsers({ ...users, ben: `${onQueue};${onStream},WRITE` })
+  await answer(call(EVENTS, { json: 'secret' }))
+  await refusal(revoked, 403)
+  const { oldest } = await answer<QueueView>(call(QUEUE, { as: 'ben' }))
+  deepStrictEqual([oldest?.id, oldest?.preview], ['0:0', undefined])
+  strictEqual((await receive())[0]?.attempt, 1)
+})
+
+test('queues over HTTP: waiting workers hold up neither each other nor a shutdown', async (t) => {
+  const { call, server, receive, viewWhen } = await serveQueue(t, { memoryBytes: 64 * 1024 * 1024 })
+  const lines = Array.from({ length: sized(30, 900) }, (_, nth) => nth)
+  const waiting = lines.map((nth) => receive({ worker: `w${nth}` }))
+  await viewWhen(({ workers }) => workers.length === lines.length)
+  await answer(call(EVENTS, { lines }))
+  deepStrictEqual(new Set((await Promise.all(waiting)).map(([job]) => job?.value)), new Set(lines))
+  const last = call(`${QUEUE}/receive`, { json: {} })
+  await viewWhen(({ workers }) => workers.length > lines.length)
+  await Promise.all([refusal(last, 503), server.close()])
+})

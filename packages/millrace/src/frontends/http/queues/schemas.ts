@@ -1,0 +1,100 @@
+/** The JSON of `/api/queues`. */
+import { JOB_STATUSES } from '../../../protocol/admin/queue-operations.ts'
+import type { QueueSummary, QueueView } from '../../../protocol/admin/queue-views.ts'
+import { POLICY_RANGES, type QueuePolicy } from '../../../protocol/admin/queues.ts'
+import { arrayOf, BOOLEAN, EXPECTED, NAME, object, type Schema, TEXT } from '../openapi.ts'
+import { COUNT, orNull, TIME } from '../routes/resources.ts'
+
+type Properties<Of> = Readonly<Record<keyof Of, Schema>>
+
+export function integer([minimum, maximum]: readonly [number, number], description: string): Schema {
+  return { type: 'integer', minimum, maximum, description }
+}
+
+export interface InStream {
+  readonly stream?: string
+}
+
+export const IN_STREAM: Properties<InStream> = {
+  stream: {
+    ...NAME,
+    description: "The queue's stream, without the scope. Required if Kafka's clients have given it several",
+  },
+}
+
+export const JOB_ID: Schema = {
+  type: 'string',
+  pattern: '^[0-9]{1,9}:[0-9]{1,15}$',
+  [EXPECTED]: 'the id of a job, such as 0:17',
+  description: '`partition:offset`. It is the same on each attempt',
+}
+
+export const POLICY: Properties<QueuePolicy> = {
+  ordered: { ...BOOLEAN, description: 'Runs the jobs of a key one at a time, in order. It cannot change' },
+  attempts: integer(POLICY_RANGES.attempts, 'How often a job is delivered before it fails'),
+  leaseMs: integer(POLICY_RANGES.leaseMs, 'How long a worker has to settle or renew a job'),
+  backoffMs: integer(POLICY_RANGES.backoffMs, 'The delay before the second attempt. It then doubles'),
+  deadLetter: { ...orNull(TEXT), description: 'The `scope/stream` that receives failed jobs' },
+  keepFailed: { ...BOOLEAN, description: 'Without `deadLetter`: whether failed jobs stay in the queue' },
+}
+
+export const SUMMARY: Properties<QueueSummary> = {
+  queue: TEXT,
+  streams: arrayOf(TEXT),
+  policy: object(POLICY),
+}
+
+export const JOB: Schema = object(
+  {
+    id: JOB_ID,
+    stream: TEXT,
+    status: { enum: JOB_STATUSES },
+    attempt: { ...COUNT, description: 'The deliveries so far' },
+    dueAt: { ...TEXT, description: 'The end of its delay or lease, in ISO 8601' },
+    worker: { ...object({ id: TEXT, host: TEXT }), description: 'The last one that received it' },
+    error: TEXT,
+    time: { ...TEXT, description: "The event's time, in ISO 8601" },
+    key: TEXT,
+    preview: {
+      ...TEXT,
+      description: 'The first 200 bytes of the value. Like `key` and `time`, it needs `read`',
+    },
+  },
+  ['dueAt', 'worker', 'error', 'time', 'key', 'preview'],
+)
+
+const COUNTS = { waiting: COUNT, active: COUNT, delayed: COUNT, failed: COUNT }
+
+export const QUEUE: Properties<QueueView> = {
+  ...SUMMARY,
+  ...COUNTS,
+  discarded: { ...COUNT, description: 'Failed jobs that were not kept' },
+  lost: { ...COUNT, description: 'Events that were deleted before their jobs were finished' },
+  problems: arrayOf(TEXT),
+  oldest: { ...JOB, description: 'The oldest job that is neither finished nor failed' },
+  workers: arrayOf(
+    object({
+      id: TEXT,
+      host: TEXT,
+      lastSeen: TIME,
+      active: COUNT,
+      positions: {
+        ...arrayOf(object({ stream: TEXT, job: JOB_ID })),
+        description: 'The last job that it has received from each partition',
+      },
+    }),
+  ),
+  partitions: arrayOf(
+    object(
+      {
+        stream: TEXT,
+        partition: COUNT,
+        start: { ...COUNT, description: 'The lowest offset that is neither finished nor failed' },
+        end: COUNT,
+        ...COUNTS,
+        oldest: JOB,
+      },
+      ['oldest'],
+    ),
+  ),
+}

@@ -1,0 +1,127 @@
+/** A queue as HTTP, the command line and the console show it. Names have their scope, and times are in ISO 8601. */
+import { dateOf } from '../../base/date.ts'
+import type { ListedJob } from './queue-operations.ts'
+import type { JobStatus, QueueDefinition, QueuePolicy, QueueReport, WorkerName } from './queues.ts'
+
+type JobCounts = Readonly<Record<JobStatus, number>>
+
+export interface QueueSummary {
+  readonly queue: string
+  readonly streams: readonly string[]
+  readonly policy: QueuePolicy
+}
+
+export interface JobView
+  extends Pick<ListedJob, 'id' | 'status' | 'attempt' | 'worker' | 'error' | 'key' | 'preview'> {
+  readonly stream: string
+  /** The end of its delay or lease. */
+  readonly dueAt?: string | undefined
+  readonly time?: string | undefined
+}
+
+export interface WorkerView extends WorkerName {
+  readonly lastSeen: string
+  readonly active: number
+  /** The last job that it has received from each partition. */
+  readonly positions: readonly { readonly stream: string; readonly job: string }[]
+}
+
+/** See `PartitionReport`. */
+export interface PartitionView extends JobCounts {
+  readonly stream: string
+  readonly partition: number
+  readonly start: number
+  readonly end: number
+  readonly oldest?: JobView | undefined
+}
+
+export interface QueueView extends QueueSummary, JobCounts {
+  readonly discarded: number
+  readonly lost: number
+  readonly problems: readonly string[]
+  /** Of the partitions' oldest unfinished jobs, the one with the earliest time. */
+  readonly oldest?: JobView | undefined
+  readonly workers: readonly WorkerView[]
+  readonly partitions: readonly PartitionView[]
+}
+
+/** Writers choose times, and `toJSON` gives null for one that a Date cannot hold. */
+function timeOf(ms: number | undefined): string | undefined {
+  return ms === undefined ? undefined : (dateOf(ms).toJSON() ?? undefined)
+}
+
+export function queueSummary({ scope, queue, streams, policy }: QueueDefinition): QueueSummary {
+  return { queue: `${scope}/${queue}`, streams: streams.map((stream) => `${scope}/${stream}`), policy }
+}
+
+export function jobView(source: { scope: string; stream: string }, job: Omit<ListedJob, 'id'>): JobView {
+  const { partition, offset, status, attempt, worker, error, key, preview } = job
+  return {
+    id: `${partition}:${offset}`,
+    stream: `${source.scope}/${source.stream}`,
+    status,
+    attempt,
+    dueAt: status === 'delayed' || status === 'active' ? timeOf(job.dueMs) : undefined,
+    worker,
+    error,
+    time: timeOf(job.timeMs),
+    key,
+    preview,
+  }
+}
+
+export function queueView(report: QueueReport): QueueView {
+  const { scope, partitions } = report
+  const total = (count: JobStatus | 'discarded' | 'lost'): number =>
+    partitions.reduce((sum, one) => sum + one[count], 0)
+  const unfinished = partitions.flatMap(
+    ({ stream, oldest }): (Omit<ListedJob, 'id'> & { stream: string })[] =>
+      oldest === undefined ? [] : [{ ...oldest, stream }],
+  )
+  const [first] = unfinished.toSorted(
+    (a, b) => (a.timeMs ?? Number.MAX_VALUE) - (b.timeMs ?? Number.MAX_VALUE),
+  )
+  return {
+    ...queueSummary(report),
+    waiting: total('waiting'),
+    active: total('active'),
+    delayed: total('delayed'),
+    failed: total('failed'),
+    discarded: total('discarded'),
+    lost: total('lost'),
+    problems: [...new Set(partitions.flatMap(({ problem }) => problem ?? []))],
+    oldest: first && jobView({ scope, stream: first.stream }, first),
+    workers: workersOf(report),
+    partitions: partitions.map(
+      ({ stream, partition, start, end, waiting, active, delayed, failed, oldest }) => ({
+        stream: `${scope}/${stream}`,
+        partition,
+        start,
+        end,
+        waiting,
+        active,
+        delayed,
+        failed,
+        oldest: oldest && jobView({ scope, stream }, oldest),
+      }),
+    ),
+  }
+}
+
+/** Each partition reports a worker on its own. */
+function workersOf({ scope, partitions }: QueueReport): WorkerView[] {
+  const reports = partitions.flatMap(({ stream, partition, workers }) =>
+    workers.map((one) => ({ ...one, stream, partition })),
+  )
+  return [...Map.groupBy(reports, ({ host, id }) => `${host}\0${id}`)]
+    .toSorted(([a], [b]) => (a < b ? -1 : 1))
+    .map(([, own]) => ({
+      id: own[0]!.id,
+      host: own[0]!.host,
+      lastSeen: timeOf(own.reduce((max, { seenMs }) => Math.max(max, seenMs), 0))!,
+      active: own.reduce((sum, { active }) => sum + active, 0),
+      positions: own.flatMap(({ stream, partition, offset }) =>
+        offset === undefined ? [] : [{ stream: `${scope}/${stream}`, job: `${partition}:${offset}` }],
+      ),
+    }))
+}
