@@ -72,6 +72,7 @@ import { codecs } from './codecs.ts'
 import { keptOptions } from './write/held-writes.ts'
 import { WantedKey } from './find/key.ts'
 import { startOfLast } from './find/last.ts'
+import type { OutputParts } from './process/handles.ts'
 
 export type { StreamOptions }
 
@@ -470,16 +471,10 @@ export class StreamHandle<T> implements Stream<T> {
     const release = time?.hold()
     try {
       if (idempotencyKey !== undefined) {
-        const write = (): Promise<void> =>
-          this.#ifKindFits(() => writeOnce(this.#transactions, events, { idempotencyKey, signal }), {
-            signal,
-          })
+        const write = (): Promise<void> => writeOnce(this.#transactions, events, { idempotencyKey, signal })
         const needsMetadata = events.some(({ metadata }) => needsEnvelope(metadata))
         // The abort of an unfinished transaction may wait for the server, and continues in the background.
-        await orAborted(
-          this.#orCreate(write, { signal }, () => ({ needsMetadata })),
-          signal,
-        )
+        await orAborted(this.stepParts.orCreate(write, { signal }, needsMetadata), signal)
       } else if (ifTail !== undefined)
         await writeIfTail(
           {
@@ -638,7 +633,7 @@ export class StreamHandle<T> implements Stream<T> {
   group(name: string, options: GroupOptions = {}): Group<T> {
     this.#context.closing.throwIfAborted()
     checkOptions('group()', options, { from: true, keeps: true })
-    const { from = 'head', keeps } = options
+    const { from, keeps } = options
     if (keeps !== undefined && keeps !== 'unread' && keeps !== 'unreleased')
       throw invalidArgument(`keeps must be 'unread' or 'unreleased', not '${String(keeps)}'`)
     const identity = {
@@ -772,6 +767,16 @@ export class StreamHandle<T> implements Stream<T> {
   /** For front ends, whose clients renew leases themselves. */
   static transactionsOf<V>(stream: Stream<V>): TransactionParts<V> {
     return (stream as StreamHandle<V>).#transactions
+  }
+
+  get stepParts(): OutputParts<T> {
+    const orCreate: OutputParts['orCreate'] = (call, wait, needsMetadata) =>
+      this.#orCreate(
+        () => this.#ifKindFits(call, wait),
+        wait,
+        () => ({ needsMetadata }),
+      )
+    return { ...this.#transactions, orCreate }
   }
 
   get #changes(): StreamChanges {

@@ -31,6 +31,7 @@ import { scalableStreams } from './autoscale/scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings } from './autoscale/settings.ts'
 import { toControllerError } from './calls/failures.ts'
 import { GROUP_CODEC } from './group/record.ts'
+import { processingCalls } from './calls/processing.ts'
 import { groupCalls } from './calls/groups.ts'
 import { ResponseCache } from './calls/response-cache.ts'
 import { Groups } from './group/groups.ts'
@@ -260,6 +261,7 @@ export function createController(options: ControllerOptions): Controller {
     ...transactionCalls(scopes, transactions, expirer),
     ...watermarkCalls(watermarks),
     ...groupCalls(scopes, sets, host.random),
+    ...processingCalls({ scopes, streams, segments: options.segments, random: host.random }),
     ...tableCalls(scopes),
     ...tenantCalls(tenants),
   }
@@ -639,6 +641,7 @@ function assemble(
     },
     (scopes) =>
       new Groups({
+        segments: options.segments,
         streams,
         transactions,
         scopes,

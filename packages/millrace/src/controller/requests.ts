@@ -26,6 +26,7 @@ import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from './limits.ts'
 import type { StreamSettings } from './stream/lifecycle.ts'
 import type { TableSettings } from './table/record.ts'
+import { type DecidedBy, isProgressTable } from '../protocol/steps.ts'
 
 export function settingsOf(config: StreamConfig): StreamSettings {
   const { scaleType, targetRate, scaleFactor, minNumSegments } = config.scalingPolicy
@@ -149,6 +150,16 @@ export function checkedIdempotency({ key, digest }: Idempotency): Idempotency {
   )
   check(/^[0-9a-f]{1,64}$/.test(digest), 'The digest of an idempotency key has 1 to 64 hexadecimal digits')
   return { key, digest }
+}
+
+export function checkedDecidedBy({ table, run, input, step }: DecidedBy): DecidedBy {
+  check(
+    isProgressTable(table),
+    'A transaction can be decided only by a table of store.table(), or of a group',
+  )
+  const isValid = /^[0-9a-f]{16}$/.test(run) && /^[!-~]{1,600}$/.test(input) && Number.isSafeInteger(step)
+  check(isValid && step >= 1, 'The run, input or number of the step is invalid')
+  return { table, run, input, step }
 }
 
 /** The configuration of a new group, with a generated id if it has none. Clients send the zero UUID for "no id". */

@@ -86,6 +86,8 @@ export class SegmentStore {
   rejectedAppends = 0
   /** Events of any protocol that were refused because they failed their stream's `validate`. */
   invalidEvents = 0
+  /** The table writes that decide steps of `group.process()`. */
+  readonly steps = { committed: 0, conflict: 0 }
   /** The time of a single server's last complete backup, in milliseconds since 1970. */
   backedUpMs: number | undefined
   /** Called when `diskSpace` may have changed. */

@@ -55,6 +55,8 @@ import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
 import { checkOptions } from '../options.ts'
 import type { Meter } from '../stats.ts'
+import { processGroup } from '../process/process.ts'
+import type { ProcessOptions, Step } from '../process/types.ts'
 
 /** Options of `stream.group()`. They take effect when the group is created. */
 export interface GroupOptions {
@@ -94,7 +96,7 @@ export type GroupSegmentsOptions = Pick<GroupReadOptions, 'id' | 'until' | 'sign
  * A reader group, like a Kafka consumer group. Each segment is assigned to one reader at a time, segments are
  * rebalanced as readers come and go, and progress is saved in the store.
  *
- * `reader()`, `consume()`, `segments()` and `create()` create a missing group. The other methods reject with
+ * `reader()`, `consume()`, `process()`, `segments()` and `create()` create a missing group. The other methods reject with
  * `group-not-found`. All reject with `group-mismatch` if the name belongs to a group that does not read this stream, and can fail
  * with the general codes listed on `Stream`.
  */
@@ -131,6 +133,30 @@ export interface Group<T> {
   consume(
     handler: (event: Event<T | null>) => unknown,
     options: ConsumeOptions & TombstonesOption,
+  ): Promise<void>
+  /**
+   * Joins the group and processes each event exactly once: the group's progress, the changes to `table` and the writes to
+   * streams take effect together. Run it in any number of processes. `handler` gets one event at a time, in order per key.
+   * It may run again for the same event, so it must have no effects except through `step`. Resolves at `until`, or at the
+   * end of a sealed stream.
+   *
+   * @throws The handler's last error, or `decode`. The events before that one are committed.
+   * @throws `conflict` if the group's progress is in another table, in a dropped one, or at another site. Reset the group.
+   * @throws `unsupported` on Pravega's server.
+   * @throws The errors of {@link Group.reader}, and those of writes to the streams and the table.
+   * @example
+   * ```ts
+   * await orders.group('copying').process(({ value }, step) => step.write(store.stream<Order>('shop/copies'), value))
+   * ```
+   */
+  process<V = never>(
+    handler: (event: Event<T>, step: Step<V>) => unknown,
+    options?: ProcessOptions<V>,
+  ): Promise<void>
+  /** Also calls `handler` for tombstones, whose `value` is null. */
+  process<V = never>(
+    handler: (event: Event<T | null>, step: Step<V>) => unknown,
+    options: ProcessOptions<V> & TombstonesOption,
   ): Promise<void>
   /**
    * Yields whole segments instead of events, for applications that distribute the reading themselves. The loop is a
@@ -192,7 +218,7 @@ export interface Group<T> {
 export interface GroupParts<T> {
   readonly identity: GroupIdentity
   readonly form: EventForm<T>
-  readonly from: Position
+  readonly from: Position | undefined
   readonly keeps: Kept | undefined
   /** Runs a call. If the stream is missing and the options allow it, creates the stream and retries. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
@@ -233,6 +259,17 @@ export class GroupHandle<T> implements Group<T> {
   consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
     const { identity, form, openOther } = this.#parts
     return consume({ identity, form, openOther, read: (...call) => this.#reader(...call) }, handler, options)
+  }
+
+  process<V>(
+    handler: (event: Event<T>, step: Step<V>) => unknown,
+    options: ProcessOptions<V> = {},
+  ): Promise<void> {
+    const { form, from } = this.#parts
+    const join = (signal: AbortSignal): Promise<GroupSource> =>
+      this.#open(this.#checkedId(options), options, signal)
+    const parts = { identity: this.#identity, form, isFromHead: from === 'head', join }
+    return processGroup({ ...parts, group: (wanted) => this.#caughtUp(wanted) }, handler, options)
   }
 
   #reader<V>(
@@ -484,7 +521,7 @@ export class GroupHandle<T> implements Group<T> {
 
   /** Undefined for the head, which may still move until the group's first state is written. */
   async #startOfNew(): Promise<Cuts | undefined> {
-    const { from, orCreate } = this.#parts
+    const { from = 'head', orCreate } = this.#parts
     const cuts = await orCreate(() => this.#seek([this.#identity.metadata.stream], from, {}))
     return from === 'head' ? undefined : cuts
   }

@@ -138,6 +138,11 @@ export class EventCursor<T> {
     this.#pointers = new EventPointers(batch.segment)
   }
 
+  /** Where the last event that `next` has passed ends in the segment. */
+  get endOffset(): number {
+    return this.#walker.endOffset
+  }
+
   get done(): boolean {
     return this.#walker.done || this.#batch.claim?.lost === true
   }

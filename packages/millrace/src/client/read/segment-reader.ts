@@ -156,6 +156,10 @@ export class SegmentReader {
     return this.#chunks.length > 0
   }
 
+  get hasEventsNext(): boolean {
+    return this.#chunks[0]?.kind === 'events'
+  }
+
   /** The next chunk, if there is one. `ended`, `limit`, `missing` and `failed` are the last. */
   take(): Chunk | undefined {
     const chunk = this.#chunks.shift()

@@ -82,10 +82,12 @@ export class SegmentReaders<K = bigint> {
     this.#ready.delete(id)
   }
 
-  take(): SegmentChunk<K> | undefined {
+  /** With `onlyEvents`, it leaves the segments whose next chunk is a gap, an end or a failure. */
+  take(onlyEvents = false): SegmentChunk<K> | undefined {
     for (const id of this.#ready) {
-      this.#ready.delete(id)
       const reader = this.#readers.get(id)
+      if (onlyEvents && reader?.hasEventsNext !== true) continue
+      this.#ready.delete(id)
       const chunk = reader?.take()
       if (reader === undefined || chunk === undefined) continue
       if (reader.ready) this.#ready.add(id)

@@ -1,4 +1,5 @@
 /** The table segment behind a `Table`: finds, creates and reads it, and writes to it at most once per call. */
+import type { Random } from '../../base/host.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { scopedName, type ScopedName, segmentNameOfId, tableStreamOf } from '../../protocol/names.ts'
 import {
@@ -12,6 +13,7 @@ import type { Long } from '../../protocol/wire/commands.ts'
 import { invalidArgument, MillraceError, tableNotFound } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'
 import {
+  isConditionFailure,
   isSegmentError,
   type TableCondition,
   type TableEntry,
@@ -21,6 +23,10 @@ import {
 
 /** Each stored value begins with a random id and a colon. After a lost reply, the id tells a writer that the value is its own. */
 export const WRITE_ID_BYTES = 12
+
+export function newWriteId(random: Random): Buffer {
+  return Buffer.from(`${random.bytes(8).toString('base64url')}:`)
+}
 
 const PAGE_ENTRIES = 1000
 const ZERO = Buffer.of(0)
@@ -130,8 +136,8 @@ export class TableSegment {
    */
   async write(write: Write, wait: Wait): Promise<Long | 'deleted' | 'conflict'> {
     const { value, condition } = write
-    const id = this.#context.host.random.bytes(8).toString('base64url')
-    const stored = { ...write, value: value && Buffer.concat([Buffer.from(`${id}:`), value]) }
+    const id = newWriteId(this.#context.host.random)
+    const stored = { ...write, value: value && Buffer.concat([id, value]) }
     for (;;) {
       if (!this.#isKnown && (await this.id(wait)) === undefined) {
         if (typeof condition !== 'string') return 'conflict'
@@ -154,6 +160,10 @@ export class TableSegment {
     }
   }
 
+  async ensure(wait: Wait): Promise<void> {
+    if ((await this.id(wait)) === undefined) await this.#create(wait)
+  }
+
   /** Resolves with whether the table existed. */
   async drop(wait: Wait): Promise<boolean> {
     if ((await this.id(wait)) === undefined) return false
@@ -169,7 +179,7 @@ export class TableSegment {
       await segments.removeFromTable(this.name, [{ key, condition }], wait)
       return 'deleted'
     } catch (error) {
-      if (isSegmentError(error, 'bad-key-version') || isSegmentError(error, 'no-such-key')) return 'conflict'
+      if (isConditionFailure(error)) return 'conflict'
       throw error
     }
   }

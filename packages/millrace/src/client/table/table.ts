@@ -11,6 +11,7 @@ import { type Codec, type Json, type ValueForm, valueForm } from '../values.ts'
 import { isSegmentError, type TableCondition, type TableEntry, type Wait } from '../wire/segment-calls.ts'
 import { type KeyBounds, TableSegment, WRITE_ID_BYTES } from './table-segment.ts'
 import { watchTable } from './watch.ts'
+import type { TableParts } from '../process/handles.ts'
 
 /** Options of `store.table()`. */
 export interface TableOptions<V> {
@@ -220,6 +221,16 @@ export class TableHandle<V> implements Table<V> {
     return existed
   }
 
+  get stepParts(): TableParts<V> {
+    return {
+      context: this.#context,
+      segment: this.#segment,
+      check: (value) => this.#form.check(value),
+      encode: (value) => this.#encode(value),
+      decode: (key, bytes) => this.#decode(key, bytes),
+    }
+  }
+
   #set(
     key: string,
     value: Buffer | undefined,
@@ -300,8 +311,12 @@ export class TableHandle<V> implements Table<V> {
 
   #entryOf({ key: bytes, value, version }: TableEntry): Entry<V> {
     const key = bytes.toString()
+    return { key, value: this.#decode(key, value.subarray(WRITE_ID_BYTES)), version: String(version) }
+  }
+
+  #decode(key: string, bytes: Buffer): V {
     try {
-      return { key, value: this.#form.decode(value, WRITE_ID_BYTES, value.length), version: String(version) }
+      return this.#form.decode(bytes, 0, bytes.length)
     } catch (cause) {
       const problem = `Cannot decode key '${key}' of table ${this.name}: ${cause instanceof Error ? cause.message : String(cause)}`
       const issues = isMillraceError(cause) ? cause.issues : undefined
@@ -317,7 +332,11 @@ export class TableHandle<V> implements Table<V> {
   }
 }
 
-function keyOf(key: unknown, what = 'key', bytesMin = 1): Buffer {
+export function isKey(key: string | undefined): key is string {
+  return key !== undefined && key !== '' && key.isWellFormed() && Buffer.byteLength(key) <= KEY_BYTES_MAX
+}
+
+export function keyOf(key: unknown, what = 'key', bytesMin = 1): Buffer {
   if (typeof key !== 'string' || !key.isWellFormed())
     throw invalidArgument(`A table ${what} must be a string without unpaired surrogates`)
   const bytes = Buffer.from(key)

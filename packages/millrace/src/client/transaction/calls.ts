@@ -5,8 +5,8 @@
 import type { Host } from '../../base/host.ts'
 import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import {
+  type CreateTxnRequest,
   type CreateTxnResponse,
-  type Idempotency,
   type PingTxnStatus,
   type StreamInfo,
   type TxnId,
@@ -90,14 +90,14 @@ export async function beginTransaction(
   parts: TransactionCallsParts,
   leaseMs: number,
   { signal }: Wait,
-  idempotency?: Idempotency,
+  terms?: Pick<CreateTxnRequest, 'idempotency' | 'decidedBy'>,
 ): Promise<Begun> {
   const { controller, metadata } = parts
   const request = {
     streamInfo: metadata.info,
     lease: BigInt(leaseMs),
     scaleGracePeriod: 0n,
-    ...(idempotency && { idempotency }),
+    ...terms,
   }
   const { txnId, activeSegments, keyState } = await metadata
     .unlessSealed(() => controller.createTransaction(request, { signal }), { signal })

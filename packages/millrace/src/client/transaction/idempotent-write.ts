@@ -33,7 +33,7 @@ export async function writeOnce<T>(
   }
   const backoff = new Backoff(host, UNTIL_DONE)
   for (let tries = 0; ; await backoff.wait(signal, closing)) {
-    const { keyState, ...begun } = await beginTransaction(parts.calls, LEASE_MS, { signal }, idempotency)
+    const { keyState, ...begun } = await beginTransaction(parts.calls, LEASE_MS, { signal }, { idempotency })
     if (keyState === 'committed') return
     if (keyState === 'committing') continue
     if (keyState === 'conflict') {

@@ -103,7 +103,7 @@ export interface TransactionOptions extends Wait {
 
 export const LEASE_MS = 60_000
 /** Detecting a dead controller connection takes up to 10 s, so a shorter lease could expire first. */
-const LEASE_MS_MIN = 20_000
+export const LEASE_MS_MIN = 20_000
 const WRITE_OPTIONS = { ...EVENT_OPTIONS, signal: true } as const
 const BYTES_MAX = 16 * 1024 * 1024
 /** How long disposal waits for an unreachable server. After that, lease expiry aborts the transaction. */

@@ -3,7 +3,7 @@
  * (`scope/stream/0.#epoch.0`), and each call locates its store.
  *
  * After a broken connection or a moved segment, a call is retried until it gets a response or its signal aborts.
- * `updateAttribute`, `updateTable` and `removeFromTable` are not idempotent: after a lost response they reject with
+ * `updateAttribute`, `updateTable`, `changeTable` and `removeFromTable` are not idempotent: after a lost response they reject with
  * `unknown-outcome`.
  */
 import type { IntactPart, LostRange } from '../../protocol/wire/coded-message.ts'
@@ -96,6 +96,12 @@ export interface TableUpdate {
   readonly condition: TableCondition
 }
 
+export interface TableChange {
+  readonly puts: readonly TableUpdate[]
+  readonly removals: readonly Omit<TableUpdate, 'value'>[]
+  readonly checks: readonly Omit<TableUpdate, 'value'>[]
+}
+
 export interface TableEntry {
   readonly key: Buffer
   readonly value: Buffer
@@ -169,6 +175,8 @@ export interface SegmentCalls {
    * Changes nothing if one of the conditions does not hold (`bad-key-version`, `no-such-key`). Resolves with the new versions.
    */
   updateTable(table: string, updates: readonly TableUpdate[], options?: Wait): Promise<readonly Long[]>
+  /** Like `updateTable`, with removals and conditions on other keys in the same atomic write. Only Millrace has it. */
+  changeTable(table: string, change: TableChange, options?: Wait): Promise<void>
   removeFromTable(
     table: string,
     keys: readonly { key: Buffer; condition: TableCondition }[],
@@ -235,4 +243,9 @@ export async function readFully(
     offset += piece.length
   }
   return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
+}
+
+/** Whether a table write changed nothing, because one of its conditions did not hold. */
+export function isConditionFailure(error: unknown): boolean {
+  return isSegmentError(error, 'bad-key-version') || isSegmentError(error, 'no-such-key')
 }

@@ -413,7 +413,13 @@ function attributeCalls(call: Call): Pick<SegmentCalls, 'attribute' | 'ask' | 'u
 
 type TableCalls = Pick<
   SegmentCalls,
-  'createTable' | 'deleteTable' | 'updateTable' | 'removeFromTable' | 'readTable' | 'listTable'
+  | 'createTable'
+  | 'deleteTable'
+  | 'updateTable'
+  | 'changeTable'
+  | 'removeFromTable'
+  | 'readTable'
+  | 'listTable'
 >
 
 function tableCalls(call: Call): TableCalls {
@@ -446,6 +452,15 @@ function tableCalls(call: Call): TableCalls {
       } as const
       const options = { signal, repeatable: false }
       return (await call(segment, request, ['table-entries-updated'], options)).updatedVersions
+    },
+
+    async changeTable(segment, { puts, removals, checks }, { signal } = {}) {
+      const entries = [...puts, ...removals, ...checks].map(({ key, condition }, index) => {
+        return { key, value: puts[index]?.value ?? EMPTY, version: versionOf(condition) }
+      })
+      const counts = { puts: puts.length, removals: removals.length }
+      const request = { kind: 'change-table', segment, delegationToken, entries, ...counts } as const
+      await call(segment, request, ['table-entries-updated'], { signal, repeatable: false })
     },
 
     async removeFromTable(segment, keys, { signal } = {}) {

@@ -53,7 +53,7 @@ export interface EncodedEvent {
   readonly timeMs: number | undefined
 }
 
-interface Pushed {
+export interface Pushed {
   readonly encoded: Encoded
   readonly hash: number
   readonly metadata: EventMetadata
@@ -169,6 +169,12 @@ export class EventPusher<T> {
       const { encoded, metadata, timeMs } = this.#encode(value, options)
       return { bytes: Buffer.from(encoded), metadata, timeMs }
     })
+  }
+
+  /** Encodes an event for a later write. It no longer depends on the value or on the codec's buffer. */
+  encode(value: T, options: EventOptions | undefined): Pushed {
+    const event = this.#encode(value, options)
+    return typeof event.encoded === 'string' ? event : { ...event, encoded: Buffer.from(event.encoded) }
   }
 
   #noteTime({ timeMs }: Pushed): void {

@@ -11,7 +11,7 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Expirer } from '../expiry/expirer.ts'
 import type { Scopes } from '../scopes.ts'
-import { checkedIdempotency } from '../requests.ts'
+import { checkedDecidedBy, checkedIdempotency } from '../requests.ts'
 import { rangesOf } from './segments.ts'
 import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
@@ -40,7 +40,12 @@ export function transactionCalls(
   // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
   const shared = new WeakMap<object, readonly SegmentRange[]>()
   return {
-    async createTransaction({ streamInfo, lease, idempotency: asked }) {
+    async createTransaction({ streamInfo, lease, idempotency: asked, decidedBy }) {
+      if (asked && decidedBy)
+        throw new ControllerError(
+          'invalid-argument',
+          'The transaction of a step cannot have an idempotency key',
+        )
       const idempotency = asked && checkedIdempotency(asked)
       const { scope, stream } = streamInfo
       const open = await scopes.open(scope)
@@ -52,6 +57,7 @@ export function transactionCalls(
         return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments: [], delegationToken: '', keyState }
       const { id, segments, record } = await transactions.create(open, stream, {
         leaseMs: Number(lease),
+        ...(decidedBy && { decidedBy: checkedDecidedBy(decidedBy) }),
         ...(idempotency && { idempotency }),
       })
       const { high: highBits, low: lowBits } = longsOfUuid(id)

@@ -6,7 +6,14 @@ import {
   type StreamCut,
 } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
-import { type GroupRecord, type Joined, subscribedMembers, subscriptionsOf, updateGroup } from './record.ts'
+import {
+  type GroupRecord,
+  type Joined,
+  type Run,
+  subscribedMembers,
+  subscriptionsOf,
+  updateGroup,
+} from './record.ts'
 import { type KeyedQueue, toArray } from '../../base/concurrency/queues.ts'
 import { GROUP_STREAM_ROLLOVER_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import type { Names } from '../names/names.ts'
@@ -15,6 +22,9 @@ import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { isSameId, type StreamSubscribers, type Subscriber } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import { Workflow } from '../records/workflow.ts'
+import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { ProcessingResponse } from '../../protocol/steps.ts'
+import { beginRun, deleteHiddenTable, endRun } from './runs.ts'
 
 interface GroupKey extends RecordKey {
   readonly scope: string
@@ -39,6 +49,7 @@ const GROUP_PREFIX = 'g/'
 
 export class Groups {
   readonly #streams: Streams
+  readonly #segments: SegmentCalls
   readonly #transactions: Transactions
   readonly #scopes: ScopeTables
   readonly #names: Names
@@ -48,6 +59,7 @@ export class Groups {
 
   constructor(dependencies: {
     streams: Streams
+    segments: SegmentCalls
     transactions: Transactions
     scopes: ScopeTables
     queue: KeyedQueue
@@ -57,6 +69,7 @@ export class Groups {
   }) {
     const { queue, records } = dependencies
     this.#streams = dependencies.streams
+    this.#segments = dependencies.segments
     this.#transactions = dependencies.transactions
     this.#scopes = dependencies.scopes
     this.#names = dependencies.names
@@ -91,6 +104,29 @@ export class Groups {
       const left = subscribedMembers(record).filter((stream) => !kept.has(stream))
       return { next: { ...record, state: { kind: 'updating', left }, joined }, answerFor: () => undefined }
     })
+  }
+
+  /** Stores the run that `choose` returns. A reset cannot come between the choice and the run's first entry. */
+  startRun(
+    scope: ScopeTable,
+    group: string,
+    choose: (record: GroupRecord) => Promise<Run | 'stale' | 'no-table'>,
+  ): Promise<ProcessingResponse> {
+    return this.#workflow.change<ProcessingResponse>(keyOf(scope, group), async (record) => {
+      if (record === undefined) return { answer: { retry: 'stale' } }
+      const run = await choose(record)
+      if (typeof run === 'string') return { answer: { retry: run } }
+      const answer = { run: run.id }
+      if (run.id !== record.run?.id) await beginRun(this.#segments, run)
+      return run === record.run ? { answer } : { next: { ...record, run }, answerFor: () => answer }
+    })
+  }
+
+  /** The streams, as `scope/stream`, that the names in a configuration stand for. */
+  streamsOf({ startingStreamCuts }: ReaderGroupConfiguration): AsyncIterable<string> {
+    return this.#resolved(
+      startingStreamCuts.map(({ streamInfo }) => scopedName(streamInfo.scope, streamInfo.stream)),
+    )
   }
 
   /** Resolves with the stored configuration. */
@@ -179,6 +215,9 @@ export class Groups {
   async #carryOut(key: GroupKey, record: GroupRecord): Promise<GroupRecord | undefined> {
     const { state, config } = record
     const stateStream = groupStreamOf(key.group)
+    const { run } = record
+    if (run !== undefined && (state.kind === 'deleting' || run.generation !== config.generation))
+      await endRun(this.#segments, this.#transactions, run)
     switch (state.kind) {
       case 'active':
         break
@@ -196,6 +235,7 @@ export class Groups {
       }
       case 'deleting':
         await this.#unsubscribe(key, [...subscriptionsOf(config), ...subscribedMembers(record)])
+        if (run !== undefined) await deleteHiddenTable(this.#segments, key)
         await this.#transactions.endStream(key, stateStream, { kind: 'delete', force: true })
         return undefined
       default:

@@ -20,6 +20,20 @@ export interface GroupRecord {
   readonly config: ReaderGroupConfiguration
   /** Only for the group of a set. */
   readonly joined?: Joined | undefined
+  /** The latest run of `group.process()`. It has ended if it is of an earlier generation. */
+  readonly run?: Run | undefined
+}
+
+/** The processing of one generation of a group, and the table that has its progress. */
+export interface Run {
+  readonly id: string
+  readonly generation: bigint
+  /** `scope/table`, or empty for the group's hidden table. */
+  readonly table: string
+  readonly segment: string
+  /** The highest term of the group's streams when the run began, and whether one was a mirror. */
+  readonly term: number
+  readonly isMirror: boolean
 }
 
 /** The members of a set that the group's state has got, each with the number of the stream's first segment. */
@@ -44,7 +58,11 @@ export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguratio
   const next = { ...config, generation: config.generation + 1n }
   const kept = new Set(subscriptionsOf(next))
   const left = subscriptionsOf(record.config).filter((stream) => !kept.has(stream))
-  return { state: { kind: 'updating', left: [...left, ...subscribedMembers(record)] }, config: next }
+  return {
+    state: { kind: 'updating', left: [...left, ...subscribedMembers(record)] },
+    config: next,
+    ...(record.run && { run: record.run }),
+  }
 }
 
 function streamOf({ streamInfo }: StreamCut): string {

@@ -4,6 +4,7 @@ import { uuidHex, uuidOfHex } from '../../protocol/uuid.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { RecordKey } from '../records/records.ts'
 import type { UnfinishedState } from './lifecycle.ts'
+import type { DecidedBy } from '../../protocol/steps.ts'
 
 export interface TransactionRecord {
   readonly state: UnfinishedState
@@ -11,6 +12,7 @@ export interface TransactionRecord {
   /** The longest lease that was requested. A restart grants it again. */
   readonly leaseMs: number
   readonly idempotency?: Idempotency | undefined
+  readonly decidedBy?: DecidedBy | undefined
   /** Position among the commits of the stream; undefined unless committing. */
   readonly order?: number | undefined
   /** The time to note for watermarks once the events are readable, if the commit came with one. */

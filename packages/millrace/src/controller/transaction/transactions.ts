@@ -64,6 +64,7 @@ import {
   TRANSACTIONS_TABLE,
 } from './record.ts'
 import { TransactionSettler } from './settler.ts'
+import { outcomeOfStep } from './step-outcome.ts'
 
 export interface NewTransaction {
   /** Sixteen characters. */
@@ -73,7 +74,7 @@ export interface NewTransaction {
   readonly record: StreamRecord
 }
 
-type Terms = Pick<TransactionRecord, 'leaseMs' | 'idempotency'>
+type Terms = Pick<TransactionRecord, 'leaseMs' | 'idempotency' | 'decidedBy'>
 
 /** `done` also for a repeated request; `unknown` if the transaction never existed or is forgotten. */
 export type DecisionOutcome = 'done' | 'unknown' | { readonly refused: TransactionState }
@@ -360,6 +361,15 @@ export class Transactions {
     return this.#decide(name, 'abort')
   }
 
+  /** Decides the open transactions of a run of `group.process()`. Those of committed steps refuse the abort, and commit. */
+  async endSteps(run: string): Promise<void> {
+    if (!this.#isLoaded)
+      throw this.#loadFailure ?? new ControllerError('unavailable', 'The controller is starting')
+    const all = [...this.#byStream.values()].flatMap(({ unfinished }) => [...unfinished.values()])
+    const ofRun = all.filter(({ stored }) => stored?.record.decidedBy?.run === run)
+    await mapInParallel(ofRun, CALL_CONCURRENCY, (one) => this.abort(nameOf(one)))
+  }
+
   /**
    * Waits briefly if the transaction is about to finish, so that clients need not poll. Rejects with `data-loss` while
    * a corrupt container blocks its commit.
@@ -568,7 +578,8 @@ export class Transactions {
           typeof found === 'object' && (next === 'committing' || next === 'aborting'),
           'Only an open transaction changes its state',
         )
-        if (await this.#record(found, next, noted)) return 'done'
+        const state = (await outcomeOfStep(this.#with.segments, found)) ?? next
+        if (await this.#record(found, state, noted)) return state === next ? 'done' : { refused: state }
       }
       throw new ControllerError(
         'aborted',

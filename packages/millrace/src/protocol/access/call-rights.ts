@@ -8,6 +8,7 @@
 import type { AliasChange } from '../admin/aliases.ts'
 import {
   AccessOperation,
+  type CreateTxnRequest,
   type ReaderGroupConfiguration,
   type ScopeInfo,
   type StreamConfig,
@@ -23,7 +24,8 @@ import {
   streamResource,
   tableResource,
 } from './resources.ts'
-import { ADMINISTRATION, permissionToChange, right } from './rights.ts'
+import { ADMINISTRATION, permissionToChange, right, rightOnSegment } from './rights.ts'
+import type { ProcessingRequest } from '../steps.ts'
 
 export const administration = (): readonly Right[] => [ADMINISTRATION]
 
@@ -58,6 +60,18 @@ export const inStream =
 /** Calls of a stream's writers. Only the server's own streams have internal names, and `write` does not cover them. */
 export function producer({ streamInfo }: { readonly streamInfo: StreamInfo }): readonly Right[] {
   return stream(isInternalName(streamInfo.stream) ? 'update' : 'write')(streamInfo)
+}
+
+/** The controller writes to the table that decides a transaction. */
+export function newTransaction(request: CreateTxnRequest): readonly Right[] {
+  const { decidedBy } = request
+  return [...producer(request), ...(decidedBy ? [rightOnSegment(decidedBy.table, 'write')] : [])]
+}
+
+export function processing(request: ProcessingRequest): readonly Right[] {
+  const [scope = '', kvtName = ''] = request.table.split('/')
+  const uses = request.table === '' ? [] : (['read', 'write'] as const)
+  return [...group('read')(request), ...uses.flatMap((use) => table(use)({ scope, kvtName }))]
 }
 
 export const table =

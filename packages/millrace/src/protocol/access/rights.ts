@@ -60,6 +60,7 @@ const USES: Readonly<Record<KindWithToken, Use>> = {
   'create-transient-segment': 'write-large',
   'update-segment-attribute': 'annotate',
   'update-table-entries': 'write',
+  'change-table': 'write',
   'remove-table-keys': 'write',
   'truncate-segment': 'truncate',
   'create-segment': 'create',
@@ -132,7 +133,7 @@ const REGISTRY_TABLES: ReadonlySet<string> = new Set([
   '_schemaregistry/schemas/0',
 ])
 
-function rightOnSegment(segment: string, use: Exclude<Use, 'create'>): Right {
+export function rightOnSegment(segment: string, use: Exclude<Use, 'create'>): Right {
   const [, scope, name] = SEGMENT.exec(segment) ?? []
   if (scope === undefined || name === undefined) return ADMINISTRATION
   // Under any other name, a table would outlive its stream or take the name of a future segment.

@@ -17,6 +17,7 @@ import type { UserChange, UserChangeResult, UserList } from '../admin/users.ts'
 import type { CallContext } from './call-context.ts'
 import type { KVTablesInScopeRequest, KVTablesInScopeResponse, UpdateStreamStatus } from './messages.ts'
 import type { RegistryService } from './registry.ts'
+import type { ProcessingRequest, ProcessingResponse } from '../steps.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
 export type NameKind = 'stream' | 'alias' | 'set'
@@ -65,6 +66,8 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   listSets(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly sets: readonly string[] }>
   /** Whether an alias or a set of the group's configuration has led to `stream`, which is `scope/stream`. */
   mayGroupRead(request: { readonly scope: string; readonly readerGroup: string; readonly stream: string }, call?: CallContext): Promise<{ readonly mayRead: boolean }>
+  /** Joins or begins the run of `group.process()`. Rejects `conflict` if the group's progress is not in that table. */
+  startProcessing(request: ProcessingRequest, call?: CallContext): Promise<ProcessingResponse>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
   getScopeUsage(request: { readonly scope: string }, call?: CallContext): Promise<ScopeUsage>
   /** The deleted scopes that still have a quota, sorted. */

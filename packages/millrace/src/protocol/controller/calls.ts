@@ -14,6 +14,8 @@ import {
   inStream,
   listIn,
   newStream,
+  newTransaction,
+  processing,
   producer,
   schemas,
   setChange,
@@ -157,7 +159,7 @@ const PRAVEGA: { readonly [N in keyof PravegaService]: Entry<N> } = {
   isSegmentValid: { ...ROUTINE, rights: inStream('describe'), streamPath: ['streamInfo'] },
   isStreamCutValid: { ...ROUTINE, rights: inStream('describe'), streamPath: ['streamInfo'] },
   // Its response is not `large`, because all responses for a stream share one list of segments.
-  createTransaction: { ...ROUTINE, rights: producer, streamPath: ['streamInfo'] },
+  createTransaction: { ...ROUTINE, rights: newTransaction, streamPath: ['streamInfo'] },
   commitTransaction: { ...ROUTINE, retry: 'with-id', rights: producer, streamPath: ['streamInfo'] },
   abortTransaction: { ...ROUTINE, rights: producer, streamPath: ['streamInfo'] },
   pingTransaction: { ...ROUTINE, rights: producer, streamPath: ['streamInfo'] },
@@ -278,6 +280,12 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
     streamPath: null,
   },
   listSets: { ...ROUTINE, names: ['scope'], rights: inScope('describe'), streamPath: null },
+  startProcessing: {
+    ...ROUTINE,
+    names: ['scope', 'readerGroup', 'groupId', 'table'],
+    rights: processing,
+    streamPath: null,
+  },
   mayGroupRead: {
     ...ROUTINE,
     names: ['scope', 'readerGroup', 'stream'],

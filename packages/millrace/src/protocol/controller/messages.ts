@@ -7,6 +7,7 @@
  * - A field is optional only if its absence has a meaning.
  * - A constant that has the name of a message holds the values of that message's status.
  */
+import type { DecidedBy } from '../steps.ts'
 
 type ValueOf<T> = T[keyof T]
 
@@ -300,6 +301,8 @@ export interface CreateTxnRequest {
   readonly scaleGracePeriod: bigint
   /** Of all transactions of the stream with this key, at most one commits. Millrace's addition to Pravega's protocol. */
   readonly idempotency?: Idempotency | undefined
+  /** For the outputs of `group.process()`. Also Millrace's addition. */
+  readonly decidedBy?: DecidedBy | undefined
 }
 
 export interface Idempotency {

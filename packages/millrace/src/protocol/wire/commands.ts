@@ -775,6 +775,19 @@ export const COMMANDS = {
 
   // Millrace's own: the connection no longer needs this writer. It has no reply.
   'end-append': { id: 126, fields: [['writerId', 'uuid']] },
+
+  // Millrace's own, answered by `table-entries-updated` without versions. See docs/formats/tables.md.
+  'change-table': {
+    id: 127,
+    fields: [
+      ['requestId', 'id64'],
+      ['segment', 'string'],
+      ['delegationToken', 'string'],
+      ['entries', 'entries'],
+      ['puts', 'int32'],
+      ['removals', 'int32'],
+    ],
+  },
 } as const
 
 export type CommandKind = keyof typeof COMMANDS

@@ -26,6 +26,7 @@ const BULK: readonly CommandKind[] = [
   'merge-segments-batch',
   'segments-batch-merged',
   'update-table-entries',
+  'change-table',
   'table-entries-updated',
   'remove-table-keys',
   'read-table',

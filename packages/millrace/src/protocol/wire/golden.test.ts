@@ -61,6 +61,7 @@ test('wire codec: the vectors cover all commands except ours, and those that occ
       'read-records',
       'records-read',
       'end-append',
+      'change-table',
     ],
   )
 })

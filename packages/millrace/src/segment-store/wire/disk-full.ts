@@ -6,6 +6,7 @@ import { SMALL_CHANGE_BYTES_MAX } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
+import { fencesStep } from '../../protocol/steps.ts'
 
 /** With no more than this in flight, small changes do not wait for the next log file. They fit into the smallest reserve, 4 MiB. */
 const UNCERTAIN_BYTES_MAX = 4 * SMALL_CHANGE_BYTES_MAX
@@ -51,6 +52,7 @@ export function addsToMemory(container: Pick<Container, 'find'>, message: AnyMes
     case 'create-segment':
     case 'create-table-segment':
     case 'create-transient-segment':
+    case 'change-table':
     case 'update-table-entries':
     case 'merge-segments-batch':
     case 'update-segment-policy':
@@ -72,6 +74,7 @@ const CHANGES: ReadonlySet<CommandKind> = new Set<CommandKind>([
   'create-table-segment',
   'create-transient-segment',
   'update-table-entries',
+  'change-table',
   'merge-segments',
   'merge-segments-batch',
   'remove-table-keys',
@@ -123,8 +126,10 @@ function weightOfRequest(
     case 'copy-segment':
       return message.data.length === 0 ? undefined : weightIn(segment, bytes)
     case 'create-transient-segment':
-    case 'update-table-entries':
+    case 'change-table':
       return weightIn(segment, bytes)
+    case 'update-table-entries':
+      return from === 'inside' && fencesStep(message) ? 'needed' : weightIn(segment, bytes)
     default:
       return from === 'outside' && CHANGES.has(message.kind) ? weightOf(bytes) : undefined
   }

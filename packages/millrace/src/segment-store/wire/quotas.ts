@@ -8,6 +8,7 @@ import type { Segment } from '../state/segment.ts'
 import type { ClientConnection } from './client-connection.ts'
 import type { WriteRefusal } from './refused-writers.ts'
 import { codedReply } from './replies.ts'
+import { fencesStep } from '../../protocol/steps.ts'
 
 /** Well below the time after which clients give up a request. The rest of the debt delays the scope's later writes. */
 const TABLE_DELAY_MS_MAX = 5000
@@ -35,7 +36,7 @@ export function quotaReply(
   if (!('requestId' in message)) return undefined
   const [name = '', ...sources] = segmentsOf(message)
   const segment = writer.tenants.isActive ? container.find(name) : undefined
-  if (segment === undefined) return undefined
+  if (segment === undefined || (writer.isInside && fencesStep(message))) return undefined
   // The bytes of a segment's own transactions and large events were admitted when they were appended.
   const imports =
     !writer.isInside && sources.some((source) => primarySegmentName(source) !== primarySegmentName(name))
@@ -49,20 +50,21 @@ export function quotaReply(
  * because it shares its connection with the requests of readers and of other scopes.
  */
 export function chargeEntries({ tenants }: Writer, message: AnyMessage, answer: AnyMessage): number {
-  if (message.kind !== 'update-table-entries' || answer.kind !== 'table-entries-updated') return 0
+  if (!('entries' in message) || answer.kind !== 'table-entries-updated') return 0
   return tenants.chargeWrite(message.segment, entryBytesOf(message), TABLE_DELAY_MS_MAX)
 }
 
 /** A shorter value takes no more room. It gives none to the other entries, because a request may repeat its key. */
 function growthOf({ table }: Segment, message: AnyMessage): number {
-  if (message.kind !== 'update-table-entries') return 0
-  return message.entries.reduce(
+  if (!('entries' in message)) return 0
+  const puts = message.kind === 'change-table' ? message.entries.slice(0, message.puts) : message.entries
+  return puts.reduce(
     (sum, { key, value }) => sum + Math.max(0, value.length - (table?.get(key)?.value.length ?? -key.length)),
     0,
   )
 }
 
 function entryBytesOf(message: AnyMessage): number {
-  if (message.kind !== 'update-table-entries') return 0
+  if (!('entries' in message)) return 0
   return message.entries.reduce((sum, { key, value }) => sum + key.length + value.length, 0)
 }

@@ -7,10 +7,11 @@ import {
   encodeChangeToken,
 } from '../../protocol/segment/change-token.ts'
 import { KEY_LENGTH, TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
-import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
+import { groupOfSegment } from '../../protocol/names.ts'
+import { type AnyMessage, LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import { keyLengthOf } from '../state/segment.ts'
-import { entryBytes } from '../state/table.ts'
+import { entryBytes, versionFits } from '../state/table.ts'
 import { ITEMS_MAX, TABLE_KEY_BYTES_MAX, TABLE_REPLY_BYTES_MAX } from '../limits.ts'
 import type { AttributeValue, TablePut } from '../state/operation.ts'
 import type { StoredEntry, Table } from '../state/table.ts'
@@ -28,6 +29,7 @@ const READ_REPLY_BYTES_MAX = 15 * 1024 * 1024
 const REPLY_ENTRY_BYTES = 28
 /** Bounds the work for one reply to a watcher, also if no change is in its range. */
 const CHANGES_VISITED_MAX = 4096
+const GROUP_TABLE_MEMORY_MAX = 32 * 1024 * 1024
 
 /** Executes a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
 export function answerTableRequest(
@@ -56,7 +58,13 @@ function execute(
         { ...message, kind: 'segment-deleted' },
       )
     case 'update-table-entries':
-      return update(container, message)
+      return update(connection, container, message)
+    case 'change-table': {
+      const reply = changeTogether(container, message)
+      if (reply.kind === 'table-key-bad-version') connection.store.steps.conflict++
+      else if (reply.kind === 'table-entries-updated' && message.puts > 0) connection.store.steps.committed++
+      return reply
+    }
     case 'remove-table-keys':
       return remove(container, message)
     case 'get-table-segment-info':
@@ -91,9 +99,14 @@ function createTable(
   return create(connection, container, { requestId, segment, type: 'table', attributes })
 }
 
-function update(container: Container, message: Message<'update-table-entries'>): AnyMessage {
+function update(
+  connection: ClientConnection,
+  container: Container,
+  message: Message<'update-table-entries'>,
+): AnyMessage {
   const { requestId, segment: name, entries, tableSegmentOffset: tableOffset } = message
-  const problem = sizeProblem(entries)
+  const problem =
+    sizeProblem(entries) ?? (connection.isInside ? undefined : groupTableProblem(container, message))
   if (problem !== undefined) return errorMessage(requestId, name, problem)
   const outcome = container.submit({ kind: 'table-put', name, entries, tableOffset })
   if ('refused' in outcome) return refusalReply(outcome.refused, requestId)
@@ -102,6 +115,38 @@ function update(container: Container, message: Message<'update-table-entries'>):
     requestId,
     updatedVersions: versionsOf(outcome.operation as TablePut),
   }
+}
+
+/** The first entries are stored, the next ones are removed, and the rest only have their versions checked. */
+function changeTogether(container: Container, message: Message<'change-table'>): AnyMessage {
+  const { requestId, segment: name, entries, puts, removals } = message
+  const fits = puts >= 0 && removals >= 0 && puts + removals <= entries.length
+  const problem = fits
+    ? (sizeProblem(entries) ?? groupTableProblem(container, message))
+    : 'The puts and removals must be among the entries'
+  if (problem !== undefined) return errorMessage(requestId, name, problem)
+  const table = container.find(name)?.table
+  if (table !== undefined && entries.some(({ key, version }) => !versionFits(table.versionOf(key), version)))
+    return refusalReply({ code: 'key-version', segment: name }, requestId)
+  // Without versions, so that a put of the same key cannot make its removal fail.
+  const keys = entries.slice(puts, puts + removals).map(({ key }) => ({ key, version: LONG_MIN }))
+  const refusal = container.submitTogether([
+    { kind: 'table-put', name, entries: entries.slice(0, puts), tableOffset: -1 },
+    ...(removals === 0 ? [] : [{ kind: 'table-remove', name, keys, tableOffset: -1 } as const]),
+  ])
+  return refusal === undefined
+    ? { kind: 'table-entries-updated', requestId, updatedVersions: [] }
+    : refusalReply(refusal, requestId)
+}
+
+/** Every reader of a group may write to its hidden table, and must not fill the server's memory that way. */
+function groupTableProblem(
+  container: Container,
+  { segment }: Message<'change-table' | 'update-table-entries'>,
+): string | undefined {
+  const table = groupOfSegment(segment) === undefined ? undefined : container.find(segment)?.table
+  if (table === undefined || table.memory < GROUP_TABLE_MEMORY_MAX) return undefined
+  return `The progress of the group exceeds ${GROUP_TABLE_MEMORY_MAX} bytes. Reset it to a checkpoint`
 }
 
 function remove(container: Container, message: Message<'remove-table-keys'>): AnyMessage {

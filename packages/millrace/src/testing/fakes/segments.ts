@@ -185,6 +185,7 @@ export class FakeSegments {
             return version
           })
         }),
+      changeTable: () => Promise.reject(new Error('Only workers of process() use changeTable')),
       removeFromTable: (name, keys) =>
         run('removeFromTable', name, () => {
           const table = this.#table(name)
@@ -283,7 +284,14 @@ export function crashAt(n: number, carriedOut: boolean): FaultPlan {
   }
 }
 
-type TableCall = 'createTable' | 'deleteTable' | 'updateTable' | 'removeFromTable' | 'readTable' | 'listTable'
+type TableCall =
+  | 'createTable'
+  | 'deleteTable'
+  | 'updateTable'
+  | 'changeTable'
+  | 'removeFromTable'
+  | 'readTable'
+  | 'listTable'
 type Run = <T>(name: keyof SegmentCalls, segment: string, carryOut: () => T) => Promise<T>
 
 function checkCondition(

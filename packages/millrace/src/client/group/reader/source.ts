@@ -169,6 +169,11 @@ export class GroupSource implements EventSource {
     return this.stalls.deliver(batch, signal, () => this.confirm(signal))
   }
 
+  /** Another batch that has arrived. Unlike `next`, it does not require the earlier ones to be acknowledged. */
+  takeReady(): EventBatch | undefined {
+    return this.stalls.isIsolating ? undefined : this.#take(true)
+  }
+
   async confirm(signal: AbortSignal): Promise<void> {
     if (!this.#hasLease)
       await this.#awaitChange(() => this.#hasLease || this.stalls.isSkipped || undefined, signal)
@@ -300,11 +305,11 @@ export class GroupSource implements EventSource {
     if (this.#lostAcks !== undefined) this.#lostAcks = 'old'
   }
 
-  #take(): ClaimedBatch | undefined {
+  #take(onlyEvents = false): ClaimedBatch | undefined {
     if (!this.#hasLease) return undefined
     const rest = this.stalls.takeRest()
     if (rest !== undefined) return rest
-    for (let taken = this.#readers.take(); taken !== undefined; taken = this.#readers.take()) {
+    for (let taken = this.#readers.take(onlyEvents); taken; taken = this.#readers.take(onlyEvents)) {
       const { id: assignment, segment, chunk } = taken
       switch (chunk.kind) {
         case 'events':

@@ -86,6 +86,13 @@ export class Stalls {
       .then(() => ({ ...batch, data: data.subarray(0, first.end) }))
   }
 
+  /** For an application that holds batches of several segments: names the one that it works on now. */
+  workOn(segment: string): void {
+    const assignment = this.#parts.assignments.get(segment)
+    if (assignment === undefined || assignment === this.#current?.assignment) return
+    this.#current = { assignment, position: assignment.position, sinceMs: this.#parts.clock.monotonicMs() }
+  }
+
   /** Call every few seconds. */
   async noteIfStalled(): Promise<void> {
     const { clock, group } = this.#parts

@@ -1264,6 +1264,13 @@ export declare type CreateTxnRequest = Message<"io.pravega.controller.stream.api
    * @generated from field: io.pravega.controller.stream.api.grpc.v1.Idempotency idempotency = 1001;
    */
   idempotency?: Idempotency | undefined;
+
+  /**
+   * Ours: an entry of a table decides whether the transaction commits. See docs/formats/tables.md.
+   *
+   * @generated from field: io.pravega.controller.stream.api.grpc.v1.DecidedBy decidedBy = 1002;
+   */
+  decidedBy?: DecidedBy | undefined;
 };
 
 /**
@@ -1271,6 +1278,37 @@ export declare type CreateTxnRequest = Message<"io.pravega.controller.stream.api
  * Use `create(CreateTxnRequestSchema)` to create a new message.
  */
 export declare const CreateTxnRequestSchema: GenMessage<CreateTxnRequest>;
+
+/**
+ * @generated from message io.pravega.controller.stream.api.grpc.v1.DecidedBy
+ */
+export declare type DecidedBy = Message<"io.pravega.controller.stream.api.grpc.v1.DecidedBy"> & {
+  /**
+   * @generated from field: string table = 1001;
+   */
+  table: string;
+
+  /**
+   * @generated from field: string run = 1002;
+   */
+  run: string;
+
+  /**
+   * @generated from field: string input = 1003;
+   */
+  input: string;
+
+  /**
+   * @generated from field: double step = 1004;
+   */
+  step: number;
+};
+
+/**
+ * Describes the message io.pravega.controller.stream.api.grpc.v1.DecidedBy.
+ * Use `create(DecidedBySchema)` to create a new message.
+ */
+export declare const DecidedBySchema: GenMessage<DecidedBy>;
 
 /**
  * @generated from message io.pravega.controller.stream.api.grpc.v1.Idempotency

@@ -1,0 +1,195 @@
+/**
+ * Makes the effects of a step atomic. Outputs go into transactions. One conditional table write then stores the new
+ * offsets, the changed values and the ids of those transactions, and is the commit point. The controller ends each
+ * transaction as the table says, whether a client commits or aborts it, or its lease expires.
+ */
+import { unreachable } from '../../base/assert.ts'
+import {
+  type DecidedBy,
+  decodeProgress,
+  encodeProgress,
+  NO_PROGRESS,
+  type Progress,
+  progressKey,
+  runKey,
+} from '../../protocol/steps.ts'
+import type { Long } from '../../protocol/wire/commands.ts'
+import { called, type ErrorCode, isMillraceError, MillraceError } from '../errors.ts'
+import type { GroupIdentity } from '../group/state/access.ts'
+import type { EventForm } from '../read/events.ts'
+import { beginTransaction, transactionCalls } from '../transaction/calls.ts'
+import { LEASE_MS_MIN, TransactionHandle } from '../transaction/transaction.ts'
+import {
+  isConditionFailure,
+  isSegmentError,
+  type TableChange,
+  type TableCondition,
+  unlessMissing,
+  type Wait,
+} from '../wire/segment-calls.ts'
+import { needsEnvelope } from '../write/event-metadata.ts'
+import type { Pushed } from '../write/event-pusher.ts'
+import type { Output } from './effects.ts'
+
+/** What one table request takes. */
+const KEYS_MAX = 10_000
+const BYTES_MAX = 12 * 1024 * 1024
+/** After these, the table tells whether the step has committed. */
+const READ_AGAIN: readonly ErrorCode[] = ['txn-aborted', 'txn-not-found', 'unknown-outcome']
+
+/** The entries that a step starts from. */
+export interface Snapshot {
+  readonly runVersion: Long
+  readonly progress: ReadonlyMap<string, Progress & { readonly condition: TableCondition }>
+}
+
+interface Prepared {
+  /** Where the step ends in each of its input segments. */
+  readonly ends: ReadonlyMap<string, { readonly offset: number }>
+  readonly outputs: Iterable<Output>
+  readonly change: TableChange
+}
+
+export class Committer {
+  readonly #identity: GroupIdentity
+  readonly #table: string
+  readonly #run: string
+  readonly #wait: Wait
+  /** Recent transactions that are known to be readable. */
+  readonly #finished = new Set<string>()
+
+  constructor(identity: GroupIdentity, { table, run }: Pick<DecidedBy, 'table' | 'run'>, wait: Wait) {
+    this.#identity = identity
+    this.#table = table
+    this.#run = run
+    this.#wait = wait
+  }
+
+  /** Resolves once the outputs of all earlier steps of these segments are readable. Undefined if the run has ended. */
+  async load(inputs: readonly string[]): Promise<Snapshot | undefined> {
+    const { context, name: group } = this.#identity
+    const keys = [runKey(this.#run), ...inputs.map((input) => progressKey(this.#run, input))]
+    const [run, ...entries] =
+      (await unlessMissing(context.segments.readTable(this.#table, keys, this.#wait))) ?? []
+    if (run === undefined) return undefined
+    const progress = new Map(
+      inputs.map((input, index) => {
+        const entry = entries[index]
+        const stored = entry === undefined ? NO_PROGRESS : decodeProgress(entry.value)
+        if (stored !== undefined)
+          return [input, { ...stored, condition: entry?.version ?? 'absent' }] as const
+        const problem = `The progress of group ${group} in ${this.#table} is invalid. Reset the group`
+        throw new MillraceError('data-loss', problem, { group })
+      }),
+    )
+    if (this.#finished.size > KEYS_MAX) this.#finished.clear()
+    for (const { transactions } of progress.values())
+      await Promise.all(transactions.map((one) => this.#finish(one)))
+    return { runVersion: run.version, progress }
+  }
+
+  /** Resolves with true once the outputs are readable. After false, `load` tells what has happened. */
+  async commit({ runVersion, progress }: Snapshot, { ends, outputs, change }: Prepared): Promise<boolean> {
+    const run = this.#run
+    const input = ends.keys().next().value!
+    const decidedBy = { table: this.#table, run, input, step: progress.get(input)!.step + 1 }
+    const open: TransactionHandle<Pushed>[] = []
+    const writes = Array.from(outputs, (output) =>
+      called(output.parts.form.stream, () => this.#write(output, decidedBy, open)),
+    )
+    try {
+      const transactions = await Promise.all(writes)
+      const entries = Array.from(ends, ([segment, { offset }]) => {
+        const { step, condition } = progress.get(segment)!
+        return {
+          key: progressKey(run, segment),
+          value: encodeProgress({ step: step + 1, offset, transactions }),
+          condition,
+        }
+      })
+      const checks = [{ key: runKey(run), condition: runVersion }, ...change.checks]
+      if (!(await this.#change({ ...change, puts: [...entries, ...change.puts], checks }))) return false
+      await Promise.all(open.map((transaction) => transaction.commit(this.#wait)))
+      for (const { id } of open) this.#finished.add(id)
+      return true
+    } catch (error) {
+      if (isMillraceError(error) && READ_AGAIN.includes(error.code)) return false
+      throw error
+    } finally {
+      await Promise.allSettled(writes)
+      await Promise.all(open.map((transaction) => transaction[Symbol.asyncDispose]()))
+    }
+  }
+
+  /** Whether the keys that a step has read are unchanged. If not, its handler may have seen values of different times. */
+  async isCurrent({ puts, removals, checks }: TableChange): Promise<boolean> {
+    const read = [...puts, ...removals, ...checks].filter(({ condition }) => condition !== 'any')
+    return read.length === 0 || this.#change({ puts: [], removals: [], checks: read })
+  }
+
+  async #change(change: TableChange): Promise<boolean> {
+    const { context, name: group } = this.#identity
+    const all = [...change.puts, ...change.removals, ...change.checks]
+    const bytes = [...all.map(({ key }) => key), ...change.puts.map(({ value }) => value)].reduce(
+      (sum, { length }) => sum + length,
+      0,
+    )
+    if (all.length > KEYS_MAX || bytes > BYTES_MAX) {
+      const problem = `An event of group ${group} uses ${all.length} keys and ${bytes} bytes of its table. The limits are ${KEYS_MAX} keys and ${BYTES_MAX} bytes`
+      throw new MillraceError('event-too-large', problem, { group, bytesMax: BYTES_MAX })
+    }
+    try {
+      await context.segments.changeTable(this.#table, change, this.#wait)
+    } catch (error) {
+      if (
+        isConditionFailure(error) ||
+        isSegmentError(error, 'unknown-outcome') ||
+        isSegmentError(error, 'no-such-segment')
+      )
+        return false
+      throw error
+    }
+    for (const { segment, wake } of context.tableWatchers) if (segment === this.#table) wake()
+    return true
+  }
+
+  async #write(
+    { parts, events }: Output,
+    decidedBy: DecidedBy,
+    open: TransactionHandle<Pushed>[],
+  ): Promise<Progress['transactions'][number]> {
+    const begun = await parts.orCreate(
+      () => beginTransaction(parts.calls, LEASE_MS_MIN, this.#wait, { decidedBy }),
+      this.#wait,
+      events.some(({ metadata }) => needsEnvelope(metadata)),
+    )
+    const form: EventForm<Pushed> = {
+      stream: parts.form.stream,
+      values: {
+        check: (event) => event,
+        encode: ({ encoded }) => encoded,
+        decode: (data) => unreachable(data as never),
+      },
+      keyOf: parts.form.keyOf === null ? null : undefined,
+      metadataOf: ({ metadata }) => metadata,
+      timeOf: parts.form.timeOf && (({ timeMs }) => timeMs!),
+    }
+    const transaction = new TransactionHandle(
+      { ...parts, form },
+      { ...begun, leaseMs: LEASE_MS_MIN, isNew: true },
+    )
+    open.push(transaction)
+    await transaction.writeAll(events, this.#wait)
+    return { stream: begun.calls.name.stream, id: transaction.id }
+  }
+
+  /** A listed transaction that the server no longer knows was committed, or its stream was deleted. */
+  async #finish({ stream, id }: Progress['transactions'][number]): Promise<void> {
+    if (this.#finished.has(id)) return
+    const { context, metadata } = this.#identity
+    const calls = transactionCalls({ ...context, metadata: metadata.of(stream) }, id)
+    const status = await calls.status(this.#wait)
+    if (status === 'open' || status === 'committing') await calls.commit(this.#wait)
+    this.#finished.add(id)
+  }
+}

@@ -1,0 +1,206 @@
+/** Buffers what the handlers of one step write, and remembers the version of each key that they read. */
+import { invalidArgument } from '../errors.ts'
+import { checkOptions } from '../options.ts'
+import type { StoreContext } from '../store-context.ts'
+import { isKey, keyOf } from '../table/table.ts'
+import { newWriteId, WRITE_ID_BYTES } from '../table/table-segment.ts'
+import {
+  isSegmentError,
+  type TableChange,
+  type TableCondition,
+  type TableEntry,
+  type Wait,
+} from '../wire/segment-calls.ts'
+import { envelopeBytesMax, type EventOptions } from '../write/event-metadata.ts'
+import { EVENT_OPTIONS, EventPusher, type Pushed, removalOf, TOMBSTONE } from '../write/event-pusher.ts'
+import { keptOptions } from '../write/held-writes.ts'
+import { type OutputParts, partsOf, type TableParts } from './handles.ts'
+import type { Step } from './types.ts'
+
+/** A step takes no further event beyond these. They leave the last event more than half of one table request. */
+const KEYS_TARGET = 4000
+const TABLE_BYTES_TARGET = 4 * 1024 * 1024
+const OUTPUT_BYTES_TARGET = 8 * 1024 * 1024
+const OUTPUTS_TARGET = 32
+
+export interface Output {
+  readonly parts: OutputParts
+  readonly events: Pushed[]
+}
+
+interface Cell {
+  readonly key: Buffer
+  readonly condition: TableCondition
+  value: Buffer | undefined
+  isChanged: boolean
+}
+
+export class Effects<V> {
+  /** By the name of the stream. */
+  readonly outputs: Map<string, Output> = new Map()
+  readonly step: Step<V> = {
+    write: (stream, value, options) => this.#write(stream, value, options),
+    remove: (stream, key, options = {}) => this.#write(stream, TOMBSTONE, removalOf(key, options)),
+    get: (key) => this.#read(key, (value) => value),
+    put: (key, value) => this.#set(key, this.#table.encode(this.#table.check(value))),
+    delete: (key) => this.#set(key, undefined),
+    update: (key, change) =>
+      this.#read(key, (value) => {
+        const given = change(value)
+        const next = given === undefined ? undefined : this.#table.check(given)
+        this.#set(key, next === undefined ? undefined : this.#table.encode(next))
+        return next as typeof given
+      }),
+  }
+  /** A read that the store has failed. It fails the step even if the handler catches it, because the event is not at fault. */
+  failure: { readonly error: unknown } | undefined
+  isClosed = false
+  readonly #context: StoreContext
+  readonly #givenTable: TableParts<V> | undefined
+  readonly #wait: Wait
+  readonly #handles = new Map<unknown, { parts: OutputParts; pusher: EventPusher<unknown> }>()
+  readonly #prefetched = new Map<string, TableEntry | undefined>()
+  readonly #cells = new Map<string, Cell>()
+  /** Reads in flight, and writes that wait for their codec. */
+  readonly #pending: (() => Promise<unknown>)[] = []
+  #holdsWrites = false
+  #tableBytes = 0
+  #outputBytes = 0
+
+  constructor(context: StoreContext, table: TableParts<V> | undefined, wait: Wait) {
+    this.#context = context
+    this.#givenTable = table
+    this.#wait = wait
+  }
+
+  get isFull(): boolean {
+    return (
+      this.#cells.size >= KEYS_TARGET ||
+      this.#tableBytes >= TABLE_BYTES_TARGET ||
+      this.#outputBytes >= OUTPUT_BYTES_TARGET ||
+      this.outputs.size >= OUTPUTS_TARGET
+    )
+  }
+
+  get isSettled(): boolean {
+    return this.#pending.length === 0
+  }
+
+  get keysRead(): readonly string[] {
+    return [...this.#cells].filter(([, { condition }]) => condition !== 'any').map(([key]) => key)
+  }
+
+  /** Finishes the calls of a handler that has returned. */
+  async settle(): Promise<void> {
+    for (const finish of this.#pending) await finish()
+    this.#pending.length = 0
+    this.#holdsWrites = false
+  }
+
+  /** Reads likely keys in one request. Only those that a handler asks for become conditions of the step. */
+  async prefetch(likely: ReadonlySet<string | undefined>): Promise<void> {
+    const keys = [...likely].filter(isKey).slice(0, 2 * KEYS_TARGET)
+    if (keys.length === 0) return
+    try {
+      const entries = await this.#table.segment.read(
+        keys.map((key) => Buffer.from(key)),
+        this.#wait,
+      )
+      for (const [index, key] of keys.entries()) this.#prefetched.set(key, entries[index])
+    } catch (error) {
+      // The values exceed one reply, so each is read when it is needed.
+      if (!isSegmentError(error, 'invalid')) throw error
+    }
+  }
+
+  tableChange(): TableChange {
+    const id = newWriteId(this.#context.host.random)
+    const cells = [...this.#cells.values()]
+    const changed = cells.filter(({ isChanged }) => isChanged)
+    return {
+      puts: changed.flatMap(({ key, condition, value }) =>
+        value ? { key, condition, value: Buffer.concat([id, value]) } : [],
+      ),
+      removals: changed.filter(({ value }) => value === undefined),
+      checks: cells.filter(({ isChanged }) => !isChanged),
+    }
+  }
+
+  get #table(): TableParts<V> {
+    return this.#requireTable()
+  }
+
+  #requireTable(): TableParts<V> {
+    this.#requireOpen()
+    if (this.#givenTable !== undefined) return this.#givenTable
+    throw invalidArgument('This step has no table. Pass one: group.process(handler, { table })')
+  }
+
+  #requireOpen(): void {
+    if (this.isClosed) throw invalidArgument('This step has ended. Use a step only until its handler returns')
+  }
+
+  /** `use` runs in the same tick as the lookup, so that concurrent updates of a key lose nothing. */
+  async #read<R>(key: string, use: (value: V | undefined) => R): Promise<R> {
+    const table = this.#table
+    if (!this.#cells.has(key) && !this.#prefetched.has(key)) {
+      const reading = table.segment.read([keyOf(key)], this.#wait)
+      const done = reading.catch((error: unknown) => (this.failure ??= { error }))
+      this.#pending.push(() => done)
+      this.#prefetched.set(key, (await reading)[0])
+    }
+    const entry = this.#prefetched.get(key)
+    const { value } =
+      this.#cells.get(key) ??
+      this.#add(key, entry?.version ?? 'absent', entry?.value.subarray(WRITE_ID_BYTES))
+    return use(value && table.decode(key, Buffer.from(value)))
+  }
+
+  #add(key: string, condition: TableCondition, value?: Buffer): Cell {
+    const cell = { key: keyOf(key), condition, value, isChanged: false }
+    this.#cells.set(key, cell)
+    this.#tableBytes += cell.key.length + (value?.length ?? 0)
+    return cell
+  }
+
+  #set(key: string, value: Buffer | undefined): void {
+    this.#requireTable()
+    const cell = this.#cells.get(key) ?? this.#add(key, 'any')
+    this.#tableBytes += (value?.length ?? 0) - (cell.value?.length ?? 0)
+    cell.value = value
+    cell.isChanged = true
+  }
+
+  #write(stream: unknown, value: unknown, options: EventOptions | undefined): void {
+    this.#requireOpen()
+    if (options !== undefined) checkOptions('step.write()', options, EVENT_OPTIONS)
+    if (!this.#handles.has(stream)) {
+      const parts = partsOf<OutputParts>(stream, 'stream', this.#context)
+      this.#handles.set(stream, {
+        parts,
+        pusher: new EventPusher(
+          parts.form,
+          this.#context.keyHashes,
+          () => 0,
+          () => undefined,
+        ),
+      })
+    }
+    const { parts, pusher } = this.#handles.get(stream)!
+    const { preparation } = parts.form.values
+    this.#holdsWrites ||= preparation?.isDone === false
+    if (!this.#holdsWrites) return this.#append(parts, pusher.encode(value, options))
+    const kept = keptOptions({ value, options })
+    this.#pending.push(async () => {
+      await preparation?.run()
+      this.#append(parts, pusher.encode(kept.value, kept.options))
+    })
+  }
+
+  #append(parts: OutputParts, event: Pushed): void {
+    const output = this.outputs.get(parts.form.stream)
+    if (output === undefined) this.outputs.set(parts.form.stream, { parts, events: [event] })
+    else output.events.push(event)
+    this.#outputBytes += event.encoded.length + envelopeBytesMax(event.metadata)
+  }
+}

@@ -1,0 +1,76 @@
+/** The events that a worker has fetched and not yet processed. */
+import { EventWalker } from '../read/event-walker.ts'
+import { type Event, type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
+import { Meter } from '../stats.ts'
+import type { TombstonesOption } from '../read/reader.ts'
+
+export interface Input<T> {
+  readonly segment: string
+  readonly endOffset: number
+  /** Undefined for a skipped tombstone, and with `error`. */
+  readonly event: Event<T> | undefined
+  readonly error?: unknown
+}
+
+export class Inputs {
+  #batches: readonly EventBatch[]
+  readonly #meter: Meter
+
+  constructor(batches: readonly EventBatch[], meter: Meter) {
+    this.#batches = batches
+    this.#meter = meter
+  }
+
+  get hasLostSegment(): boolean {
+    return this.#batches.some(({ claim }) => claim!.lost)
+  }
+
+  /** Drops the events of reassigned segments, and returns the other segments. */
+  ownedSegments(): readonly string[] {
+    this.#batches = this.#batches.filter(({ claim }) => !claim!.lost)
+    return [...new Set(this.#batches.map(({ segment }) => segment))]
+  }
+
+  /** Acknowledges and drops the events before these offsets. Returns whether there were any. */
+  advance(offsets: ReadonlyMap<string, { readonly offset: number }>): boolean {
+    let hasMoved = false
+    this.#batches = this.#batches.flatMap((batch) => {
+      const limit = offsets.get(batch.segment)?.offset ?? 0
+      let [offset, start, count] = [batch.offset, 0, 0]
+      for (const walker = new EventWalker(batch); walker.next() && walker.offset < limit; count++) {
+        offset = walker.endOffset
+        start = walker.end
+      }
+      if (count > 0) {
+        hasMoved = true
+        this.#meter.count(count, offset - batch.offset)
+        batch.claim!.ack(offset)
+      }
+      return start === batch.data.length ? [] : [{ ...batch, offset, data: batch.data.subarray(start) }]
+    })
+    return hasMoved
+  }
+
+  /** Decodes the first events. Each attempt gets its own copy, because a handler may modify values. */
+  decode<T>(form: EventForm<T>, most: number, options: Partial<TombstonesOption>): readonly Input<T>[] {
+    const inputs: Input<T>[] = []
+    for (const { segment, offset, data, form: stored } of this.#batches) {
+      if (inputs.length === most) break
+      // Without the claim, `event.ack()` cannot move the group past the table.
+      const claim = { lost: false, ack: () => undefined }
+      const cursor = new EventCursor(
+        form,
+        { segment, offset, data: Buffer.from(data), form: stored, claim },
+        new Meter(),
+        options,
+      )
+      while (!cursor.done && inputs.length < most)
+        try {
+          inputs.push({ segment, event: cursor.next(), endOffset: cursor.endOffset })
+        } catch (error) {
+          inputs.push({ segment, event: undefined, endOffset: cursor.endOffset, error })
+        }
+    }
+    return inputs
+  }
+}

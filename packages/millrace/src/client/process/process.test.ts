@@ -1,0 +1,300 @@
+import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
+import { test } from 'node:test'
+import { sleep } from '../../base/concurrency/waiting.ts'
+import { valuesOf } from '../../testing/harness/values.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../../testing/size.ts'
+import { embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { codecs } from '../codecs.ts'
+import type { Event } from '../read/events.ts'
+import type { Store } from '../store.ts'
+import type { StreamHandle } from '../stream.ts'
+import type { Step } from './types.ts'
+
+const until = 'tail'
+const NUMBERS = [1, 2, 3, 4, 5]
+const SUMS = [1, 3, 6, 10, 15]
+
+function shopOf(store: Store) {
+  const orders = store.stream<number>('shop/orders')
+  const bills = store.stream<number>('shop/bills')
+  const table = store.table<number>('shop/totals')
+  const group = orders.group('billing')
+  const { context } = (orders as StreamHandle<number>).stepParts
+  const bill = async ({ value }: Event<number>, step: Step<number>): Promise<void> =>
+    step.write(bills, await step.update('sum', (sum = 0) => sum + value))
+  /** Runs `during` just before or after the commit point of the next step. */
+  const interrupt = (when: 'before' | 'after', during: () => Promise<unknown>): void => {
+    const { segments } = context
+    const changeTable = segments.changeTable.bind(segments)
+    segments.changeTable = async (...call) => {
+      segments.changeTable = changeTable
+      if (when === 'before') await during()
+      await changeTable(...call)
+      if (when === 'after') await during()
+    }
+  }
+  const abortAll = async (): Promise<void> => {
+    const { transactions } = await context.controller.listUnfinishedTransactions({
+      scope: 'shop',
+      stream: 'bills',
+    })
+    await (await bills.openTransaction(transactions[0]!.id)).abort()
+  }
+  const billed = (): Promise<number[]> => valuesOf(bills.read({ until }))
+  const run = (): Promise<void> => group.process(bill, { table, until, id: 'worker' })
+  const pass = (ms: number): Promise<void> => sleep(context.host.clock, ms)
+  return { store, context, orders, bills, table, group, bill, billed, run, pass, interrupt, abortAll }
+}
+
+function withShop(scenario: (shop: ReturnType<typeof shopOf>) => Promise<void>): () => Promise<void> {
+  return async () => {
+    await simulate(1, async (world) => {
+      const { store, close } = await embeddedStore(world.node('a').host)
+      const shop = shopOf(store)
+      await shop.orders.writeAll(NUMBERS)
+      await scenario(shop)
+      await close()
+    })
+  }
+}
+
+test(
+  'process: puts, deletions and outputs take effect once, and the progress is not listed',
+  withShop(async ({ group, table, bill, billed, run }) => {
+    await group.process(
+      async (event, step) => {
+        await bill(event, step)
+        step.put(`last/${event.value}`, event.value)
+        step.delete(`last/${event.value - 1}`)
+        strictEqual(await step.get(`last/${event.value - 1}`), undefined)
+        await Promise.all([1, 2].map(() => step.update('calls', (calls = 0) => calls + 1)))
+      },
+      { table, until },
+    )
+    await run()
+    deepStrictEqual(await billed(), SUMS)
+    const entries = await Array.fromAsync(table.entries(), ({ key, value }) => `${key}=${value}`)
+    deepStrictEqual(entries, ['calls=10', 'last/5=5', 'sum=15'])
+  }),
+)
+
+test(
+  'process: an abort before the commit point fences the step',
+  withShop(async ({ interrupt, abortAll, run, billed }) => {
+    interrupt('before', abortAll)
+    await run()
+    deepStrictEqual(await billed(), SUMS)
+  }),
+)
+
+test(
+  'process: an abort after the commit point commits',
+  withShop(async ({ interrupt, abortAll, run, billed }) => {
+    interrupt('after', () => rejects(abortAll(), { code: 'txn-committed' }))
+    await run()
+    deepStrictEqual(await billed(), SUMS)
+  }),
+)
+
+for (const when of ['before', 'after'] as const)
+  test(
+    `process: a worker that stalls ${when} the commit point repeats and reorders nothing`,
+    withShop(async ({ interrupt, run, billed }) => {
+      interrupt(when, run)
+      await run().catch((error: Error) => ok('code' in error, error))
+      deepStrictEqual(await billed(), SUMS)
+    }),
+  )
+
+test(
+  'process: a step is repeated if a key that it only read has changed',
+  withShop(async ({ interrupt, group, table, bills, billed }) => {
+    interrupt('before', () => table.put('rate', 10))
+    await group.process(
+      async ({ value }, step) => step.write(bills, value * ((await step.get('rate')) ?? 1)),
+      { table, until },
+    )
+    deepStrictEqual(await billed(), [10, 20, 30, 40, 50])
+  }),
+)
+
+test(
+  'process: a reset fences the step in flight, and replays from its position',
+  withShop(async ({ interrupt, group, run, billed, bills }) => {
+    interrupt('before', () => group.reset('tail'))
+    await run()
+    deepStrictEqual(await billed(), [])
+    await group.reset('head')
+    interrupt('after', () => group.reset('head'))
+    await run()
+    deepStrictEqual(await valuesOf(bills.read({ until })), [1, ...SUMS.map((sum) => sum + 1)])
+  }),
+)
+
+test(
+  'process: deleting the group completes its last step, and removes its progress',
+  withShop(async ({ context, interrupt, group, run, billed }) => {
+    interrupt('after', () => group.delete())
+    await rejects(run(), { code: 'group-not-found' })
+    deepStrictEqual(await billed(), [1])
+    const { entries } = await context.segments.listTable('shop/totals_kvtable/0.#epoch.0', { count: 9 })
+    deepStrictEqual(
+      entries.map(({ key }) => key.toString()),
+      ['sum'],
+    )
+  }),
+)
+
+test(
+  'process: another table or a dropped one needs a reset',
+  withShop(async ({ store, interrupt, group, table, bill, run, billed }) => {
+    interrupt('before', () => table.drop())
+    await rejects(run(), { code: 'conflict', message: /was dropped/ })
+    const other = store.table<number>('shop/other')
+    await rejects(group.process(bill, { table: other, until }), { code: 'conflict', message: /shop\/totals/ })
+    strictEqual(await other.drop(), false)
+    await group.reset('head')
+    await group.process(bill, { table: other, until })
+    deepStrictEqual(await billed(), SUMS)
+  }),
+)
+
+test(
+  'process: without a table, the progress is in a hidden one that ends with the group',
+  withShop(async ({ context, group, bills, billed }) => {
+    let kept: Step<never> | undefined
+    await group.process(
+      ({ value }, step) => {
+        throws(() => step.delete('a'), /has no table/)
+        throws(() => step.write('shop/bills' as never, 1), /needs a handle/)
+        step.write(bills, value)
+        kept = step
+      },
+      { until },
+    )
+    throws(() => kept!.write(bills, 0), /has ended/)
+    deepStrictEqual(await billed(), NUMBERS)
+    const hidden = (): Promise<unknown> =>
+      context.segments.segmentState('shop/_RGbilling/0.#epoch.2147483647')
+    await hidden()
+    await group.delete()
+    await rejects(hidden(), { code: 'no-such-segment' })
+  }),
+)
+
+test(
+  'process: a handler that throws stops exactly at its event, even if it acknowledges it',
+  withShop(async ({ group, table, bill, billed, run }) => {
+    const failing = group.process(
+      async (event, step) => {
+        await bill(event, step)
+        event.ack()
+        if (event.value === 4) throw new Error('no fours')
+      },
+      { table, until },
+    )
+    await rejects(failing, /no fours/)
+    deepStrictEqual([await billed(), (await group.lag()).events], [[1, 3, 6], 2])
+    await run()
+    deepStrictEqual(await billed(), SUMS)
+  }),
+)
+
+test(
+  'process: a handler that hangs holds back no earlier event, and no shutdown',
+  withShop(async ({ store, group, table, bill, billed, pass }) => {
+    const hanging = group.process(
+      (event, step) => (event.value === 4 ? new Promise(() => {}) : bill(event, step)),
+      { table },
+    )
+    await pass(7000)
+    deepStrictEqual([await billed(), (await group.lag()).events], [[1, 3, 6], 2])
+    await Promise.all([rejects(hanging, { code: 'closed' }), store.close()])
+  }),
+)
+
+test(
+  'process: an event that cannot be decoded stops the call, unless it is skipped',
+  withShop(async ({ store, group, table, bill, billed, run }) => {
+    await store.stream('shop/orders', { codec: codecs.text }).writeAll(['{', '6'])
+    await rejects(run(), { code: 'decode' })
+    deepStrictEqual(await billed(), SUMS)
+    await group.process(bill, { table, until, onDecodeError: 'skip' })
+    deepStrictEqual(await billed(), [...SUMS, 21])
+  }),
+)
+
+for (const [when, kept] of [
+  ['before', []],
+  ['after', [1]],
+] as const)
+  test(
+    `process: an output that is sealed ${when} the commit point agrees with the table`,
+    withShop(async ({ interrupt, bills, table, run, billed }) => {
+      interrupt(when, () => bills.seal())
+      await rejects(run(), { code: 'stream-sealed' })
+      deepStrictEqual([await billed(), (await table.get('sum'))?.value], [kept, kept[0]])
+    }),
+  )
+
+test(
+  'process: an event that its output refuses stops exactly there',
+  withShop(async ({ group, bills, billed }) => {
+    const working = group.process(
+      ({ value }, step) => step.write(bills, value, value === 4 ? { headers: { a: 'b' } } : {}),
+      { until },
+    )
+    await rejects(working, { code: 'unsupported' })
+    deepStrictEqual(await billed(), [1, 2, 3])
+  }),
+)
+
+test(
+  'process: writes wait for their codec, in order',
+  withShop(async ({ store, group, bills, billed, pass }) => {
+    let factor = 0
+    const codec = {
+      prepareEncode: () => pass(10).then(() => void (factor = -1)),
+      encode: (value: number) => Buffer.from(`${factor * value}`),
+      decode: Number,
+    }
+    const negated = store.stream<number>('shop/bills', { codec })
+    await group.process(({ value }, step) => [negated, bills].map((stream) => step.write(stream, value)), {
+      until,
+    })
+    deepStrictEqual(
+      await billed(),
+      NUMBERS.flatMap((value) => [-value, value]),
+    )
+  }),
+)
+
+slowTest(
+  'process: one event can write more than 8 MiB to a topic',
+  withShop(async ({ store, group }) => {
+    const topic = store.stream<string>('shop/large', { create: { partitions: 1 } })
+    await group.process(
+      ({ value }, step) => {
+        for (let left = value === 3 ? 20 : 1; left > 0; left--) step.write(topic, 'x'.repeat(500_000))
+      },
+      { until },
+    )
+    strictEqual((await valuesOf(topic.read({ until }))).length, 24)
+  }),
+)
+
+test(
+  'process: an operator skips exactly the event on which a handler hangs',
+  withShop(async ({ orders, group, table, bill, billed, pass }) => {
+    const { pointer } = (await Array.fromAsync(orders.read({ until })))[3]!
+    const working = group.process(
+      (event, step) => (event.value === 4 ? new Promise(() => {}) : bill(event, step)),
+      { table, until },
+    )
+    await pass(15_000)
+    await group.skip(pointer)
+    await working
+    deepStrictEqual(await billed(), [1, 3, 6, 11])
+  }),
+)

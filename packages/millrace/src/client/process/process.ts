@@ -1,0 +1,101 @@
+/** `group.process()`: joins the group's run, and the next one after each reset. */
+import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
+import { parseScopedName } from '../../protocol/names.ts'
+import { progressTableOf } from '../../protocol/steps.ts'
+import { showUuid } from '../../protocol/uuid.ts'
+import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
+import type { GroupSource } from '../group/reader/source.ts'
+import type { GroupIdentity } from '../group/state/access.ts'
+import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
+import { checkOptions } from '../options.ts'
+import type { EventForm } from '../read/events.ts'
+import { Committer } from './commit.ts'
+import { partsOf, type TableParts } from './handles.ts'
+import { Worker, type WorkerParts } from './worker.ts'
+
+const ATTEMPTS = 5
+
+interface ProcessParts<T> {
+  readonly identity: GroupIdentity
+  readonly form: EventForm<T>
+  readonly isFromHead: boolean
+  group(options: { create: boolean }): Promise<GroupSynchronizer>
+  join(signal: AbortSignal): Promise<GroupSource>
+}
+
+type Call<T, V> = Pick<WorkerParts<T, V>, 'handler' | 'options' | 'table' | 'attempts' | 'signal'>
+
+export async function processGroup<T, V>(
+  parts: ProcessParts<T>,
+  handler: Call<T, V>['handler'],
+  options: Call<T, V>['options'],
+): Promise<void> {
+  const { context } = parts.identity
+  if (typeof handler !== 'function')
+    throw invalidArgument(
+      'process() expects a function as its first argument: async (event, step) => { ... }',
+    )
+  checkOptions('process()', options, {
+    table: true,
+    attempts: true,
+    id: true,
+    until: true,
+    onDecodeError: true,
+    tombstones: true,
+    signal: true,
+  })
+  const { attempts = ATTEMPTS } = options
+  if (attempts !== Infinity && !(Number.isInteger(attempts) && attempts >= 1))
+    throw invalidArgument(`attempts must be a positive integer or Infinity, not ${attempts}`)
+  const table =
+    options.table === undefined ? undefined : partsOf<TableParts<V>>(options.table, 'table', context)
+  const stopping = new AbortController()
+  const signal = anyOf(context.closing, stopping.signal, options.signal)
+  const running = work(parts, { handler, options, table, attempts, signal })
+  const close = async (): Promise<void> => {
+    stopping.abort(storeClosed())
+    await running.catch(() => undefined)
+  }
+  const closeable = { close, [Symbol.asyncDispose]: close }
+  context.open.add(closeable)
+  try {
+    await running
+  } catch (error) {
+    throw signal.aborted ? signal.reason : asMillraceError(error, parts.form.stream)
+  } finally {
+    context.open.delete(closeable)
+  }
+}
+
+async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>): Promise<void> {
+  const { identity, form, isFromHead } = parts
+  const { context } = identity
+  const { table, signal } = call
+  const { scope, name: readerGroup } = parseScopedName(identity.name)
+  const names = { scope, readerGroup, table: table?.segment.table ?? '' }
+  const backoff = new Backoff(context.host)
+  signal.throwIfAborted()
+  for (let create = true; ; create = false) {
+    const group = await orAborted(parts.group({ create }), signal)
+    const { groupId, generation } = group.state.config
+    const request = { ...names, groupId: showUuid(groupId), generation: Number(generation), isFromHead }
+    const started = await context.controller.startProcessing(request, { signal })
+    if ('run' in started) {
+      const committer = new Committer(
+        identity,
+        { table: progressTableOf(names), run: started.run },
+        { signal },
+      )
+      const isCurrent = (): boolean => group.state.config.generation === generation
+      const source = await parts.join(signal)
+      try {
+        if ((await new Worker({ ...call, context, form, source, committer, isCurrent }).run()) === 'finished')
+          return
+      } finally {
+        // The table has the progress, even if the group cannot save it.
+        await source.close().catch(() => undefined)
+      }
+    } else if (started.retry === 'no-table') await table?.segment.ensure({ signal })
+    await backoff.wait(signal)
+  }
+}

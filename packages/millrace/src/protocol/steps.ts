@@ -1,0 +1,92 @@
+/** What workers of `group.process()` and the controller keep in a table. See docs/formats/tables.md. */
+import { INT32_MAX } from './limits.ts'
+import { groupStreamOf, parseScopedName, segmentName, segmentNameOfId, tableStreamOf } from './names.ts'
+import type { AnyMessage } from './wire/commands.ts'
+
+/** Ties a transaction to a step: it commits if, and only if, the progress of `input` lists it. */
+export interface DecidedBy {
+  /** The table's segment. */
+  readonly table: string
+  readonly run: string
+  /** The full name of an input segment. */
+  readonly input: string
+  readonly step: number
+}
+
+/** How far one input segment is processed. */
+export interface Progress {
+  /** Rises with each step, and when the controller fences one. */
+  readonly step: number
+  readonly offset: number
+  /** The outputs of the last step. They must be committed before the entry is replaced. */
+  readonly transactions: readonly { readonly stream: string; readonly id: string }[]
+}
+
+export interface ProcessingRequest {
+  readonly scope: string
+  readonly readerGroup: string
+  readonly groupId: string
+  readonly generation: number
+  /** `scope/table`, or empty for the group's hidden table. */
+  readonly table: string
+  /** Whether the application has written `from: 'head'`. */
+  readonly isFromHead: boolean
+}
+
+/** A run is the processing of one generation of a group. `stale` means that the group was reset or deleted. */
+export type ProcessingResponse = { readonly run: string } | { readonly retry: 'stale' | 'no-table' }
+
+export const NO_PROGRESS: Progress = { step: 0, offset: 0, transactions: [] }
+
+/** No UTF-8 text has this byte, so no key of an application begins with it. */
+const RESERVED = '\xff'
+
+/** Each step checks the version of this entry, so its removal fences all workers of the run. */
+export function runKey(run: string): Buffer {
+  return Buffer.from(RESERVED + run, 'latin1')
+}
+
+export function progressKey(run: string, input: string): Buffer {
+  return Buffer.from(`${RESERVED}${run}/${input}`, 'latin1')
+}
+
+/** The controller must be able to fence a step even without space: until then, its outputs cannot be sealed or deleted. */
+export function fencesStep(message: AnyMessage): boolean {
+  return message.kind === 'update-table-entries' && message.entries[0]?.key[0] === RESERVED.charCodeAt(0)
+}
+
+export function encodeProgress(progress: Progress): Buffer {
+  return Buffer.from(JSON.stringify(progress))
+}
+
+/** Undefined for other bytes, which any writer of the table can store. */
+export function decodeProgress(bytes: Buffer): Progress | undefined {
+  try {
+    const { step, offset, transactions } = JSON.parse(bytes.toString()) as Progress
+    const isValid =
+      [step, offset].every(Number.isSafeInteger) &&
+      transactions.every(({ stream, id }) => typeof stream === 'string' && typeof id === 'string')
+    return isValid ? { step, offset, transactions } : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** The hidden table is named as a segment of the group's stream, which never scales. So it has the group's rights. */
+export function progressTableOf(of: Pick<ProcessingRequest, 'scope' | 'readerGroup' | 'table'>): string {
+  if (of.table === '')
+    return segmentName({
+      scope: of.scope,
+      stream: groupStreamOf(of.readerGroup),
+      number: 0,
+      epoch: INT32_MAX,
+    })
+  const { scope, name } = parseScopedName(of.table)
+  return segmentNameOfId(scope, tableStreamOf(name), 0n)
+}
+
+export function isProgressTable(segment: string): boolean {
+  return /^[A-Za-z0-9.-]{1,255}\/(?:[A-Za-z0-9.-]{1,255}_kvtable\/0\.#epoch\.0|_RG[A-Za-z0-9.-]{1,255}\/0\.#epoch\.2147483647)$/.test(
+    segment,
+  )
+}
