@@ -53,6 +53,13 @@ const SERVED: Readonly<Record<string, readonly [min: number, max: number]>> = {
   ListTransactions: [0, 1],
   ConsumerGroupHeartbeat: [0, 1],
   ConsumerGroupDescribe: [0, 1],
+  ShareGroupHeartbeat: [1, 1],
+  ShareGroupDescribe: [1, 1],
+  ShareFetch: [1, 2],
+  ShareAcknowledge: [1, 2],
+  DescribeShareGroupOffsets: [0, 1],
+  AlterShareGroupOffsets: [0, 0],
+  DeleteShareGroupOffsets: [0, 0],
 }
 
 interface Field {

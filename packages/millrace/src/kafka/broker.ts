@@ -28,6 +28,8 @@ import { DeadLetters } from './queues/operations/dead-letters.ts'
 import { type OperationCalls, operationCalls } from './queues/operations/leader-calls.ts'
 import { Queues } from './queues/queues.ts'
 import { Shards } from './shards.ts'
+import type { MemberConfigs } from './shares/group.ts'
+import { ShareSessions } from './shares/sessions.ts'
 import { isServed, type BrokerEnv, type Changes, unlessMoving, withTimeout } from './env.ts'
 import { REFRESH_MS, type Topics } from './topics.ts'
 import { PortTraffic } from './traffic.ts'
@@ -93,6 +95,10 @@ export interface BrokerCalls
   resetGroup(request: GroupName & { commits: readonly Commit[] }): Promise<object>
   /** See `GroupCoordinator.skip`. */
   skipRecord(request: GroupName & { from: number | undefined; commit: Commit }): Promise<{ isMoved: boolean }>
+  /** With `changes`, it creates the share group. See `ShareGroup.configure`. */
+  shareConfigs(
+    request: GroupName & { changes: Readonly<Record<string, string | null>> | undefined },
+  ): Promise<{ configs: MemberConfigs }>
   listTransactions(request: {
     scope: string
     container: number
@@ -114,6 +120,7 @@ export class Broker {
   readonly deadLetters: DeadLetters = new DeadLetters(this)
   readonly queueLeader: QueueLeader = new QueueLeader(this)
   readonly queues: Queues = new Queues(this)
+  readonly shareSessions: ShareSessions = new ShareSessions()
   readonly groups: Shards<GroupCoordinator>
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
@@ -171,7 +178,7 @@ export class Broker {
     tasks.every({ name: 'kafka-coordinator', part: 'offsets' }, CLEAN_GROUPS_MS, async () => {
       const errors = new FirstError()
       for (const coordinator of this.groups.all())
-        await coordinator.clean().catch(unlessMoving).catch(errors.keep)
+        await this.#cleanGroups(coordinator).catch(unlessMoving).catch(errors.keep)
       errors.throwIfAny()
     })
   }
@@ -338,6 +345,8 @@ export class Broker {
         ...one.summary(),
         members: one.describeMembers(),
       }))
+      if (group.type === 'share')
+        throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `${id} is a share group. See the queue ${scope}/${id}`)
       return {
         ...group,
         commits: (await coordinator.offsets(id)).filter(({ transaction }) => transaction === undefined),
@@ -357,6 +366,12 @@ export class Broker {
     skipRecord: async ({ scope, id, from, commit }) => ({
       isMoved: await this.groups.of(scope, id).skip(id, from, commit),
     }),
+
+    shareConfigs: async ({ scope, id, changes }) => {
+      const coordinator = this.groups.of(scope, id)
+      if (changes !== undefined) await coordinator.changeShareGroup(id, (group) => group.configure(changes))
+      return { configs: coordinator.isConsumerGroup(id) ? {} : { ...coordinator.shareGroup(id)?.configs } }
+    },
 
     listTransactions: async ({ scope, container }) => ({
       transactions: (
@@ -384,6 +399,13 @@ export class Broker {
     if (topic?.partitions[partition] === undefined || (request.left?.id ?? topic.id) !== topic.id)
       return undefined
     return this.call(this.partitions.containerOf(topic, partition).id, name, request, signal)
+  }
+
+  async #cleanGroups(coordinator: GroupCoordinator): Promise<void> {
+    if (!coordinator.summaries({ withShares: true }).some(({ type }) => type === 'share'))
+      return coordinator.clean()
+    const { definitions } = await this.env.topics('listQueues', { scope: coordinator.scope })
+    await coordinator.clean(new Set(definitions.map(({ queue }) => queue)))
   }
 
   async #sendMarker(

@@ -93,6 +93,20 @@ const ROWS: { readonly [N in ApiName]?: Row<N> } = {
   ],
   DescribeGroups: [{ group: 'describe' }, { groups: [groupId] }],
   ConsumerGroupDescribe: [{ group: 'describe' }, { groupIds: [groupId] }],
+  // shares/admin.test.ts has the rights on topics, which count only for a share group.
+  ShareGroupHeartbeat: [
+    { group: 'read', topic: 'read' },
+    { groupId, subscribedTopicNames: [name] },
+  ],
+  ShareFetch: [{ group: 'read' }, { groupId }],
+  ShareAcknowledge: [{ group: 'read' }, { groupId }],
+  ShareGroupDescribe: [{ group: 'describe' }, { groupIds: [groupId] }],
+  DescribeShareGroupOffsets: [
+    { group: 'describe', topic: 'describe' },
+    { groups: [{ groupId, topics: [{ topicName: name, partitions: [0] }] }] },
+  ],
+  AlterShareGroupOffsets: [{ group: 'read' }, { groupId }],
+  DeleteShareGroupOffsets: [{ group: 'update' }, { groupId }],
   ListGroups: ['listing', {}],
   DeleteGroups: [{ group: 'update' }, { groupsNames: [groupId] }],
   DeleteTopics: [{ topic: 'update' }, { topics: [{ name }] }],

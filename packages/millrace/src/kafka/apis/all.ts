@@ -1,6 +1,9 @@
 /** Every API that is served. Only these are advertised. */
 import type { ApiName } from '../../protocol/kafka/codec.ts'
 import { APIS } from '../../protocol/kafka/gen/messages.ts'
+import { SHARE_ADMIN_APIS } from '../shares/admin.ts'
+import { SHARE_FETCH_APIS } from '../shares/fetch.ts'
+import { SHARE_HEARTBEAT_API } from '../shares/heartbeat.ts'
 import { CONFIG_APIS } from './admin/configs.ts'
 import { PARTITION_APIS } from './admin/partitions.ts'
 import { TOPIC_APIS } from './admin/topics.ts'
@@ -14,8 +17,8 @@ import { TRANSACTION_APIS } from './transactions.ts'
 import { ACL_APIS } from './users/acls.ts'
 import { SCRAM_APIS } from './users/scram.ts'
 
-/** With it, clients use the transactions of KIP-890. */
-const TRANSACTION_VERSION = { name: 'transaction.version', level: 2 }
+/** With these, clients use the transactions of KIP-890, and share groups. */
+const FEATURES = Object.entries({ 'transaction.version': 2, 'share.version': 1 })
 
 export const HANDLERS: Handlers = {
   ApiVersions: async () => apiVersions(),
@@ -31,11 +34,13 @@ export const HANDLERS: Handlers = {
   ...FETCH_APIS,
   ...GROUP_APIS,
   ...OFFSET_APIS,
+  ...SHARE_HEARTBEAT_API,
+  ...SHARE_FETCH_APIS,
+  ...SHARE_ADMIN_APIS,
   ...TRANSACTION_APIS,
 }
 
 export function apiVersions(): Reply<'ApiVersions'> {
-  const { name, level } = TRANSACTION_VERSION
   const apiKeys = (Object.keys(HANDLERS) as ApiName[]).map((api) => {
     const { key: apiKey, versions } = APIS[api]
     // Older librdkafka compresses nothing unless Produce begins at 0. Kafka also offers these, and refuses them (KAFKA-18659).
@@ -43,8 +48,12 @@ export function apiVersions(): Reply<'ApiVersions'> {
   })
   return {
     apiKeys: apiKeys.toSorted((a, b) => a.apiKey - b.apiKey),
-    supportedFeatures: [{ name, minVersion: 1, maxVersion: level }],
+    supportedFeatures: FEATURES.map(([name, level]) => ({ name, minVersion: 1, maxVersion: level })),
     finalizedFeaturesEpoch: 0,
-    finalizedFeatures: [{ name, minVersionLevel: level, maxVersionLevel: level }],
+    finalizedFeatures: FEATURES.map(([name, level]) => ({
+      name,
+      minVersionLevel: level,
+      maxVersionLevel: level,
+    })),
   }
 }

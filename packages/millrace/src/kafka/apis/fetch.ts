@@ -13,9 +13,12 @@ import type { Call, Handlers, Reply } from './call.ts'
 
 const READ_COMMITTED = 1
 /** A client that is over its share of the reply memory gets short responses. */
-const RESPONSE_BYTES = { max: 16 * 1024 * 1024, short: 64 * 1024 }
+export const RESPONSE_BYTES: Readonly<Record<'max' | 'short', number>> = {
+  max: 16 * 1024 * 1024,
+  short: 64 * 1024,
+}
 const READS_AT_ONCE = 256
-const WAIT_MS_MAX = 60_000
+export const WAIT_MS_MAX = 60_000
 /** How long a request waits for a partition that is moving or catching up. */
 const OPEN_MS = 10_000
 

@@ -7,6 +7,7 @@ import { ConsumerGroup, EPOCH, withNames } from '../groups/consumer.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
 import type { Client, Membership } from '../groups/membership.ts'
 import { checkGroupId } from '../groups/names.ts'
+import { deleteGroup, withQueues } from '../shares/registry.ts'
 import type { Call, Handlers } from './call.ts'
 
 /** The bits of Kafka's `AclOperation`. */
@@ -97,10 +98,11 @@ export const GROUP_APIS: Handlers = {
 
   ListGroups: ({ statesFilter, typesFilter }, call) =>
     orFailure(call, {}, async () => {
-      const lists = await Promise.all(call.broker.groups.all(call.scope).map((own) => own.list()))
+      const lists = await Promise.all(
+        call.broker.groups.all(call.scope).map((own) => own.list({ withShares: true })),
+      )
       const seesAll = call.mayListAll()
-      const listed = lists
-        .flat()
+      const listed = (passes(typesFilter, 'share') ? await withQueues(call, lists.flat()) : lists.flat())
         .filter(({ state, type }) => passes(statesFilter, state) && passes(typesFilter, type))
         .filter(({ id }) => seesAll || call.may('group', id))
       return {
@@ -171,7 +173,7 @@ export const GROUP_APIS: Handlers = {
         groupId,
         errorCode: await codeOf(call, () => {
           const coordinator = coordinatorOf(call, groupId)
-          return call.audited('group', groupId, () => coordinator.delete(groupId))
+          return call.audited('group', groupId, () => deleteGroup(call, coordinator, groupId))
         }),
       })),
     ),
@@ -220,17 +222,22 @@ function describe<T>(
 ) {
   return Promise.all(
     ids.map(async (groupId) => {
-      const operations =
-        (call.may('group', groupId, API_RIGHTS.DescribeGroups) ? OPERATIONS.describe : 0) |
-        (call.may('group', groupId, API_RIGHTS.JoinGroup) ? OPERATIONS.read : 0) |
-        (call.may('group', groupId, API_RIGHTS.DeleteGroups) ? OPERATIONS.delete : 0)
+      const operations = operationsOn(call, groupId)
       const described = await orFailure(call, {}, () => coordinatorOf(call, groupId).inspect(groupId, read))
       return { groupId, authorizedOperations: withOperations ? operations : undefined, ...described }
     }),
   )
 }
 
-function clientOf({ clientId, session }: Call): Client {
+export function operationsOn(call: Call, groupId: string): number {
+  return (
+    (call.may('group', groupId, API_RIGHTS.DescribeGroups) ? OPERATIONS.describe : 0) |
+    (call.may('group', groupId, API_RIGHTS.JoinGroup) ? OPERATIONS.read : 0) |
+    (call.may('group', groupId, API_RIGHTS.DeleteGroups) ? OPERATIONS.delete : 0)
+  )
+}
+
+export function clientOf({ clientId, session }: Call): Client {
   return {
     // A slice would keep the whole string in memory.
     clientId: Buffer.from(clientId.slice(0, CLIENT_ID_LENGTH_MAX)).toString(),

@@ -9,6 +9,7 @@ import type { GroupOffsets } from '../../protocol/kafka/mirrors.ts'
 import type { StoreTime } from '../../segment-store/store-time.ts'
 import type { Marker } from '../partition/partition.ts'
 import type { Change, Shard } from '../shards.ts'
+import { ShareGroup, type ShareRecord } from '../shares/group.ts'
 import type { Topics } from '../topics.ts'
 import {
   ClassicGroup,
@@ -35,6 +36,8 @@ import {
   type Membership,
   type MembershipParts,
   type MembershipSummary,
+  notEmpty,
+  otherType,
   unknownMember,
 } from './membership.ts'
 import { checkGroupId } from './names.ts'
@@ -57,6 +60,7 @@ const RENEW_MS = 3_600_000
 const OFFSETS_PER_WRITE = 400
 /** The heap of the objects around the records, measured with Node 24. A member may be waiting for a response. */
 const OVERHEAD_BYTES = { group: 2000, member: 1500, invited: 100, other: 100 }
+const PROTOCOLS = { classic: ClassicGroup, consumer: ConsumerGroup, share: ShareGroup }
 
 export interface GroupSummary extends MembershipSummary {
   readonly id: string
@@ -69,7 +73,10 @@ export interface GroupParts {
 }
 
 /** `atMs` is the store time of the last change. For an empty group, that is when its last member left. */
-type GroupRecord = (ClassicRecord | ConsumerRecord) & { readonly atMs: number; readonly joinedMs?: number }
+type GroupRecord = (ClassicRecord | ConsumerRecord | ShareRecord) & {
+  readonly atMs: number
+  readonly joinedMs?: number
+}
 /** Every group is charged for one entry of the kind `memory`, which is never written. */
 type Kind = 'group' | 'member' | 'offset' | 'memory'
 type Protocol<M> = new (parts: MembershipParts<object, object>) => M
@@ -103,10 +110,8 @@ export class GroupCoordinator {
       const recordsOf = (kind: Kind): never[] =>
         own.filter((one) => one.kind === kind).map(({ record }) => record)
       const [record] = recordsOf('group') as GroupRecord[]
-      const membership =
-        record?.type === 'consumer'
-          ? new ConsumerGroup(this.#partsOf(id), record, recordsOf('member'))
-          : new ClassicGroup(this.#partsOf(id), record, recordsOf('member'))
+      const protocol = PROTOCOLS[record?.type ?? 'classic']
+      const membership = new protocol(this.#partsOf(id), record as never, recordsOf('member'))
       shard.hold([memoryOf(id)])
       this.#groups.set(id, {
         membership,
@@ -117,13 +122,14 @@ export class GroupCoordinator {
     }
   }
 
-  /** May show changes that are not durable yet. */
-  summaries(): GroupSummary[] {
-    return Array.from(this.#groups, ([id, { membership }]) => ({ id, ...membership.summary() }))
+  /** May show changes that are not durable yet. Outside Kafka's protocol, share groups appear as queues instead. */
+  summaries({ withShares = false }: { withShares?: boolean } = {}): GroupSummary[] {
+    const all = Array.from(this.#groups, ([id, { membership }]) => ({ id, ...membership.summary() }))
+    return all.filter(({ type }) => withShares || type !== 'share')
   }
 
-  list(): Promise<GroupSummary[]> {
-    return this.#durably(() => this.summaries())
+  list(options?: { withShares: boolean }): Promise<GroupSummary[]> {
+    return this.#durably(() => this.summaries(options))
   }
 
   /** Rejects with GROUP_ID_NOT_FOUND. */
@@ -167,6 +173,20 @@ export class GroupCoordinator {
         ? this.#enter(id, ConsumerGroup, (group) => group.heartbeat(request))
         : this.#using(id, ConsumerGroup).heartbeat(request),
     )
+  }
+
+  isConsumerGroup(id: string): boolean {
+    return this.#groups.has(id) && !(this.#existing(id).membership instanceof ShareGroup)
+  }
+
+  /** May show changes that are not durable yet. Throws GROUP_ID_NOT_FOUND for a consumer group. */
+  shareGroup(id: string): ShareGroup | undefined {
+    if (this.isConsumerGroup(id)) throw otherType(id, 'consumer')
+    return this.#groups.get(id)?.membership as ShareGroup | undefined
+  }
+
+  changeShareGroup<T>(id: string, change: (group: ShareGroup) => T): Promise<T> {
+    return this.#durably(() => this.#enter(id, ShareGroup, change))
   }
 
   /** Takes effect before it returns, so that commits keep their order. */
@@ -231,6 +251,7 @@ export class GroupCoordinator {
     return this.#durably(() => {
       const group = this.#groups.get(id) ?? this.#newGroup(id)
       if (group.joinedMs > sinceMs || group.membership.summary().memberCount > 0) return
+      if (group.membership instanceof ShareGroup) return
       const changed = commits
         .filter((commit) => isNewer(commit, group.offsets.find(commit)))
         .map(({ ageMs: _ageMs, ...commit }) => ({ ...commit, isCopy: true }))
@@ -326,14 +347,15 @@ export class GroupCoordinator {
     for (const { membership } of this.#groups.values()) membership.expire()
   }
 
-  /** Removes the offsets that have expired (KIP-211) or whose topic is gone, and then the groups that have nothing left. */
-  async clean(): Promise<void> {
+  /** Removes the offsets that have expired (KIP-211) or whose topic is gone, and then the groups that have nothing left, not even one of the `queues`. */
+  async clean(queues: ReadonlySet<string> = new Set()): Promise<void> {
     const { time } = this.#parts
     await this.#forgetDeletedTopics([...this.#groups.values()])
     for (const [id, { membership, offsets, atMs }] of this.#groups) {
       const isEmpty = membership.summary().memberCount === 0
       const subscribed = membership.subscribedTopics()
       if (subscribed === undefined) continue
+      if (membership instanceof ShareGroup && (membership.isConfigured || queues.has(id))) continue
       offsets.remove(
         (record) =>
           record.transaction === undefined &&
@@ -357,13 +379,15 @@ export class GroupCoordinator {
   #enter<M extends Membership, T>(id: string, protocol: Protocol<M>, join: (membership: M) => T): T {
     const group = this.#groups.get(id) ?? this.#newGroup(id)
     const { type, memberCount } = group.membership.summary()
-    if (!(group.membership instanceof protocol) && memberCount > 0)
+    const membership =
+      group.membership instanceof protocol ? group.membership : new protocol(this.#partsOf(id))
+    if (this.#groups.has(id) && (type === 'share') !== membership instanceof ShareGroup)
+      throw otherType(id, type === 'share' ? type : 'consumer')
+    if (membership !== group.membership && memberCount > 0)
       throw new KafkaError(
         Code.INCONSISTENT_GROUP_PROTOCOL,
         `The members of ${id} use group.protocol=${type}. Stop all of them before you change the protocol`,
       )
-    const membership =
-      group.membership instanceof protocol ? group.membership : new protocol(this.#partsOf(id))
     const joined = join(membership)
     group.joinedMs ||= this.#parts.host.clock.now()
     group.membership = membership
@@ -478,8 +502,4 @@ function overheadOf({
 }): number {
   if (invited !== undefined) return OVERHEAD_BYTES.group + invited.length * OVERHEAD_BYTES.invited
   return memberId === undefined ? OVERHEAD_BYTES.other + topic.length : OVERHEAD_BYTES.member
-}
-
-function notEmpty(id: string): KafkaError {
-  return new KafkaError(Code.NON_EMPTY_GROUP, `The group ${id} has members. Stop them first`)
 }

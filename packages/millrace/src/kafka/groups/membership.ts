@@ -1,4 +1,4 @@
-/** What the two group protocols have in common. Their state machines decide in memory and report each change to `save`. */
+/** What the group protocols have in common. Their state machines decide in memory and report each change to `save`. */
 import type { Host } from '../../base/host.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 
@@ -46,7 +46,7 @@ export interface MembershipParts<Group, Member> extends Pick<Host, 'clock' | 'ra
 }
 
 export interface MembershipSummary {
-  readonly type: 'classic' | 'consumer'
+  readonly type: 'classic' | 'consumer' | 'share'
   /** With Kafka's names. */
   readonly state: 'Empty' | 'PreparingRebalance' | 'CompletingRebalance' | 'Reconciling' | 'Stable'
   /** `consumer`, or `connect` for Kafka Connect. Empty if the group has never had a member. */
@@ -113,6 +113,12 @@ export function hasPartition(
   return assigned.some((one) => one.topic === topic && one.partitions.includes(partition))
 }
 
+/** For protocols in which the client chooses its id. */
+export function checkMemberId(memberId: string): void {
+  if (memberId === '' || memberId.length > ID_LENGTH_MAX)
+    throw new KafkaError(Code.INVALID_REQUEST, `A member id has 1 to ${ID_LENGTH_MAX} characters`)
+}
+
 export function isOutsider({ generation, memberId, instanceId }: Claim): boolean {
   return generation < 0 && memberId === '' && instanceId === null
 }
@@ -127,6 +133,15 @@ export function groupTooLarge(): KafkaError {
     Code.GROUP_MAX_SIZE_REACHED,
     'The subscriptions and assignments of the group are too large. Divide its topics among several groups',
   )
+}
+
+export function notEmpty(id: string): KafkaError {
+  return new KafkaError(Code.NON_EMPTY_GROUP, `The group ${id} has members. Stop them first`)
+}
+
+export function otherType(id: string, type: 'share' | 'consumer'): KafkaError {
+  const code = type === 'share' ? Code.INCONSISTENT_GROUP_PROTOCOL : Code.GROUP_ID_NOT_FOUND
+  return new KafkaError(code, `${id} is a ${type} group. Choose another group.id, or delete that group`)
 }
 
 export function unknownMember(): KafkaError {

@@ -15,6 +15,8 @@ const LISTINGS_BYTES = 32 * 1024 * 1024
 
 interface Listing {
   readonly topics: ReadonlyMap<string, SubscribedTopic>
+  /** By topic id. */
+  readonly names: ReadonlyMap<string, string>
   /** Listings with the same version have the same names. */
   readonly version: number
 }
@@ -43,7 +45,7 @@ export class Subscriptions {
     scope: string,
     subscription: Subscription,
     mayRead: (name: string) => boolean,
-    member?: ConsumerMember,
+    member?: Pick<ConsumerMember, 'names' | 'regex' | 'topics'>,
   ): Promise<SubscribedTopic[]> {
     const { names, regex } = subscription
     if (names.length > NAMES_MAX)
@@ -53,6 +55,11 @@ export class Subscriptions {
     const isCached = regex === '' && names.every((name) => this.#topics.cached(scope, name) !== undefined)
     const topics = await (isCached ? find() : this.#topics.promptly(find, isSame ? member.topics : undefined))
     return topics.filter(({ name }) => mayRead(name))
+  }
+
+  /** Up to `FRESH_MS` old. The controller finds topics only by name, so this takes a listing. */
+  async nameOf(scope: string, topicId: string): Promise<string | undefined> {
+    return (await this.#list(scope)).names.get(topicId)
   }
 
   async #find(scope: string, { names, regex }: Subscription): Promise<SubscribedTopic[]> {
@@ -78,7 +85,11 @@ export class Subscriptions {
       const last = this.#versions.get(scope)
       const version = last?.names === names ? last.version : ++this.#lastVersion
       this.#versions.set(scope, { names, version })
-      return { topics: new Map(Array.from(all, ([name, topic]) => [name, subscribed(topic)])), version }
+      return {
+        topics: new Map(Array.from(all, ([name, topic]) => [name, subscribed(topic)])),
+        names: new Map(Array.from(all, ([name, { id }]) => [id, name])),
+        version,
+      }
     })
   }
 }

@@ -192,6 +192,15 @@ export class Jobs {
       }
   }
 
+  /** Ends the leases of active jobs now, because their worker has gone. */
+  expire(jobs: readonly Job[], nowMs: number): void {
+    const next = shared((state) => this.#afterExpiry({ ...state, dueMs: nowMs }))
+    for (const job of jobs) {
+      assert(job.state.status === 'active', 'Only an active job has a lease')
+      this.#set(job, next(job.state))
+    }
+  }
+
   /** Gives a failed job all its attempts again. It runs after the unfinished jobs of its key. */
   revive(job: Job): void {
     assert(job.state.status === 'failed', 'Only a failed job is revived')

@@ -189,6 +189,12 @@ export class PartitionQueue {
     })
   }
 
+  /** See `Jobs.expire`. */
+  expire(jobs: readonly Job[]): void {
+    this.jobs.expire(jobs, this.#now)
+    this.changed()
+  }
+
   /** The records of the first of these jobs, up to `bytesMax`. A job whose record is gone is removed, and counted as lost. */
   async recordsOf(wanted: readonly Job[], bytesMax: number): Promise<{ job: Job; record: KafkaRecord }[]> {
     const { cache, partition } = this.#parts

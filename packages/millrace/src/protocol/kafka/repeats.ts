@@ -4,7 +4,16 @@ import type { ApiName } from './codec.ts'
 /** A repeated change is applied or refused by its handler, as in Kafka. */
 const QUESTIONS = /Describe|^(Fetch|OffsetFetch|Metadata|ListOffsets)$/
 /** The fields by which an element names its subject. */
-const IDENTIFYING = ['name', 'topic', 'topicId', 'partition', 'groupId', 'resourceType', 'resourceName']
+const IDENTIFYING = [
+  'name',
+  'topic',
+  'topicId',
+  'topicName',
+  'partition',
+  'groupId',
+  'resourceType',
+  'resourceName',
+]
 
 type Struct = Record<string, unknown>
 

@@ -5,7 +5,7 @@ import type { Topic } from '../../../protocol/kafka/topics.ts'
 import { BATCH_BYTES_MAX, DEFAULT_CONFIGS } from '../../partition/limits.ts'
 
 export const ConfigType = { boolean: 1, string: 2, int: 3, long: 5, double: 6, list: 7 } as const
-export const ConfigSource = { topic: 1, staticBroker: 4, default: 5 } as const
+export const ConfigSource = { topic: 1, staticBroker: 4, default: 5, group: 8 } as const
 
 const INT_MAX = 2n ** 31n - 1n
 const LONG_MAX = 2n ** 63n - 1n

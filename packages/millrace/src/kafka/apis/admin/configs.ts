@@ -1,6 +1,7 @@
-/** The configs of topics and brokers. A broker's follow from the server's options, and are read-only. */
+/** The configs of topics, groups and brokers. A broker's follow from the server's options, and are read-only. */
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { RETENTION_CONFIG, type Topic, type TopicCalls } from '../../../protocol/kafka/topics.ts'
+import { alterGroupConfigs, describeGroupConfigs } from '../../shares/configs.ts'
 import type { Call, Handlers } from '../call.ts'
 import {
   checkedConfigs,
@@ -12,7 +13,7 @@ import {
 } from './config-table.ts'
 import { currentTopic, outcomesOf, topicToChange } from './outcome.ts'
 
-const RESOURCE = { topic: 2, broker: 4 }
+const RESOURCE = { topic: 2, broker: 4, group: 32 }
 const OPERATION = { set: 0, delete: 1, append: 2, subtract: 3 }
 
 interface Resource {
@@ -154,8 +155,9 @@ async function describe(
 ): Promise<DescribedConfig[]> {
   if (resourceType === RESOURCE.topic)
     return describeTopicConfigs(await currentTopic(call, resourceName), await defaults())
+  if (resourceType === RESOURCE.group) return describeGroupConfigs(call, resourceName)
   if (resourceType !== RESOURCE.broker)
-    throw new KafkaError(Code.INVALID_REQUEST, 'Only topics and brokers have configs')
+    throw new KafkaError(Code.INVALID_REQUEST, 'Only topics, groups and brokers have configs')
   // The empty name asks for the dynamic defaults of all brokers.
   if (resourceName === '') return []
   if (!call.brokers().some(({ id }) => String(id) === resourceName))
@@ -170,10 +172,12 @@ async function alter(
   /** Returns the configs that change. Null removes one. */
   change: (present: Topic['configs']) => ReadonlyMap<string, string | null>,
 ): Promise<void> {
+  if (resourceType === RESOURCE.group)
+    return alterGroupConfigs(call, resourceName, change({}), { validateOnly, replaces })
   if (resourceType !== RESOURCE.topic)
     throw new KafkaError(
       Code.INVALID_REQUEST,
-      "Only the configs of topics can be altered. Those of brokers follow from the options of 'millrace serve'",
+      "Only the configs of topics and groups can be altered. Those of brokers follow from the options of 'millrace serve'",
     )
   const topic = await topicToChange(call, resourceName)
   if (new Set(configs.map(({ name }) => name)).size < configs.length)

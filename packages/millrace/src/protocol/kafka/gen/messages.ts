@@ -1101,6 +1101,243 @@ export type ConsumerGroupDescribeResponse = {
   }[]
 }
 
+export type ShareGroupHeartbeatRequest = {
+  readonly groupId: string
+  readonly memberId: string
+  readonly memberEpoch: number
+  readonly rackId: string | null
+  readonly subscribedTopicNames: readonly string[] | null
+}
+
+export type ShareGroupHeartbeatResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly memberId: string | null
+  readonly memberEpoch: number
+  readonly heartbeatIntervalMs: number
+  readonly assignment: {
+    readonly topicPartitions: readonly {
+      readonly topicId: string
+      readonly partitions: readonly number[]
+    }[]
+  } | null
+}
+
+export type ShareGroupDescribeRequest = {
+  readonly groupIds: readonly string[]
+  readonly includeAuthorizedOperations: boolean
+}
+
+export type ShareGroupDescribeResponse = {
+  readonly throttleTimeMs: number
+  readonly groups: readonly {
+    readonly errorCode: number
+    readonly errorMessage: string | null
+    readonly groupId: string
+    readonly groupState: string
+    readonly groupEpoch: number
+    readonly assignmentEpoch: number
+    readonly assignorName: string
+    readonly members: readonly {
+      readonly memberId: string
+      readonly rackId: string | null
+      readonly memberEpoch: number
+      readonly clientId: string
+      readonly clientHost: string
+      readonly subscribedTopicNames: readonly string[]
+      readonly assignment: {
+        readonly topicPartitions: readonly {
+          readonly topicId: string
+          readonly topicName: string
+          readonly partitions: readonly number[]
+        }[]
+      }
+    }[]
+    readonly authorizedOperations: number
+  }[]
+}
+
+export type ShareFetchRequest = {
+  readonly groupId: string | null
+  readonly memberId: string | null
+  readonly shareSessionEpoch: number
+  readonly maxWaitMs: number
+  readonly minBytes: number
+  readonly maxBytes: number
+  readonly maxRecords: number
+  readonly batchSize: number
+  readonly shareAcquireMode: number
+  readonly isRenewAck: boolean
+  readonly topics: readonly {
+    readonly topicId: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly acknowledgementBatches: readonly {
+        readonly firstOffset: number
+        readonly lastOffset: number
+        readonly acknowledgeTypes: readonly number[]
+      }[]
+    }[]
+  }[]
+  readonly forgottenTopicsData: readonly {
+    readonly topicId: string
+    readonly partitions: readonly number[]
+  }[]
+}
+
+export type ShareFetchResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly acquisitionLockTimeoutMs: number
+  readonly responses: readonly {
+    readonly topicId: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly errorCode: number
+      readonly errorMessage: string | null
+      readonly acknowledgeErrorCode: number
+      readonly acknowledgeErrorMessage: string | null
+      readonly currentLeader: {
+        readonly leaderId: number
+        readonly leaderEpoch: number
+      }
+      readonly records: Buffer
+      readonly acquiredRecords: readonly {
+        readonly firstOffset: number
+        readonly lastOffset: number
+        readonly deliveryCount: number
+      }[]
+    }[]
+  }[]
+  readonly nodeEndpoints: readonly {
+    readonly nodeId: number
+    readonly host: string
+    readonly port: number
+    readonly rack: string | null
+  }[]
+}
+
+export type ShareAcknowledgeRequest = {
+  readonly groupId: string | null
+  readonly memberId: string | null
+  readonly shareSessionEpoch: number
+  readonly isRenewAck: boolean
+  readonly topics: readonly {
+    readonly topicId: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly acknowledgementBatches: readonly {
+        readonly firstOffset: number
+        readonly lastOffset: number
+        readonly acknowledgeTypes: readonly number[]
+      }[]
+    }[]
+  }[]
+}
+
+export type ShareAcknowledgeResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly acquisitionLockTimeoutMs: number
+  readonly responses: readonly {
+    readonly topicId: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly errorCode: number
+      readonly errorMessage: string | null
+      readonly currentLeader: {
+        readonly leaderId: number
+        readonly leaderEpoch: number
+      }
+    }[]
+  }[]
+  readonly nodeEndpoints: readonly {
+    readonly nodeId: number
+    readonly host: string
+    readonly port: number
+    readonly rack: string | null
+  }[]
+}
+
+export type DescribeShareGroupOffsetsRequest = {
+  readonly groups: readonly {
+    readonly groupId: string
+    readonly topics: readonly {
+      readonly topicName: string
+      readonly partitions: readonly number[]
+    }[] | null
+  }[]
+}
+
+export type DescribeShareGroupOffsetsResponse = {
+  readonly throttleTimeMs: number
+  readonly groups: readonly {
+    readonly groupId: string
+    readonly topics: readonly {
+      readonly topicName: string
+      readonly topicId: string
+      readonly partitions: readonly {
+        readonly partitionIndex: number
+        readonly startOffset: number
+        readonly leaderEpoch: number
+        readonly lag: number
+        readonly errorCode: number
+        readonly errorMessage: string | null
+      }[]
+    }[]
+    readonly errorCode: number
+    readonly errorMessage: string | null
+  }[]
+}
+
+export type AlterShareGroupOffsetsRequest = {
+  readonly groupId: string
+  readonly topics: readonly {
+    readonly topicName: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly startOffset: number
+    }[]
+  }[]
+}
+
+export type AlterShareGroupOffsetsResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly responses: readonly {
+    readonly topicName: string
+    readonly topicId: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly errorCode: number
+      readonly errorMessage: string | null
+    }[]
+  }[]
+}
+
+export type DeleteShareGroupOffsetsRequest = {
+  readonly groupId: string
+  readonly topics: readonly {
+    readonly topicName: string
+  }[]
+}
+
+export type DeleteShareGroupOffsetsResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly responses: readonly {
+    readonly topicName: string
+    readonly topicId: string
+    readonly errorCode: number
+    readonly errorMessage: string | null
+  }[]
+}
+
 export interface Apis {
   readonly Produce: { readonly request: ProduceRequest; readonly response: ProduceResponse }
   readonly Fetch: { readonly request: FetchRequest; readonly response: FetchResponse }
@@ -1146,6 +1383,13 @@ export interface Apis {
   readonly ListTransactions: { readonly request: ListTransactionsRequest; readonly response: ListTransactionsResponse }
   readonly ConsumerGroupHeartbeat: { readonly request: ConsumerGroupHeartbeatRequest; readonly response: ConsumerGroupHeartbeatResponse }
   readonly ConsumerGroupDescribe: { readonly request: ConsumerGroupDescribeRequest; readonly response: ConsumerGroupDescribeResponse }
+  readonly ShareGroupHeartbeat: { readonly request: ShareGroupHeartbeatRequest; readonly response: ShareGroupHeartbeatResponse }
+  readonly ShareGroupDescribe: { readonly request: ShareGroupDescribeRequest; readonly response: ShareGroupDescribeResponse }
+  readonly ShareFetch: { readonly request: ShareFetchRequest; readonly response: ShareFetchResponse }
+  readonly ShareAcknowledge: { readonly request: ShareAcknowledgeRequest; readonly response: ShareAcknowledgeResponse }
+  readonly DescribeShareGroupOffsets: { readonly request: DescribeShareGroupOffsetsRequest; readonly response: DescribeShareGroupOffsetsResponse }
+  readonly AlterShareGroupOffsets: { readonly request: AlterShareGroupOffsetsRequest; readonly response: AlterShareGroupOffsetsResponse }
+  readonly DeleteShareGroupOffsets: { readonly request: DeleteShareGroupOffsetsRequest; readonly response: DeleteShareGroupOffsetsResponse }
 }
 
 export const APIS: { readonly [Name in keyof Apis]: ApiSchema } = {
@@ -2115,6 +2359,222 @@ ConsumerGroupDescribe: { key: 69, versions: [0,1], flexibleFrom: 0, request: [
       { name: "memberType", versions: [1,1], default: -1, type: "int8" },
     ] },
     { name: "authorizedOperations", versions: [0,1], default: -2147483648, type: "int32" },
+  ] },
+] },
+ShareGroupHeartbeat: { key: 76, versions: [1,1], flexibleFrom: 1, request: [
+  { name: "groupId", versions: [1,1], type: "string" },
+  { name: "memberId", versions: [1,1], type: "string" },
+  { name: "memberEpoch", versions: [1,1], type: "int32" },
+  { name: "rackId", versions: [1,1], nullable: [1,1], default: null, type: "string" },
+  { name: "subscribedTopicNames", versions: [1,1], isArray: true, nullable: [1,1], default: null, type: "string" },
+], response: [
+  { name: "throttleTimeMs", versions: [1,1], type: "int32" },
+  { name: "errorCode", versions: [1,1], type: "int16" },
+  { name: "errorMessage", versions: [1,1], nullable: [1,1], default: null, type: "string" },
+  { name: "memberId", versions: [1,1], nullable: [1,1], default: null, type: "string" },
+  { name: "memberEpoch", versions: [1,1], type: "int32" },
+  { name: "heartbeatIntervalMs", versions: [1,1], type: "int32" },
+  { name: "assignment", versions: [1,1], nullable: [1,1], default: null, type: [
+    { name: "topicPartitions", versions: [1,1], isArray: true, type: [
+      { name: "topicId", versions: [1,1], type: "uuid" },
+      { name: "partitions", versions: [1,1], isArray: true, type: "int32" },
+    ] },
+  ] },
+] },
+ShareGroupDescribe: { key: 77, versions: [1,1], flexibleFrom: 1, request: [
+  { name: "groupIds", versions: [1,1], isArray: true, type: "string" },
+  { name: "includeAuthorizedOperations", versions: [1,1], type: "bool" },
+], response: [
+  { name: "throttleTimeMs", versions: [1,1], type: "int32" },
+  { name: "groups", versions: [1,1], isArray: true, type: [
+    { name: "errorCode", versions: [1,1], type: "int16" },
+    { name: "errorMessage", versions: [1,1], nullable: [1,1], default: null, type: "string" },
+    { name: "groupId", versions: [1,1], type: "string" },
+    { name: "groupState", versions: [1,1], type: "string" },
+    { name: "groupEpoch", versions: [1,1], type: "int32" },
+    { name: "assignmentEpoch", versions: [1,1], type: "int32" },
+    { name: "assignorName", versions: [1,1], type: "string" },
+    { name: "members", versions: [1,1], isArray: true, type: [
+      { name: "memberId", versions: [1,1], type: "string" },
+      { name: "rackId", versions: [1,1], nullable: [1,1], default: null, type: "string" },
+      { name: "memberEpoch", versions: [1,1], type: "int32" },
+      { name: "clientId", versions: [1,1], type: "string" },
+      { name: "clientHost", versions: [1,1], type: "string" },
+      { name: "subscribedTopicNames", versions: [1,1], isArray: true, type: "string" },
+      { name: "assignment", versions: [1,1], type: [
+        { name: "topicPartitions", versions: [1,1], isArray: true, type: [
+          { name: "topicId", versions: [1,1], type: "uuid" },
+          { name: "topicName", versions: [1,1], type: "string" },
+          { name: "partitions", versions: [1,1], isArray: true, type: "int32" },
+        ] },
+      ] },
+    ] },
+    { name: "authorizedOperations", versions: [1,1], default: -2147483648, type: "int32" },
+  ] },
+] },
+ShareFetch: { key: 78, versions: [1,2], flexibleFrom: 1, request: [
+  { name: "groupId", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+  { name: "memberId", versions: [1,2], nullable: [1,2], type: "string" },
+  { name: "shareSessionEpoch", versions: [1,2], type: "int32" },
+  { name: "maxWaitMs", versions: [1,2], type: "int32" },
+  { name: "minBytes", versions: [1,2], type: "int32" },
+  { name: "maxBytes", versions: [1,2], default: 2147483647, type: "int32" },
+  { name: "maxRecords", versions: [1,2], type: "int32" },
+  { name: "batchSize", versions: [1,2], type: "int32" },
+  { name: "shareAcquireMode", versions: [2,2], default: 0, type: "int8" },
+  { name: "isRenewAck", versions: [2,2], default: false, type: "bool" },
+  { name: "topics", versions: [1,2], isArray: true, type: [
+    { name: "topicId", versions: [1,2], type: "uuid" },
+    { name: "partitions", versions: [1,2], isArray: true, type: [
+      { name: "partitionIndex", versions: [1,2], type: "int32" },
+      { name: "acknowledgementBatches", versions: [1,2], isArray: true, type: [
+        { name: "firstOffset", versions: [1,2], type: "int64" },
+        { name: "lastOffset", versions: [1,2], type: "int64" },
+        { name: "acknowledgeTypes", versions: [1,2], isArray: true, type: "int8" },
+      ] },
+    ] },
+  ] },
+  { name: "forgottenTopicsData", versions: [1,2], isArray: true, type: [
+    { name: "topicId", versions: [1,2], type: "uuid" },
+    { name: "partitions", versions: [1,2], isArray: true, type: "int32" },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [1,2], type: "int32" },
+  { name: "errorCode", versions: [1,2], type: "int16" },
+  { name: "errorMessage", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+  { name: "acquisitionLockTimeoutMs", versions: [1,2], type: "int32" },
+  { name: "responses", versions: [1,2], isArray: true, type: [
+    { name: "topicId", versions: [1,2], type: "uuid" },
+    { name: "partitions", versions: [1,2], isArray: true, type: [
+      { name: "partitionIndex", versions: [1,2], type: "int32" },
+      { name: "errorCode", versions: [1,2], type: "int16" },
+      { name: "errorMessage", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+      { name: "acknowledgeErrorCode", versions: [1,2], type: "int16" },
+      { name: "acknowledgeErrorMessage", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+      { name: "currentLeader", versions: [1,2], type: [
+        { name: "leaderId", versions: [1,2], type: "int32" },
+        { name: "leaderEpoch", versions: [1,2], type: "int32" },
+      ] },
+      { name: "records", versions: [1,2], type: "records" },
+      { name: "acquiredRecords", versions: [1,2], isArray: true, type: [
+        { name: "firstOffset", versions: [1,2], type: "int64" },
+        { name: "lastOffset", versions: [1,2], type: "int64" },
+        { name: "deliveryCount", versions: [1,2], type: "int16" },
+      ] },
+    ] },
+  ] },
+  { name: "nodeEndpoints", versions: [1,2], isArray: true, type: [
+    { name: "nodeId", versions: [1,2], type: "int32" },
+    { name: "host", versions: [1,2], type: "string" },
+    { name: "port", versions: [1,2], type: "int32" },
+    { name: "rack", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+  ] },
+] },
+ShareAcknowledge: { key: 79, versions: [1,2], flexibleFrom: 1, request: [
+  { name: "groupId", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+  { name: "memberId", versions: [1,2], nullable: [1,2], type: "string" },
+  { name: "shareSessionEpoch", versions: [1,2], type: "int32" },
+  { name: "isRenewAck", versions: [2,2], default: false, type: "bool" },
+  { name: "topics", versions: [1,2], isArray: true, type: [
+    { name: "topicId", versions: [1,2], type: "uuid" },
+    { name: "partitions", versions: [1,2], isArray: true, type: [
+      { name: "partitionIndex", versions: [1,2], type: "int32" },
+      { name: "acknowledgementBatches", versions: [1,2], isArray: true, type: [
+        { name: "firstOffset", versions: [1,2], type: "int64" },
+        { name: "lastOffset", versions: [1,2], type: "int64" },
+        { name: "acknowledgeTypes", versions: [1,2], isArray: true, type: "int8" },
+      ] },
+    ] },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [1,2], type: "int32" },
+  { name: "errorCode", versions: [1,2], type: "int16" },
+  { name: "errorMessage", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+  { name: "acquisitionLockTimeoutMs", versions: [2,2], type: "int32" },
+  { name: "responses", versions: [1,2], isArray: true, type: [
+    { name: "topicId", versions: [1,2], type: "uuid" },
+    { name: "partitions", versions: [1,2], isArray: true, type: [
+      { name: "partitionIndex", versions: [1,2], type: "int32" },
+      { name: "errorCode", versions: [1,2], type: "int16" },
+      { name: "errorMessage", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+      { name: "currentLeader", versions: [1,2], type: [
+        { name: "leaderId", versions: [1,2], type: "int32" },
+        { name: "leaderEpoch", versions: [1,2], type: "int32" },
+      ] },
+    ] },
+  ] },
+  { name: "nodeEndpoints", versions: [1,2], isArray: true, type: [
+    { name: "nodeId", versions: [1,2], type: "int32" },
+    { name: "host", versions: [1,2], type: "string" },
+    { name: "port", versions: [1,2], type: "int32" },
+    { name: "rack", versions: [1,2], nullable: [1,2], default: null, type: "string" },
+  ] },
+] },
+DescribeShareGroupOffsets: { key: 90, versions: [0,1], flexibleFrom: 0, request: [
+  { name: "groups", versions: [0,1], isArray: true, type: [
+    { name: "groupId", versions: [0,1], type: "string" },
+    { name: "topics", versions: [0,1], isArray: true, nullable: [0,1], type: [
+      { name: "topicName", versions: [0,1], type: "string" },
+      { name: "partitions", versions: [0,1], isArray: true, type: "int32" },
+    ] },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [0,1], type: "int32" },
+  { name: "groups", versions: [0,1], isArray: true, type: [
+    { name: "groupId", versions: [0,1], type: "string" },
+    { name: "topics", versions: [0,1], isArray: true, type: [
+      { name: "topicName", versions: [0,1], type: "string" },
+      { name: "topicId", versions: [0,1], type: "uuid" },
+      { name: "partitions", versions: [0,1], isArray: true, type: [
+        { name: "partitionIndex", versions: [0,1], type: "int32" },
+        { name: "startOffset", versions: [0,1], type: "int64" },
+        { name: "leaderEpoch", versions: [0,1], type: "int32" },
+        { name: "lag", versions: [1,1], default: -1, type: "int64" },
+        { name: "errorCode", versions: [0,1], type: "int16" },
+        { name: "errorMessage", versions: [0,1], nullable: [0,1], default: null, type: "string" },
+      ] },
+    ] },
+    { name: "errorCode", versions: [0,1], type: "int16" },
+    { name: "errorMessage", versions: [0,1], nullable: [0,1], default: null, type: "string" },
+  ] },
+] },
+AlterShareGroupOffsets: { key: 91, versions: [0,0], flexibleFrom: 0, request: [
+  { name: "groupId", versions: [0,0], type: "string" },
+  { name: "topics", versions: [0,0], isArray: true, type: [
+    { name: "topicName", versions: [0,0], type: "string" },
+    { name: "partitions", versions: [0,0], isArray: true, type: [
+      { name: "partitionIndex", versions: [0,0], type: "int32" },
+      { name: "startOffset", versions: [0,0], type: "int64" },
+    ] },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [0,0], type: "int32" },
+  { name: "errorCode", versions: [0,0], type: "int16" },
+  { name: "errorMessage", versions: [0,0], nullable: [0,0], default: null, type: "string" },
+  { name: "responses", versions: [0,0], isArray: true, type: [
+    { name: "topicName", versions: [0,0], type: "string" },
+    { name: "topicId", versions: [0,0], type: "uuid" },
+    { name: "partitions", versions: [0,0], isArray: true, type: [
+      { name: "partitionIndex", versions: [0,0], type: "int32" },
+      { name: "errorCode", versions: [0,0], type: "int16" },
+      { name: "errorMessage", versions: [0,0], nullable: [0,0], default: null, type: "string" },
+    ] },
+  ] },
+] },
+DeleteShareGroupOffsets: { key: 92, versions: [0,0], flexibleFrom: 0, request: [
+  { name: "groupId", versions: [0,0], type: "string" },
+  { name: "topics", versions: [0,0], isArray: true, type: [
+    { name: "topicName", versions: [0,0], type: "string" },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [0,0], type: "int32" },
+  { name: "errorCode", versions: [0,0], type: "int16" },
+  { name: "errorMessage", versions: [0,0], nullable: [0,0], default: null, type: "string" },
+  { name: "responses", versions: [0,0], isArray: true, type: [
+    { name: "topicName", versions: [0,0], type: "string" },
+    { name: "topicId", versions: [0,0], type: "uuid" },
+    { name: "errorCode", versions: [0,0], type: "int16" },
+    { name: "errorMessage", versions: [0,0], nullable: [0,0], default: null, type: "string" },
   ] },
 ] },
 }
