@@ -78,14 +78,17 @@ for (const [kind, create] of Object.entries(KINDS)) {
     const options = { attempts: 1, deadLetter: 'a/dead', until: 'tail', tombstones: true }
     await log.group('g').consume(() => Promise.reject(new Error('no')), options)
     const [events, dead] = [await eventsOf(log), await eventsOf(store.stream('a/dead'))]
-    const stored = (event: Event<unknown>): unknown => [event.value, event.raw, event.time, event.deleted]
+    const stored = (event: Event<unknown>): unknown => {
+      const own = event.raw.headers.filter(({ name }) => !name.startsWith('millrace-'))
+      return [event.value, { ...event.raw, headers: own }, event.time, event.deleted]
+    }
     deepStrictEqual(dead.map(stored), events.map(stored))
     deepStrictEqual(
       dead.map(({ deleted }) => deleted),
       [false, true, false],
     )
     deepStrictEqual([dead[0]!.raw.key, dead[0]!.raw.headers[0]], [key, { name: 'a', value: key }])
-    strictEqual(JSON.stringify(dead[0]!.headers), '{"a":"last","__proto__":""}')
+    strictEqual(JSON.stringify(events[0]!.headers), '{"a":"last","__proto__":""}')
     await store.stream('a/plain').create()
     await rejects(
       log.group('h').consume(() => Promise.reject(new Error('no')), { ...options, deadLetter: 'a/plain' }),
