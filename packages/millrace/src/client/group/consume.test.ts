@@ -142,3 +142,35 @@ test('consume: every event is handled or in the dead-letter stream, whatever cra
     },
   )
 })
+
+test(
+  'consume: dead letters have their last error and origin, unless their stream is plain',
+  withOrders(['{"id":1}'], async ({ store, world }) => {
+    const firstOf = async (name: string) => (await Array.fromAsync(store.stream(name).read({ until })))[0]!
+    const beganMs = world.nowMs
+    await billing(store).consume(fail, { attempts: 2, backoffMs: 100_000, deadLetter, until })
+    ok(world.nowMs - beganMs >= 50_000)
+    deepStrictEqual(
+      { ...(await firstOf(deadLetter)).headers },
+      {
+        'millrace-error': 'Error: declined',
+        'millrace-attempts': '2',
+        'millrace-origin-id': (await firstOf('shop/orders')).pointer,
+        'millrace-origin-stream': 'shop/orders',
+        'millrace-origin-group': 'shop/billing',
+      },
+    )
+    await store
+      .stream(deadLetter)
+      .group('again')
+      .consume(fail, { attempts: 1, deadLetter: 'shop/twice', until })
+    const { raw, headers } = await firstOf('shop/twice')
+    deepStrictEqual([raw.headers.length, headers['millrace-origin-group']], [5, 'shop/again'])
+    await store.stream('shop/plain').create()
+    await store
+      .stream('shop/orders')
+      .group('bare')
+      .consume(fail, { attempts: 1, deadLetter: 'shop/plain', until })
+    deepStrictEqual(await texts(store, 'shop/plain'), ['{"id":1}'])
+  }),
+)

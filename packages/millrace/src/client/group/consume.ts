@@ -1,7 +1,9 @@
 /** `group.consume()`: a reader loop with retries and a dead-letter stream. */
-import { Backoff, type Pauses, throwIfAborted } from '../../base/concurrency/waiting.ts'
+import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
+import { errorText, withDeadLetterHeaders } from '../../protocol/admin/queue-operations.ts'
+import { DEFAULT_QUEUE_POLICY, queuePolicyProblem } from '../../protocol/admin/queues.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
-import { decodeFailed, invalidArgument } from '../errors.ts'
+import { decodeFailed, invalidArgument, isMillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { type Event, type EventForm, keyOfValue } from '../read/events.ts'
@@ -13,7 +15,7 @@ import type { GroupIdentity } from './state/access.ts'
 import type { StreamPolicy } from '../metadata/policy.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import type { EventOptions } from '../write/event-metadata.ts'
-import { resolve } from '../metadata/resolve.ts'
+import { unlessNotFound } from '../metadata/resolve.ts'
 
 /** Options of `group.consume()`. If the `signal` aborts, the call waits for a running handler and then rejects. */
 export interface ConsumeOptions extends Wait {
@@ -23,13 +25,19 @@ export interface ConsumeOptions extends Wait {
    */
   readonly attempts?: number | undefined
   /**
+   * The delay before the second attempt. It doubles with each further one, up to 30 s unless it is longer, and is shortened at
+   * random by up to half. The default is 100.
+   */
+  readonly backoffMs?: number | undefined
+  /**
    * The stream that receives the original bytes of events that failed every attempt or cannot be decoded. It is named
    * as in `store.stream()`, and created if it is missing. Without it, such an event makes the call reject.
    *
-   * Events keep their stored keys, headers and times. So the stream is created with `metadata: true`, unless the group
-   * reads a plain stream. An existing plain stream rejects such events with `unsupported`.
+   * Events keep their stored keys, headers and times. Like the dead letters of a queue, they get their error and origin as headers.
+   * So the stream is created with `metadata: true`. An existing plain stream gets only values, and rejects events that have
+   * metadata of their own with `unsupported`.
    */
-  readonly deadLetter?: string | undefined
+  readonly deadLetter?: string | null | undefined
   /** Where to stop, as in `group.reader()`. By default the call waits for new events. */
   readonly until?: Position | undefined
 }
@@ -47,6 +55,7 @@ export interface ConsumeParts<T> {
 }
 
 interface DeadLetters {
+  create(policy: StreamPolicy): Promise<boolean>
   write(bytes: Uint8Array, options: Wait & EventOptions): Promise<void>
   remove(key: string | Uint8Array | null, options: Wait & EventOptions): Promise<void>
 }
@@ -55,12 +64,13 @@ interface DeadLetters {
 type Undecoded = { readonly bytes: Uint8Array; readonly error?: Error } | null
 
 const UNDECODED: Codec<Undecoded> = { encode: (value) => value!.bytes, decode: (bytes) => ({ bytes }) }
-const ATTEMPTS = 5
-const BETWEEN_ATTEMPTS: Pauses = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
+/** Shorter than in a queue, because the reader's other events wait meanwhile. */
+const BACKOFF_MS_MAX = 30_000
 
 interface Failure {
   readonly error: unknown
   readonly key: string | undefined
+  readonly attempts: number
 }
 
 export async function consume<T>(
@@ -75,15 +85,28 @@ export async function consume<T>(
     throw invalidArgument('consume() expects a function as its first argument: async (event) => { ... }')
   checkOptions('consume()', options, {
     attempts: true,
+    backoffMs: true,
     deadLetter: true,
     until: true,
     tombstones: true,
     signal: true,
   })
-  const { attempts = ATTEMPTS, until, tombstones, signal } = options
+  const {
+    attempts = DEFAULT_QUEUE_POLICY.attempts,
+    backoffMs = DEFAULT_QUEUE_POLICY.backoffMs,
+    until,
+    tombstones,
+    signal,
+  } = options
   if (attempts !== Infinity && !(Number.isInteger(attempts) && attempts >= 1))
     throw invalidArgument(`attempts must be a positive integer or Infinity, not ${attempts}`)
-  const target = options.deadLetter === undefined ? undefined : parseSpelledName(options.deadLetter)
+  const problem = queuePolicyProblem({ backoffMs })
+  if (problem !== undefined) throw invalidArgument(problem)
+  const pauses = { delayMsMin: backoffMs, delayMsMax: Math.max(backoffMs, BACKOFF_MS_MAX), growth: 2 }
+  const target =
+    options.deadLetter === undefined || options.deadLetter === null
+      ? undefined
+      : parseSpelledName(options.deadLetter)
   const deadLetter = target === undefined ? '' : scopedName(target.scope, target.stream)
   if (deadLetter === stream)
     throw invalidArgument(
@@ -99,7 +122,7 @@ export async function consume<T>(
 
   async function handle(event: Event<Undecoded>): Promise<Failure | undefined> {
     const { value: stored, headers, time, deleted, raw, pointer, ack } = event
-    if (stored?.error !== undefined) return { error: stored.error, key: undefined }
+    if (stored?.error !== undefined) return { error: stored.error, key: undefined, attempts: 1 }
     const prefix = raw.headers.findLast(({ name }) => name === form.values.prefixHeader)?.value
     let backoff: Backoff | undefined
     for (let attempt = 1; ; attempt++) {
@@ -111,7 +134,7 @@ export async function consume<T>(
         value = bytes === null ? (null as T) : form.values.decode(bytes, 0, bytes.length)
       } catch (error) {
         if (isUnusableSchema(error)) throw error
-        return { error: decodeFailed(stream, pointer, error), key: undefined }
+        return { error: decodeFailed(stream, pointer, error), key: undefined, attempts: attempt }
       }
       const key = event.key ?? (deleted ? undefined : keyOfValue(form, value))
       try {
@@ -120,9 +143,9 @@ export async function consume<T>(
       } catch (error) {
         // A handler that fails because of a shutdown says nothing about its event.
         throwIfAborted([signal, closing])
-        if (attempt >= attempts) return { error, key }
+        if (attempt >= attempts) return { error, key, attempts }
       }
-      backoff ??= new Backoff(host, BETWEEN_ATTEMPTS)
+      backoff ??= new Backoff(host, pauses)
       await backoff.wait(signal, closing)
     }
   }
@@ -134,7 +157,7 @@ export async function consume<T>(
     keyOf: null,
     onMalformed: (bytes, error) => ({ bytes, error }),
   }
-  let letters: DeadLetters | undefined
+  let letters: Awaited<ReturnType<typeof openDeadLetters>> | undefined
   for await (const event of parts.read(undecoded, { until, tombstones, signal }, { onSkipped })) {
     const failure = await new Promise<Failure | undefined>((resolve, reject) => {
       current = { event, abandon: resolve }
@@ -144,10 +167,18 @@ export async function consume<T>(
     const { error } = failure
     // The dead letters may be a member of the set, where a failed event would loop forever.
     if (target === undefined || event.stream === deadLetter) throw error
-    letters ??= parts.openOther(target, await deadLetterPolicy(identity, { signal }))
+    letters ??= await openDeadLetters(parts, target, { signal })
     const { value, raw, time } = event
-    const kept = { key: raw.key ?? failure.key ?? null, headers: raw.headers, time, signal }
-    await (value === null ? letters.remove(kept.key, kept) : letters.write(value.bytes, kept))
+    const facts = {
+      error: errorText(error),
+      attempts: failure.attempts,
+      id: event.pointer,
+      stream: event.stream,
+      group: identity.name,
+    }
+    const headers = letters.hasHeaders ? withDeadLetterHeaders(raw.headers, facts) : raw.headers
+    const kept = { key: raw.key ?? failure.key ?? null, headers, time, signal }
+    await (value === null ? letters.stream.remove(kept.key, kept) : letters.stream.write(value.bytes, kept))
     report({
       kind: 'event-dead-lettered',
       stream,
@@ -159,9 +190,21 @@ export async function consume<T>(
   }
 }
 
-/** The dead letters of a plain stream stay plain, so that the same programs can read both. An alias or a set can mix kinds. */
-async function deadLetterPolicy({ metadata }: GroupIdentity, wait: Wait): Promise<StreamPolicy> {
-  const isPlain =
-    (await resolve(metadata, wait)).kind === 'stream' && (await metadata.config(wait)).kind === undefined
-  return isPlain ? {} : { metadata: true }
+/** Creates a missing stream, and says whether it stores headers. */
+async function openDeadLetters(
+  { identity, openOther }: Pick<ConsumeParts<unknown>, 'identity' | 'openOther'>,
+  target: StreamName,
+  wait: Wait,
+): Promise<{ stream: DeadLetters; hasHeaders: boolean }> {
+  const config = await unlessNotFound(
+    identity.metadata.of(scopedName(target.scope, target.stream)).config(wait),
+  )
+  let hasHeaders = config === undefined || config.kind !== undefined
+  if (config === undefined)
+    await orAborted(openOther(target, {}).create({ metadata: true }), wait.signal).catch((error: unknown) => {
+      // Pravega's server has only plain streams.
+      if (!isMillraceError(error) || error.code !== 'unsupported') throw error
+      hasHeaders = false
+    })
+  return { stream: openOther(target, hasHeaders ? { metadata: true } : {}), hasHeaders }
 }

@@ -118,7 +118,7 @@ export interface Group<T> {
   reader(options?: GroupReadOptions): GroupReader<T>
   /**
    * Joins the group and calls `handler` for one event at a time, at least once each. If the handler throws or rejects,
-   * it is called again after a delay that doubles from 100 ms up to 30 s. After the last attempt the event is written
+   * it is called again after a delay that doubles from `backoffMs`. After the last attempt the event is written
    * to `deadLetter`, and then acknowledged. Resolves at `until`, or at the end of a sealed stream.
    *
    * @throws The handler's last error, or `decode`, if there is no `deadLetter`. The event is then redelivered.

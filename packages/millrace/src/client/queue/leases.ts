@@ -1,6 +1,7 @@
 /** The jobs that one worker holds. It watches and renews their leases, and settles them in batches. */
 import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
 import { Backoff, nextLoopIteration, orAborted, pause } from '../../base/concurrency/waiting.ts'
+import { errorText } from '../../protocol/admin/queue-operations.ts'
 import {
   QUEUE_LIMITS,
   type QueueSource,
@@ -154,7 +155,7 @@ export class Leases {
           receipt,
           outcome,
           delayMs,
-          error: error === undefined ? undefined : textOf(error),
+          error: error === undefined ? undefined : errorText(error),
         }))
         const answer = await orAborted(
           controllerOnce.settleJobs({ ...this.#source, jobs }, { signal: closing }),
@@ -249,13 +250,4 @@ export function unlessTransient(error: unknown): undefined {
     !['unavailable', 'deadline-exceeded', 'cancelled'].includes(error.code)
   )
     throw error
-}
-
-export function textOf(error: unknown): string {
-  try {
-    const text = String(error)
-    return (text === '[object Object]' ? JSON.stringify(error) : text).slice(0, QUEUE_LIMITS.errorLength)
-  } catch {
-    return 'The handler threw a value that has no text'
-  }
 }

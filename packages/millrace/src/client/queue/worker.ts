@@ -1,5 +1,6 @@
 /** One worker of a queue: it receives and decodes jobs. */
 import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
+import { errorText } from '../../protocol/admin/queue-operations.ts'
 import {
   LEASE_BYTES,
   QUEUE_LIMITS,
@@ -15,7 +16,7 @@ import { isMillraceError, type MillraceError } from '../errors.ts'
 import { type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
 import type { StoreContext } from '../store-context.ts'
 import { LeasedJob } from './job.ts'
-import { type Decision, Lease, Leases, textOf, unlessTransient } from './leases.ts'
+import { type Decision, Lease, Leases, unlessTransient } from './leases.ts'
 import type { Job } from './types.ts'
 
 export interface WorkerParts<T> {
@@ -126,7 +127,7 @@ export class Worker<T> {
           settle(lease, { outcome: 'ack' })
         } catch (error) {
           if (!isUndecodable(error)) throw error
-          settle(lease, { outcome: 'reject', error: `Cannot decode the event: ${textOf(error.cause)}` })
+          settle(lease, { outcome: 'reject', error: `Cannot decode the event: ${errorText(error.cause)}` })
         }
         return []
       })

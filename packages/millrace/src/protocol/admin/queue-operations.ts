@@ -1,5 +1,5 @@
 /** What an operator does to a queue, and the headers of dead letters. */
-import type { JobReport, JobStatus, QueueSource, QueueStart } from './queues.ts'
+import { type JobReport, type JobStatus, QUEUE_LIMITS, type QueueSource, type QueueStart } from './queues.ts'
 
 /** Their values are text. A dead letter has `queue` and `incarnation`, or `group`. */
 export const DEAD_LETTER_HEADERS = {
@@ -28,6 +28,16 @@ export function withDeadLetterHeaders<Value>(
     value: String(value),
   }))
   return [...headers.filter(({ name }) => !HEADER_NAMES.has(name)), ...added]
+}
+
+/** What a handler has thrown, as a job and a dead letter store it. */
+export function errorText(error: unknown): string {
+  try {
+    const text = String(error)
+    return (text === '[object Object]' ? JSON.stringify(error) : text).slice(0, QUEUE_LIMITS.errorLength)
+  } catch {
+    return 'The handler threw a value that has no text'
+  }
 }
 
 export const JOB_STATUSES: readonly JobStatus[] = ['waiting', 'delayed', 'active', 'failed']
