@@ -3,8 +3,9 @@ import type { Tenants } from '../admission/tenants.ts'
 import type { Address, Clock, Host } from '../base/host.ts'
 import { untilAborted, withDeadline } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
+import type { Store } from '../client/store.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
-import { type ControllerClient, ControllerError } from '../protocol/controller/service.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
 import type { Validator } from '../protocol/admin/schemas.ts'
@@ -19,8 +20,8 @@ export interface BrokerEnv {
   /** Reaches the segments of all nodes. */
   readonly segments: SegmentCalls
   readonly topics: TopicCall
-  /** For a client inside the server, which has all rights. */
-  readonly connectController: () => ControllerClient
+  /** Opens our own client, which reaches all nodes. */
+  readonly connect: () => Store
   readonly tenants: Tenants
   readonly validator: Validator
   /** Undefined on a single server. */

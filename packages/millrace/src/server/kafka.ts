@@ -1,4 +1,5 @@
 /** Connects the Kafka broker to its server. Loaded only when it is needed. */
+import { createStore } from '../client/store.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { Member } from '../cluster/roster.ts'
@@ -15,12 +16,14 @@ export { queueService } from '../kafka/queues/service.ts'
 export { topicService } from '../kafka/service.ts'
 
 export async function openBroker(
-  env: Omit<BrokerEnv, 'cluster' | 'connectController'>,
+  env: Omit<BrokerEnv, 'cluster' | 'connect'>,
   node: ClusterNode | undefined,
+  insideHost: BrokerEnv['host'],
 ): Promise<Broker> {
   await CRC_LOADED
-  const connectController = () => connectLocalController(env.host, CONTROLLER_ADDRESS)
-  return new Broker({ ...env, connectController, cluster: node && clusterOf(node) })
+  const connect = () =>
+    createStore({ host: insideHost, controller: connectLocalController(env.host, CONTROLLER_ADDRESS) })
+  return new Broker({ ...env, connect, cluster: node && clusterOf(node) })
 }
 
 function addressOf(broker: Member['broker'], listener: number): BrokerAddress | undefined {

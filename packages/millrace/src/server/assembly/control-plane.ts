@@ -131,7 +131,7 @@ export async function serveCalls(
 
 function lazyBroker(
   context: Context,
-  { store, node, segments, validator }: ServedStore,
+  { store, node, segments, validator, insideHost }: ServedStore,
   plane: () => ControlPlane,
 ): LazyBroker {
   const { options, host, admission, modules, shutdown, onFailure } = context
@@ -162,7 +162,7 @@ function lazyBroker(
         tasks: context.tasks.child(),
         onFailure,
       }
-      return openBroker(env, node)
+      return openBroker(env, node, insideHost)
     })())
   /** Only the broker frees and compacts a topic's batches, and moves dead letters. So it runs wherever a topic or a queue is. */
   const onSegment = (segment: Segment): void => {

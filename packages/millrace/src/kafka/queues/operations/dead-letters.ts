@@ -8,7 +8,7 @@ import type { Task } from '../../../base/concurrency/tasks.ts'
 import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
-import { createStore, type Store } from '../../../client/store.ts'
+import type { Store } from '../../../client/store.ts'
 import { type DeadLetterFacts, withDeadLetterHeaders } from '../../../protocol/admin/queue-operations.ts'
 import { QUEUE_LIMITS } from '../../../protocol/admin/queues.ts'
 import { isCompacted, type Topic } from '../../../protocol/kafka/topics.ts'
@@ -42,10 +42,10 @@ export class DeadLetters {
 
   /** It has all rights. */
   get store(): Store {
-    const { host, tasks, connectController } = this.#broker.env
+    const { tasks, connect } = this.#broker.env
     tasks.signal.throwIfAborted()
     if (this.#store === undefined) tasks.signal.addEventListener('abort', () => void this.#store?.close())
-    return (this.#store ??= createStore({ host, controller: connectController() }))
+    return (this.#store ??= connect())
   }
 
   /** Call after each change of a queue. */
@@ -110,9 +110,9 @@ export class DeadLetters {
     return events.map(({ record: { key, value, headers, timestamp }, facts }) => {
       const own = headers.map((header) => ({ name: header.key.toString(), value: header.value }))
       const time = new Date(timestamp)
-      const metadata = target.kind && {
+      const metadata = {
         headers: withDeadLetterHeaders(own, facts),
-        time: time.getTime() >= 0 ? time : undefined,
+        time: target.kind !== undefined && time.getTime() >= 0 ? time : undefined,
       }
       return value === null ? stream.remove(key, metadata) : stream.write(value, { key, ...metadata })
     })

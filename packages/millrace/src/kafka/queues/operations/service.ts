@@ -20,7 +20,7 @@ import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import type { Broker } from '../../broker.ts'
-import { Rights } from '../../rights.ts'
+import { DeniedError, Rights } from '../../rights.ts'
 import type { Client } from '../../service.ts'
 import { check, isInteger, translating } from '../requests.ts'
 import { eachPartition, redrive } from './redrive.ts'
@@ -47,7 +47,8 @@ export function queueOperations(
       const result = await change(await topicOf(source)).catch((error: unknown) => {
         const isRefused = error instanceof ControllerError && error.code === 'invalid-argument'
         // Some partitions may have changed.
-        rights.audit('group', source.queue, isRefused ? 'failed' : 'unknown')
+        if (!(error instanceof DeniedError))
+          rights.audit('group', source.queue, isRefused ? 'failed' : 'unknown')
         throw error
       })
       rights.audit('group', source.queue, 'done')
@@ -240,6 +241,7 @@ export async function prepareDeadLetters(broker: Broker, client: Client, change:
       await backend.controller.createScope({ scope }, caller)
     if (await deadLetters.store.stream(name).create({ metadata: true }))
       writing.audit('topic', spelling, 'done', 'createStream')
+    else check((await deadLetters.find(name)) !== undefined, refusal('It is a set. Name a stream'))
   } catch (error) {
     if (!isMillraceError(error)) throw error
     const { code, message, retryable } = error
