@@ -49,6 +49,8 @@ export interface Cluster {
   brokers(listener: number): BrokerAddress[]
   /** Undefined while the container has no owner with this listener. */
   ownerOf(container: number, listener: number): BrokerAddress | undefined
+  /** Equal for the containers of one node. */
+  nodeOf(container: number): number
   /** See `ClusterController.isFailing`. */
   isControllerFailing(): boolean
   /** Calls `Broker.serve` on the container's owner. Rejects with `ControllerError` `unavailable` if the outcome is unknown. */

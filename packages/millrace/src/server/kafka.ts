@@ -40,6 +40,7 @@ function clusterOf(node: ClusterNode): Cluster {
       const { members, owners } = node.roster
       return addressOf(members.find(({ id }) => id === owners[container]!.member)?.broker, listener)
     },
+    nodeOf: (container) => node.roster.owners[container]!.member,
     isControllerFailing: () => node.controller.isFailing,
     forward: async (container, request, signal) =>
       (

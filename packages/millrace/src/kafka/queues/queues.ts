@@ -3,7 +3,7 @@ import { crc32 } from 'node:zlib'
 import { LruCache } from '../../base/collections/lru.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { Backoff, orAborted, pause, within } from '../../base/concurrency/waiting.ts'
+import { Backoff, pause, sleep, within } from '../../base/concurrency/waiting.ts'
 import {
   LEASE_BYTES,
   QUEUE_LIMITS,
@@ -23,11 +23,10 @@ import type { Partitions } from '../partition/partitions.ts'
 import type { Topics } from '../topics.ts'
 import { type BrokerEnv, isMoving, unknownTopic, unlessMoving } from '../env.ts'
 import { hasJobs, type PartitionOffer, type QueueCalls as WorkerCalls } from './leader.ts'
+import { type Leader, Leaders, SLOW_MS } from './leaders/leaders.ts'
 import type { OperationCalls } from './operations/leader-calls.ts'
 
 const CALLS_AT_ONCE = 64
-/** How long jobs of one leader wait for the offers of the others. */
-const LINGER_MS = 5
 /** About half a minute, which outlasts a fail-over. */
 const RELEASE_TRIES = 60
 /** Beyond this many, jobs wait for their leases to expire. */
@@ -48,11 +47,21 @@ interface Broker {
   ): Promise<Awaited<ReturnType<QueueCalls[N]>>>
 }
 
+/** One pass of a receive. */
+interface Round {
+  readonly leaders: readonly Leader[]
+  readonly offers: readonly PartitionOffer[]
+  /** The partitions whose takes the receive no longer waits for. It does not use its lease there again. */
+  readonly abandoned: Set<number>
+  readonly bytesMax: number
+}
+
 export class Queues {
   readonly #broker: Broker
   /** By `scope/stream`. The cache of topics knows only their spelled names. */
   readonly #topicNames = new LruCache<string, string>(10_000)
   #releasing = 0
+  #leaders: Leaders | undefined
 
   constructor(broker: Broker) {
     this.#broker = broker
@@ -121,12 +130,24 @@ export class Queues {
     signal?: AbortSignal,
     admitReply = (take: () => Promise<Received>): Promise<Received> => take(),
   ): Promise<Received> {
-    const { clock } = this.#broker.env.host
-    const untilMs = clock.monotonicMs() + request.waitMs
+    const {
+      host: { clock },
+      tenants,
+    } = this.#broker.env
+    const startMs = clock.monotonicMs()
+    const leftOf = (ms: number): number => Math.max(0, Math.ceil(startMs + ms - clock.monotonicMs()))
+    const abandoned = new Set<number>()
+    this.#leaders ??= new Leaders(clock)
     for (;;) {
       const topic = await this.topicOf(request)
-      const waitMs = Math.max(0, Math.ceil(untilMs - clock.monotonicMs()))
-      const offers = await this.#offers(topic, { ...request, waitMs }, signal)
+      const leaders = this.#leadersOf(topic, request, abandoned)
+      const offers = await this.#leaders.offers(
+        leaders,
+        abandoned.size > 0 ? 0 : leftOf(request.waitMs),
+        signal,
+      )
+      if (abandoned.size > 0 && !offers.some(hasJobs))
+        throw new KafkaError(Code.REQUEST_TIMED_OUT, 'The leader of a partition is slow. Retry')
       if (!offers.some(hasJobs))
         return {
           jobs: [],
@@ -135,15 +156,24 @@ export class Queues {
         }
       if (!request.isIdle && offers.some(({ hasIsolated }) => hasIsolated))
         return { jobs: [], leaseMs: 0, needsIdle: true }
-      const waitedMs = Math.floor(clock.monotonicMs() - untilMs + request.waitMs)
-      const received = await admitReply(() => this.#take(topic, request, offers))
+      const { delayMs = 0, bytesMax = Infinity } = tenants.throttleRead(request.scope) ?? {}
+      if (delayMs > 0) {
+        if (leftOf(QUEUE_LIMITS.waitMs) === 0) return { jobs: [], leaseMs: 0 }
+        await sleep(clock, Math.min(Math.ceil(delayMs), leftOf(QUEUE_LIMITS.waitMs)), signal)
+        continue
+      }
+      const waitedMs = Math.floor(clock.monotonicMs() - startMs)
+      const received = await admitReply(() =>
+        this.#take(topic, request, { leaders, offers, abandoned, bytesMax }),
+      )
       if (signal?.aborted === true) {
-        await this.settle(
-          request,
-          received.jobs.map(({ receipt }) => ({ receipt, outcome: 'release' })),
-        )
+        await this.#release(request, received.jobs)
         throw signal.reason
       }
+      tenants.chargeRead(
+        request.scope,
+        received.jobs.reduce((sum, { event }) => sum + Buffer.byteLength(event, 'base64'), 0),
+      )
       if (received.jobs.length > 0) return { ...received, waitedMs }
     }
   }
@@ -158,6 +188,13 @@ export class Queues {
       )
     })
     if (errors.length > 0) throw errors[0]
+  }
+
+  #release(source: QueueSource, jobs: Received['jobs']): Promise<unknown> {
+    return this.settle(
+      source,
+      jobs.map(({ receipt }) => ({ receipt, outcome: 'release' })),
+    )
   }
 
   /** For a `takeJobs` whose outcome is unknown. It never rejects, because the lease expires anyway. */
@@ -189,9 +226,11 @@ export class Queues {
     })
     const topic = await this.topicOf(source, Math.max(0, ...valid.map(({ partition }) => partition)))
     const results = jobs.map((): SettleResult | 'unavailable' => 'invalid')
-    const groups = [...Map.groupBy(valid, ({ partition }) => partition)]
-    await inParallel(groups, CALLS_AT_ONCE, async ([partition, own]) => {
-      if (partition >= topic.partitions.length) return
+    const known = valid.filter(({ partition }) => partition < topic.partitions.length)
+    for (const { nth } of known) results[nth] = 'unavailable'
+    const groups = [...Map.groupBy(known, ({ partition }) => partition)]
+    const answered = deferred<void>()
+    const all = inParallel(groups, CALLS_AT_ONCE, async ([partition, own]) => {
       const batches: (Verdict & { lease: string; offsets: number[] })[] = []
       for (const {
         lease,
@@ -209,10 +248,17 @@ export class Queues {
         else batches.push({ lease, outcome, delayMs, error, offsets: [offset] })
       }
       const answer = await this.call('settleJobs', topic, { queue, partition, batches }).catch(unlessMoving)
-      for (const [at, { nth }] of own.entries())
-        results[nth] = answer === false ? 'unavailable' : answer.results[at]!
+      if (answer === false) return
+      for (const [at, { nth }] of own.entries()) results[nth] = answer.results[at]!
+      answered.resolve()
     })
-    return results
+    if (new Set(groups.map(([partition]) => this.#nodeOf(topic, partition))).size <= 1) await all
+    else {
+      // A slow node must not keep the worker from learning that its other leases are renewed.
+      const late = answered.promise.then(() => within(this.#broker.env.host.clock, SLOW_MS, () => all))
+      await Promise.race([all, late])
+    }
+    return [...results]
   }
 
   /** Usually from the cache. Rejects with UNKNOWN_TOPIC_OR_PARTITION, also for an alias, and with GROUP_ID_NOT_FOUND. */
@@ -252,55 +298,31 @@ export class Queues {
     return mapInParallel(all, CALLS_AT_ONCE, ({ topic, partition }) => work(topic, partition))
   }
 
-  /** Has the offers of all partitions, unless one has jobs. A leader that is down does not hold up the jobs of the others. */
-  async #offers(
-    topic: Topic,
-    request: ReceiveRequest,
-    signal: AbortSignal | undefined,
-  ): Promise<PartitionOffer[]> {
+  #nodeOf(topic: Topic, partition: number): number {
+    const { env, partitions } = this.#broker
+    return env.cluster?.nodeOf(partitions.containerOf(topic, partition).id) ?? 0
+  }
+
+  #leadersOf(topic: Topic, request: ReceiveRequest, except: ReadonlySet<number>): Leader[] {
     const broker = this.#broker
-    const { cluster, host } = broker.env
-    const containerOf = (partition: number) => broker.partitions.containerOf(topic, partition)
-    const groups = Map.groupBy(topic.partitions.keys(), (partition) =>
-      cluster === undefined || containerOf(partition).failure === undefined
-        ? 'here'
-        : containerOf(partition).id,
+    const wanted = [...topic.partitions.keys()].filter((partition) => !except.has(partition))
+    return Array.from(
+      Map.groupBy(wanted, (partition) => this.#nodeOf(topic, partition)),
+      ([node, partitions]) => ({
+        node,
+        async offer(waitMs, signal) {
+          const { id } = broker.partitions.containerOf(topic, partitions[0]!)
+          return (
+            await broker.call(id, 'offerJobs', { ...request, ...nameOf(topic), partitions, waitMs }, signal)
+          ).offers
+        },
+      }),
     )
-    const ask = async (partitions: number[], over: AbortSignal | undefined): Promise<PartitionOffer[]> =>
-      (
-        await broker.call(
-          containerOf(partitions[0]!).id,
-          'offerJobs',
-          { ...request, ...nameOf(topic), partitions },
-          over,
-        )
-      ).offers
-    if (groups.size === 1) return ask([...topic.partitions.keys()], signal)
-    const over = new AbortController()
-    const first = deferred<void>()
-    const offers: PartitionOffer[] = []
-    const errors: unknown[] = []
-    const answers = Array.from(groups.values(), async (partitions) => {
-      await ask(partitions, over.signal).then(
-        (own) => offers.push(...own),
-        (error: unknown) => errors.push(error),
-      )
-      if (errors.length > 0 || offers.some(hasJobs)) first.resolve()
-    })
-    const all = Promise.all(answers)
-    try {
-      await orAborted(Promise.race([all, first.promise]), signal)
-      await within(host.clock, LINGER_MS, () => all)
-    } finally {
-      over.abort(new KafkaError(Code.REQUEST_TIMED_OUT, 'The worker no longer waits'))
-    }
-    if (errors.length > 0 && !offers.some(hasJobs))
-      throw errors.find((error) => !isMoving(error)) ?? errors[0]
-    return [...offers]
   }
 
   /** Begins at a random partition, so that none starves, and uses as few as it can. */
-  async #take(topic: Topic, request: ReceiveRequest, offers: readonly PartitionOffer[]): Promise<Received> {
+  async #take(topic: Topic, request: ReceiveRequest, round: Round): Promise<Received> {
+    const { leaders, offers, abandoned } = round
     const { random } = this.#broker.env.host
     const { queue, worker, isIdle, until } = request
     const token = random.bytes(LEASE_BYTES)
@@ -315,19 +337,37 @@ export class Queues {
       left -= limit
       return limit > 0 ? [{ partition, limit, until: until?.[partition] }] : []
     })
-    const bytesMax = Math.ceil(QUEUE_LIMITS.batchBytes / shares.length)
+    const bytesMax = Math.ceil(Math.min(round.bytesMax, QUEUE_LIMITS.batchBytes) / shares.length)
     const how = { queue, worker, isIdle, lease, isolated, isAlone: isIdle && total === 1, bytesMax }
-    const answers = await Promise.allSettled(
-      shares.map((share) => this.call('takeJobs', topic, { ...how, ...share })),
-    )
-    for (const [nth, { partition }] of shares.entries())
-      if (answers[nth]!.status === 'rejected')
+    const taken: Received[] = []
+    const errors: unknown[] = []
+    const pending = new Set(shares.map(({ partition }) => partition))
+    const take = async (share: (typeof shares)[number]): Promise<boolean> => {
+      const { partition } = share
+      try {
+        const answer = await this.call('takeJobs', topic, { ...how, ...share })
+        const jobs = answer.jobs.map((job) => ({ ...job, receipt: receiptOf(request, { ...job, lease }) }))
+        if (abandoned.has(partition)) await this.#release(request, jobs)
+        else taken.push({ ...answer, jobs })
+        return jobs.length > 0
+      } catch (error) {
+        errors.push(error)
         void this.#releaseLater(topic, { queue, partition, leases: [lease] })
-    const taken = answers.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
-    const jobs = taken
-      .flatMap((one) => one.jobs)
-      .map((job) => ({ ...job, receipt: receiptOf(request, { ...job, lease }) }))
-    for (const one of answers) if (one.status === 'rejected' && jobs.length === 0) throw one.reason
+        return false
+      } finally {
+        pending.delete(partition)
+      }
+    }
+    if (leaders.length === 1) await Promise.all(shares.map(take))
+    else
+      await this.#leaders!.untilTaken(
+        shares.map((share) => ({ node: this.#nodeOf(topic, share.partition), done: take(share) })),
+        // A receive turns to other nodes only once, because all may be slow.
+        abandoned.size === 0 ? leaders : [],
+      )
+    for (const partition of pending) abandoned.add(partition)
+    const jobs = taken.flatMap((one) => one.jobs)
+    if (errors.length > 0 && jobs.length === 0) throw errors[0]
     return {
       jobs,
       leaseMs: Math.min(...taken.map(({ leaseMs }) => leaseMs)),
