@@ -11,6 +11,7 @@ import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import { TOPIC_CONFIGS } from '../packages/millrace/src/kafka/apis/admin/config-table.ts'
 import { HANDLERS } from '../packages/millrace/src/kafka/apis/all.ts'
+import { GROUP_CONFIG_NAMES } from '../packages/millrace/src/kafka/shares/configs.ts'
 import type { ApiName } from '../packages/millrace/src/protocol/kafka/codec.ts'
 import { APIS } from '../packages/millrace/src/protocol/kafka/gen/messages.ts'
 import { slowTest } from '../packages/millrace/src/testing/size.ts'
@@ -109,7 +110,7 @@ test('docs: the table of metrics is current (`npm run generate metrics`)', () =>
   strictEqual(readFileSync(METRICS_PAGE, 'utf8'), metricsPage())
 })
 
-test('docs: the Kafka reference has the served APIs with their versions, and every topic config', () => {
+test('docs: the Kafka reference has the served APIs with their versions, and every config', () => {
   const page = readFileSync(join(ROOT, 'docs/guide/kafka-reference.md'), 'utf8')
   const served = (Object.keys(HANDLERS) as ApiName[]).map((name) => {
     const { key, versions } = APIS[name]
@@ -117,7 +118,7 @@ test('docs: the Kafka reference has the served APIs with their versions, and eve
   })
   deepStrictEqual(page.match(/^\| \w+ \| \d+ \| [\d to]+ \|/gm)?.toSorted(), served.toSorted())
   deepStrictEqual(
-    [...TOPIC_CONFIGS.keys()].filter((name) => !page.includes(`\`${name}\``)),
+    [...TOPIC_CONFIGS.keys(), ...GROUP_CONFIG_NAMES].filter((name) => !page.includes(`\`${name}\``)),
     [],
   )
 })

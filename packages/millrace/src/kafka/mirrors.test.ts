@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../base/concurrency/queues.ts'
 import { codecs } from '../client/codecs.ts'
@@ -6,6 +6,7 @@ import { Code } from '../protocol/kafka/errors.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'
 import { batchOf } from '../testing/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../testing/kafka/client.ts'
+import { configureGroup, setShareOffsets, ShareConsumer } from '../testing/kafka/share-consumer.ts'
 import { SimSites } from '../testing/mirrors/sim-sites.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { isServerFault } from '../testing/harness/events.ts'
@@ -401,5 +402,21 @@ test(
     sites.cut('eu', 'us')
     await scene.promote('us', true)
     strictEqual(await count(), 2)
+  }),
+)
+
+test(
+  'mirrored topic: after a promotion, a share group needs the offsets of all partitions',
+  withSites(async (scene) => {
+    await scene.eu.produce('t', ['done', 'open'])
+    await scene.expectEqual()
+    const member = new ShareConsumer(scene.us, 'one')
+    await configureGroup(scene.us, { 'share.auto.offset.reset': 'earliest' })
+    await rejects(member.heartbeat('t'), { code: Code.POLICY_VIOLATION })
+    await scene.promote('us')
+    await rejects(setShareOffsets(scene.us, [1], 't'), /--reset-offsets/)
+    await rejects(member.heartbeat('t'), /--reset-offsets/)
+    await setShareOffsets(scene.us, [1, 0], 't')
+    deepStrictEqual(await (await member.heartbeat('t')).fetch(), ['open#1'])
   }),
 )

@@ -280,7 +280,7 @@ function requireFit(record: StreamRecord, { scope, stream, queue, policy, from }
     )
   if (from === undefined && record.term !== undefined)
     throw refusal(
-      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'}, and queues are not copied. Say where to start with \`from\`: 'head' repeats finished jobs, 'tail' skips unfinished ones, and a time starts between them. For a Kafka share group, set share.auto.offset.reset`,
+      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'}, and queues are not copied. Say where to start with \`from\`: 'head' repeats finished jobs, 'tail' skips unfinished ones, and a time starts between them`,
     )
 }
 

@@ -1,7 +1,7 @@
 /** Group configs. Some are the policy of the group's queue, and the coordinator has the others. */
 import { type QueuePolicy, queuePolicyProblem } from '../../protocol/admin/queues.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import { streamOfTopic, topicNameProblem } from '../../protocol/kafka/topics.ts'
+import { topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { ConfigSource, ConfigType } from '../apis/admin/config-table.ts'
 import type { DescribedConfig } from '../apis/admin/configs.ts'
 import type { Call } from '../apis/call.ts'
@@ -112,7 +112,7 @@ function policyOf(scope: string, name: string, text: string | null): Partial<Que
   const field = POLICY_CONFIGS[name]!
   if (text === null || (field === 'deadLetter' && text === '')) return { [field]: SHARE_POLICY[field] }
   const scalar: unknown = /^(true|false|0|[1-9]\d*)$/.test(text) ? JSON.parse(text) : text
-  const policy = { [field]: field === 'deadLetter' ? `${scope}/${streamOfTopic(text)}` : scalar }
+  const policy = { [field]: field === 'deadLetter' ? `${scope}/${text}` : scalar }
   const problem =
     field === 'deadLetter' ? topicNameProblem(text) : queuePolicyProblem(policy)?.replace(field, 'it')
   if (problem !== undefined) throw invalid(name, text, problem)

@@ -104,3 +104,17 @@ export async function configureGroup(
   const resources = [{ resourceType: GROUP_RESOURCE, resourceName, configs }]
   succeeded((await client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
 }
+
+/** For the group `work`, by partition. Rejects with `KafkaError`. */
+export async function setShareOffsets(
+  client: KafkaClient,
+  offsets: readonly number[],
+  topicName = 'jobs',
+): Promise<void> {
+  const partitions = offsets.map((startOffset, partitionIndex) => ({ partitionIndex, startOffset }))
+  const response = await client.request('AlterShareGroupOffsets', 0, {
+    groupId: 'work',
+    topics: [{ topicName, partitions }],
+  })
+  succeeded(response).responses[0]!.partitions.forEach(succeeded)
+}
