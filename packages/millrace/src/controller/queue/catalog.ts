@@ -18,15 +18,15 @@ import {
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { topicNameProblem } from '../../protocol/kafka/topics.ts'
-import { isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { isInternalName, storedName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { Names } from '../names/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { Scopes } from '../scopes.ts'
 import { firstNumber } from '../stream/history.ts'
-import type { StreamRecord } from '../stream/lifecycle.ts'
+import type { StreamChange, StreamRecord } from '../stream/lifecycle.ts'
 import { nextQueuesVersion, subscriptionsOf, withSubscriptions } from '../stream/queues.ts'
-import { rejectionOf } from '../stream/refusal.ts'
+import { refuse, type Refused, rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { hasEarlierLayout, withLayout } from '../topics.ts'
 
@@ -139,6 +139,8 @@ export class Catalog {
       streams: added ? [...known, added.stream] : known,
       ...(isStandalone && { isStandalone }),
     }
+    const result = { definition: { scope, queue, policy, streams: record.streams }, created }
+    if (request.isDryRun) return result
     if (created || !isDeepStrictEqual(record, stored?.record))
       await streams.reserveWhile({ ...key, scope }, async (reserve) => {
         if (created) reserve(1)
@@ -152,7 +154,7 @@ export class Catalog {
         policy,
         ...(isShareGroup && (mayAddStream || one !== stream) && { isShareGroup }),
       }))
-    return { definition: { scope, queue, policy, streams: record.streams }, created }
+    return result
   }
 
   /** Checks a new subscription before anything is written. Resolves with the step that begins it. */
@@ -162,7 +164,8 @@ export class Catalog {
     const name = `${scope}/${stream}`
     const checked = await this.#streamToRead(open, stream)
     await streams.requireAllowed(open, stream, 'addQueue')
-    requireFit(checked, added)
+    const refused = refusalOf(checked, added)
+    if (refused !== undefined) throw rejectionOf(refused)
     if (
       policy.ordered &&
       from !== 'tail' &&
@@ -174,8 +177,9 @@ export class Catalog {
       )
     const changed = (): Error => rejection('unavailable', `The stream ${name} was changed meanwhile. Retry`)
     const grownIn = ({ topic }: StreamRecord): number => topic?.layout?.partitions.at(-1)!.sinceEpoch ?? 0
-    const to = (current: StreamRecord): { record: StreamRecord } => {
-      requireFit(current, added)
+    const to = (current: StreamRecord): StreamChange => {
+      const late = refusalOf(current, added)
+      if (late !== undefined) return late
       if (subscriptionOf(current, queue) || (policy.ordered && grownIn(current) !== grownIn(checked)))
         throw changed()
       const fixed = withLayout({ scope, stream }, current, containers)
@@ -267,21 +271,33 @@ export class Catalog {
 }
 
 /** The refusals that depend on the request. The others are in stream/rules.ts. */
-function requireFit(record: StreamRecord, { scope, stream, queue, policy, from }: Addition): void {
-  const refusal = (why: string): Error =>
-    rejection('conflict', `Cannot add the queue ${queue} to stream ${scope}/${stream}: ${why}`)
+function refusalOf(
+  record: StreamRecord,
+  { scope, stream, queue, policy, from }: Addition,
+): Refused | undefined {
+  const refusal = (why: string): Refused =>
+    refuse('conflict', `Cannot add the queue ${queue} to stream ${scope}/${stream}: ${why}`)
   if (subscriptionsOf(record).length >= QUEUE_LIMITS.perStream)
-    throw refusal(
+    return refusal(
       `it has reached the limit of ${QUEUE_LIMITS.perStream} queues. Delete those that are unused`,
     )
+  // Kafka tells the two names apart, but a reader group does not. So a user may expect one queue, and run each job twice.
+  const twin = subscriptionsOf(record).find(
+    (one) => one.queue !== queue && storedName(one.queue) === storedName(queue),
+  )
+  if (twin !== undefined)
+    return refusal(
+      `it has the queue ${twin.queue}, whose name differs only in '_' and '.'. Use that spelling, or another name`,
+    )
   if (policy.ordered && record.settings.kind === undefined)
-    throw refusal(
+    return refusal(
       'a plain stream stores no keys, so the queue cannot be ordered. Use a stream that was created with metadata: true',
     )
   if (from === undefined && record.term !== undefined)
-    throw refusal(
+    return refusal(
       `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'}, and queues are not copied. Say where to start with \`from\`: 'head' repeats finished jobs, 'tail' skips unfinished ones, and a time starts between them`,
     )
+  return undefined
 }
 
 function keyOf({ table }: ScopeTable, queue: string): RecordKey {

@@ -23,6 +23,8 @@ import { isNotHere, type PartitionName, type Partitions } from '../partition/par
 import type { HoldCalls } from '../queues/holds.ts'
 
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
+/** A leader may be waiting for disk space, which only the maximum of a retention policy can free. */
+const HOLD = { ms: 30_000, code: Code.REQUEST_TIMED_OUT }
 const POLL_MS = 50
 const CALLS_AT_ONCE = 32
 
@@ -114,7 +116,9 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
       request,
       signal,
     )
-    const { hold } = await orAborted(answer, signal).catch((error: unknown) => {
+    const { hold } = await withTimeout(broker.env.host.clock, HOLD, (late) =>
+      orAborted(answer, signal, late),
+    ).catch((error: unknown) => {
       if (isNotHere(error) || isKafkaError(error, Code.GROUP_ID_NOT_FOUND)) return asUnavailable(error)
       throw error
     })

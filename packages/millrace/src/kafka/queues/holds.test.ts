@@ -160,3 +160,39 @@ test(
     strictEqual(await kept(stream), '')
   }),
 )
+
+test(
+  "queue holds: a share group stops holding after 7 days without a worker, and our own queue doesn't",
+  withBroker(async (broker) => {
+    const names = ['abandoned', 'used', 'adopted']
+    const streams = names.map((name) =>
+      broker.store.stream<string>(`default/${name}`, { key: null, create: BY_AGE }),
+    )
+    for (const [nth, name] of names.entries()) {
+      await streams[nth]!.write('a')
+      await (await broker.server.broker()).queues.put({
+        scope: 'default',
+        stream: name,
+        queue: name,
+        mayAddStream: true,
+      })
+    }
+    await streams[2]!.queue('adopted').create()
+    const downFor = async (days: number): Promise<void> => {
+      await broker.world.sleep(MINUTE_MS)
+      await broker.server.close()
+      await broker.world.sleep(days * 24 * 60 * MINUTE_MS)
+      await broker.start()
+    }
+    await downFor(6)
+    const demand = { worker: { id: 'w', host: 'h' }, limit: 1, waitMs: 0, isIdle: true }
+    await broker.server
+      .connectController()
+      .receiveJobs({ ...SOURCE, stream: 'used', queue: 'used', ...demand })
+    await downFor(2)
+    await broker.world.sleep(MINUTE_MS)
+    deepStrictEqual(await Promise.all(streams.map(kept)), ['a', 'a', 'a'])
+    await broker.world.sleep(10 * MINUTE_MS)
+    deepStrictEqual(await Promise.all(streams.map(kept)), ['', 'a', 'a'])
+  }),
+)

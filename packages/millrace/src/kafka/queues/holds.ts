@@ -16,6 +16,8 @@ import { QueueTable } from './table.ts'
 
 /** Events that get no offsets in this time count as unfinished. */
 const CATCH_UP_MS = 1000
+/** A deletion that needs more of the order log than can be read in this time takes several rounds. */
+const SCAN_MS = 10_000
 /** Kafka's `offsets.retention.minutes`. Its tools make up a group for each run, and nobody deletes those. */
 const ABANDONED_MS = 7 * 24 * 3_600_000
 /** How often the use of such a queue is stored, and how long its workers have to return after an outage. */
@@ -71,8 +73,9 @@ export class QueueHolds {
       if ((log.topic.queues?.version ?? 0) < version) await follower.refresh.run()
       // Loading now applies that version, before an older answer of the controller can replace the topic.
       await this.#holding(partition)
+      const { clock } = log.env.host
       let end = Infinity
-      await within(log.env.host.clock, CATCH_UP_MS, async (over) => {
+      await within(clock, CATCH_UP_MS, async (over) => {
         await follower.catchUp('all', over)
         end = log.state.end
       })
@@ -82,8 +85,9 @@ export class QueueHolds {
       const wanted = deletion.map(([id, offset]) => ({ id: BigInt(id), offset }))
       const shortOf = (cut: ReadonlyMap<bigint, number>): typeof wanted =>
         wanted.filter(({ id, offset }) => cut.get(id) !== -1 && (cut.get(id) ?? 0) < offset)
+      const untilMs = clock.monotonicMs() + SCAN_MS
       const cut = await cleaner.whileTrimmed(() =>
-        cutBefore(log, first.offset, (found) => shortOf(found).length === 0),
+        cutBefore(log, first.offset, (found) => shortOf(found).length === 0 || clock.monotonicMs() > untilMs),
       )
       const limits = shortOf(cut).map(({ id }) => [String(id), cut.get(id) ?? 0] as const)
       return limits.length === 0 ? {} : { hold: { queue: first.queue, limits } }

@@ -30,6 +30,8 @@ import type { QueueTable } from './table.ts'
 const READ_BYTES = 64 * 1024
 /** The heap of a job with a state and a timer of its own. The table charges its own bytes. */
 const JOB_BYTES = 500
+/** The heap of a queue without jobs. Every queue stays loaded. */
+const QUEUE_BYTES = 4096
 /** A scope without memory still gets this many, because finishing jobs is what lets retention free its space. */
 const JOBS_MIN = 1000
 /** How long a woken worker has to take the jobs before the next one is woken. */
@@ -389,7 +391,7 @@ export class PartitionQueue {
   }
 
   #charge(): void {
-    const bytes = this.signal.aborted ? 0 : this.jobs.all.size * JOB_BYTES
+    const bytes = this.signal.aborted ? 0 : QUEUE_BYTES + this.jobs.all.size * JOB_BYTES
     if (bytes !== this.#chargedBytes)
       this.log.env.store.stateMemory.add(this.#parts.table.name, bytes - this.#chargedBytes)
     this.#chargedBytes = bytes

@@ -18,7 +18,7 @@ import {
   type Verdict,
 } from '../../protocol/admin/queues.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
-import type { Topic } from '../../protocol/kafka/topics.ts'
+import { mirrorProblem, type Topic } from '../../protocol/kafka/topics.ts'
 import type { Partitions } from '../partition/partitions.ts'
 import type { Topics } from '../topics.ts'
 import { type BrokerEnv, isMoving, unknownTopic, unlessMoving } from '../env.ts'
@@ -273,6 +273,8 @@ export class Queues {
     if (topic === undefined || topic.alias !== undefined) throw unknownTopic(key)
     this.#topicNames.set(key, topic.name)
     if (hasQueue(topic)) return topic
+    if (topic.mirrorOf !== undefined)
+      throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(key, topic.mirrorOf))
     throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `The stream ${key} has no queue ${queue}`)
   }
 

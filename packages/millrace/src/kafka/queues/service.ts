@@ -1,5 +1,6 @@
 /** Implements `QueueService` for one caller: it checks requests and `QUEUE_SERVICE_RIGHTS`. */
 import { orAborted } from '../../base/concurrency/waiting.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import { QUEUE_SERVICE_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import {
   JOB_OUTCOMES,
@@ -8,6 +9,7 @@ import {
   queuePolicyProblem,
 } from '../../protocol/admin/queues.ts'
 import type { QueueService } from '../../protocol/controller/queues.ts'
+import { storedName } from '../../protocol/names.ts'
 import type { Broker } from '../broker.ts'
 import { checkGroupId } from '../groups/names.ts'
 import { Rights } from '../rights.ts'
@@ -29,6 +31,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
   ): Rights => {
     const rights = rightsOf(call, scope)
     checkGroupId(queue)
+    check(stream === undefined || typeof stream === 'string', 'stream must be the name of a stream')
     rights.require('group', queue)
     if (stream !== undefined) rights.requireOnStream(stream)
     return rights
@@ -46,9 +49,18 @@ export function queueService(broker: Broker, client: Client): QueueService {
           from === undefined || from === 'head' || from === 'tail' || isInteger(from?.ms, 0),
           "from must be 'head', 'tail' or a time",
         )
-        await prepareDeadLetters(broker, client, { scope, queue, stream, policy })
-        const result = await queues.put({ scope, queue, stream, policy, from })
-        if (result.created) rights.audit('group', queue, 'done')
+        const [before] = (await broker.env.topics('listQueues', { scope, queue })).definitions
+        const isUpdate =
+          before !== undefined && !isDeepStrictEqual({ ...before.policy, ...policy }, before.policy)
+        // The policy applies to the jobs of all its streams.
+        if (isUpdate || stream === undefined)
+          for (const one of before?.streams ?? []) rights.requireOnStream(one)
+        const change = { scope, queue, stream: stream && storedName(stream), policy, from }
+        // A refused queue must not leave a dead-letter stream behind.
+        if (policy?.deadLetter) await broker.env.topics('putQueue', { ...change, isDryRun: true })
+        await prepareDeadLetters(broker, client, change)
+        const result = await queues.put(change)
+        if (result.created || isUpdate) rights.audit('group', queue, 'done')
         return result
       }),
 

@@ -123,9 +123,12 @@ export interface QueueChange extends QueueName {
 
 /** What a broker asks the controller. See `TopicCalls`. */
 export interface QueueCatalog {
-  /** Creates or updates a queue. It is idempotent. Without `mayAddStream`, a queue of another stream is a `conflict`. */
+  /**
+   * Creates or updates a queue. It is idempotent. Only Kafka's clients set `mayAddStream`. Without it, a queue of another stream is
+   * a `conflict`. With `isDryRun`, it only checks the request.
+   */
   putQueue(
-    request: QueueChange & { defaults?: QueuePolicy; mayAddStream?: boolean },
+    request: QueueChange & { defaults?: QueuePolicy; mayAddStream?: boolean; isDryRun?: boolean },
   ): Promise<{ definition: QueueDefinition; created: boolean }>
   /** Sorted by name. With `queue`, at most that one. */
   listQueues(request: { scope: string; queue?: string }): Promise<{ definitions: QueueDefinition[] }>

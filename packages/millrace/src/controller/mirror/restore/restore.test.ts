@@ -115,6 +115,18 @@ async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
   await withCluster(storageOn(world, 'repair'), (owner) => acceptLosses(owner, names))
 }
 
+test('stream restore: a queue does not come back, and a new one needs a start', () =>
+  play(async (scene) => {
+    await scene.stream().create()
+    await scene.stream().queue('work').create()
+    await scene.write(0, 3)
+    await scene.backUp()
+    await scene.stream().delete()
+    await scene.restore()
+    await rejects(scene.stream().queue('work').create(), /restored from a backup.*`from`/)
+    strictEqual((await scene.stream().queue('work', { from: 'head' }).receive({ limit: 9 })).length, 3)
+  }))
+
 for (const [kind, policy] of Object.entries(KINDS))
   test(`stream restore: ${kind} with an accepted loss is refused before it is created`, () =>
     play(async (scene) => {

@@ -1,0 +1,117 @@
+/** The servers of these tests have no Kafka port. */
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { toArray } from '../../base/concurrency/queues.ts'
+import type { Queue } from '../../client/queue/types.ts'
+import { type SimSite, SimSites, type SitesOptions } from '../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { sized } from '../../testing/size.ts'
+
+const NAME = 'shop/jobs'
+
+const streamAt = ({ store }: SimSite, name = NAME) => store.stream<string>(name, { key: String })
+
+async function play(
+  names: string[],
+  { seed = 1, ...options }: SitesOptions & { seed?: number },
+  scenario: (sites: SimSites) => Promise<void>,
+) {
+  await simulate(seed, async (world) => {
+    const sites = await SimSites.start(world, names, options)
+    await scenario(sites)
+    await sites.close()
+  })
+}
+
+async function drain(queue: Queue<string>): Promise<string[]> {
+  const values: string[] = []
+  await queue.consume(({ value }) => values.push(value), { until: 'tail' })
+  return values
+}
+
+for (const force of [false, true])
+  test(`queue recovery: a ${force ? 'forced' : 'planned'} promotion and its fail-back each need a start`, () =>
+    play(['eu', 'us'], {}, async (sites) => {
+      const [eu, us] = [sites.at('eu'), sites.at('us')]
+      const isFollowing = async ({ store }: SimSite) => (await store.mirrors())[0]?.state === 'following'
+      await eu.store.site('us').add({ uri: us.uri })
+      await us.store.site('eu').add({ uri: eu.uri })
+      const old = streamAt(eu).queue('work')
+      await old.create()
+      await streamAt(eu).write('a')
+      deepStrictEqual(await drain(old), ['a'])
+      await us.store.mirror(NAME).create({ from: 'eu' })
+      await sites.until(() => isFollowing(us))
+      const waiting = rejects(old.receive(), { code: 'read-only' })
+      await us.store.mirror(NAME).promote({ force })
+      await waiting
+      await rejects(streamAt(us).queue('work').create(), /promoted from a mirror.*`from`/)
+      await streamAt(us).queue('work', { from: 'head' }).create()
+      await streamAt(us).write('b')
+      deepStrictEqual(await drain(streamAt(us).queue('work')), ['a', 'b'])
+      if (force) await eu.store.mirror(NAME).rejoin()
+      await sites.until(() => isFollowing(eu))
+      await eu.store.mirror(NAME).promote()
+      await rejects(old.receive(), { code: 'not-found' })
+      await rejects(streamAt(eu).queue('work').create(), /promoted from a mirror.*`from`/)
+      await streamAt(eu).queue('work', { from: 'tail' }).create()
+      await streamAt(eu).write('c')
+      deepStrictEqual(await drain(old), ['c'])
+    }))
+
+for (const [kind, options] of Object.entries({ server: {}, cluster: { cluster: 'eu' } }))
+  test(`queue recovery: a restored ${kind} has its jobs and holds, and writes dead letters without a worker`, () =>
+    play(['eu'], options, async (sites) => {
+      const eu = sites.at('eu')
+      const queue = streamAt(eu).queue('work', { attempts: 1, leaseMs: 10_000, deadLetter: 'shop/dead' })
+      await queue.create()
+      await streamAt(eu).writeAll(['done', 'running', 'waiting'])
+      await (await queue.receive({ limit: 2 }))[0]!.ack()
+      await eu.backUp('backup')
+      await eu.restore('backup')
+      const valuesOf = async (name: string) =>
+        (await toArray(streamAt(eu, name).read({ until: 'tail' }))).map(({ value }) => value)
+      await sites.until(async () => (await valuesOf('shop/dead')).length > 0, 60_000, 5000)
+      deepStrictEqual(await valuesOf('shop/dead'), ['running'])
+      await streamAt(eu).update({ retention: { ageMs: 1000 } })
+      await sites.world.sleep(5000)
+      deepStrictEqual(await valuesOf(NAME), ['waiting'])
+      deepStrictEqual(await drain(streamAt(eu).queue('work')), ['waiting'])
+    }))
+
+for (let seed = 1; seed <= sized(1, 30); seed++)
+  test(`queue recovery: retention deletes all finished jobs and no others, through scales and crashes (seed ${seed})`, () =>
+    play(['eu'], { seed, ...(seed % 3 === 0 && { cluster: 'eu' }) }, async (sites) => {
+      const { world } = sites
+      const eu = sites.at('eu')
+      const isTopic = seed % 2 === 0
+      const stream = streamAt(eu)
+      await stream.create({
+        ...(isTopic ? { partitions: 2 } : { scaling: { segments: 2 } }),
+        retention: { ageMs: 1000 },
+      })
+      const queue = stream.queue('work', { attempts: Infinity })
+      await queue.create()
+      const unfinished = new Set<string>()
+      for (let round = 0; round < 8; round++) {
+        const values = Array.from({ length: 6 }, (_, nth) => `${round}.${nth}`)
+        await stream.writeAll(values)
+        for (const value of values) unfinished.add(value)
+        if (world.random.chance(0.4))
+          await stream.update(
+            isTopic ? { partitions: 3 + round } : { scaling: { segments: 2 + world.random.integer(4) } },
+          )
+        for (const job of await queue.receive({ limit: 1 + world.random.integer(12) }))
+          if (world.random.chance(0.15)) await job.retry({ delayMs: 15_000 })
+          else await job.ack().then(() => unfinished.delete(job.value))
+        if (world.random.chance(0.3)) await eu.crash()
+        await world.sleep(world.random.integer(15_000))
+      }
+      await stream.seal()
+      await world.sleep(15_000)
+      deepStrictEqual(new Set(await drain(queue)), unfinished)
+      const { partitions } = await eu.controller.describeQueue({ scope: 'shop', queue: 'work' })
+      ok(partitions.every(({ lost }) => lost === 0))
+      await world.sleep(30_000)
+      strictEqual((await toArray(stream.read({ until: 'tail' }))).length, 0)
+    }))
