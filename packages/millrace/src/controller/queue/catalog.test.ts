@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { QUEUE_LIMITS, type QueueChange } from '../../protocol/admin/queues.ts'
 import type { Server } from '../../server/server.ts'
@@ -74,7 +74,8 @@ test(
     const results = await Promise.allSettled(
       Array.from({ length: QUEUE_LIMITS.perStream }, (_, nth) => put(`q${nth}`)),
     )
-    strictEqual(results.filter(({ status }) => status === 'rejected').length, 1)
+    const errors = results.flatMap((one) => (one.status === 'rejected' ? String(one.reason) : []))
+    match(errors.join('\n'), /^.*limit of 100 queues.*$/)
     strictEqual([...stored(server)].filter((name) => name.startsWith('q/')).length, QUEUE_LIMITS.perStream)
   }),
 )

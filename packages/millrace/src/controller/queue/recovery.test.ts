@@ -48,6 +48,11 @@ for (const force of [false, true])
       await rejects(streamAt(us).queue('work').create(), /promoted from a mirror.*`from`/)
       await streamAt(us).queue('work', { from: 'head' }).create()
       await streamAt(us).write('b')
+      strictEqual((await streamAt(us).queue('work').info()).waiting, 2)
+      strictEqual(
+        (await us.controller.listJobs({ scope: 'shop', stream: 'jobs', queue: 'work' })).jobs.length,
+        2,
+      )
       deepStrictEqual(await drain(streamAt(us).queue('work')), ['a', 'b'])
       if (force) await eu.store.mirror(NAME).rejoin()
       await sites.until(() => isFollowing(eu))

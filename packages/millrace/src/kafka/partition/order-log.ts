@@ -194,6 +194,12 @@ export class OrderLog {
     return base
   }
 
+  /** How many offsets are in the range, without those that forced promotions have skipped. Across those, it counts up to a billion. */
+  countBetween(from: number, to: number): number {
+    const mayHaveGaps = this.topic.forcedTerm !== undefined && from <= this.state.promoted.offset
+    return Math.max(0, to - from) % (mayHaveGaps ? GAP_OFFSETS : Infinity)
+  }
+
   setTopic(topic: Topic, limits: Limits = limitsOf(topic)): void {
     // It may have been loaded without its snapshot or its base.
     if (this.topic.hasStopped && !topic.hasStopped) this.close(beingCopied(this.name))

@@ -251,7 +251,7 @@ export class PartitionQueue {
       partition: log.index,
       ...counts,
       ...cursor,
-      waiting: counts.waiting + end - cursor.next,
+      waiting: counts.waiting + log.countBetween(cursor.next, end),
       start,
       end,
       oldest: oldest && this.reportOf(oldest),
@@ -374,7 +374,7 @@ export class PartitionQueue {
         this.jobs.remove(job)
         cursor.lost++
       }
-    cursor.lost += Math.max(0, start - cursor.next)
+    cursor.lost += this.log.countBetween(cursor.next, start)
     cursor.next = Math.max(cursor.next, start)
   }
 

@@ -1,4 +1,5 @@
 /** An operator's changes to a queue, at the leader of one partition. */
+import { firstIndexWhere } from '../../../base/collections/binary-search.ts'
 import type { ListedJob, QueueReset } from '../../../protocol/admin/queue-operations.ts'
 import {
   type JobReport,
@@ -101,7 +102,7 @@ export function operationCalls(broker: Broker): OperationCalls {
       for (
         let offset = Math.max(from, unread);
         offset < end;
-        offset = Math.max(offset + 1, queue.log.state.start)
+        offset = Math.max(reader.after(offset), queue.log.state.start)
       ) {
         if (isFull()) return { jobs, next: offset }
         const record = await reader.find(offset)
@@ -218,6 +219,13 @@ class Reader {
 
   constructor(partition: Partition) {
     this.#partition = partition
+  }
+
+  /** The next offset that may have a record. Call `find` first. A forced promotion skips too many to try each. */
+  after(offset: number): number {
+    const { records, end } = this.#read
+    const next = records[firstIndexWhere(records.length, (nth) => records[nth]!.offset > offset)]
+    return next?.offset ?? Math.max(offset + 1, end)
   }
 
   async find(offset: number): Promise<KafkaRecord | undefined> {
