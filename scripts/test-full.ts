@@ -20,6 +20,7 @@ const CRASH = 'interop/crash/run.ts'
 const CONNECTORS = 'interop/connectors.ts'
 const INTEROP = 'interop/pravega/run.ts'
 const KAFKA = 'interop/kafka/run.ts'
+const QUEUES = 'interop/kafka/queues/run.ts'
 const KAFKA_PEERS: readonly PeerName[] = [
   'kafka-java',
   'kafka-connect',
@@ -121,6 +122,12 @@ const PARTS: Readonly<Record<string, Part>> = {
     about: 'the part kafka with three nodes instead of each server, and nodes that fail, join and drain',
     peers: [...KAFKA_PEERS, 'minio'],
     steps: [[KAFKA, '--cluster']],
+  },
+  queues: {
+    about:
+      "share groups with Kafka's clients and tools, and process() against Kafka Streams, through kill -9",
+    peers: ['kafka-java', 'kafka-python', 'kafka-go', 'kcat', 'minio'],
+    steps: [[QUEUES], [QUEUES, '--cluster']],
   },
   kubernetes: {
     about:

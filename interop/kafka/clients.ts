@@ -92,7 +92,8 @@ export interface Client {
 
 export const JAVA_PROJECT: string = join(import.meta.dirname, 'java')
 export const CONNECT_PROJECT: string = join(import.meta.dirname, 'connect')
-const PYTHON_PROJECT = join(import.meta.dirname, 'python')
+export const GO_PROJECT: string = join(import.meta.dirname, 'go')
+export const PYTHON_PROJECT: string = join(import.meta.dirname, 'python')
 const NODE_PROJECT = join(import.meta.dirname, 'node')
 const KCAT_MS_MAX = 120_000
 export const CODECS: readonly string[] = ['none', 'gzip', 'snappy', 'lz4', 'zstd']
@@ -101,8 +102,7 @@ export const needKafkaJava = (): Promise<void> => needJava(JAVA_PROJECT)
 export const needKafkaConnect = (): Promise<void> => needJava(CONNECT_PROJECT)
 export const needKafkaPython = (): Promise<void> => needPythonPackages(PYTHON_PROJECT)
 export const needKafkaNode = (): Promise<void> => needNodePackages(NODE_PROJECT)
-export const needFranzGo = (): Promise<string> =>
-  needProgram('franz-go', { go: join(import.meta.dirname, 'go') })
+export const needFranzGo = (): Promise<string> => needProgram('franz-go', { go: GO_PROJECT })
 export const needKcat = (): Promise<string> => needProgram('kcat', { conda: ['kafkacat'] })
 
 function python(name: string): Client['prepare'] {

@@ -5,16 +5,12 @@
  * - `--cluster`: uses three nodes instead of each server, and adds the cases in which nodes fail.
  * - `--list`: only prints the names.
  */
-import { parseArgs } from 'node:util'
-import { endOnSignals } from '../child.ts'
-import { startStorage } from '../cluster/nodes.ts'
-import { deployClustersOn } from '../deployment.ts'
-import { choose, runSuite } from '../suite.ts'
 import { aliasCases } from './aliases.ts'
 import { clientCases } from './client-cases.ts'
 import { combinedCases } from './combined.ts'
 import { faultCases } from './faults.ts'
 import { listenerCases } from './listeners.ts'
+import { runKafkaCases } from './main.ts'
 import { mirrorCases } from './mirrors.ts'
 import { mixedCases } from './mixed.ts'
 import { quotaCases } from './quotas.ts'
@@ -27,11 +23,7 @@ import { topicIdCases } from './topic-ids.ts'
 import { userCases } from './users.ts'
 import { wideCases } from './wide.ts'
 
-const { values, positionals } = parseArgs({
-  allowPositionals: true,
-  options: { cluster: { type: 'boolean', default: false }, list: { type: 'boolean', default: false } },
-})
-const cases = [
+await runKafkaCases([
   ...clientCases,
   ...toolCases,
   ...mixedCases,
@@ -48,15 +40,4 @@ const cases = [
   ...quotaCases,
   ...validationCases,
   ...wideCases,
-].filter(({ needsCluster }) => values.cluster || needsCluster !== true)
-const chosen = choose(cases, positionals)
-if (values.list) {
-  for (const { name } of chosen) console.log(name)
-  process.exit(0)
-}
-
-endOnSignals()
-if (values.cluster) deployClustersOn(await startStorage('directory'))
-await runSuite(chosen)
-console.log(process.exitCode === undefined ? 'kafka passed' : 'kafka FAILED')
-process.exit()
+])

@@ -45,6 +45,9 @@ var (
 )
 
 func main() {
+	if os.Args[2] == "share-worker" {
+		shareWorker()
+	}
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, 1<<26)
 	for lines.Scan() {
