@@ -116,6 +116,11 @@ export interface Group<T> {
    * ```
    */
   reader(options?: GroupReadOptions): GroupReader<T>
+  /** Also calls `handler` for tombstones, whose `value` is null. */
+  consume(
+    handler: (event: Event<T | null>) => unknown,
+    options: ConsumeOptions & TombstonesOption,
+  ): Promise<void>
   /**
    * Joins the group and calls `handler` for one event at a time, at least once each. If the handler throws or rejects,
    * it is called again after a delay that doubles from `backoffMs`. After the last attempt the event is written
@@ -130,9 +135,9 @@ export interface Group<T> {
    */
   consume(handler: (event: Event<T>) => unknown, options?: ConsumeOptions): Promise<void>
   /** Also calls `handler` for tombstones, whose `value` is null. */
-  consume(
-    handler: (event: Event<T | null>) => unknown,
-    options: ConsumeOptions & TombstonesOption,
+  process<V = never>(
+    handler: (event: Event<T | null>, step: Step<V>) => unknown,
+    options: ProcessOptions<V> & TombstonesOption,
   ): Promise<void>
   /**
    * Joins the group and processes each event exactly once: the group's progress, the changes to `table` and the writes to
@@ -152,11 +157,6 @@ export interface Group<T> {
   process<V = never>(
     handler: (event: Event<T>, step: Step<V>) => unknown,
     options?: ProcessOptions<V>,
-  ): Promise<void>
-  /** Also calls `handler` for tombstones, whose `value` is null. */
-  process<V = never>(
-    handler: (event: Event<T | null>, step: Step<V>) => unknown,
-    options: ProcessOptions<V> & TombstonesOption,
   ): Promise<void>
   /**
    * Yields whole segments instead of events, for applications that distribute the reading themselves. The loop is a
