@@ -246,6 +246,26 @@ export const LONG: Cases = {
     await tab.see('No open transactions')
   },
 
+  async 'groups: a stuck event is shown and skipped'({ tab, store }) {
+    const stream = store.stream<string>('work/invoices', { key: null })
+    await stream.writeAll(['first', HTML, 'last'])
+    const seen: string[] = []
+    const consuming = stream
+      .group('printer')
+      .consume(({ value }) => (value === HTML ? new Promise(() => undefined) : seen.push(value)), {
+        until: 'tail',
+      })
+    await stream.group('printer').create()
+    await enter(tab, 'groups/reader/work/printer', '127.0.0.1')
+    await tab.see('Stuck')
+    await tab.audit('stuck')
+    await tab.click('Skip')
+    await tab.audit('skip')
+    await tab.submit('Skip')
+    await consuming
+    equal(seen.join(), 'first,last')
+  },
+
   async 'topics: partitions, keys and headers'({ tab, api }) {
     const headers = { source: HTML }
     await api('POST', 'topics/shop/shipments/partitions/0/records', {
