@@ -194,6 +194,35 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The Kafka group {{ $labels.group }} is more than 5 minutes behind on {{ $labels.scope }}/{{ $labels.topic }}. Check its consumers or add more. Delete the group if it is abandoned.
+      - alert: MillraceQueueLagging
+        expr: max without (instance) (millrace_queue_lag_seconds) > 300
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The oldest job of the queue {{ $labels.scope }}/{{ $labels.queue }} has been due for {{ $value | humanizeDuration }}. Run "millrace queue describe" for its last error and the workers.
+      - alert: MillraceQueueJobsFailed
+        expr: sum without (instance) (millrace_queue_failed_jobs) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The queue {{ $labels.scope }}/{{ $labels.queue }} has {{ $value }} failed jobs, which hold back retention. Retry or skip them.
+      - alert: MillraceQueueJobsLost
+        # The count moves with its partition, and is absent while that loads.
+        expr: >-
+          sum without (instance) (millrace_queue_lost_jobs)
+          > max_over_time((sum without (instance) (millrace_queue_lost_jobs))[15m:1m] offset 15m)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Events were deleted before the queue {{ $labels.scope }}/{{ $labels.queue }} had finished them. Check for a truncation, and the size limits of the stream and its scope.
+      - alert: MillraceProcessConflicts
+        expr: >-
+          sum without (instance) (rate(millrace_process_conflicts_total[5m]))
+          > sum without (instance) (rate(millrace_process_steps_total[5m]))
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Most steps of process() on {{ $labels.job }} conflict and run again. Its workers change the same table keys. Key the table like the stream, or run fewer workers.
       - alert: MillraceQuotaExceeded
         expr: max without (instance) (millrace_scope_used / millrace_scope_quota) > 1
         for: 5m

@@ -151,6 +151,9 @@ async function writeAndRead(store: Store): Promise<void> {
   await orders.writeAll(Array.from({ length: 100 }, (_, index) => index))
   let read = 0
   for await (const _ of orders.group('billing').reader()) if (++read === 10) break
+  const emails = store.stream<string>('shop/emails', { key: null })
+  await emails.write('hello')
+  await emails.queue('sending').consume(() => undefined, { until: 'tail' })
 }
 
 /** Writes a record that a group has not read. From the second call on, creating the topic gives an error code. */

@@ -130,7 +130,7 @@ export class Broker {
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
   readonly #holds = new QueueHolds(this)
-  readonly #lags = new Lags()
+  readonly lags: Lags = new Lags()
 
   constructor(given: BrokerEnv) {
     const { host, store, tasks } = given
@@ -327,7 +327,7 @@ export class Broker {
           await view.partition.log.durable()
           const { end: offset, first, shift, earlier } = view
           if (unreadFrom === undefined) return { offset }
-          const own = await this.#lags.ageFrom(view.partition.log, Math.max(unreadFrom, first) - shift)
+          const own = await this.lags.ageFrom(view.partition.log, Math.max(unreadFrom, first) - shift)
           if (earlier === undefined || unreadFrom >= first) return { offset, lagMs: own }
           const before = await this.callLeader('endOffset', { ...earlier, unreadFrom }, signal)
           return { offset, lagMs: Math.max(own, before?.lagMs ?? 0) }

@@ -4,6 +4,7 @@ import { mapInParallel } from '../base/concurrency/queues.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import type { Broker } from './broker.ts'
 import { withTimeout } from './env.ts'
+import { type QueueFigures, queueFigures } from './queues/figures.ts'
 import type { TopicTraffic } from './traffic.ts'
 
 type Series<T> = readonly (readonly [labels: readonly string[], value: T])[]
@@ -23,6 +24,8 @@ export interface KafkaFigures {
   readonly members: Series<number>
   /** By scope, topic and group. */
   readonly lags: Series<Lag>
+  /** By scope, stream and queue. */
+  readonly queues: Series<QueueFigures>
 }
 
 /** The longest that a collection spends on the lag of groups. */
@@ -40,6 +43,7 @@ export async function figuresOf(broker: Broker): Promise<KafkaFigures> {
     ),
     topics: broker.partitions.traffic().map(([name, traffic]) => [name.split('/'), traffic]),
     ...(await groupFigures(broker)),
+    queues: await queueFigures(broker),
   }
 }
 

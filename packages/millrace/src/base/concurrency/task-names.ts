@@ -14,6 +14,7 @@ export const TASKS = {
   mirroring: 'copy from the source',
   'mirror-release': "end a former mirror's hold on its source",
   promotion: 'finish the promotion',
+  queue: 'add jobs to a queue',
   quotas: 'check quotas',
   retention: 'apply retention',
   sets: 'update the members and groups of sets',

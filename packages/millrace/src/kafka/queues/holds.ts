@@ -50,6 +50,7 @@ export class QueueHolds {
       const { log } = partition
       if (log.topic.queues === undefined || log.isOver || log.env.isRescue) continue
       await log.env.tasks.run(log.task('queues'), () => this.#holding(partition).catch(unlessMoving))
+      for (const queue of this.#broker.queueLeader.loadedOf(partition)) reportProblem(queue)
     }
   }
 
@@ -117,6 +118,14 @@ export class QueueHolds {
     if (queue.log.env.store.takesSmallChanges) table.setUsedMs(queue.id, Math.ceil(time.now()))
     return false
   }
+}
+
+/** As a failing task, the problem reaches the log, the metrics and every status. */
+function reportProblem(queue: PartitionQueue): void {
+  const { log, id, name, problem } = queue
+  if (problem === undefined) return
+  const isObsolete = (): boolean => queue.signal.aborted || queue.problem === undefined
+  log.env.tasks.fail({ ...log.task(String(id), 'queue'), isObsolete }, new Error(`${name}: ${problem}`))
 }
 
 /**

@@ -107,6 +107,11 @@ export class QueueLeader {
     )
   }
 
+  /** Those of `allOf` that are in memory. The periodic pass loads the others. */
+  loadedOf(partition: Partition): PartitionQueue[] {
+    return [...(this.#loaded.get(partition)?.queues.values() ?? [])].filter(({ signal }) => !signal.aborted)
+  }
+
   readonly calls: QueueCalls = {
     offerJobs: async (request, signal) => ({ offers: await this.#offers(request, signal) }),
 

@@ -469,7 +469,7 @@ function firstOf(list: Jobs['all'], { limit, until = Infinity }: Pick<Demand, 'l
 }
 
 /** 0 without a valid header. */
-function notBeforeOf({ headers }: KafkaRecord): number {
+export function notBeforeOf({ headers }: KafkaRecord): number {
   const text = headers.findLast(({ key }) => key.equals(NOT_BEFORE))?.value?.toString()
   return text !== undefined && /^\d{1,16}$/.test(text) ? Number(text) : 0
 }

@@ -90,6 +90,7 @@ const STATUS = per(['method', 'status', 'route'], (s) =>
   ),
 )
 const KAFKA = per([], ({ kafka }) => (kafka === undefined ? [] : [[[], kafka]]))
+const QUEUE = per(['scope', 'stream', 'queue'], (s) => s.kafka?.queues ?? [])
 const KAFKA_API = per(['api'], (s) => s.kafka?.apis ?? [])
 const KAFKA_ERROR = per(['error', 'api'], (s) => s.kafka?.errors ?? [])
 const KAFKA_TOPIC = per(['scope', 'topic'], (s) => s.kafka?.topics ?? [])
@@ -160,6 +161,20 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('reader_read_bytes_total', READER, 'Bytes by which the saved positions have advanced', (r) => r.read.bytes),
     gauge('reader_segments', READER, 'Segments that are assigned to the reader', (r) => r.segments),
     gauge('reads', SERVER, 'Reads in flight, including tail reads', (s) => s.held.reads),
+  ],
+  Queues: [
+    gauge('queue_waiting_jobs', QUEUE, 'Jobs that wait for a worker or for their key, including offsets that the queue has not read yet', (q) => q.jobs.waiting),
+    gauge('queue_active_jobs', QUEUE, 'Jobs that a worker has leased', (q) => q.jobs.active),
+    gauge('queue_delayed_jobs', QUEUE, 'Jobs that wait for their notBefore or for a retry', (q) => q.jobs.delayed),
+    gauge('queue_failed_jobs', QUEUE, 'Failed jobs that wait for an operator, or for the dead-letter stream', (q) => q.jobs.failed),
+    gauge('queue_lag_seconds', QUEUE, 'How long the oldest unfinished job has been due, including its retries; 0 if there is none', (q) => q.lagMs && seconds(q.lagMs)),
+    gauge('queue_workers', QUEUE, 'Workers that hold a lease, or have asked for jobs in the last minute', (q) => q.workers),
+    gauge('queue_lost_jobs', QUEUE, 'Offsets that were deleted before they were finished, since the queue was created', (q) => q.lost),
+    counter('queue_deliveries_total', QUEUE, 'Deliveries, including repeated ones', (q) => q.totals.delivered),
+    counter('queue_acked_jobs_total', QUEUE, 'Jobs that a worker has acknowledged', (q) => q.totals.acked),
+    counter('queue_retries_total', QUEUE, 'Deliveries after which the worker asked for a retry', (q) => q.totals.retried),
+    counter('queue_expired_leases_total', QUEUE, 'Deliveries whose lease has expired', (q) => q.totals.expired),
+    counter('queue_failures_total', QUEUE, 'Jobs that were rejected or have used all attempts, including dead letters', (q) => q.totals.failed),
   ],
   Writers: [
     counter('writer_written_events_total', WRITER, 'Events that have become durable', (w) => w.events),

@@ -1,0 +1,78 @@
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { dateOf } from '../../base/date.ts'
+import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
+import { SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../../testing/size.ts'
+import { ActivityService } from '../activity/service.ts'
+import type { Server } from '../server.ts'
+import { Metrics } from './metrics.ts'
+
+async function valuesOf(server: Server): Promise<Record<string, number>> {
+  const metrics = new Metrics(server)
+  const families = (await metrics.collect()).filter(({ name }) => name.startsWith('queue_'))
+  await metrics.close()
+  return Object.fromEntries(
+    families.map(({ name, samples }) => [name.slice('queue_'.length), [...samples][0]?.value as number]),
+  )
+}
+
+test('metrics: a queue counts its jobs and its lag, also without workers after a restart', async () => {
+  await simulate('queue-metrics', async (world) => {
+    const site = (await SimSites.start(world, ['eu'])).at('eu')
+    const minutesBehind = async (): Promise<number> =>
+      Math.round((await valuesOf(site.server))['lag_seconds']! / 60)
+    const emails = site.store.stream<string>('shop/emails', { key: String, create: { partitions: 2 } })
+    await emails.write('later', { notBefore: dateOf(site.server.host.clock.now() + 120_000) })
+    await emails.writeAll(['good', 'bad'])
+    await emails.write('again')
+    const queue = emails.queue('sending')
+    for (let left = 3; left > 0; left--) {
+      const [job] = await queue.receive({ limit: 1 })
+      await (job!.value === 'bad' ? job!.reject() : job!.ack())
+    }
+    await queue.receive({ waitMs: 0 })
+    const { delayed_jobs, failed_jobs, deliveries_total, acked_jobs_total, failures_total, workers } =
+      await valuesOf(site.server)
+    deepStrictEqual(
+      [delayed_jobs, failed_jobs, deliveries_total, acked_jobs_total, failures_total, workers],
+      [1, 1, 3, 2, 1, 1],
+    )
+    await site.crash(0)
+    await world.sleep(60_000)
+    strictEqual(await minutesBehind(), 0)
+    await world.sleep(120_000)
+    strictEqual(await minutesBehind(), 1)
+
+    await (await queue.receive())[0]!.ack()
+    await emails.write('unread')
+    await world.sleep(120_000)
+    deepStrictEqual([await minutesBehind(), (await valuesOf(site.server))['waiting_jobs']], [2, 1])
+    await queue.delete()
+    await world.sleep(20_000)
+    strictEqual((await valuesOf(site.server))['waiting_jobs'], undefined)
+    await site.close()
+  })
+})
+
+slowTest('metrics: a queue at its limit is a problem in the statuses, until it has room again', async () => {
+  await simulate('queue-limit', async (world) => {
+    const site = (await SimSites.start(world, ['eu'])).at('eu')
+    const problems = async (): Promise<string> => {
+      await world.sleep(20_000)
+      const activity = new ActivityService(site.server, { keepsHistory: false })
+      const found = await activity.query({}, undefined)
+      await activity.close()
+      return found.problems.map(({ summary }) => summary).join()
+    }
+    const emails = site.store.stream<number>('shop/emails', { key: () => 'ada', create: { partitions: 1 } })
+    await emails.writeAll(Array.from({ length: QUEUE_LIMITS.jobs + 1 }, () => 0))
+    const queue = emails.queue('sending', { ordered: true })
+    await queue.receive({ limit: 2 })
+    match(await problems(), /shop\/emails.*sending.*limit/)
+    await queue.reset('tail')
+    strictEqual(await problems(), '')
+    await site.close()
+  })
+})
