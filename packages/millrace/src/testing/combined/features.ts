@@ -29,6 +29,8 @@ const FEATURES = {
   quotas: [0.25],
   validation: [0.25],
   groups: [0.6],
+  queues: [0.35],
+  process: [0.25],
   mirrors: [0.75],
   'retention at mirrors': [0.4, 'mirrors'],
   'planned promotions': [0.7, 'mirrors'],

@@ -83,6 +83,8 @@ export interface Copy {
   readonly seen: Record<View, Set<number>>
   /** This site's policy or a user's request allows these to be gone. */
   readonly released: Set<number>
+  /** Those of `released` that no queue holds back, because a request or the size of a set deletes them. */
+  readonly forced: Set<number>
   /** These may be before Kafka's log start, which a mirror takes from its source. */
   readonly hidden: Set<number>
   /** The streams that a user has protected here. */
@@ -159,6 +161,7 @@ export class Feed {
       owed: new Set(),
       seen,
       released: new Set(),
+      forced: new Set(),
       hidden: new Set(),
       protected: new Set(),
     })
@@ -177,14 +180,16 @@ export class Feed {
 
   /** Call before a user's request to delete these. */
   release(site: string, records: Iterable<{ readonly id: number }>): void {
-    for (const { id } of records) this.at(site).released.add(id)
+    const { released, forced } = this.at(site)
+    for (const { id } of records) for (const set of [released, forced]) set.add(id)
   }
 
   /** Releases what the policies allow by now. Call it before a policy or the source changes. */
   expire(nowMs: number): void {
-    for (const [site, { retention }] of this.copies)
+    for (const [site, { retention, released }] of this.copies)
       if (!this.isReplicaAt(site))
-        for (const [stream, limits] of retention) this.release(site, beyond(limits, this.in(stream), nowMs))
+        for (const [stream, limits] of retention)
+          for (const { id } of beyond(limits, this.in(stream), nowMs)) released.add(id)
     const source = this.at(this.source)
     for (const [site, copy] of this.copies) {
       // An alias has one log start, so a deletion in one of its streams hides the earlier streams.
@@ -404,6 +409,18 @@ export function checkVisit(group: string, { delivered, optional }: Progress, fee
   )
   if (skipped.length > 0) fail(`skipped: ${group} did not get ${feed.list(skipped)} of ${feed.name}`)
   for (const id of feed.records.keys()) if (!lanes.has(id) && !kept.has(id)) optional.add(id)
+}
+
+/** The records that a queue still has to deliver, however old they are. A tombstone is not a job. */
+export function unfinishedJobs(feed: Feed, site: string, { delivered, optional }: Progress): Written[] {
+  const { owed, forced } = feed.at(site)
+  return [...feed.records.values()].filter(
+    ({ id, outcome, isTombstone }) =>
+      !isTombstone &&
+      outcome.status === 'committed' &&
+      owed.has(id) &&
+      ![forced, delivered, optional].some((set) => set.has(id)),
+  )
 }
 
 export function idsOf(records: readonly { readonly id: number }[]): Set<number> {

@@ -29,6 +29,21 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
       ],
     ],
   },
+  'retention does not wait for a queue': {
+    seed: 11,
+    symptom: /skipped: queues/,
+    edits: [['kafka/queues/holds.ts', 'return first\n', 'return undefined\n']],
+  },
+  'a queue starts over after a promotion': {
+    seed: 22,
+    symptom: /accepted: queues/,
+    edits: [['controller/queue/catalog.ts', 'record.term !== undefined', 'false']],
+  },
+  'a step does not list its transactions': {
+    seed: 22,
+    symptom: /torn: /,
+    edits: [['client/process/commit.ts', 'offset, transactions })', 'offset, transactions: [] })']],
+  },
   'the mirror of a topic skips a gap': {
     seed: 24,
     symptom: /lost: the stream/,

@@ -41,6 +41,17 @@ export interface Group {
   progress: Progress
 }
 
+/** A queue, or a group that runs `process()`. */
+export interface Work {
+  readonly kind: 'queues' | 'process'
+  readonly name: string
+  readonly feed: Feed
+  /** `Run.promotions` at its start. */
+  readonly promotions: number
+  readonly ordered: boolean
+  readonly progress: Progress
+}
+
 /** The model's part of a backup. */
 export interface Backup {
   readonly site: Site
@@ -49,6 +60,7 @@ export interface Backup {
   readonly users: Site['users']
   readonly copies: ReadonlyMap<Feed, Copy>
   readonly groups: ReadonlyMap<Group, Progress>
+  readonly work: readonly Work[]
 }
 
 export class Run {
@@ -62,6 +74,9 @@ export class Run {
   /** The feeds whose source may have deleted something since their mirror last caught up. */
   readonly mayHaveGap: Set<Feed> = new Set()
   groups: Group[] = []
+  work: Map<Work['kind'], Work> = new Map()
+  /** How often the writers have moved to the other site. */
+  promotions = 0
   /** The site that takes the writes. */
   primary: Site
   /** An action drops it if the model cannot undo that action. */

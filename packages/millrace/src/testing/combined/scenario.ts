@@ -18,6 +18,7 @@ import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { PROTECTION } from './actions/protection.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
 import { changeUsers, checkUsers } from './actions/users.ts'
+import { finishWork, work } from './actions/work.ts'
 import { WRITES } from './actions/writes.ts'
 import { checkCopy, checkEvents, checkExpiry } from './checks.ts'
 import type { Feed } from './model.ts'
@@ -81,6 +82,8 @@ async function act(run: Run, random: SimRandom): Promise<void> {
   // Users concern no feed, so they change between the actions.
   if (run.has('users') && random.fork('users').chance(0.3)) await changeUsers(run, random.fork('user'))
   if (run.has('expiry') && random.fork('expiry').chance(0.07)) await expireStreams(run, random.fork('expire'))
+  for (const kind of ['queues', 'process'] as const)
+    if (run.has(kind) && random.fork(kind).chance(0.2)) await work(run, kind, random.fork(`work of ${kind}`))
   const feed = random.pick(run.feeds)
   // Each action draws for itself, so a new one changes only the steps that it wins.
   const chosen = Object.entries(ACTIONS)
@@ -111,6 +114,7 @@ async function finish(run: Run): Promise<void> {
   await checkUsers(run)
   await checkAll()
   for (const group of run.groups) await visit(run, group, Infinity)
+  await finishWork(run)
   await run.passTime(26 * HOUR_MS)
   for (const feed of run.feeds) for (const site of run.sitesOf(feed)) await checkExpiry(run, site, feed)
   await checkAll()

@@ -61,7 +61,11 @@ export const FAILURES: Actions = {
       for (const feed of run.feeds) feed.expire(run.world.nowMs)
       const copies = new Map(run.feeds.map((feed) => [feed, structuredClone(feed.at(site.name))]))
       const groups = new Map(run.groups.map((group) => [group, structuredClone(group.progress)]))
-      run.backup = { site, directory, atMs: run.world.nowMs, users: site.users, copies, groups }
+      const work = Array.from(run.work.values(), (one) => ({
+        ...one,
+        progress: structuredClone(one.progress),
+      }))
+      run.backup = { site, directory, atMs: run.world.nowMs, users: site.users, copies, groups, work }
     },
   },
 
@@ -70,11 +74,12 @@ export const FAILURES: Actions = {
     weight: 5,
     when: canRestore,
     async play(run) {
-      const { site, directory, users, copies, groups } = run.backup!
+      const { site, directory, users, copies, groups, work } = run.backup!
       run.note(`  ${site.name}`)
       run.backup = undefined
       await site.restore(directory)
       site.users = users
+      if (site === run.primary) run.work = new Map(work.map((one) => [one.kind, one]))
       if (site.isCluster) run.count('a destroyed cluster is restored')
       for (const group of run.groups)
         if ((group.home ?? run.primary) === site)

@@ -40,6 +40,7 @@ export const MIRRORS: Actions = {
         feed.promote(secondary.name, world.nowMs)
       }
       run.primary = secondary
+      run.promotions++
       run.backup = undefined
     },
   },
@@ -67,6 +68,7 @@ export const MIRRORS: Actions = {
         atRisk.set(feed, feed.fork(secondary.name, world.nowMs))
       }
       run.primary = secondary
+      run.promotions++
       run.backup = undefined
       run.groups = run.groups.filter(({ home }) => home !== old)
       for (const { home, progress } of run.groups) if (home === undefined) allowRepeats(progress)
