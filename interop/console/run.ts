@@ -18,6 +18,7 @@ import { type Browser, launchChromium } from '../web/chromium.ts'
 import { LONG, type Scene, SHORT } from './cases.ts'
 import { DATA } from './data-cases.ts'
 import { MIRRORS } from './mirror-cases.ts'
+import { QUEUES } from './queue-cases.ts'
 import { SCHEMAS } from './schema-cases.ts'
 import { takeScreenshots } from './screenshots.ts'
 import { Tab } from './tab.ts'
@@ -32,7 +33,7 @@ const { values, positionals } = parseArgs({
 })
 const CASES = {
   ...SHORT,
-  ...(values.short !== true && { ...LONG, ...DATA, ...TENANTS, ...SCHEMAS, ...MIRRORS, ...USERS }),
+  ...(values.short !== true && { ...LONG, ...DATA, ...QUEUES, ...TENANTS, ...SCHEMAS, ...MIRRORS, ...USERS }),
 }
 
 async function runCases(browser: Browser, directory: string): Promise<void> {

@@ -7,6 +7,7 @@ import { TenantsPage } from './pages/tenants.tsx'
 import { AliasesPage } from './pages/names/aliases.tsx'
 import { setsPage } from './pages/names/sets.tsx'
 import { groupsPage } from './pages/groups/groups.tsx'
+import { queuesPage } from './pages/queues/queues.tsx'
 import { schemasPage } from './pages/schemas/schemas.tsx'
 import { StreamPage } from './pages/stream/stream.tsx'
 import { tablesPage } from './pages/tables/tables.tsx'
@@ -35,6 +36,7 @@ export const SECTIONS: readonly Section[] = [
   { path: 'aliases', label: 'Aliases', icon: 'aliases', page: () => <AliasesPage /> },
   { path: 'sets', label: 'Sets', icon: 'sets', page: setsPage },
   { path: 'groups', label: 'Groups', icon: 'groups', page: groupsPage },
+  { path: 'queues', label: 'Queues', icon: 'queues', page: queuesPage },
   { path: 'tables', label: 'Tables', icon: 'tables', page: tablesPage },
   { path: 'schemas', label: 'Schemas', icon: 'schemas', page: schemasPage },
   { path: 'mirrors', label: 'Mirrors', icon: 'mirrors', page: () => <MirrorsPage /> },

@@ -47,3 +47,6 @@ export const streamHref = (name: string, tab?: string) => `#/streams/${name}${ta
 
 export const groupHref = ({ type, name }: { type: 'reader' | 'kafka'; name: string }) =>
   type === 'kafka' ? `#/groups/kafka/${encodeURIComponent(name)}` : `#/groups/reader/${name}`
+
+/** Both the route and the path in the API. Kafka's clients can give a queue any name. */
+export const queuePath = (name: string) => `queues/${encodeURIComponent(name).replace('%2F', '/')}`

@@ -3,6 +3,7 @@ import type { StreamInfo } from '../../api/types.ts'
 import { EventsTab } from '../events/events.tsx'
 import { TransactionsTab } from '../events/transactions.tsx'
 import { GroupsTab } from '../groups/groups.tsx'
+import { QueuesTab } from '../queues/queues.tsx'
 import { SchemaTab } from '../schemas/schemas.tsx'
 
 interface Tab {
@@ -19,5 +20,6 @@ export const TABS: readonly Tab[] = [
   { path: 'events', label: 'Events', needs: 'read', Content: EventsTab },
   { path: 'schema', label: 'Schema', needs: 'read', Content: SchemaTab },
   { path: 'groups', label: 'Groups', needs: 'describe', Content: GroupsTab },
+  { path: 'queues', label: 'Queues', needs: 'describe', Content: QueuesTab },
   { path: 'transactions', label: 'Transactions', needs: 'update', Content: TransactionsTab },
 ]

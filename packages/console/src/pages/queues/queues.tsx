@@ -1,0 +1,89 @@
+/** The list of work queues. */
+import { useQueries } from '@tanstack/react-query'
+import { useGet } from '../../api/hooks.ts'
+import { call } from '../../api/http.ts'
+import type { Listed, QueueSummary, QueueView, StreamInfo } from '../../api/types.ts'
+import {
+  Badge,
+  Card,
+  type Column,
+  CursorTable,
+  Empty,
+  format,
+  Page,
+  queuePath,
+  useParam,
+} from '../../ui/index.ts'
+import { StreamLinks } from '../groups/group.tsx'
+import { COUNT_COLUMNS, QueuePage } from './queue.tsx'
+
+/** Each row costs a request. */
+const LIMIT = 20
+const EVERY_MS = 5000
+
+type Row = QueueSummary & Partial<QueueView>
+
+/** `#/queues` or `#/queues/SCOPE/NAME`. */
+export function queuesPage([scope, name]: readonly string[]) {
+  if (scope && name) return <QueuePage scope={scope} id={name} />
+  return (
+    <Page title="Queues">
+      <QueueList />
+    </Page>
+  )
+}
+
+export const QueuesTab = ({ stream }: { stream: StreamInfo }) => <QueueList of={stream.name} />
+
+const COLUMNS: readonly Column<Row>[] = [
+  {
+    label: 'Queue',
+    cell: ({ queue, problems = [] }) => (
+      <div className="row">
+        <a href={`#/${queuePath(queue)}`}>{queue}</a>
+        {problems.length > 0 && <Badge tone="bad">Problem</Badge>}
+      </div>
+    ),
+  },
+  { label: 'Stream', wide: true, cell: ({ streams }) => <StreamLinks names={streams} /> },
+  { label: 'Workers', numeric: true, wide: true, cell: ({ workers }) => format.count(workers?.length) },
+  ...COUNT_COLUMNS,
+  {
+    label: 'Oldest job',
+    numeric: true,
+    wide: true,
+    cell: ({ oldest }) => (oldest?.time ? format.ago(oldest.time) : '–'),
+  },
+]
+
+function QueueList({ of }: { of?: string }) {
+  const [after] = useParam('after', '')
+  const [scope, stream] = of?.split('/') ?? []
+  const list = useGet<Listed<QueueSummary>>(
+    'queues',
+    { scope, stream, after, limit: LIMIT },
+    { everyMs: EVERY_MS, keep: true },
+  )
+  const items = list.data?.items ?? []
+  const views = useQueries({
+    queries: items.map(({ queue }) => ({
+      queryKey: [queuePath(queue), {}],
+      queryFn: ({ signal }: { signal: AbortSignal }) => call<QueueView>('GET', queuePath(queue), { signal }),
+      refetchInterval: EVERY_MS,
+    })),
+  })
+  return (
+    <Card>
+      <CursorTable<Row>
+        list={list}
+        label="Queues"
+        columns={COLUMNS.filter(({ label }) => of === undefined || label !== 'Stream')}
+        rows={items.map((summary, nth) => (views[nth]?.isSuccess ? views[nth].data : summary))}
+        rowKey={({ queue }) => queue}
+        empty={
+          <Empty title="No queues">Work queues and Kafka's share groups appear here, with their jobs.</Empty>
+        }
+      />
+    </Card>
+  )
+}
