@@ -16,6 +16,7 @@ NAMES = {
     "stream": "orders", "streamName": "orders",
     "group": "billing", "readerGroupName": "billing",
     "table": "stock", "reader": "one", "site": "eu", "alias": "current", "set": "all", "topic": "orders",
+    "queue": "sending",
 }
 EPOCH = "1970-01-01T00:00:00Z"
 
@@ -109,6 +110,21 @@ def aim_at_reads(body, choice):
             read["query"]["until"] = "tail"
 
 
+def aim_at_queue(case, choice):
+    """Creates a queue with one leased job and one that waits."""
+    queue = API + "/queues/shop/sending"
+    send("PUT", queue, {"stream": "orders", "deadLetter": "shop/unsent"})
+    send("POST", STREAM + "/events", 1)
+    [job] = send("POST", queue + "/receive", {})["jobs"]
+    if "queue" in (case.path_parameters or {}) and choice % 4:
+        case.path_parameters["queue"] = "sending"
+    body = case.body if isinstance(case.body, dict) and choice % 3 else {}
+    for values in [body, *(body["jobs"] if isinstance(body.get("jobs"), list) else [])]:
+        for name, value in (("job", job["id"]), ("receipt", job["receipt"]), ("deadLetter", "shop/unsent")):
+            if isinstance(values, dict) and isinstance(values.get(name), str):
+                values[name] = value
+
+
 def aim(case, choice):
     global is_fresh
     if not is_fresh:
@@ -130,6 +146,8 @@ def aim(case, choice):
             elif name == "receipt":
                 send("POST", STREAM + "/events", 1)
                 values[name] = send("POST", API + "/groups/shop/billing/readers/one/poll", {})["receipt"]
+    if case.path.startswith("/api/queues"):
+        aim_at_queue(case, choice)
     if case.path.endswith("/partitions/{partition}/records"):
         send("POST", API + "/topics/shop/orders/partitions/0/records", {"value": 1})
         if case.method.upper() == "POST" and case.media_type == "application/json" and choice % 3:
@@ -149,7 +167,7 @@ def aim(case, choice):
 
 @schemathesis.hook
 def before_call(context, case, **kwargs):
-    if case.path.endswith("/poll") and isinstance(case.body, dict):
+    if case.path.endswith(("/poll", "/receive")) and isinstance(case.body, dict):
         case.body.setdefault("waitMs", 200)
     limit_work(case.body)
     # Derived from the request, so that a seed repeats the run.

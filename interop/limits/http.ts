@@ -115,6 +115,7 @@ async function slowReaders(target: Target): Promise<void> {
     `GET /api/topics/${SCOPE}/orders/partitions/0/records?from=1`,
     `GET /api/tables/${SCOPE}/orders/entries`,
     `POST /api/groups/${SCOPE}/large/readers/one/poll`,
+    `POST /api/queues/${SCOPE}/jobs/receive`,
   ])
     await target.step(line, () => stall(target, line))
 }
@@ -189,6 +190,9 @@ async function fill(
   await call('POST /api/topics/~/orders/partitions/0/records', { value: 1 })
   await call('PUT /api/groups/~/orders', { stream: 'orders', keeps: 'unreleased' })
   await call('PUT /api/groups/~/large', { stream: 'orders', from: 'tail' })
+  // Its jobs return at once, so no request waits long for one.
+  const policy = { attempts: 1e9, leaseMs: 100, backoffMs: 0, deadLetter: `${scope}/failed` }
+  await call('PUT /api/queues/~/jobs', { stream: 'orders', ...policy })
   const { receipt } = await call('POST /api/groups/~/orders/readers/orders/poll')
   await call(`POST ${stream}/events`, dense(bytes))
   const { pointer } = await call(`GET ${stream}/events?last=1&details=true&eventBytesMax=0`)
@@ -227,7 +231,7 @@ async function fill(
   const names = { scope, scopeName: scope, alias: 'alias', set: 'set', groupId: 'consumers', key: 'k0' }
   const positions = { from: 'head', until: 'tail', to: 'tail', before: 'tail' }
   return {
-    path: { ...names, user: scope, token: 'ci', transaction: transaction!, guid: guid! },
+    path: { ...names, queue: 'jobs', user: scope, token: 'ci', transaction: transaction!, guid: guid! },
     // The empty pointer makes a whole event its own routing key.
     examples: {
       ...positions,
@@ -236,6 +240,7 @@ async function fill(
       uri: 'tcp://127.0.0.1:1',
       key: '',
       target: 'v2',
+      job: '0:0',
       streamName: 'new',
       pointer: pointer!,
       receipt: receipt!,

@@ -1,20 +1,23 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { openLogins } from '../../access/logins.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import type { Assignment } from '../../protocol/admin/resource-views.ts'
+import type { QueueView } from '../../protocol/admin/queue-views.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { userLine } from '../../testing/harness/users.ts'
+import { slowTest } from '../../testing/size.ts'
 
 interface Batch {
   readonly events: readonly { readonly value: number }[]
   readonly receipt: string
 }
 
-test('cluster: any node serves the HTTP reader of a group, and no event repeats when the reader moves', async (t) => {
+/** Three nodes. Each call goes to the next one. */
+async function startCluster(t: TestContext) {
   const root = await mkdtemp(`${tmpdir()}/millrace-cluster-`)
   await writeFile(
     `${root}/users`,
@@ -65,6 +68,11 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
     strictEqual(response.status, status, text)
     return JSON.parse(text) as T
   }
+  return { servers, start, untilActive, call }
+}
+
+test('cluster: any node serves the HTTP reader of a group, and no event repeats when the reader moves', async (t) => {
+  const { servers, start, untilActive, call } = await startCluster(t)
   for (let value = 0; value < 12; value++) await call('POST streams/shop/orders/events', value)
   await call('PUT groups/shop/billing', { stream: 'orders' }, { status: 201 })
   const reader = 'groups/shop/billing/readers/one'
@@ -105,3 +113,34 @@ test('cluster: any node serves the HTTP reader of a group, and no event repeats 
   await untilActive(2)
   await expect(10, 11)
 })
+
+slowTest(
+  'cluster: any node receives and settles the jobs of a queue over HTTP, also after a hand-over',
+  async (t) => {
+    const { servers, untilActive, call } = await startCluster(t)
+    const queue = 'queues/shop/sending'
+    await call('PUT streams/shop/emails', { partitions: 6 }, { status: 201 })
+    await call(`PUT ${queue}`, { stream: 'emails', leaseMs: 600_000 }, { status: 201 })
+    const receipts: string[] = []
+    for (let value = 0; value < 7; value++) {
+      const waiting = call<{ jobs: { value: number; receipt: string }[] }>(`POST ${queue}/receive`, {})
+      await call(`POST topics/shop/emails/partitions/${value % 6}/records`, { value })
+      const [job] = (await waiting).jobs
+      strictEqual(job?.value, value)
+      receipts.push(job.receipt)
+    }
+    const { oldest, workers } = await call<QueueView>(`GET ${queue}`, undefined)
+    deepStrictEqual([oldest?.preview, workers.map(({ active }) => active)], ['0', [7]])
+    void servers[2]!.close()
+    await untilActive(2)
+    for (const receipt of receipts) {
+      const jobs = [{ receipt, outcome: 'ack' }]
+      const settle = async () =>
+        (await call<{ results: string[] }>(`POST ${queue}/settle`, { jobs })).results[0]
+      let result = await settle()
+      while (result === 'unavailable') result = await setTimeout(20).then(settle)
+      ok(result === 'ok' || result === 'finished', result)
+      strictEqual(await settle(), 'finished')
+    }
+  },
+)

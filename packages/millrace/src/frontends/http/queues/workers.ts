@@ -143,7 +143,7 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
         })
       const received = await service.receiveJobs(
         { ...source, ...demand, worker: { id, host }, isIdle: true, catchUp: true },
-        { signal, admitReply },
+        { signal, admitReply, hold: (bytes) => memory.holdResponse(bytes) },
       )
       if (received.jobs.length === 0) return { jobs: [] }
       try {
