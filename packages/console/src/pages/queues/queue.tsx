@@ -95,7 +95,11 @@ export function QueuePage({ scope, id }: { scope: string; id: string }) {
                   )
                 }
               >
-                {view.oldest ? <JobFacts job={view.oldest} /> : <Empty title="Nothing is left to do" />}
+                {view.oldest ? (
+                  <JobFacts job={view.oldest} />
+                ) : (
+                  <Empty title="No job is waiting or running" />
+                )}
               </Card>
               <Policy view={view} />
             </div>

@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { deferred } from '../../../base/concurrency/deferred.ts'
 import type { GroupInfo } from '../../../protocol/kafka/service.ts'
 import { CommandProcess, millrace } from '../../../testing/harness/command-line.ts'
@@ -30,6 +31,9 @@ test('demo: every part of the shop runs, and the store is deleted at the end', a
     match(await firstOf('shop/shipments'), /"parcel":/)
     match(await firstOf('shop/reviews'), /"stars":/)
     match(await run('table', 'get', 'shop/stock', 'kettle'), /"available":/)
+    match(await run('table', 'list', 'shop'), /shop\/revenue/)
+    strictEqual(await run('queue', 'list'), 'shop/sending\n')
+    while (!(await run('queue', 'describe', 'shop/sending')).includes('WORKER')) await sleep(20)
     const group = JSON.parse(await run('group', 'describe', 'shop/notifications', '--json')) as GroupInfo
     deepStrictEqual(group.members[0]?.assignment, [{ topic: 'shipments', partitions: [0, 1, 2] }])
     strictEqual((await fetch(`${ready.console}readyz`)).status, 200)

@@ -121,7 +121,8 @@ function announce(terminal: Terminal, options: DemoOptions, server: Server, data
     `npx millrace ${command}${isUsual ? '' : ` --server ${controller}`}`
   const cast = [
     ['shop/orders', 'rises and falls every 3 minutes, so it splits and merges'],
-    ['shop/billing', 'a group that keeps up with the orders'],
+    ['shop/billing', 'a group that turns orders into payments, emails and totals, exactly once'],
+    ['shop/sending', 'a queue that retries emails in key order, with dead letters in shop/unsent'],
     ['shop/packing', 'a slow group that falls behind and catches up'],
     ['shop/page-views', 'has a hot key, which no split can spread'],
     ['shop/payments', 'has an open transaction now and then'],
@@ -137,6 +138,7 @@ Try these in another terminal:
   ${millrace('top')}
   ${millrace('read shop/orders --from tail --follow')}
   ${millrace('stream describe shop/orders')}
+  ${millrace('queue describe shop/sending')}
   kcat -b ${kafka} -C -t shipments -o end
 
 Press Ctrl-C to stop. That deletes the store in ${data}.

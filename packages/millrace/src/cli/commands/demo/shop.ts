@@ -11,6 +11,7 @@ const PEAK_MS = 40_000
 const TICK_MS = 500
 /** More than the mean rate of orders, and half of their peak. */
 const PACKED_PER_SECOND = 120
+const ORDERS_PER_EMAIL = 25
 
 const PRICES = {
   'espresso-cup': 900,
@@ -37,6 +38,7 @@ type Review = { product: string; customer: string; stars: number; comment?: stri
 type Order = { id: number; customer: string; country: string; items: Item[]; cents: number }
 type Item = { product: string; quantity: number }
 type Payment = { order: number; customer: string; kind: 'charge' | 'refund'; cents: number }
+type Email = { to: string; subject: string }
 type PageView = { path: string; visitor: string; referrer: string; loadMs: number }
 
 export interface Parts {
@@ -63,7 +65,7 @@ export async function every(ms: number, parts: Parts, step: (atMs: number) => Pr
   }
 }
 
-/** Creates the streams, groups and table. */
+/** Creates the streams, groups, queue and tables. */
 export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
   const { host, signal } = parts
   const { clock, random } = host
@@ -83,6 +85,14 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
     })
   const [appReviews, webReviews] = [reviewsWith(REVIEW_FIELDS.slice(0, 3)), reviewsWith(REVIEW_FIELDS)]
   const stock = store.table<{ available: number; cents: number }>('shop/stock')
+  const revenue = store.table<number>('shop/revenue')
+  const emails = store.stream<Email>('shop/emails', { key: (email) => email.to })
+  const sending = emails.queue('sending', {
+    ordered: true,
+    attempts: 4,
+    backoffMs: 5000,
+    deadLetter: 'shop/unsent',
+  })
   const [billing, packing] = [orders.group('billing'), orders.group('packing')]
   const restock = async (product: keyof typeof PRICES): Promise<void> =>
     void (await stock.put(product, { available: random.integer(200), cents: PRICES[product] }))
@@ -91,7 +101,10 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
   await views.create({ metadata: true, scaling: { eventsPerSecond: 60 }, tags: { team: 'web' } })
   await payments.create({ metadata: true, scaling: { segments: 2 }, tags: { team: 'finance' } })
   await webReviews.create({ metadata: true, scaling: { segments: 1 }, tags: { team: 'web' }, validate: 'id' })
-  await Promise.all([billing.create(), packing.create(), ...PRODUCTS.map(restock)])
+  await emails.create({ metadata: true, scaling: { segments: 1 }, tags: { team: 'checkout' } })
+  // From the start, a visitor finds a failing job and one that waits behind it.
+  await emails.writeAll(['Welcome', 'Your voucher'].map((subject) => ({ to: 'ada-13', subject })))
+  await Promise.all([billing.create(), packing.create(), sending.create(), ...PRODUCTS.map(restock)])
 
   let lastId = 100_000
   const newOrder = (): Order => {
@@ -131,11 +144,28 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
         await webReviews.write({ ...newReview(), comment: pick(COMMENTS) })
       }),
 
-    async billing() {
-      await using charges = payments.writer()
-      for await (const { value } of billing.reader({ id: 'billing-1', signal }))
-        await charges.push({ order: value.id, customer: value.customer, kind: 'charge', cents: value.cents })
-    },
+    // The charge, the total and the email of an order take effect together, exactly once.
+    billing: () =>
+      billing.process(
+        async ({ value: order }, step) => {
+          const { id, cents } = order
+          await step.update(order.country, (total = 0) => total + cents)
+          step.write(payments, { order: id, customer: order.customer, kind: 'charge', cents })
+          if (id % ORDERS_PER_EMAIL === 1)
+            step.write(emails, { to: order.customer, subject: `Your order ${id}` })
+        },
+        { table: revenue, id: 'billing-1', signal },
+      ),
+
+    sending: () =>
+      sending.consume(
+        async (job) => {
+          await sleep(clock, 300 + random.integer(1500), job.signal)
+          if (job.value.to.endsWith('13')) throw new Error(`The mailbox of ${job.value.to} is full`)
+          if (random.integer(20) === 0) throw new Error('The mail server is busy')
+        },
+        { concurrency: 20, signal },
+      ),
 
     async packing() {
       let count = 0
