@@ -2,7 +2,7 @@
 import { useState } from 'react'
 import { call } from '../../api/http.ts'
 import type { UnfinishedEvent } from '../../api/types.ts'
-import { ActionDialog, Badge, Card, type Column, Facts, format, PagedTable } from '../../ui/index.ts'
+import { ActionDialog, Badge, Button, Card, type Column, Facts, format, PagedTable } from '../../ui/index.ts'
 
 /** A group that keeps up is always a few seconds behind, because it saves its position at intervals. */
 const BEHIND_MS = 10_000
@@ -35,11 +35,7 @@ export function Unfinished({ events, path, maySkip }: UnfinishedProps) {
     columns.push({
       label: 'Action',
       numeric: true,
-      cell: (row) => (
-        <button type="button" onClick={() => setChosen(row)}>
-          Skip
-        </button>
-      ),
+      cell: (row) => <Button onClick={() => setChosen(row)}>Skip</Button>,
     })
   return (
     <>
@@ -69,6 +65,8 @@ export function Unfinished({ events, path, maySkip }: UnfinishedProps) {
             <p>
               This group continues after the event, which stays in the stream. Its worker has to join the
               group again.
+              {!chosen.stuck &&
+                " No worker has reported this event as stuck, so the cause may be a later one. Check the worker's log."}
             </p>
           }
         >
