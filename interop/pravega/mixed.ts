@@ -3,11 +3,12 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Group, type Reader, type Store, type Stream } from 'millrace'
+import type { Assignment } from '../../packages/millrace/src/protocol/admin/resource-views.ts'
 import { Child, within } from '../child.ts'
 import { encodeNumbered } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
-import { withDirectory } from '../server.ts'
+import { runMillrace, withDirectory } from '../server.ts'
 import { type Case, until } from '../suite.ts'
 
 export const mixedCases: readonly Case[] = [
@@ -32,6 +33,7 @@ export const mixedCases: readonly Case[] = [
   },
   { name: 'mixed: checkpoints and resets in either language reach all readers', run: checkpoints },
   { name: 'mixed: a dead Java reader blocks only its own segments', run: abandoned },
+  { name: 'mixed: an operator sees the host of a Java reader that hangs, and skips events', run: skipped },
   { name: 'mixed: Java sees retention by age and size as retention by time', run: twoLimits },
 ]
 
@@ -359,6 +361,28 @@ async function checkpoints(): Promise<void> {
     await reading.close()
     await java.ask('close', 'java-1')
     assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
+  })
+}
+
+async function skipped(): Promise<void> {
+  await scene(async ({ uri, orders, java, ledger }) => {
+    const run = (verb: string, ...args: string[]): string =>
+      runMillrace(['group', verb, `${SCOPE}/${GROUP}`, ...args, '--server', uri])
+    const describe = (): Assignment =>
+      (JSON.parse(run('describe', '--json')) as { assignment: Assignment }).assignment
+    await java.ask('create', '2000')
+    await java.ask('open', 'java-1')
+    await untilPolled('it has all segments', async () => /java-1=8/.test(await java.ask('shares')))
+    await java.ask('abandon', 'java-1')
+    await write(orders, 0, 100)
+    const { readers, unfinished } = describe()
+    assert.match(readers[0]!.host!, /^127\./)
+    // The first skip removes the reader, so the second finds its segment unassigned.
+    for (const { event } of unfinished.slice(0, 2)) run('skip', event, '--yes')
+    await java.ask('open', 'java-2')
+    await ledger.until(98)
+    await java.ask('close', 'java-2')
+    assert.deepEqual([ledger.counts.size, (await orders.group(GROUP).lag()).events], [98, 0])
   })
 }
 
