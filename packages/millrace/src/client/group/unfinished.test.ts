@@ -119,3 +119,17 @@ test(
     deepStrictEqual(await idsOf(group.reader({ until: 'tail' })), [3, 4])
   }),
 )
+
+test(
+  'group: a tombstone before the stuck event is not taken for it',
+  groupHarness(1, async (harness) => {
+    const { world, orders } = harness
+    await orders.create({ metadata: true })
+    await orders.remove('ada')
+    await orders.writeAll(numbered(POISON, POISON + 1))
+    const consuming = orders.group('billing').consume(forever, { until: 'tail' })
+    await world.sleep(15_000)
+    await skipStuck(harness)
+    await consuming
+  }),
+)

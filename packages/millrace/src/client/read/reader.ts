@@ -318,14 +318,15 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   async #nextBatch(): Promise<Result<readonly E[]>> {
     const events: E[] = []
     do {
-      for (let event = this.#takeEvent(); event !== undefined; event = this.#takeEvent()) events.push(event)
+      for (let event = this.#takeEvent(); event !== undefined; event = this.#takeEvent(false))
+        events.push(event)
     } while (events.length === 0 && (await this.#fill()))
     this.#last = events.at(-1)
     return this.#last === undefined ? DONE : { done: false, value: events }
   }
 
   /** Undefined if the batch has no more events, or none before a failure. */
-  #takeEvent(): E | undefined {
+  #takeEvent(isAllAcked = true): E | undefined {
     const cursor = this.#cursor
     while (cursor !== undefined && !cursor.done && this.#failure === undefined) {
       try {
@@ -336,6 +337,8 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
         if (mayBeSkipped && this.#parts.options.onDecodeError === 'skip') this.#skip(error)
         else this.#failure = { error }
       }
+      // A group's position must name the event that the application has, and not a skipped one before it.
+      if (isAllAcked && this.#failure === undefined && this.#opened?.commit !== undefined) cursor.ack()
     }
     return undefined
   }
