@@ -26,6 +26,16 @@ export interface TopicConfig extends Values {
   readonly synonym: string | undefined
 }
 
+export interface DescribedConfig {
+  readonly name: string
+  readonly value: string
+  readonly readOnly: boolean
+  readonly configSource: number
+  readonly configType: number
+  /** In the order of precedence. */
+  readonly synonyms: readonly { name: string; value: string; source: number }[]
+}
+
 function integer(type: Values['type'], min: bigint, max: bigint): Values {
   const isValid = (text: string): boolean =>
     /^[+-]?\d+$/.test(text) && BigInt(text) >= min && BigInt(text) <= max

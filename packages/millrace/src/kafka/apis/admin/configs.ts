@@ -7,6 +7,7 @@ import {
   checkedConfigs,
   ConfigSource,
   ConfigType,
+  type DescribedConfig,
   itemsOf,
   TOPIC_CONFIGS,
   topicConfig,
@@ -19,16 +20,6 @@ const OPERATION = { set: 0, delete: 1, append: 2, subtract: 3 }
 interface Resource {
   readonly resourceType: number
   readonly resourceName: string
-}
-
-export interface DescribedConfig {
-  readonly name: string
-  readonly value: string
-  readonly readOnly: boolean
-  readonly configSource: number
-  readonly configType: number
-  /** In the order of precedence. */
-  readonly synonyms: readonly { name: string; value: string; source: number }[]
 }
 
 export const CONFIG_APIS: Handlers = {
