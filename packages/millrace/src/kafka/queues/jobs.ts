@@ -10,6 +10,7 @@
  * lease runs alone, and an expired lease fails a job only if it ran alone. A policy of one attempt never repeats a job.
  */
 import { assert, unreachable } from '../../base/assert.ts'
+import { OffsetList } from '../../base/collections/offset-list.ts'
 import { SortedList } from '../../base/collections/sorted-list.ts'
 import {
   type JobStatus,
@@ -47,6 +48,13 @@ export interface Job {
   later: Job | undefined
   /** See `RecordCache`. */
   cachedIn: number
+  /** Its index among the jobs of its timer, if it has one. */
+  timerAt: number
+}
+
+interface Timer {
+  readonly dueMs: number
+  readonly jobs: Job[]
 }
 
 /** Each run has the consecutive jobs that share a state. `keys` is present if one of them has a key. */
@@ -71,22 +79,23 @@ export interface Delivery {
 const NEW: JobState = { status: 'waiting', attempt: 0 }
 const EXPIRED = 'The lease expired: the worker stopped, or did not renew it in time'
 
-const byOffset = (): SortedList<number, Job> => new SortedList((job: Job) => job.offset)
-
 export class Jobs {
   policy: QueuePolicy
   readonly cursor: Cursor
-  readonly all: SortedList<number, Job> = byOffset()
+  readonly all: OffsetList<Job> = new OffsetList()
   /** The jobs that a worker can take now: with others, or only alone. */
-  readonly ready: SortedList<number, Job> = byOffset()
-  readonly isolated: SortedList<number, Job> = byOffset()
-  readonly failed: SortedList<number, Job> = byOffset()
+  readonly ready: OffsetList<Job> = new OffsetList()
+  readonly isolated: OffsetList<Job> = new OffsetList()
+  readonly failed: OffsetList<Job> = new OffsetList()
   readonly counts: Record<JobStatus, number> = { waiting: 0, delayed: 0, active: 0, failed: 0 }
   /** Since it was loaded. */
   readonly totals = { delivered: 0, acked: 0, retried: 0, expired: 0, failed: 0 }
-  readonly #timers = new SortedList<number, { dueMs: number; jobs: Set<Job> }>(({ dueMs }) => dueMs)
+  readonly #timers = new SortedList<number, Timer>(({ dueMs }) => dueMs)
   readonly #lastOfKey = new Map<number, Job>()
   readonly #changedPages = new Set<number>()
+  /** The jobs of a batch mostly share their timer and their page. */
+  #recentTimer: Timer | undefined
+  #recentPage = -1
   /** No unfinished job is before it. It saves `start` from passing the failed jobs each time. */
   #searchFrom = 0
 
@@ -99,6 +108,7 @@ export class Jobs {
     for (const [offset, count, state, keys] of runs)
       for (let nth = 0; nth < count; nth++) this.#insert(offset + nth, keys?.[nth] ?? 0, state)
     this.#changedPages.clear()
+    this.#recentPage = -1
     // A large change takes several frames, and the cursor is in the last. These jobs were never delivered.
     for (const job of this.all.from(cursor.next)) this.remove(job)
   }
@@ -186,7 +196,7 @@ export class Jobs {
         : { ...state, status: 'waiting', dueMs: undefined },
     )
     for (let dueMs = this.dueMs; dueMs !== undefined && dueMs <= nowMs; dueMs = this.dueMs)
-      for (const job of this.#timers.get(dueMs)!.jobs) {
+      for (const job of this.#timers.get(dueMs)!.jobs.slice()) {
         if (job.state.status === 'active') this.totals.expired++
         this.#set(job, next(job.state))
       }
@@ -216,9 +226,12 @@ export class Jobs {
   *takeChanges(): Generator<[number: number, page: Page]> {
     for (const number of [...this.#changedPages].toSorted((a, b) => a - b)) {
       this.#changedPages.delete(number)
+      this.#recentPage = -1
       const page: Page = []
-      for (const { offset, key, state } of this.all.from(number * PAGE_OFFSETS)) {
-        if (offset >= (number + 1) * PAGE_OFFSETS) break
+      for (const { offset, key, state } of this.all.slice(
+        number * PAGE_OFFSETS,
+        (number + 1) * PAGE_OFFSETS,
+      )) {
         let run = page.at(-1)
         if (run?.[2] !== state || run[0] + run[1] !== offset) page.push((run = [offset, 0, state]))
         if (key !== 0) run[3] ??= Array.from({ length: run[1] }, () => 0)
@@ -282,7 +295,7 @@ export class Jobs {
   }
 
   #insert(offset: number, key: number, state: JobState): Job {
-    const job: Job = { offset, key, state, earlier: undefined, later: undefined, cachedIn: 0 }
+    const job: Job = { offset, key, state, earlier: undefined, later: undefined, cachedIn: 0, timerAt: 0 }
     assert(this.all.set(job) === undefined, 'An offset has one job')
     this.#searchFrom = Math.min(this.#searchFrom, offset)
     if (key !== 0 && state.status !== 'failed') {
@@ -322,27 +335,42 @@ export class Jobs {
 
   #index(job: Job): void {
     const { status, dueMs } = job.state
-    this.#changedPages.add(Math.floor(job.offset / PAGE_OFFSETS))
+    this.#changePage(job)
     this.counts[status]++
     this.#listOf(job)?.set(job)
     if (dueMs === undefined) return
-    const timer = this.#timers.get(dueMs)
-    if (timer === undefined) this.#timers.set({ dueMs, jobs: new Set([job]) })
-    else timer.jobs.add(job)
+    const timer = this.#timerOf(dueMs)
+    job.timerAt = timer?.jobs.length ?? 0
+    if (timer === undefined) this.#timers.set({ dueMs, jobs: [job] })
+    else timer.jobs.push(job)
   }
 
   #unindex(job: Job): void {
     const { status, dueMs } = job.state
-    this.#changedPages.add(Math.floor(job.offset / PAGE_OFFSETS))
+    this.#changePage(job)
     this.counts[status]--
     this.#listOf(job)?.delete(job.offset)
     if (dueMs === undefined) return
-    const { jobs } = this.#timers.get(dueMs)!
-    jobs.delete(job)
-    if (jobs.size === 0) this.#timers.delete(dueMs)
+    const { jobs } = this.#timerOf(dueMs)!
+    assert(jobs[job.timerAt] === job, 'A job knows its place in its timer')
+    const last = jobs.pop()!
+    if (last !== job) jobs[(last.timerAt = job.timerAt)] = last
+    if (jobs.length > 0) return
+    this.#timers.delete(dueMs)
+    this.#recentTimer = undefined
   }
 
-  #listOf({ state, earlier }: Job): SortedList<number, Job> | undefined {
+  #timerOf(dueMs: number): Timer | undefined {
+    if (this.#recentTimer?.dueMs !== dueMs) this.#recentTimer = this.#timers.get(dueMs)
+    return this.#recentTimer
+  }
+
+  #changePage({ offset }: Job): void {
+    const page = Math.floor(offset / PAGE_OFFSETS)
+    if (page !== this.#recentPage) this.#changedPages.add((this.#recentPage = page))
+  }
+
+  #listOf({ state, earlier }: Job): OffsetList<Job> | undefined {
     if (state.status === 'failed') return this.failed
     if (state.status !== 'waiting' || earlier !== undefined) return undefined
     return state.isAlone ? this.isolated : this.ready

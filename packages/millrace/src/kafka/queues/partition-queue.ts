@@ -463,13 +463,12 @@ export class PartitionQueue {
 }
 
 function firstOf(list: Jobs['all'], { limit, until = Infinity }: Pick<Demand, 'limit' | 'until'>): Job[] {
-  const jobs: Job[] = []
-  if (list.size > 0) for (const job of list.from(0)) if (job.offset >= until || jobs.push(job) >= limit) break
-  return jobs
+  return list.slice(0, until, limit)
 }
 
 /** 0 without a valid header. */
 export function notBeforeOf({ headers }: KafkaRecord): number {
+  if (headers.length === 0) return 0
   const text = headers.findLast(({ key }) => key.equals(NOT_BEFORE))?.value?.toString()
   return text !== undefined && /^\d{1,16}$/.test(text) ? Number(text) : 0
 }

@@ -41,12 +41,18 @@ export async function readCommitted(
     // The cleaner may have forgotten aborted transactions that these batches belong to.
     if (read === undefined || state.base !== base || state.start !== start) continue
     const committed = read.batches.filter((batch) => state.isCommitted(headerOf(batch)))
-    return { records: committed.flatMap(decodeRecords), end: read.end }
+    // `flatMap` is several times slower.
+    const records: KafkaRecord[] = []
+    for (const batch of committed) for (const record of decodeRecords(batch)) records.push(record)
+    return { records, end: read.end }
   }
   return { records: [], end: from }
 }
 
 export function findRecord(records: readonly KafkaRecord[], offset: number): KafkaRecord | undefined {
+  // Most reads have no gaps.
+  const guess = records[offset - (records[0]?.offset ?? offset)]
+  if (guess?.offset === offset) return guess
   const record = records[firstIndexWhere(records.length, (nth) => records[nth]!.offset >= offset)]
   return record?.offset === offset ? record : undefined
 }
@@ -79,6 +85,7 @@ export class RecordCache {
 
   /** Frees a read after its last job, so that most records die young. */
   release(job: Job): void {
+    if (job.cachedIn === 0) return
     const read = this.#reads.peek(job.cachedIn)
     if (read !== undefined && --read.jobs === 0) this.#reads.delete(job.cachedIn)
     job.cachedIn = 0

@@ -30,6 +30,7 @@ const AT = {
 } as const
 const BIT = { codec: 0x07, appendTime: 0x08, transactional: 0x10, control: 0x20 } as const
 const GZIP = 1
+const NO_HEADERS: KafkaRecord['headers'] = []
 
 let crc32c: IHasher
 /** Await it before the first call that makes or checks a batch. The CommonJS build cannot have a top-level await. */
@@ -212,16 +213,19 @@ export function decodeRecords(batch: Buffer): KafkaRecord[] {
   const slice = (at: number, length: number): Buffer | null =>
     length < 0 ? null : records.input.subarray(at, at + length)
   const decoded: KafkaRecord[] = []
-  for (let headers: number[] = []; records.next(headers); headers = [])
+  for (const headers: number[] = []; records.next(headers); )
     decoded.push({
       offset: baseOffset + records.offsetDelta,
       timestamp: records.timestamp,
       key: slice(records.keyAt, records.keyLength),
       value: slice(records.valueAt, records.valueLength),
-      headers: Array.from({ length: headers.length / 4 }, (_, nth) => ({
-        key: slice(headers[4 * nth]!, headers[4 * nth + 1]!)!,
-        value: slice(headers[4 * nth + 2]!, headers[4 * nth + 3]!),
-      })),
+      headers:
+        records.headerCount === 0
+          ? NO_HEADERS
+          : Array.from({ length: records.headerCount }, (_, nth) => ({
+              key: slice(headers[4 * nth]!, headers[4 * nth + 1]!)!,
+              value: slice(headers[4 * nth + 2]!, headers[4 * nth + 3]!),
+            })),
     })
   return decoded
 }
@@ -255,9 +259,12 @@ export function encodeBatch(
   let [at, maxTimestamp] = [BATCH_HEADER_BYTES, -1]
   const write = (field: Buffer | null): void => {
     at = writeVarint(batch, field?.length ?? -1, at)
-    at += field?.copy(batch, at) ?? 0
+    if (field === null) return
+    batch.set(field, at)
+    at += field.length
   }
-  for (const [nth, { offset, timestamp, key, value, headers }] of records.entries()) {
+  for (let nth = 0; nth < records.length; nth++) {
+    const { offset, timestamp, key, value, headers } = records[nth]!
     maxTimestamp = Math.max(maxTimestamp, timestamp)
     at = batch.writeInt8(0, writeVarint(batch, lengths[nth]!, at))
     at = writeVarint(batch, offset - header.baseOffset, writeVarint(batch, timestamp - baseTimestamp, at))
@@ -447,6 +454,14 @@ export function varintBytes(value: number): number {
 }
 
 export function writeVarint(target: Buffer, value: number, position: number): number {
+  // Lengths and deltas mostly fit into one or two bytes, and then need no floating-point division.
+  if (value >= -8192 && value < 8192) {
+    const zigzag = (value << 1) ^ (value >> 31)
+    target[position] = zigzag < 0x80 ? zigzag : zigzag | 0x80
+    if (zigzag < 0x80) return position + 1
+    target[position + 1] = zigzag >> 7
+    return position + 2
+  }
   const magnitude = value < 0 ? -value - 1 : value
   let [at, byte, rest] = [position, ((magnitude % 64) << 1) | (value < 0 ? 1 : 0), Math.floor(magnitude / 64)]
   for (; rest > 0; rest = Math.floor(rest / 128)) {
