@@ -38,6 +38,9 @@ export type ProcessingResponse = { readonly run: string } | { readonly retry: 's
 
 export const NO_PROGRESS: Progress = { step: 0, offset: 0, transactions: [] }
 
+/** The value of a run's entry is the input segment at which pruning continues. This sorts before all names. */
+export const FIRST_INPUT = '!'
+
 /** No UTF-8 text has this byte, so no key of an application begins with it. */
 const RESERVED = '\xff'
 

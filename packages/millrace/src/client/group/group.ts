@@ -139,6 +139,11 @@ export interface Group<T> {
     handler: (event: Event<T | null>, step: Step<V>) => unknown,
     options: ProcessOptions<V> & TombstonesOption,
   ): Promise<void>
+  /** Processes each event exactly once, and also calls `handler` for tombstones, whose `value` is null. */
+  process<V = never>(
+    handler: (event: Event<T | null>, step: Step<V>) => unknown,
+    options: ProcessOptions<V> & TombstonesOption,
+  ): Promise<void>
   /**
    * Joins the group and processes each event exactly once: the group's progress, the changes to `table` and the writes to
    * streams take effect together. Run it in any number of processes. `handler` gets one event at a time, in order per key.

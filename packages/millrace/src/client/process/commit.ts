@@ -4,10 +4,13 @@
  * transaction as the table says, whether a client commits or aborts it, or its lease expires.
  */
 import { unreachable } from '../../base/assert.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import {
   type DecidedBy,
   decodeProgress,
   encodeProgress,
+  FIRST_INPUT,
   NO_PROGRESS,
   type Progress,
   progressKey,
@@ -17,6 +20,7 @@ import type { Long } from '../../protocol/wire/commands.ts'
 import { called, type ErrorCode, isMillraceError, MillraceError } from '../errors.ts'
 import type { GroupIdentity } from '../group/state/access.ts'
 import type { EventForm } from '../read/events.ts'
+import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { beginTransaction, transactionCalls } from '../transaction/calls.ts'
 import { LEASE_MS_MIN, TransactionHandle } from '../transaction/transaction.ts'
 import {
@@ -24,6 +28,7 @@ import {
   isSegmentError,
   type TableChange,
   type TableCondition,
+  type TableEntry,
   unlessMissing,
   type Wait,
 } from '../wire/segment-calls.ts'
@@ -34,6 +39,8 @@ import type { Output } from './effects.ts'
 /** What one table request takes. */
 const KEYS_MAX = 10_000
 const BYTES_MAX = 12 * 1024 * 1024
+/** New entries between two prunings, on average. */
+const PRUNE_EVERY = 32
 /** After these, the table tells whether the step has committed. */
 const READ_AGAIN: readonly ErrorCode[] = ['txn-aborted', 'txn-not-found', 'unknown-outcome']
 
@@ -57,6 +64,8 @@ export class Committer {
   readonly #wait: Wait
   /** Recent transactions that are known to be readable. */
   readonly #finished = new Set<string>()
+  /** The segments without progress in the last snapshot. */
+  #freshCount = 0
 
   constructor(identity: GroupIdentity, { table, run }: Pick<DecidedBy, 'table' | 'run'>, wait: Wait) {
     this.#identity = identity
@@ -82,6 +91,11 @@ export class Committer {
         throw new MillraceError('data-loss', problem, { group })
       }),
     )
+    const fresh = inputs.filter((input) => progress.get(input)!.offset === 0)
+    // The entry of a deleted segment may have been pruned, so it is unknown which of its fetched events are processed.
+    for (const input of await this.#deletedAmong(fresh))
+      progress.set(input, { ...progress.get(input)!, offset: Infinity })
+    this.#freshCount = fresh.length
     if (this.#finished.size > KEYS_MAX) this.#finished.clear()
     for (const { transactions } of progress.values())
       await Promise.all(transactions.map((one) => this.#finish(one)))
@@ -119,6 +133,50 @@ export class Committer {
       await Promise.allSettled(writes)
       await Promise.all(open.map((transaction) => transaction[Symbol.asyncDispose]()))
     }
+  }
+
+  /**
+   * Now and then after a step has added entries, removes those of deleted segments from one page. The run's entry remembers
+   * the page. Its new version also fences a stalled step that has found one of these entries absent.
+   */
+  async prune(): Promise<void> {
+    const { segments, host } = this.#identity.context
+    if (host.random.ratio() * PRUNE_EVERY >= this.#freshCount) return
+    const [run] =
+      (await unlessMissing(segments.readTable(this.#table, [runKey(this.#run)], this.#wait))) ?? []
+    if (run === undefined) return
+    const inputOf = ({ key }: TableEntry): string => key.toString('latin1', run.key.length + 1)
+    const page = {
+      count: 4 * PRUNE_EVERY,
+      fromKey: progressKey(this.#run, run.value.toString()),
+      toKey: progressKey(this.#run, '\xff'),
+    }
+    const entries = (await unlessMissing(segments.listTable(this.#table, page, this.#wait)))?.entries ?? []
+    // The worker may have lost the right to a stream that it no longer reads.
+    const deleted = await this.#deletedAmong(entries.map(inputOf)).catch((): readonly string[] => [])
+    const pruned = entries.filter((entry) => deleted.includes(inputOf(entry)))
+    for (const { value } of pruned)
+      for (const one of decodeProgress(value)?.transactions ?? []) await this.#finish(one)
+    const next = entries.length < page.count ? FIRST_INPUT : inputOf(entries.at(-1)!)
+    if (pruned.length === 0 && next === run.value.toString()) return
+    await this.#change({
+      puts: [{ key: run.key, value: Buffer.from(next), condition: run.version }],
+      removals: pruned.map(({ key, version }) => ({ key, condition: version })),
+      checks: [],
+    })
+  }
+
+  async #deletedAmong(inputs: readonly string[]): Promise<readonly string[]> {
+    const { context } = this.#identity
+    const states = await mapInParallel(inputs, SEGMENTS_AT_ONCE, (input) =>
+      unlessMissing(context.segments.segmentState(input, this.#wait)).catch((error: unknown) => {
+        if (error instanceof ControllerError && error.code === 'not-found') return undefined
+        if (isMillraceError(error) && error.code === 'stream-not-found') return undefined
+        if (isSegmentError(error, 'data-loss')) return 'corrupt'
+        throw error
+      }),
+    )
+    return inputs.filter((_, index) => states[index] === undefined)
   }
 
   /** Whether the keys that a step has read are unchanged. If not, its handler may have seen values of different times. */

@@ -1,4 +1,6 @@
 /** The events that a worker has fetched and not yet processed. */
+import { streamOfSegment } from '../../protocol/names.ts'
+import type { StoreContext } from '../store-context.ts'
 import { EventWalker } from '../read/event-walker.ts'
 import { type Event, type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
 import { Meter } from '../stats.ts'
@@ -14,11 +16,11 @@ export interface Input<T> {
 
 export class Inputs {
   #batches: readonly EventBatch[]
-  readonly #meter: Meter
+  readonly #context: StoreContext
 
-  constructor(batches: readonly EventBatch[], meter: Meter) {
+  constructor(batches: readonly EventBatch[], context: StoreContext) {
     this.#batches = batches
-    this.#meter = meter
+    this.#context = context
   }
 
   get hasLostSegment(): boolean {
@@ -31,7 +33,7 @@ export class Inputs {
     return [...new Set(this.#batches.map(({ segment }) => segment))]
   }
 
-  /** Acknowledges and drops the events before these offsets. Returns whether there were any. */
+  /** Acknowledges and drops the events before these offsets, which are infinite for deleted segments. Returns whether there were any. */
   advance(offsets: ReadonlyMap<string, { readonly offset: number }>): boolean {
     let hasMoved = false
     this.#batches = this.#batches.flatMap((batch) => {
@@ -43,7 +45,16 @@ export class Inputs {
       }
       if (count > 0) {
         hasMoved = true
-        this.#meter.count(count, offset - batch.offset)
+        const { segment, offset: from } = batch
+        if (limit < Infinity) this.#context.reads.count(count, offset - from)
+        else
+          this.#context.report({
+            kind: 'events-missed',
+            stream: streamOfSegment(segment),
+            segment,
+            from,
+            to: offset,
+          })
         batch.claim!.ack(offset)
       }
       return start === batch.data.length ? [] : [{ ...batch, offset, data: batch.data.subarray(start) }]

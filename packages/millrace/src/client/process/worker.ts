@@ -98,7 +98,7 @@ export class Worker<T, V> {
       bytes += batch.data.length
     }
     for (const batch of batches) await form.values.prepareBatch?.(batch, signal)
-    return new Inputs(batches, context.reads)
+    return new Inputs(batches, context)
   }
 
   async #step(inputs: Inputs, snapshot: Snapshot): Promise<void> {
@@ -119,6 +119,7 @@ export class Worker<T, V> {
       if (this.#limit < EVENTS_MAX) await this.#savePosition()
       this.#limit = Math.min(count < events.length ? 2 * count : GROWTH * this.#limit, EVENTS_MAX)
       this.#conflicts = undefined
+      await this.#parts.committer.prune()
     } else {
       this.#limit = Math.ceil(count / GROWTH)
       await this.#afterConflict()

@@ -65,7 +65,7 @@ async function runOf(
       )
     const [running] = (await unlessMissing(parts.segments.readTable(segment, [runKey(run.id)]))) ?? []
     if (running === undefined) throw refusal(`the table ${table || segment} was dropped with its progress`)
-    if (site.term > run.term && !run.isMirror)
+    if ((site.term > run.term || site.restores.some((id) => !run.restores.includes(id))) && !run.isMirror)
       throw refusal('its stream was restored or has been at another site, and tables are not mirrored')
     return run.isMirror && !site.isMirror ? { ...run, ...site } : run
   }
@@ -87,13 +87,14 @@ async function runOf(
 async function siteOf(
   { scopes, streams }: Parts,
   config: ReaderGroupConfiguration,
-): Promise<Pick<Run, 'term' | 'isMirror'>> {
-  const site = { term: 0, isMirror: false }
+): Promise<Pick<Run, 'term' | 'isMirror' | 'restores'>> {
+  const site = { term: 0, isMirror: false, restores: [] as string[] }
   for await (const stream of scopes.groups.streamsOf(config)) {
     const { scope, name } = parseScopedName(stream)
     const open = await scopes.open(scope)
     const record = open && (await streams.peek(open, name))
     site.term = Math.max(site.term, record?.term ?? 0)
+    if (record?.restoredFrom !== undefined) site.restores.push(record.forks?.at(-1)?.id ?? '')
     site.isMirror ||= record?.mirror !== undefined
   }
   return site

@@ -34,6 +34,8 @@ export interface Run {
   /** The highest term of the group's streams when the run began, and whether one was a mirror. */
   readonly term: number
   readonly isMirror: boolean
+  /** The last fork of each restored stream. Restoring a backup again gives the same term. */
+  readonly restores: readonly string[]
 }
 
 /** The members of a set that the group's state has got, each with the number of the stream's first segment. */

@@ -1,6 +1,6 @@
 /** Begins and ends the runs of `group.process()` in their tables. Both can be repeated after a crash. */
 import { isConditionFailure, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
-import { progressKey, progressTableOf, runKey } from '../../protocol/steps.ts'
+import { FIRST_INPUT, progressKey, progressTableOf, runKey } from '../../protocol/steps.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { untilKnown } from '../records/records.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -10,7 +10,7 @@ const PAGE_ENTRIES = 1000
 
 export async function beginRun(segments: SegmentCalls, { id, table, segment }: Run): Promise<void> {
   if (table === '') await segments.createTable(segment)
-  const entry = { key: runKey(id), value: Buffer.from('{}'), condition: 'absent' } as const
+  const entry = { key: runKey(id), value: Buffer.from(FIRST_INPUT), condition: 'absent' } as const
   await unlessMissing(untilKnown(() => segments.updateTable(segment, [entry]))).catch((error: unknown) => {
     if (!isConditionFailure(error)) throw error
   })

@@ -102,6 +102,28 @@ async function play(scenario: (scene: Scene) => Promise<void>, seed = 1): Promis
   })
 }
 
+slowTest('stream restore: process() needs a reset, because its progress can be beyond the backup', () =>
+  play(async (scene) => {
+    const seen: { id: number }[] = []
+    const group = scene.stream().group('steps')
+    const run = (): Promise<void> => group.process(({ value }) => seen.push(value), { until: 'tail' })
+    await scene.stream().create({})
+    await scene.write(0, 2)
+    await scene.backUp()
+    await scene.write(2, 4)
+    await run()
+    for (const id of [4, 5]) {
+      await scene.stream().delete()
+      await scene.restore()
+      await rejects(run(), { code: 'conflict' })
+      await group.reset('tail')
+      await scene.write(id, id + 1)
+      await run()
+    }
+    deepStrictEqual(sorted(seen), range(0, 6))
+  }),
+)
+
 /** Archives the events 0 to 9, and accepts the loss of their chunks. */
 async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
   const { world } = scene

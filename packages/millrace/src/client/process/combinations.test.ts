@@ -1,0 +1,203 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { z } from 'zod'
+import { securedServer } from '../../testing/harness/secured-server.ts'
+import { range, valuesOf } from '../../testing/harness/values.ts'
+import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../../testing/size.ts'
+import { testStore } from '../../testing/test-store/test-store.ts'
+import type { GroupOptions } from '../group/group.ts'
+import { contextOf, type Store } from '../store.ts'
+
+const until = 'tail'
+
+function copy(
+  store: Store,
+  {
+    input = 'shop/in',
+    output = 'shop/out',
+    table = '',
+    ...options
+  }: GroupOptions & Partial<Record<'input' | 'output' | 'table', string>> = {},
+): Promise<void> {
+  const target = store.stream(output)
+  return store
+    .stream(input)
+    .group('copy', options)
+    .process(({ value }, step) => step.write(target, value), {
+      until,
+      table: table === '' ? undefined : store.table(table),
+    })
+}
+
+const copied = (store: Store, name = 'shop/out'): Promise<unknown[]> =>
+  valuesOf(store.stream(name).read({ until }))
+
+for (const groups of [true, false])
+  (groups ? test : slowTest)(
+    `process: each promotion needs an explicit start, ${groups ? 'with' : 'without'} mirrored groups`,
+    async () => {
+      await simulate(1, async (world) => {
+        const sites = await SimSites.start(world, ['eu', 'us'])
+        const [eu, us] = [sites.at('eu'), sites.at('us')]
+        await eu.store.site('us').add({ uri: us.uri })
+        await us.store.site('eu').add({ uri: eu.uri })
+        await eu.store.stream('shop/in').write(1)
+        await copy(eu.store)
+        await us.store.mirror('shop/in').create({ from: 'eu', groups })
+        const moveTo = async ({ store }: SimSite, value: number): Promise<void> => {
+          await sites.until(async () => (await store.mirror('shop/in').status())[0]?.state === 'following')
+          if (groups) await world.sleep(11_000).then(() => rejects(copy(store), { code: 'conflict' }))
+          await store.mirror('shop/in').promote()
+          await rejects(copy(store), { code: 'conflict', message: /group\.reset/ })
+          // `from` does not move a group that exists.
+          await rejects(copy(store, { from: 'tail' }), { code: 'conflict' })
+          const group = store.stream('shop/in').group('copy')
+          await group.reset(groups ? await group.checkpoint() : 'tail')
+          await store.stream('shop/in').write(value)
+          await copy(store)
+        }
+        await moveTo(us, 2)
+        await moveTo(eu, 3)
+        deepStrictEqual([await copied(eu.store), await copied(us.store)], [[1, 3], [2]])
+        for (const from of ['head', 'tail'] as const)
+          await eu.store
+            .stream('shop/in')
+            .group(from, { from })
+            .process(() => {}, { until })
+        await sites.close()
+      })
+    },
+  )
+
+test('process: a worker needs the rights of a reader, and those to its table and outputs', async () => {
+  await simulate(1, async (world) => {
+    const reader = 'prn::/scope:shop/stream:in,READ;prn::/scope:shop/reader-group:copy,READ'
+    const writer = `${reader};prn::/scope:shop/stream:out,WRITE`
+    const table = 'prn::/scope:shop/key-value-table:totals'
+    const secured = await securedServer(world, {
+      admin: 'prn::*,READ_UPDATE',
+      reader,
+      writer,
+      keeper: `${writer};${table},READ;${table},WRITE`,
+    })
+    const admin = secured.connect('admin')
+    await admin.stream('shop/in').write(1)
+    await admin.stream('shop/out').create()
+    await admin.table('shop/totals').put('a', 1)
+    await rejects(copy(secured.connect('reader')), { code: 'unauthorized' })
+    await copy(secured.connect('writer'))
+    await admin.stream('shop/in').group('copy').reset('head')
+    await rejects(copy(secured.connect('writer'), { table: 'shop/totals' }), { code: 'unauthorized' })
+    await copy(secured.connect('keeper'), { table: 'shop/totals' })
+    deepStrictEqual([await copied(admin), secured.server.store.steps.committed], [[1, 1], 2])
+    const begin = (user: string, segment: string): Promise<unknown> =>
+      secured.controllerFor(user).createTransaction({
+        streamInfo: { scope: 'shop', stream: 'out' },
+        lease: 20_000n,
+        scaleGracePeriod: 0n,
+        decidedBy: { table: segment, run: '0'.repeat(16), input: 'a', step: 1 },
+      })
+    await rejects(begin('writer', 'shop/totals_kvtable/0.#epoch.0'), { code: 'permission-denied' })
+    await rejects(begin('writer', 'shop/out/0.#epoch.0'), { code: 'invalid-argument' })
+    await rejects(begin('admin', '_system/_tables/transactions'))
+    await secured.close()
+  })
+})
+
+test('process: reads and writes through aliases that are switched', async () => {
+  await using store = await testStore()
+  for (const version of [1, 2]) {
+    for (const name of ['shop/in', 'shop/out']) {
+      await store.stream(`${name}-${version}`).create()
+      await store.alias(name)[version === 1 ? 'point' : 'switch'](`${name}-${version}`)
+    }
+    await store.stream('shop/in').write(version)
+    await copy(store)
+  }
+  deepStrictEqual([await copied(store), await copied(store, 'shop/out-2')], [[1, 2], [2]])
+})
+
+slowTest('process: reads a set, and forgets the progress of its deleted members', async () => {
+  await simulate(1, async (world) => {
+    const secured = await securedServer(world, { admin: 'prn::*,READ_UPDATE' })
+    const store = secured.connect('admin')
+    await store.set('shop/in').create({ prefix: 'chat-' })
+    for (const round of [0, 1, 2]) {
+      const members = range(100 * round, 100 * round + 100).map((id) => ({
+        id,
+        stream: store.stream(`shop/chat-${id}`),
+      }))
+      await Promise.all(members.map(({ id, stream }) => stream.write(id)))
+      await copy(store, { table: 'shop/totals' })
+      await Promise.all(members.map(({ stream }) => stream.delete()))
+    }
+    deepStrictEqual(
+      (await copied(store)).map(Number).sort((a, b) => a - b),
+      range(0, 300),
+    )
+    const { entries } = await contextOf(store).segments.listTable('shop/totals_kvtable/0.#epoch.0', {
+      count: 1000,
+    })
+    ok(entries.length < 200, `${entries.length} entries`)
+    await secured.close()
+  })
+})
+
+slowTest('process: copies the keys and tombstones of a compacted topic', async () => {
+  await using store = await testStore()
+  const [input, output] = ['in', 'out'].map((name) =>
+    store.stream<number>(`shop/${name}`, { create: { compact: true } }),
+  )
+  await input!.write(1, { key: 'a' })
+  await input!.remove('a')
+  await input!.write(2, { key: 'a' })
+  await input!
+    .group('copy')
+    .process(
+      ({ key, value }, step) =>
+        value === null ? step.remove(output!, key!) : step.write(output!, value, { key }),
+      { until, tombstones: true },
+    )
+  deepStrictEqual(await valuesOf(output!.read({ until, tombstones: true })), [1, null, 2])
+})
+
+slowTest('process: an output registers its schema, and an invalid value stops at its event', async () => {
+  await using store = await testStore()
+  const output = store.stream('shop/out', { schema: z.number().max(3), register: true })
+  const input = store.stream<number>('shop/in')
+  await input.writeAll([1, 2, 3, 4, 1])
+  await rejects(
+    input.group('copy').process(({ value }, step) => step.write(output, value), { until, attempts: 1 }),
+    { code: 'invalid-value' },
+  )
+  // Without a schema of its own, the worker is stopped by the server.
+  await output.update({ validate: 'full' })
+  await rejects(copy(store), { code: 'invalid-value' })
+  deepStrictEqual(await copied(store), [1, 2, 3])
+})
+
+test('process: a step over the quota of its table changes nothing, and leaves its output free to seal', async () => {
+  await simulate(1, async (world) => {
+    const secured = await securedServer(world, { admin: 'prn::*,READ_UPDATE' })
+    const store = secured.connect('admin')
+    const [input, output, table] = [
+      store.stream('shop/in'),
+      store.stream('shop/out'),
+      store.table('full/totals'),
+    ]
+    await input.write(1)
+    await copy(store, { table: table.name })
+    for (const key of 'ab') await table.put(key, 'x'.repeat(1_000_000))
+    await store.scope('full').update({ quota: { bytes: 1000, graceMs: 0 } })
+    await world.sleep(30_000)
+    await input.scale(2)
+    await input.write(2)
+    await rejects(copy(store, { table: table.name }), { code: 'quota-exceeded' })
+    await output.seal()
+    deepStrictEqual(await copied(store), [1])
+    strictEqual((await input.group('copy').lag()).events, 1)
+    await secured.close()
+  })
+})

@@ -1,0 +1,116 @@
+import { deepStrictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { range, valuesOf } from '../../testing/harness/values.ts'
+import { SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { sized, slowTest } from '../../testing/size.ts'
+import { crashTest } from '../../testing/test-store/crash-test.ts'
+import { isMillraceError } from '../errors.ts'
+import { contextOf, type Store } from '../store.ts'
+
+const KEYS = ['a', 'b', 'c', 'd', 'e']
+const ROUNDS = 8
+const OUTPUTS = ['bills', 'audit']
+
+const streamOf = (store: Store, name: string) =>
+  store.stream<{ key: string; count: number; total?: number }>(`shop/${name}`, { key: ({ key }) => key })
+
+async function order(store: Store, count: number): Promise<void> {
+  await streamOf(store, 'orders').writeAll(KEYS.map((key) => ({ key, count })))
+  if (count % 3 === 1) await streamOf(store, 'orders').scale(2 + (count % 2))
+}
+
+/** All workers change the key `all`, so their steps conflict. */
+function work(store: Store, id?: string): Promise<void> {
+  const outputs = OUTPUTS.map((name) => streamOf(store, name))
+  return streamOf(store, 'orders')
+    .group('billing')
+    .process(
+      async ({ value }, step) => {
+        const total = await step.update(value.key, (sum = 0) => sum + 1)
+        await step.update('all', (sum = 0) => sum + 1)
+        for (const output of outputs) step.write(output, { ...value, total })
+      },
+      { table: store.table<number>('shop/totals'), until: 'tail', id },
+    )
+}
+
+async function check(store: Store): Promise<void> {
+  const expected = KEYS.flatMap((key) => range(1, ROUNDS + 1).map((count) => ({ key, count, total: count })))
+  for (const name of OUTPUTS) {
+    const values = await valuesOf(streamOf(store, name).read({ until: 'tail' }))
+    deepStrictEqual(
+      values.sort((one, other) => one.key.localeCompare(other.key)),
+      expected,
+    )
+  }
+  deepStrictEqual((await store.table('shop/totals').get('all'))?.value, expected.length)
+}
+
+test('process: two workers keep two outputs and a table exact through kills, power cuts and a bad network', () =>
+  crashTest(
+    async (store) => {
+      await Promise.all([work(store), work(store)])
+      await work(store)
+    },
+    {
+      seeds: sized(2, 40),
+      async prepare(store) {
+        for (const count of range(1, ROUNDS + 1)) await order(store, count)
+      },
+      check,
+    },
+  ))
+
+for (const seed of range(1, 13))
+  slowTest(
+    `process: steps survive aborts, rivals, scales and node crashes around the commit point (seed ${seed})`,
+    async () => {
+      await simulate(seed, async (world) => {
+        const sites = await SimSites.start(world, ['eu'], { cluster: 'eu' })
+        const site = sites.at('eu')
+        const { store } = site
+        const { segments, controller } = contextOf(store)
+        await streamOf(store, 'audit').create({ partitions: 2 })
+        const supervised = (): Promise<void> =>
+          work(store, 'worker').catch((error: unknown) => {
+            if (
+              !isMillraceError(error) ||
+              !['reader-replaced', 'unavailable', 'unknown-outcome'].includes(error.code)
+            )
+              throw error
+            return supervised()
+          })
+        const faults = [
+          supervised,
+          () => site.crash(1000),
+          () => streamOf(store, 'bills').scale(world.random.pick([1, 2, 3])),
+          async () => {
+            const stream = world.random.pick(OUTPUTS)
+            for (const { id } of (await controller.listUnfinishedTransactions({ scope: 'shop', stream }))
+              .transactions)
+              await streamOf(store, stream)
+                .openTransaction(id)
+                .then((one) => one.abort())
+                .catch(() => undefined)
+          },
+        ]
+        const changeTable = segments.changeTable.bind(segments)
+        let faultsLeft = 0
+        const disturb = async (): Promise<unknown> =>
+          world.random.ratio() < 0.4 && faultsLeft-- > 0 && world.random.pick(faults)()
+        segments.changeTable = async (...call) => {
+          await disturb()
+          await changeTable(...call)
+          await disturb()
+        }
+        for (const count of range(1, ROUNDS + 1)) {
+          await order(store, count)
+          faultsLeft = 5
+          if (count % 2 === 0) await supervised()
+        }
+        await check(store)
+        await sites.close()
+      })
+    },
+  )
