@@ -4,7 +4,12 @@ import { faultsOf } from './invoices.ts'
 import type { Invoice } from './invoicing.ts'
 
 function invoices(...numbers: readonly (readonly [customer: string, number: number])[]): Invoice[] {
-  return numbers.map(([customer, number]) => ({ customer, number, cents: 100, taxCents: 20 }))
+  return numbers.map(([customer, number]) => ({
+    customer,
+    number,
+    cents: 100,
+    balanceCents: 100 * (number + 1),
+  }))
 }
 
 const ORDERED = new Map([
@@ -30,4 +35,9 @@ test('surplus, missing and reordered invoices are found', () => {
   deepEqual(faultsOf(invoices(['ada', 0], ['ada', 1], ['ada', 2], ['bob', 0], ['bob', 1]), ORDERED), [
     '1 invoices of bob have no orders',
   ])
+})
+
+test('a balance that counts an order twice is found', () => {
+  const wrong = { customer: 'bob', number: 0, cents: 100, balanceCents: 200 }
+  deepEqual(faultsOf([wrong], new Map([['bob', 1]])), ['order 0 of bob has the balance 200'])
 })

@@ -5,7 +5,8 @@ import type { Invoice } from './invoicing.ts'
 export function faultsOf(invoices: Iterable<Invoice>, ordered: ReadonlyMap<string, number>): string[] {
   const faults: string[] = []
   const next = new Map<string, number>()
-  for (const { customer, number } of invoices) {
+  const balances = new Map<string, number>()
+  for (const { customer, number, cents, balanceCents } of invoices) {
     const expected = next.get(customer) ?? 0
     if (number !== expected)
       faults.push(
@@ -13,6 +14,9 @@ export function faultsOf(invoices: Iterable<Invoice>, ordered: ReadonlyMap<strin
           ? `order ${number} of ${customer} was invoiced again, after ${expected - 1}`
           : `order ${number} of ${customer} was invoiced, but ${expected} is next`,
       )
+    else if (balanceCents !== (balances.get(customer) ?? 0) + cents)
+      faults.push(`order ${number} of ${customer} has the balance ${balanceCents}`)
+    balances.set(customer, balanceCents)
     next.set(customer, Math.max(expected, number + 1))
   }
   for (const [customer, count] of ordered) {

@@ -1,5 +1,5 @@
 /**
- * `npm run example -- exactly-once [--kills N] [--seed S]`: writes orders while both streams scale and the worker is
+ * `npm run example -- exactly-once [--kills N] [--seed S]`: writes orders while both streams scale and two workers are
  * killed repeatedly, sometimes with the server. At the end there must be exactly one invoice for each order, in order.
  */
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { Child, endOnSignals, within } from '../../interop/child.ts'
 import { seededRandom } from '../../interop/crash/random.ts'
 import { ServerProcess, withDirectory } from '../../interop/server.ts'
 import { faultsOf } from './invoices.ts'
-import { type Invoice, invoicesIn, ordersIn, type Step } from './invoicing.ts'
+import { type Invoice, invoicesIn, ordersIn } from './invoicing.ts'
 
 const { values } = parseArgs({
   options: {
@@ -24,18 +24,16 @@ const CUSTOMERS = 20
 /** Orders are written in groups of this size. */
 const ORDERS_EACH = 5
 const ORDER_EVERY_MS = 10
-const STEPS: readonly Step[] = ['begun', 'written', 'prepared', 'committed', 'settled']
-/** Most kills come right after a step, half of these without delay. The others come at any time, even while the program starts. */
-const AT_STEP_CHANCE = 0.7
-const CONCURRENCY_CHANCE = 0.5
-const AT_STEP_MS_MAX = 3
+/** Most kills come while the workers commit steps. The others come at any time, even while the program starts. */
+const AT_WORK_CHANCE = 0.7
+const AT_WORK_MS_MAX = 200
 const ANY_MOMENT_MS_MAX = 1500
 const SERVER_CHANCE = 0.1
 const SCALE_CHANCE = 0.2
 const SEGMENTS_MAX = 4
-/** Sometimes the next worker starts only after the lease of the prepared transaction has run out. */
+/** Sometimes the next worker starts only after the leases of the open transactions have run out. */
 const LONG_PAUSE_CHANCE = 0.02
-const LONG_PAUSE_MS = 12_000
+const LONG_PAUSE_MS = 22_000
 const STEP_MS_MAX = 60_000
 const LAST_MS_MAX = 120_000
 const LAST_LOOK_MS = 1000
@@ -43,42 +41,19 @@ const LAST_LOOK_MS = 1000
 /** The invoicing program, as a process that can be killed. */
 class Worker {
   readonly #child: Child
-  #last: Step | 'starting' = 'starting'
-  #onStep: (step: Step) => void = () => undefined
 
   constructor(controller: string) {
     this.#child = new Child({
       name: 'the worker',
       command: process.execPath,
       args: [join(import.meta.dirname, 'invoicing.ts'), controller],
-      onLine: (line) => {
-        const step = STEPS.find((name) => name === line)
-        if (step === undefined) return
-        this.#last = step
-        this.#onStep(step)
-      },
     })
   }
 
-  /** Resolves after the next step of this kind. Rejects if the worker ends first. */
-  async step(wanted: Step): Promise<void> {
-    const stepped = new Promise<void>((resolve) => {
-      this.#onStep = (step) => {
-        if (step === wanted) resolve()
-      }
-    })
-    const ended = this.#child.ended.then((status) => {
-      throw this.#child.failure(`ended with ${status}`)
-    })
-    await within(STEP_MS_MAX, `the worker has ${wanted}`, Promise.race([stepped, ended]))
-  }
-
-  /** Resolves with the last step that the worker reported. */
-  async kill(): Promise<Step | 'starting'> {
+  async kill(): Promise<void> {
     this.#child.signal('SIGKILL')
     const status = await this.#child.ended
     if (status !== 'SIGKILL') throw this.#child.failure(`ended with ${status} before it was killed`)
-    return this.#last
   }
 }
 
@@ -128,25 +103,22 @@ async function run(directory: string): Promise<undefined> {
     const controller = await server.ready
     await using store = await connect(controller)
     const customers = new Customers(store)
-    const killsAfter: Record<string, number> = {}
     for (let kill = 1; kill <= KILLS; kill++) {
-      const worker = new Worker(controller)
+      const workers = [new Worker(controller), new Worker(controller)]
       const scaling = random() < SCALE_CHANCE ? scaleOne(store, random) : undefined
-      if (random() < AT_STEP_CHANCE) {
-        await worker.step(STEPS[Math.floor(random() * STEPS.length)]!)
-        if (random() >= CONCURRENCY_CHANCE) await setTimeout(random() * AT_STEP_MS_MAX)
+      if (random() < AT_WORK_CHANCE) {
+        await within(STEP_MS_MAX, 'a new invoice is there', nextInvoice(store))
+        await setTimeout(random() * AT_WORK_MS_MAX)
       } else await setTimeout(random() * ANY_MOMENT_MS_MAX)
       const isServerKilled = random() < SERVER_CHANCE
       if (isServerKilled) await server.child.kill()
-      const last = await worker.kill()
-      killsAfter[last] = (killsAfter[last] ?? 0) + 1
+      await Promise.all(workers.map((worker) => worker.kill()))
       if (isServerKilled) await server.restart()
       await scaling
       if (random() < LONG_PAUSE_CHANCE) await setTimeout(LONG_PAUSE_MS)
       const also = isServerKilled ? ', together with the server' : ''
-      console.log(`kill ${kill}: after '${last}'${also}; ${customers.count} orders`)
+      console.log(`kill ${kill}${also}; ${customers.count} orders`)
     }
-    console.log(`kills after each step: ${JSON.stringify(killsAfter)}`)
     await customers.stop()
     await check(store, controller, customers)
     await server.stop()
@@ -155,6 +127,11 @@ async function run(directory: string): Promise<undefined> {
     throw error
   }
   return undefined
+}
+
+async function nextInvoice(store: Store): Promise<void> {
+  await using reader = invoicesIn(store).read({ from: 'tail' })
+  await reader[Symbol.asyncIterator]().next()
 }
 
 /** Scales one of the two streams while it is in use. */
