@@ -1,4 +1,5 @@
 /** The methods of a queue that operators use. None of them creates the queue. */
+import { dateOf } from '../../base/date.ts'
 import { redriveAll } from '../../protocol/admin/queue-operations.ts'
 import type { QueueSource } from '../../protocol/admin/queues.ts'
 import { called } from '../errors.ts'
@@ -29,11 +30,11 @@ export class QueueAdmin {
           id,
           status,
           attempt,
-          due: dateOf(dueMs),
+          due: optionalDate(dueMs),
           host: worker?.host,
           error,
           key,
-          time: dateOf(timeMs),
+          time: optionalDate(timeMs),
           preview,
         }
       from = page.next
@@ -79,6 +80,6 @@ export class QueueAdmin {
   }
 }
 
-function dateOf(ms: number | undefined): Date | undefined {
-  return ms === undefined ? undefined : new Date(ms)
+function optionalDate(ms: number | undefined): Date | undefined {
+  return ms === undefined ? undefined : dateOf(ms)
 }

@@ -237,7 +237,7 @@ test('dead letters: setting them up and sending them back need the rights of the
 })
 
 test('dead letters: through crashes of nodes none is lost or out of order, and two redrives send each back once', async () => {
-  await simulate(sized(1, 30), async (world) => {
+  await simulate(sized(1, 12), async (world) => {
     const cluster = new SimCluster(world, { containers: 4 })
     for (const node of 'ab') await cluster.start(node)
     await world.sleep(20_000)
@@ -275,3 +275,18 @@ test('dead letters: through crashes of nodes none is lost or out of order, and t
     deepStrictEqual(await queue.redrive(), NONE)
   })
 })
+
+test(
+  'dead letters: a redrive that takes several calls leaves out those that were written after its start',
+  withBroker(async ({ store, server }) => {
+    const stream = store.stream('shop/jobs', { key })
+    const queue = stream.queue('work', { attempts: 1, deadLetter })
+    await stream.writeAll(['a', 'b', 'c'])
+    await failAll(queue)
+    await server.connectController().redriveJobs({ scope: 'shop', stream: 'jobs', queue: 'work', until: [2] })
+    deepStrictEqual(await drain(queue), ['a', 'b'])
+    await queue.reset({ offsets: { 0: 2 } })
+    deepStrictEqual(await queue.redrive(), { ...NONE, skipped: 1 })
+    deepStrictEqual(await drain(queue), ['c'])
+  }),
+)

@@ -5,6 +5,7 @@
  */
 import { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import type { Task } from '../../../base/concurrency/tasks.ts'
+import { dateOf } from '../../../base/date.ts'
 import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
@@ -109,7 +110,7 @@ export class DeadLetters {
     })
     return events.map(({ record: { key, value, headers, timestamp }, facts }) => {
       const own = headers.map((header) => ({ name: header.key.toString(), value: header.value }))
-      const time = new Date(timestamp)
+      const time = dateOf(timestamp)
       const metadata = {
         headers: withDeadLetterHeaders(own, facts),
         time: target.kind !== undefined && time.getTime() >= 0 ? time : undefined,

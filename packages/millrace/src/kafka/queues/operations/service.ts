@@ -190,7 +190,7 @@ export function queueOperations(
 
 /**
  * Call before a policy is stored. It creates a missing dead-letter stream. Leaders copy events there without a check of rights,
- * so whoever sets that up must be allowed to do the same. A worker that repeats the stored setting needs nothing.
+ * so the user who sets that up must be allowed to do the same. A worker that repeats the stored setting needs nothing.
  */
 export async function prepareDeadLetters(broker: Broker, client: Client, change: QueueChange): Promise<void> {
   const { topics, deadLetters } = broker
