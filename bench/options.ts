@@ -36,6 +36,7 @@ const PARTS = [
   'tenants',
   'schemas',
   'mirrors',
+  'queues',
   'http',
   'kafka',
   'records',

@@ -3,6 +3,7 @@
  * from its usual registry, into a directory that git ignores. A peer that is up to date is not installed again.
  */
 import { needNats } from '../bench/servers/nats.ts'
+import { needBullMq } from '../bench/servers/redis.ts'
 import { fetchPravega } from '../bench/servers/pravega.ts'
 import { endOnSignals } from '../interop/child.ts'
 import { needNetworkTools } from '../interop/cluster/network.ts'
@@ -43,6 +44,7 @@ export type PeerName =
   | 'apicurio'
   | 'avro'
   | 'buf'
+  | 'bullmq'
   | 'chromium'
   | 'compose'
   | 'confluent-serializers'
@@ -83,6 +85,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   apicurio: { needs: 'JDK 17, Maven', install: needApicurio },
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
   buf: { needs: 'npm', install: needBuf },
+  bullmq: { needs: 'npm, and micromamba or redis-server on the PATH', install: needBullMq },
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: needChromium },
   compose: { needs: 'micromamba, or docker-compose on the PATH', install: needCompose },
   'confluent-serializers': { needs: 'Python 3.10 or newer', install: needSerializers },

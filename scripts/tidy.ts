@@ -75,6 +75,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^kafkajs$/, /\.test\.ts$|^interop\//],
   [/^zod$/, /\.test\.ts$/],
   [/^@platformatic\/kafka$/, /^interop\/kafka\/node\//],
+  [/^bullmq$/, /^bench\/bullmq\//],
   [/^@nats-io\//, /^bench\/nats\//],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],

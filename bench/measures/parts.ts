@@ -21,6 +21,7 @@ import { measureMemory } from './server/memory.ts'
 import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
 import { measureOpening } from './server/opening.ts'
+import { measureQueues } from './work/queues.ts'
 import { measureRecords } from './protocols/records.ts'
 import { measureRecovery } from './storage/recovery.ts'
 import { measureRestart } from './server/restart.ts'
@@ -63,6 +64,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   tenants: measureTenants,
   schemas: measureSchemas,
   mirrors: measureMirrors,
+  queues: measureQueues,
   http: measureHttp,
   kafka: measureKafka,
   records: measureRecords,
