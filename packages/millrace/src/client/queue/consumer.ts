@@ -1,10 +1,12 @@
 /** The loop of one `queue.consume()`. */
 import { anyOf, nextLoopIteration, orAborted, untilAborted, within } from '../../base/concurrency/waiting.ts'
+import type { Timer } from '../../base/host.ts'
 import { QUEUE_LIMITS, type ReceiveRequest } from '../../protocol/admin/queues.ts'
 import { isMillraceError } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Decision } from './leases.ts'
+import { Prefetch, PREFETCH_MS_MAX } from './prefetch.ts'
 import type { Job } from './types.ts'
 import { type Delivery, Worker, type WorkerParts } from './worker.ts'
 
@@ -22,6 +24,10 @@ export class Consumer<T> {
   readonly #worker: Worker<T>
   readonly #failing = new AbortController()
   readonly #stop: AbortSignal
+  readonly #prefetch = new Prefetch()
+  /** The jobs that wait for a slot, the next one last. */
+  #prefetched: Delivery<T>['jobs'][number][] = []
+  #prefetchTimer: Timer | undefined
   #until: ReceiveRequest['until']
   /** A slot is free when its handler has returned, so the next jobs and the acknowledgements share a write to the log. */
   #running = 0
@@ -46,6 +52,7 @@ export class Consumer<T> {
       await this.#loop()
     } catch (error) {
       this.#failing.abort(error)
+      this.#releasePrefetched()
       for (const lease of leases.held) lease.aborter.abort(stop.reason)
       await this.#waitFor(() => this.#running === 0, closing)
       await within(host.clock, FLUSH_MS_MAX, () => leases.flush())
@@ -59,7 +66,9 @@ export class Consumer<T> {
     const { host, queueWorkers } = this.#context
     const { concurrency } = this.#options
     for (;;) {
-      await this.#waitFor(() => this.#running < concurrency && this.#unsettled <= 2 * concurrency)
+      await this.#waitFor(
+        () => this.#running < concurrency && this.#unsettled <= 2 * concurrency * this.#prefetch.factor,
+      )
       // Handlers that end together share one request.
       await nextLoopIteration(host.clock)
       const isIdle = this.#running === 0 && queueWorkers.consumers === 1
@@ -76,16 +85,38 @@ export class Consumer<T> {
 
   /** Receives once, and starts the handlers. It waits only for a job that must run alone. */
   async #takeJobs(isIdle: boolean, untilMs: number): Promise<Delivery<T>> {
-    const limit = Math.min(QUEUE_LIMITS.batch, this.#options.concurrency - this.#running)
+    const free = this.#options.concurrency - this.#running
+    const limit = Math.min(QUEUE_LIMITS.batch, free * this.#prefetch.factor)
     const delivery = await this.#worker.request({ limit, isIdle, until: this.#until }, untilMs, this.#stop)
     const isAlone = delivery.isAlone === true
-    for (const one of delivery.jobs) void this.#runJob(one, isAlone)
+    this.#prefetch.onReceived(delivery.jobs.length === limit, delivery.attempts)
+    this.#prefetched = delivery.jobs.toReversed()
+    this.#fillSlots(isAlone)
+    if (this.#prefetched.length > 0)
+      this.#prefetchTimer = this.#context.host.clock.setTimer(PREFETCH_MS_MAX, () =>
+        this.#releasePrefetched(),
+      )
     if (isAlone) await this.#waitFor(() => this.#unsettled === 0)
     return delivery
   }
 
+  #fillSlots(isAlone = false): void {
+    while (this.#prefetched.length > 0 && this.#running < this.#options.concurrency)
+      void this.#runJob(this.#prefetched.pop()!, isAlone)
+    if (this.#prefetched.length > 0) return
+    this.#prefetchTimer?.cancel()
+    this.#prefetchTimer = undefined
+  }
+
+  /** If this fails, the leases expire. */
+  #releasePrefetched(): void {
+    this.#prefetch.reset()
+    for (const { lease } of this.#prefetched.splice(0))
+      this.#worker.leases.settle(lease, { outcome: 'release' }).catch(() => undefined)
+  }
+
   async #runJob({ job, lease }: Delivery<T>['jobs'][number], isAlone: boolean): Promise<void> {
-    const { queueWorkers } = this.#context
+    const { host, queueWorkers } = this.#context
     const { handler } = this.#options
     const stop = this.#stop
     this.#running++
@@ -94,9 +125,10 @@ export class Consumer<T> {
       while (queueWorkers.pause !== undefined && !stop.aborted)
         await orAborted(queueWorkers.pause, stop).catch(() => undefined)
     let decision: Decision = { outcome: 'release' }
+    const startMs = host.clock.monotonicMs()
     queueWorkers.countHandler(1)
     try {
-      if (!stop.aborted && !lease.isLost) {
+      if (!stop.aborted && !lease.isLost && startMs < lease.endMs) {
         await handler(job)
         decision = { outcome: 'ack' }
       }
@@ -105,10 +137,13 @@ export class Consumer<T> {
       if (!stop.aborted) decision = { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
     }
     queueWorkers.countHandler(-1)
+    this.#prefetch.onHandled(host.clock.monotonicMs() - startMs)
+    const settled = lease.settlement?.done ?? this.#worker.leases.settle(lease, decision)
     this.#running--
+    this.#fillSlots()
     this.#onChange?.()
     try {
-      await (lease.settlement?.done ?? this.#worker.leases.settle(lease, decision))
+      await settled
     } catch (error) {
       if (!isMillraceError(error) || error.code !== 'lease-expired') this.#failing.abort(error)
     }

@@ -61,7 +61,7 @@ export interface ReceiveOptions extends Wait {
 
 /** Options of `queue.consume()`. If the `signal` aborts, the call waits for the running handlers and then rejects. */
 export interface QueueConsumeOptions extends Wait {
-  /** How many handlers run at a time. The default is 1. */
+  /** How many handlers run at a time. The default is 1. On a backlog of jobs below 10 ms, the worker leases up to 8 times as many. */
   readonly concurrency?: number | undefined
   /** Resolves once the events that were written before the call are finished or have failed, in whichever worker. */
   readonly until?: 'tail' | undefined

@@ -115,6 +115,38 @@ test(
   }),
 )
 
+for (const [attempts, limitMax] of [
+  [5, 16],
+  [1, 2],
+] as const)
+  test(
+    `queue: with ${attempts} attempts a worker takes up to ${limitMax} short jobs, and keeps none behind slow ones`,
+    withBroker(async ({ store, world }) => {
+      const limits: number[] = []
+      const { stream } = workerIn(world, (real) => ({
+        receiveJobs(request) {
+          limits.push(request.limit)
+          return real.receiveJobs(request)
+        },
+      }))
+      await stream.writeAll(Array.from({ length: 150 }, (_, nth) => `${nth}`))
+      const started: string[] = []
+      const consuming = stream
+        .queue('work', { attempts })
+        .consume(({ value }) => started.push(value) > 110 && world.sleep(10_000), {
+          concurrency: 2,
+          until: 'tail',
+        })
+      await world.sleep(5000)
+      const rest = await store.stream('shop/jobs').queue('work').receive({ limit: 100 })
+      deepStrictEqual(
+        [Math.max(...limits), started.length, rest.filter(({ attempt }) => attempt === 1).length],
+        [limitMax, 112, 38],
+      )
+      await Promise.all([consuming, ...rest.map(({ ack }) => ack())])
+    }),
+  )
+
 test(
   'queue: an aborted worker stops although the server is down',
   withBroker(async ({ world, machine }) => {
