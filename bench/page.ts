@@ -198,12 +198,14 @@ const SECTIONS: readonly Section[] = [
   {
     part: 'queues',
     title: 'Work queues',
-    about: 'One worker runs 50 jobs at a time. The stream has one segment, and Redis has `appendfsync always`.',
+    about:
+      'One worker runs 50 jobs at a time. The stream has one segment, and Redis has `appendfsync always`. Our worker prefetches such short jobs, and that of BullMQ does not.',
     columns: ['Millrace (synced)', 'BullMQ (synced)'],
     rows: [
       ['a backlog of jobs of 100 B that do nothing', 'jobs, Millrace', 'jobs, BullMQ'],
       ['the same in a queue with 90,000 delayed jobs', 'jobs beside delayed ones'],
       ["the server's additional memory for the delayed jobs", 'memory for 90,000 delayed jobs'],
+      ['a backlog with `attempts: 1`, which turns prefetching off', 'jobs without prefetching'],
       ['200 jobs that take 2 s each', '200 jobs of 2 s'],
     ],
   },

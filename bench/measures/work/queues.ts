@@ -15,7 +15,10 @@ const JOBS = { millrace: 9, bullMq: 3 }
 const DELAYED = 90_000
 const RUN_MS_MAX = 600_000
 
-export async function measureQueues(results: Results, { checkout, pairs, measureMs }: Options): Promise<void> {
+export async function measureQueues(
+  results: Results,
+  { checkout, pairs, measureMs }: Options,
+): Promise<void> {
   const add = results.figuresOf('queues')
   const jobs = JOBS.millrace * measureMs
   await using server = await MillraceServer.start({ checkout })
@@ -35,12 +38,25 @@ export async function measureQueues(results: Results, { checkout, pairs, measure
     async () => ours.push(jobs / (await drain(plain, jobs))),
     async () => beside.push(jobs / (await drain(delayed, jobs))),
   ]
-  for (let pair = 0; pair < pairs; pair++) for (const side of pair % 2 === 0 ? sides : sides.toReversed()) await side()
+  for (let pair = 0; pair < pairs; pair++)
+    for (const side of pair % 2 === 0 ? sides : sides.toReversed()) await side()
   add('jobs, Millrace', '/s', ours)
   add('jobs, BullMQ', '/s', theirs)
-  add('jobs, to BullMQ', '', ours.map((rate, pair) => rate / theirs[pair]!))
+  add(
+    'jobs, to BullMQ',
+    '',
+    ours.map((rate, pair) => rate / theirs[pair]!),
+  )
   add('jobs beside delayed ones', '/s', beside)
-  add('jobs beside delayed ones, to none', '', beside.map((rate, pair) => rate / ours[pair]!))
+  add(
+    'jobs beside delayed ones, to none',
+    '',
+    beside.map((rate, pair) => rate / ours[pair]!),
+  )
+  const single = streamOf(store, 'single')
+  await single.queue('work', { attempts: 1 }).create()
+  const few = JOBS.bullMq * measureMs
+  add('jobs without prefetching', '/s', few / (await drain(single, few)))
   add('200 jobs of 2 s', 's', await drain(plain, 200, 2000))
 }
 
@@ -81,7 +97,9 @@ async function drain(stream: Stream<string>, jobs: number, jobMs = 0): Promise<n
 
 async function bullMqRate(jobs: number): Promise<number> {
   await using redis = await startRedis()
-  const child = ownProgram('bullmq/drain.js', [JSON.stringify({ uri: redis.uri, jobs, concurrency: CONCURRENCY, value: VALUE })])
+  const child = ownProgram('bullmq/drain.js', [
+    JSON.stringify({ uri: redis.uri, jobs, concurrency: CONCURRENCY, value: VALUE }),
+  ])
   try {
     return Number((await child.event('result', RUN_MS_MAX))['rate'])
   } finally {
