@@ -25,13 +25,13 @@ export async function measureQueues(
   await using store = await connect(server.uri)
   const [plain, delayed] = [streamOf(store, 'plain'), streamOf(store, 'delayed')]
 
-  // First, so that they cannot reuse memory that other jobs have freed.
-  await drain(plain, 1)
+  // The warm-up comes first, because any load grows V8's young generation.
+  await drain(plain, DELAYED)
   const before = server.usage().residentBytes
   await addDelayed(delayed)
   add('memory for 90,000 delayed jobs', 'MB', (server.usage().residentBytes - before) / 1e6)
+  add('memory of the whole server', 'MB', server.usage().residentBytes / 1e6)
 
-  await drain(plain, jobs)
   const [ours, beside, theirs]: [number[], number[], number[]] = [[], [], []]
   const sides = [
     async () => theirs.push(await bullMqRate(JOBS.bullMq * measureMs)),
