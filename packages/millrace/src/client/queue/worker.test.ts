@@ -64,7 +64,7 @@ test(
     let calls = 0
     const { stream, reports } = workerIn(world, (real) => ({
       receiveJobs: (request) =>
-        real.receiveJobs(request).finally(() => world.sleep(calls++ === 0 ? 1500 : 0)),
+        real.receiveJobs(request).then((reply) => world.sleep(calls++ === 0 ? 1500 : 0).then(() => reply)),
     }))
     await stream.write('a')
     const attempts: number[] = []

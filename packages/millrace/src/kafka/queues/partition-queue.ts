@@ -415,7 +415,7 @@ export class PartitionQueue {
 
   #setTimer(): void {
     const dueMs = Math.min(this.jobs.dueMs ?? Infinity, this.#wakeAgainMs)
-    // The clock of `testStore()` skips a short backoff only if somebody waits for its timer.
+    // The clock of `testStore()` skips a short backoff only if a worker waits for its timer.
     const weak = this.#waiters.size === 0 || this.jobs.counts.delayed === 0
     if (weak === this.#timer?.weak && dueMs >= this.#timer.dueMs) return
     this.#timer?.handle.cancel()

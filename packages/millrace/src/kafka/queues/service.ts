@@ -90,7 +90,8 @@ export function queueService(broker: Broker, client: Client): QueueService {
     deleteQueue: ({ scope, queue, stream }) =>
       translating(async () => {
         const rights = authorized('deleteQueue', { scope, queue })
-        const [{ streams = [] } = {}] = (await broker.env.topics('listQueues', { scope, queue })).definitions
+        const { definitions } = await broker.env.topics('listQueues', { scope, queue })
+        const streams = definitions[0]?.streams ?? []
         const readsOthers = stream !== undefined && streams.some((one) => one !== stream)
         if (readsOthers && !streams.includes(stream)) return { wasDeleted: false }
         const wasDeleted = await queues.delete({ scope, queue, ...(readsOthers && { stream }) })
