@@ -10,6 +10,7 @@ import {
   CursorTable,
   Empty,
   format,
+  Notice,
   Page,
   queuePath,
   useParam,
@@ -56,12 +57,12 @@ const COLUMNS: readonly Column<Row>[] = [
   },
 ]
 
-function QueueList({ of }: { of?: string }) {
-  const [after] = useParam('after', '')
+/** A page of all queues, or of those of a stream. A row lacks its counts until they are known. */
+function useQueues(of: string | undefined, paging: { after?: string; limit: number }) {
   const [scope, stream] = of?.split('/') ?? []
   const list = useGet<Listed<QueueSummary>>(
     'queues',
-    { scope, stream, after, limit: LIMIT },
+    { scope, stream, ...paging },
     { everyMs: EVERY_MS, keep: true },
   )
   const items = list.data?.items ?? []
@@ -72,13 +73,35 @@ function QueueList({ of }: { of?: string }) {
       refetchInterval: EVERY_MS,
     })),
   })
+  return { list, rows: items.map((summary, nth): Row => (views[nth]?.isSuccess ? views[nth].data : summary)) }
+}
+
+/** For a dialog that deletes events of the stream. */
+export function JobsAtRisk({ stream }: { stream: string }) {
+  return useQueues(stream, { limit: 100 }).rows.map(
+    ({ queue, waiting = 0, active = 0, delayed = 0, failed = 0 }) => {
+      const jobs = waiting + active + delayed + failed
+      return (
+        jobs > 0 && (
+          <Notice key={queue} tone="warning">
+            The queue {queue} has not finished {format.plural(jobs, 'job')}, which it may lose.
+          </Notice>
+        )
+      )
+    },
+  )
+}
+
+function QueueList({ of }: { of?: string }) {
+  const [after] = useParam('after', '')
+  const { list, rows } = useQueues(of, { after, limit: LIMIT })
   return (
     <Card>
       <CursorTable<Row>
         list={list}
         label="Queues"
         columns={COLUMNS.filter(({ label }) => of === undefined || label !== 'Stream')}
-        rows={items.map((summary, nth) => (views[nth]?.isSuccess ? views[nth].data : summary))}
+        rows={rows}
         rowKey={({ queue }) => queue}
         empty={
           <Empty title="No queues">Work queues and Kafka's share groups appear here, with their jobs.</Empty>

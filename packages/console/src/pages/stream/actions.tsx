@@ -17,6 +17,7 @@ import {
   TimeInput,
   useSettled,
 } from '../../ui/index.ts'
+import { JobsAtRisk } from '../queues/queues.tsx'
 import { Promote } from '../mirrors/dialogs.tsx'
 import { describePolicy, isTopic, scalingFields, usePolicyForm } from './policy.tsx'
 
@@ -266,6 +267,7 @@ function Loss({ name, before }: { name: string; before: string }) {
               The group {one.group} has not read {format.count(one.events)} of them.
             </Notice>
           ))}
+          {events > 0 && <JobsAtRisk stream={name} />}
           {events > 0 &&
             lagging.map((one) => (
               <Notice key={one.name} tone="warning">
