@@ -307,6 +307,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'kafka', name: 'end-to-end p99, to Kafka with fsync', bar: 1 },
   { part: 'kafka', name: 'first record after a cold start, to Kafka', bar: 0.1 },
   { part: 'kafka', name: 'idle memory, to Kafka', bar: 0.33 },
+  { part: 'shares', name: 'records, to Kafka', bar: 1, better: 'more' },
   { part: 'records', name: 'bytes stored with none, to Kafka', bar: 1.1 },
   { part: 'records', name: 'bytes stored with gzip, to Kafka', bar: 1.1 },
   { part: 'records', name: 'bytes stored with snappy, to Kafka', bar: 1.1 },

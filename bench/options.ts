@@ -39,6 +39,7 @@ const PARTS = [
   'queues',
   'http',
   'kafka',
+  'shares',
   'records',
   'ports',
   'connectors',

@@ -225,6 +225,15 @@ const SECTIONS: readonly Section[] = [
     }).map(([name, what]) => [what, `${name}, Millrace`, `${name}, Kafka with fsync`, `${name}, Kafka`]),
   },
   {
+    part: 'shares',
+    title: "Kafka's share groups",
+    about: '`ShareConsumerPerformance` accepts a backlog of records of 100 B.',
+    columns: ['Millrace (synced)', 'Kafka (synced)', 'Kafka, defaults (page cache)'],
+    rows: [
+      ['four consumers on one partition', 'records, Millrace', 'records, Kafka with fsync', 'records, Kafka'],
+    ],
+  },
+  {
     part: 'history',
     title: 'History from the archive',
     about:

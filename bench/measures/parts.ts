@@ -32,6 +32,7 @@ import { measureGrowth } from './scale/growth.ts'
 import { measureTenants } from './server/tenants.ts'
 import { measureSchemas } from './protocols/schemas.ts'
 import { measureSegments } from './scale/segments.ts'
+import { measureShares } from './work/shares.ts'
 import { measureStart } from './server/start.ts'
 import { measureStreams } from './scale/streams.ts'
 import { measureTransactions } from './server/transactions.ts'
@@ -67,6 +68,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   queues: measureQueues,
   http: measureHttp,
   kafka: measureKafka,
+  shares: measureShares,
   records: measureRecords,
   async ports(results, options) {
     const add = results.figuresOf('ports')

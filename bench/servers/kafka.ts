@@ -51,6 +51,11 @@ export async function startKafka({ partitions, synced }: KafkaOptions): Promise<
     `num.partitions=${partitions}`,
     'offsets.topic.replication.factor=1',
     'group.initial.rebalance.delay.ms=0',
+    'share.coordinator.state.topic.replication.factor=1',
+    'share.coordinator.state.topic.min.isr=1',
+    // With the defaults, share consumers wait for their assignments, and for each other's locks.
+    'group.share.assignment.interval.ms=0',
+    'group.share.partition.max.record.locks=4000',
     // The default is 1 MiB, headers included.
     `message.max.bytes=${2 * MIB}`,
     // What topics have as `flush.messages` unless they set it themselves.
