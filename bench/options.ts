@@ -19,6 +19,7 @@ const PARTS = [
   'P12',
   'tables',
   'transactions',
+  'process',
   'retention',
   'archive',
   'history',

@@ -172,6 +172,16 @@ const SECTIONS: readonly Section[] = [
     ],
   },
   {
+    part: 'process',
+    title: 'Exactly-once processing',
+    about: 'One worker turns a backlog into two outputs and totals. Millrace fsyncs, and Kafka does not.',
+    columns: ['`process()`', 'kafkajs on Kafka'],
+    rows: [
+      ['events', 'Millrace, rate', 'Kafka, rate'],
+      ["the worker's CPU for 1,000 events", 'Millrace, worker CPU', 'Kafka, worker CPU'],
+    ],
+  },
+  {
     part: 'recovery',
     title: 'Backups and faults',
     about: 'Three nodes and their backups use one MinIO on the same machine. Each value is measured once.',

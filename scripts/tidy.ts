@@ -72,7 +72,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^hash-wasm$/, /\/kafka\//],
   [/^re2js$/, /\/(kafka|schemas\/json)\//],
   [/^ajv(\/|$)/, /\/(frontends\/http|schemas\/json|testing\/harness)\/|^bench\//],
-  [/^kafkajs$/, /\.test\.ts$|^interop\//],
+  [/^kafkajs$/, /\.test\.ts$|^interop\/|^bench\//],
   [/^zod$/, /\.test\.ts$/],
   [/^@platformatic\/kafka$/, /^interop\/kafka\/node\//],
   [/^bullmq$/, /^bench\/bullmq\//],

@@ -20,6 +20,7 @@ import { measureKafka, producerRate } from './protocols/kafka.ts'
 import { measureMemory } from './server/memory.ts'
 import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
+import { measureProcess } from './work/process.ts'
 import { measureOpening } from './server/opening.ts'
 import { measureQueues } from './work/queues.ts'
 import { measureRecords } from './protocols/records.ts'
@@ -48,6 +49,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   P11: measureElasticity,
   P12: measureRestart,
   transactions: measureTransactions,
+  process: measureProcess,
   retention: measureRetention,
   archive: measureArchive,
   history: measureHistory,

@@ -47,6 +47,8 @@ export async function startKafka({ partitions, synced }: KafkaOptions): Promise<
     `controller.quorum.voters=1@${LOCAL}:${controllerPort}`,
     `listeners=PLAINTEXT://${LOCAL}:${port},CONTROLLER://${LOCAL}:${controllerPort}`,
     'controller.listener.names=CONTROLLER',
+    'transaction.state.log.replication.factor=1',
+    'transaction.state.log.min.isr=1',
     `log.dirs=${join(directory, 'log')}`,
     `num.partitions=${partitions}`,
     'offsets.topic.replication.factor=1',
