@@ -137,6 +137,25 @@ async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
   await withCluster(storageOn(world, 'repair'), (owner) => acceptLosses(owner, names))
 }
 
+for (const [kind, policy] of Object.entries(KINDS).filter(([, { compact }]) => !compact))
+  slowTest(`repair: the queue of ${kind} continues after an accepted loss, and releases its hold`, () =>
+    play(async (scene) => {
+      await scene.stream().create({ ...policy, tiering: { archiveAfterMs: 500, keepLocalMs: 0 } })
+      const queue = scene.stream().queue('work')
+      await queue.create()
+      await loseChunks(scene, policy)
+      await scene.live.crash()
+      await scene.write(10, 14)
+      await scene.stream().update({ retention: { ageMs: 1000 } })
+      await scene.world.sleep(15_000)
+      const done: { id: number }[] = []
+      await queue.consume(({ value }) => done.push(value), { until: 'tail' })
+      deepStrictEqual(sorted(done).slice(-4), range(10, 14))
+      await scene.world.sleep(310_000)
+      deepStrictEqual(await scene.events(), [])
+    }),
+  )
+
 test('stream restore: a queue does not come back, and a new one needs a start', () =>
   play(async (scene) => {
     await scene.stream().create()
