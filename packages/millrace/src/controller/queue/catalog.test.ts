@@ -5,6 +5,7 @@ import type { Server } from '../../server/server.ts'
 import { securedServer } from '../../testing/harness/secured-server.ts'
 import { withBroker } from '../../testing/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../../testing/size.ts'
 
 const NAME = { scope: 'shop', queue: 'work' }
 
@@ -62,7 +63,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'queue catalog: a stream accepts both its spellings, one spelling of a queue, and a limited number of queues',
   withBroker(async ({ store, server }) => {
     const controller = server.connectController()

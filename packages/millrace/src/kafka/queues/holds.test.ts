@@ -6,6 +6,7 @@ import type { Stream } from '../../client/stream.ts'
 import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
+import { slowTest } from '../../testing/size.ts'
 
 const SOURCE = { scope: 'default', stream: 'jobs', queue: 'work' }
 const MINUTE_MS = 60_000
@@ -161,7 +162,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   "queue holds: a share group stops holding after 7 days without a worker, and our own queue doesn't",
   withBroker(async (broker) => {
     const names = ['abandoned', 'used', 'adopted']
