@@ -471,7 +471,14 @@ export class ContainerReader {
     this.#throwIfFailed()
     const file = this.#extents.fileOf(extent, offset)
     if (file === undefined) throw this.#noFile(extent.id, offset)
-    return this.#parts.readBlock({ file, extent: extent.id, offset })
+    try {
+      return await this.#parts.readBlock({ file, extent: extent.id, offset })
+    } catch (error) {
+      // In a cluster, compaction can move the block and drop its file while the read waits for the file's download.
+      const isGone = error instanceof LogError && error.code === 'not-found'
+      if (!isGone || this.#extents.fileOf(extent, offset) === file) throw error
+      return this.#readBlock(extent, offset)
+    }
   }
 
   #noFile(extent: number, offset: number): NoFileError {
