@@ -46,6 +46,7 @@ export const httpCases: readonly Case[] = [
     run: () => withTarget((target) => largestRequests(target, false)),
   },
   { name: 'http: clients that do not take their responses', run: () => withTarget(slowReaders) },
+  { name: 'http: workers that do not take their jobs', run: () => withTarget(slowWorkers) },
   { name: 'http: the most reads of /api/follow', run: () => withTarget(manyFollowers) },
 ]
 
@@ -115,9 +116,14 @@ async function slowReaders(target: Target): Promise<void> {
     `GET /api/topics/${SCOPE}/orders/partitions/0/records?from=1`,
     `GET /api/tables/${SCOPE}/orders/entries`,
     `POST /api/groups/${SCOPE}/large/readers/one/poll`,
-    `POST /api/queues/${SCOPE}/jobs/receive`,
   ])
     await target.step(line, () => stall(target, line))
+}
+
+async function slowWorkers(target: Target): Promise<void> {
+  await fill(target, SCOPE, 8 * MIB)
+  const line = `POST /api/queues/${SCOPE}/jobs/receive`
+  await target.step(line, () => stall(target, line))
 }
 
 /** Generated requests cannot name a stream that exists, because their reads would never end. */
