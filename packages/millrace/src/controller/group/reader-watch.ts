@@ -58,7 +58,10 @@ const GROUPS_MAX = 4096
 const READERS_MAX = 20_000
 const READER_NAME_LENGTH_MAX = 512
 
-type ClientConnection = Pick<Connection, 'isAnswered'> & { readonly remoteHost?: string }
+type ClientConnection = Pick<Connection, 'isAnswered'> & {
+  readonly remoteHost?: string
+  readonly isInside?: boolean
+}
 /** `client` includes a dead client, whose operating system closes its connections. */
 type ClosedBy = 'client' | 'network' | 'server'
 
@@ -111,6 +114,8 @@ export class ReaderWatch {
   /** Keyed by the segment of the group's log. */
   readonly #groups = new Map<string, WatchedGroup>()
   readonly #connections = new Map<ClientConnection, Set<Member>>()
+  /** Readers in a server's own process, by their ids, which are unique. They are located, but not watched. */
+  readonly #inside = new Map<string, { readonly segment: string; readonly connection: ClientConnection }>()
   readonly #timers = new Set<Timer>()
   readonly #isBatched: boolean
   #memberCount = 0
@@ -132,6 +137,13 @@ export class ReaderWatch {
         if (left-- === 0 || this.#groups.get(segment)?.isIgnored === true) return
         const { kind } = update
         const reader = readerOf(update)
+        if (kind === 'remove-reader') this.#inside.delete(reader!)
+        if (connection.isInside === true) {
+          // Other updates may be the server's own, on behalf of a remote reader.
+          if ((kind === 'add-reader' || kind === 'acquire-segment') && this.#inside.size < READERS_MAX)
+            this.#inside.set(reader!, { segment, connection })
+          continue
+        }
         if (kind === 'create-checkpoint') this.#onCheckpoint(segment)
         if (reader === undefined) continue
         if (kind !== 'remove-reader') this.#onActivity(connection, { segment, reader, isOvertaken })
@@ -143,11 +155,14 @@ export class ReaderWatch {
       }
     } catch {
       // The events are not valid group changes. The group's own readers report that.
-      this.#ignore(this.#groups.get(segment))
+      if (connection.isInside !== true) this.#ignore(this.#groups.get(segment))
     }
   }
 
   closed(connection: ClientConnection, by: ClosedBy): void {
+    if (connection.isInside === true)
+      for (const [reader, known] of this.#inside)
+        if (known.connection === connection) this.#inside.delete(reader)
     const members = this.#connections.get(connection) ?? new Set()
     this.#connections.delete(connection)
     const nowMs = this.#host.clock.monotonicMs()
@@ -169,16 +184,20 @@ export class ReaderWatch {
   /** The addresses of the readers that are connected to this node. */
   locate({ scope, group }: { scope: string; group: string }): { reader: string; host: string }[] {
     const prefix = `${scope}/${groupStreamOf(group)}/`
-    return [...this.#groups.values()]
+    const inside = [...this.#inside].flatMap(([reader, { segment, connection }]) =>
+      segment.startsWith(prefix) ? { reader, connection } : [],
+    )
+    const watched = [...this.#groups.values()]
       .filter(({ segment }) => segment.startsWith(prefix))
       .flatMap(({ members }) => [...members.values()])
-      .flatMap(({ reader, connection }) =>
-        connection?.remoteHost ? { reader, host: connection.remoteHost } : [],
-      )
+    return [...inside, ...watched].flatMap(({ reader, connection }) =>
+      connection?.remoteHost ? { reader, host: connection.remoteHost } : [],
+    )
   }
 
   /** Stops watching the groups whose logs another node has now. None of their readers counts as dead. */
   forgetGroups(hasLeft: (segment: string) => boolean): void {
+    for (const [reader, { segment }] of this.#inside) if (hasLeft(segment)) this.#inside.delete(reader)
     for (const group of this.#groups.values()) {
       if (!hasLeft(group.segment)) continue
       this.#ignore(group)

@@ -75,7 +75,7 @@ export interface ConnectionGroup extends SharedByWriters {
   readonly onClosed: (connection: ServerConnection, reason: Error | undefined) => void
 }
 
-/** Observes writes to the state of reader groups by clients outside the process. */
+/** Observes writes to the state of reader groups. */
 export interface GroupWriters {
   wrote(connection: WriterConnection, write: GroupWrite): void
   closed(connection: WriterConnection, by: ClosedBy): void
@@ -93,6 +93,7 @@ export interface GroupWrite {
 export type WriterConnection = Pick<Connection, 'isAnswered'> & {
   readonly user: string | undefined
   readonly remoteHost: string
+  readonly isInside: boolean
 }
 
 /** The kernel closes the connections of a process that has died, which counts as `client`. */
@@ -284,7 +285,7 @@ export class ServerConnection implements ClientConnection {
   }
 
   reportGroupWrite(segment: string, events: readonly Uint8Array[], outcome: { isOvertaken: boolean }): void {
-    if (!this.isInside) this.#group.groupWriters?.wrote(this, { segment, events, ...outcome })
+    this.#group.groupWriters?.wrote(this, { segment, events, ...outcome })
   }
 
   trackTransient(name: string): boolean {

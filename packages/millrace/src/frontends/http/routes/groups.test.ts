@@ -203,3 +203,25 @@ test('groups over HTTP: a skip removes the event from the batch that a reader ke
   while (values[0] === 'bad' || values.length === 0) values = await poll().then(valuesOf, () => [])
   deepStrictEqual(values, ['good'])
 })
+
+test('groups over HTTP: a skip is audited with its outcome', async (t) => {
+  const { call, events } = await serveGroup(t, ['bad'], { users: { ada: 'prn::*,READ_UPDATE' } })
+  const { unfinished } = await answer<Assignment>(call(`${GROUP}/assignment`, { as: 'ada' }))
+  const skip = { as: 'ada', json: { event: unfinished[0]!.event } }
+  await answer(call(`${GROUP}/skip`, skip))
+  await refusal(call(`${GROUP}/skip`, skip), 409)
+  const audited = events.flatMap((one) =>
+    one.kind === 'audit' && one.event.call === 'skipEvent' ? one.event : [],
+  )
+  deepStrictEqual(
+    audited.map(({ who, resource, outcome }) => [who, resource, outcome]),
+    ['done', 'failed'].map((outcome) => ['ada', 'prn::/scope:shop/reader-group:billing', outcome]),
+  )
+})
+
+test("groups over HTTP: a reader in the server's own process has a host", async (t) => {
+  const { call, orders } = await serveGroup(t, [1])
+  await using reader = orders.group('billing').reader()
+  await reader[Symbol.asyncIterator]().next()
+  strictEqual((await answer<Assignment>(call(`${GROUP}/assignment`))).readers[0]!.host, 'localhost')
+})

@@ -1,9 +1,10 @@
 /** `/api/groups`: reader groups, and reading in them. */
 import type { FastifyRequest } from 'fastify'
-import { groupNotFound } from '../../../client/errors.ts'
+import { groupNotFound, isMillraceError } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import type { Kept } from '../../../client/group/state/configuration.ts'
 import type { Wait } from '../../../client/wire/segment-calls.ts'
+import { groupResource } from '../../../protocol/access/resources.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
 import {
   DeleteReaderGroupStatus,
@@ -237,7 +238,17 @@ export function groupRoutes(app: Router, context: GroupContext): void {
       const { event, andEarlier } = request.body
       const config = await existing(request)
       await requireRights(context.backend, request, [rightOnName('read', streamNameOf(config), 'heads')])
-      await handleOf(request, config).skip(event, { andEarlier, signal: signalOf(reply) })
+      // A skip writes to the group's log, so no call of the controller audits it.
+      const audited = { call: 'skipEvent', resource: groupResource(config.scope, config.readerGroupName)! }
+      try {
+        await handleOf(request, config).skip(event, { andEarlier, signal: signalOf(reply) })
+      } catch (error) {
+        const isRefused =
+          isMillraceError(error) && ['conflict', 'invalid-argument', 'unauthorized'].includes(error.code)
+        context.backend.audit(request.caller, { ...audited, outcome: isRefused ? 'failed' : 'unknown' })
+        throw error
+      }
+      context.backend.audit(request.caller, { ...audited, outcome: 'done' })
       return { group: nameOf(request), skipped: event }
     },
   )
