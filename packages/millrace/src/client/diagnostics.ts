@@ -56,6 +56,18 @@ export type Diagnostic =
       readonly error: unknown
     }
   | {
+      /** `group.consume()` or `group.process()` is about to reject because of an event. */
+      readonly kind: 'event-failed'
+      /** The stream of the event, as `scope/stream`. */
+      readonly stream: string
+      /** The group, as `scope/group`. */
+      readonly group: string
+      /** The `pointer` of the event, which `group.skip()` takes. */
+      readonly pointer: string
+      /** What the handler threw last, the `decode` error, or the refusal of an output. */
+      readonly error: unknown
+    }
+  | {
       /** `group.consume()` gave up on an event, and wrote it to the dead-letter stream. */
       readonly kind: 'event-dead-lettered'
       /** The stream of the event, as `scope/stream`. */

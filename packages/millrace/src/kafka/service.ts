@@ -236,7 +236,9 @@ class Service implements TopicService {
     if (next === undefined || next.offset > offset)
       throw new KafkaError(Code.INVALID_REQUEST, `There is no committed record ${event}`)
     if (next.offset < offset)
-      throw refusal(`the records from offset ${next.offset} on are unfinished. Skip those too, or wait`)
+      throw refusal(
+        `the records from offset ${next.offset} on are unfinished. Wait for them, or skip them too with andEarlier (--and-earlier)`,
+      )
     const commit = { ...place, topicId: topic.id, offset: offset + 1, leaderEpoch: -1, metadata: '' }
     const { isMoved } = await broker.call(container, 'skipRecord', { scope, id, from, commit })
     if (!isMoved) throw refusal('it has committed another offset meanwhile')

@@ -1,7 +1,6 @@
 /** `group.consume()`: a reader loop with retries and a dead-letter stream. */
 import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { errorText, withDeadLetterHeaders } from '../../protocol/admin/queue-operations.ts'
-import { DEFAULT_QUEUE_POLICY, queuePolicyProblem } from '../../protocol/admin/queues.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import { decodeFailed, invalidArgument, isMillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
@@ -11,6 +10,8 @@ import type { Position } from '../read/positions.ts'
 import { isUnusableSchema } from '../schema.ts'
 import { type Codec, valueForm } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import type { GroupSource } from './reader/source.ts'
+import { retriesOf } from './retries.ts'
 import type { GroupIdentity } from './state/access.ts'
 import type { StreamPolicy } from '../metadata/policy.ts'
 import type { TombstonesOption } from '../read/reader.ts'
@@ -48,7 +49,7 @@ export interface ConsumeParts<T> {
   read(
     form: EventForm<Undecoded>,
     options: Pick<ConsumeOptions, 'until' | 'signal'> & TombstonesOption,
-    hooks: { onSkipped(): void },
+    hooks: { onSkipped(): void; onOpen(source: GroupSource): void },
   ): AsyncIterable<Event<Undecoded>>
   /** Returns a handle to another stream, which is created with this policy if needed. */
   openOther(stream: StreamName, create: StreamPolicy): DeadLetters
@@ -64,8 +65,6 @@ interface DeadLetters {
 type Undecoded = { readonly bytes: Uint8Array; readonly error?: Error } | null
 
 const UNDECODED: Codec<Undecoded> = { encode: (value) => value!.bytes, decode: (bytes) => ({ bytes }) }
-/** Shorter than in a queue, because the reader's other events wait meanwhile. */
-const BACKOFF_MS_MAX = 30_000
 
 interface Failure {
   readonly error: unknown
@@ -91,18 +90,8 @@ export async function consume<T>(
     tombstones: true,
     signal: true,
   })
-  const {
-    attempts = DEFAULT_QUEUE_POLICY.attempts,
-    backoffMs = DEFAULT_QUEUE_POLICY.backoffMs,
-    until,
-    tombstones,
-    signal,
-  } = options
-  if (attempts !== Infinity && !(Number.isInteger(attempts) && attempts >= 1))
-    throw invalidArgument(`attempts must be a positive integer or Infinity, not ${attempts}`)
-  const problem = queuePolicyProblem({ backoffMs })
-  if (problem !== undefined) throw invalidArgument(problem)
-  const pauses = { delayMsMin: backoffMs, delayMsMax: Math.max(backoffMs, BACKOFF_MS_MAX), growth: 2 }
+  const { until, tombstones, signal } = options
+  const { attempts, pauses } = retriesOf(options)
   const target =
     options.deadLetter === undefined || options.deadLetter === null
       ? undefined
@@ -158,7 +147,9 @@ export async function consume<T>(
     onMalformed: (bytes, error) => ({ bytes, error }),
   }
   let letters: Awaited<ReturnType<typeof openDeadLetters>> | undefined
-  for await (const event of parts.read(undecoded, { until, tombstones, signal }, { onSkipped })) {
+  let source: GroupSource | undefined
+  const onOpen = (opened: GroupSource): void => void (source = opened)
+  for await (const event of parts.read(undecoded, { until, tombstones, signal }, { onSkipped, onOpen })) {
     const failure = await new Promise<Failure | undefined>((resolve, reject) => {
       current = { event, abandon: resolve }
       handle(event).then(resolve, reject)
@@ -166,7 +157,10 @@ export async function consume<T>(
     if (failure === undefined) continue
     const { error } = failure
     // The dead letters may be a member of the set, where a failed event would loop forever.
-    if (target === undefined || event.stream === deadLetter) throw error
+    if (target === undefined || event.stream === deadLetter) {
+      await source!.stalls.failed(event.pointer, error)
+      throw error
+    }
     letters ??= await openDeadLetters(parts, target, { signal })
     const { value, raw, time } = event
     const facts = {

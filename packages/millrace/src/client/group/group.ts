@@ -139,16 +139,11 @@ export interface Group<T> {
     handler: (event: Event<T | null>, step: Step<V>) => unknown,
     options: ProcessOptions<V> & TombstonesOption,
   ): Promise<void>
-  /** Processes each event exactly once, and also calls `handler` for tombstones, whose `value` is null. */
-  process<V = never>(
-    handler: (event: Event<T | null>, step: Step<V>) => unknown,
-    options: ProcessOptions<V> & TombstonesOption,
-  ): Promise<void>
   /**
    * Joins the group and processes each event exactly once: the group's progress, the changes to `table` and the writes to
    * streams take effect together. Run it in any number of processes. `handler` gets one event at a time, in order per key.
    * It may run again for the same event, so it must have no effects except through `step`. Resolves at `until`, or at the
-   * end of a sealed stream.
+   * end of a sealed stream. Calls overlap only if one hangs: after a skip, a reassignment, or a conflict and a wait of 30 s.
    *
    * @throws The handler's last error, or `decode`. The events before that one are committed.
    * @throws `conflict` if the group's progress is in another table, in a dropped one, or at another site. Reset the group.
@@ -230,7 +225,7 @@ export interface GroupParts<T> {
   readonly openOther: ConsumeParts<T>['openOther']
 }
 
-type Hooks = Pick<GroupSourceParts, 'onHeld' | 'onSkipped'>
+type Hooks = Pick<GroupSourceParts, 'onHeld' | 'onSkipped'> & { onOpen?(source: GroupSource): void }
 
 /** How long readers wait for an interrupted reset before they finish it themselves, and how often they retry. */
 const RESET_MS = 1000
@@ -297,8 +292,11 @@ export class GroupHandle<T> implements Group<T> {
     if (!Number.isSafeInteger(bytesMax) || bytesMax < 1)
       throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
     const id = this.#checkedId(options)
-    const open = (signal: AbortSignal, meter: Meter): Promise<EventSource> =>
-      this.#open(id, { ...options, meter, ...hooks }, signal)
+    const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
+      const source = await this.#open(id, { ...options, meter, ...hooks }, signal)
+      hooks.onOpen?.(source)
+      return source
+    }
     return new GroupEventReader({ context, form, options, open })
   }
 

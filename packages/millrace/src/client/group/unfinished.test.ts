@@ -1,4 +1,4 @@
-import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   groupHarness,
@@ -11,6 +11,7 @@ import {
   sorted,
 } from '../../testing/harness/group.ts'
 import { collect } from '../../testing/harness/values.ts'
+import { contextOf } from '../store.ts'
 import type { GroupHandle } from './group.ts'
 
 const POISON = 37
@@ -20,11 +21,11 @@ const forever = (): Promise<never> => new Promise(() => undefined)
 const operatorOf = ({ ordersOf }: GroupHarness): GroupHandle<Order> =>
   ordersOf('operator').group('billing') as GroupHandle<Order>
 
-async function skipStuck(harness: GroupHarness): Promise<void> {
+async function skipStuck(harness: GroupHarness, poison = POISON): Promise<void> {
   const stuck = (await operatorOf(harness).assignment({})).unfinished.filter((one) => one.stuck)
   deepStrictEqual(
     stuck.map(({ preview }) => (JSON.parse(preview!) as Order).id),
-    [POISON],
+    [poison],
   )
   await operatorOf(harness).skip(stuck[0]!.event)
   await rejects(operatorOf(harness).skip(stuck[0]!.event), { code: 'conflict' })
@@ -106,7 +107,10 @@ test(
     const group = orders.group('billing')
     await group.create()
     const { pointer } = (await collect(orders.read({ until: 'tail' })))[2]!
-    await rejects(group.skip(pointer), { code: 'conflict', message: /earlier unfinished events \(2\)/ })
+    await rejects(group.skip(pointer), {
+      code: 'conflict',
+      message: /earlier unfinished events \(2\).*andEarlier/,
+    })
     await rejects(group.skip(pointer.replace('orders', 'other')), { code: 'conflict' })
     for (const forged of [
       'x',
@@ -131,5 +135,124 @@ test(
     await world.sleep(15_000)
     await skipStuck(harness)
     await consuming
+  }),
+)
+
+for (const call of ['consume', 'process'] as const)
+  test(
+    `group: ${call}() names the event that makes it reject`,
+    groupHarness(4, async (harness) => {
+      const { orders, diagnostics } = harness
+      await orders.writeAll(numbered(0, 60))
+      let failed: string | undefined
+      const handler = ({ value, pointer }: { value: Order; pointer: string }): void => {
+        if (value.id !== POISON) return
+        failed = pointer
+        throw new Error('bad')
+      }
+      const group = orders.group('billing')
+      await rejects(call === 'consume' ? group.consume(handler) : group.process(handler), /bad/)
+      deepStrictEqual(
+        diagnostics.flatMap((one) => (one.kind === 'event-failed' ? one.pointer : [])),
+        [failed],
+      )
+      await skipStuck(harness)
+    }),
+  )
+
+test(
+  'group: a handler that acknowledges and then throws does not make the next event stuck',
+  groupHarness(1, async (harness) => {
+    await harness.orders.writeAll(numbered(0, 2))
+    const consuming = harness.orders.group('billing').consume(({ ack }) => {
+      ack()
+      throw new Error('bad')
+    })
+    await rejects(consuming, /bad/)
+    strictEqual((await operatorOf(harness).assignment({})).unfinished[0]!.stuck, false)
+  }),
+)
+
+test(
+  'group: process() names the event whose output is refused',
+  groupHarness(2, async (harness) => {
+    await harness.orders.writeAll(numbered(0, 60))
+    const plain = harness.client('one').store.stream<number>('shop/plain')
+    await plain.write(0)
+    const processing = harness.orders
+      .group('billing')
+      .process(({ value }, step) =>
+        step.write(plain, value.id, value.id === POISON ? { headers: { a: 'b' } } : {}),
+      )
+    await rejects(processing, { code: 'unsupported' })
+    await skipStuck(harness)
+  }),
+)
+
+for (const segments of [1, 3])
+  test(
+    `group: four crashes of process() name their event, and its steps then grow again, on ${segments} segments`,
+    groupHarness(segments, async (harness) => {
+      const { orders, ordersOf, client } = harness
+      await orders.writeAll(numbered(0, 4000))
+      for (const name of ['a', 'b', 'c', 'd']) {
+        await new Promise<void>((reached) => {
+          void ordersOf(name)
+            .group('billing')
+            .process(
+              ({ value }) => {
+                if (value.id !== 2557) return undefined
+                reached()
+                return forever()
+              },
+              { id: 'worker' },
+            )
+        })
+        client(name).node.crash()
+      }
+      await skipStuck(harness, 2557)
+      const steps = new Set<unknown>()
+      await orders.group('billing').process((_, step) => steps.add(step), { until: 'tail' })
+      ok(steps.size < 200, `${steps.size} steps`)
+    }),
+  )
+
+test(
+  'group: a skip ends the backoff of process()',
+  groupHarness(1, async (harness) => {
+    const { world, orders } = harness
+    await orders.writeAll(numbered(POISON, POISON + 2))
+    const calls: number[] = []
+    const processing = orders.group('billing').process(
+      ({ value }) => {
+        calls.push(value.id)
+        if (value.id === POISON) throw new Error('bad')
+      },
+      { backoffMs: 600_000, until: 'tail' },
+    )
+    await world.sleep(15_000)
+    await skipStuck(harness)
+    await world.sleep(5000)
+    deepStrictEqual(calls, [POISON, POISON + 1])
+    await processing
+  }),
+)
+
+test(
+  'group: a skip that a reader overtakes does not move the group back',
+  groupHarness(1, async (harness) => {
+    const { orders, client } = harness
+    await orders.writeAll(numbered(0, 5))
+    const group = orders.group('billing')
+    await group.create()
+    const { pointer } = (await collect(orders.read({ until: 'tail' })))[0]!
+    const { segments } = contextOf(client('operator').store)
+    const segmentState = segments.segmentState.bind(segments)
+    segments.segmentState = async (...call) => {
+      if (call[0].startsWith('shop/orders/')) await idsOf(group.reader({ until: 'tail' }))
+      return segmentState(...call)
+    }
+    await rejects(operatorOf(harness).skip(pointer), { code: 'conflict' })
+    deepStrictEqual(await idsOf(group.reader({ until: 'tail' })), [])
   }),
 )

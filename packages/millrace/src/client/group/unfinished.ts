@@ -100,7 +100,9 @@ export async function skipEvent(
     if (found?.shown.event !== showEventPointer(pointer))
       throw invalidArgument(`There is no event ${text}. Use the pointer of an event, as readers get it`)
     if (found.earlier > 0 && !andEarlier)
-      throw refusal(`its segment has earlier unfinished events (${found.earlier}). Skip those too, or wait`)
+      throw refusal(
+        `its segment has earlier unfinished events (${found.earlier}). Wait for them, or skip them too with andEarlier (--and-earlier)`,
+      )
     signal?.throwIfAborted()
     isDone = await group.update((state) => {
       const result = positionIn(state) === position

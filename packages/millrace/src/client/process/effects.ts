@@ -63,6 +63,8 @@ export class Effects<V> {
   readonly #cells = new Map<string, Cell>()
   /** Reads in flight, and writes that wait for their codec. */
   readonly #pending: (() => Promise<unknown>)[] = []
+  /** What the running handler has changed, for `abandonEvent`. */
+  readonly #undo: (() => void)[] = []
   #holdsWrites = false
   #tableBytes = 0
   #outputBytes = 0
@@ -95,6 +97,16 @@ export class Effects<V> {
     for (const finish of this.#pending) await finish()
     this.#pending.length = 0
     this.#holdsWrites = false
+  }
+
+  finishEvent(): void {
+    this.#undo.length = 0
+  }
+
+  /** Ends the step with only the effects of its finished events. */
+  abandonEvent(): void {
+    this.isClosed = true
+    while (this.#undo.length > 0) this.#undo.pop()!()
   }
 
   /** Reads likely keys in one request. Only those that a handler asks for become conditions of the step. */
@@ -159,6 +171,7 @@ export class Effects<V> {
   #add(key: string, condition: TableCondition, value?: Buffer): Cell {
     const cell = { key: keyOf(key), condition, value, isChanged: false }
     this.#cells.set(key, cell)
+    this.#undo.push(() => this.#cells.delete(key))
     this.#tableBytes += cell.key.length + (value?.length ?? 0)
     return cell
   }
@@ -167,6 +180,8 @@ export class Effects<V> {
     this.#requireTable()
     const cell = this.#cells.get(key) ?? this.#add(key, 'any')
     this.#tableBytes += (value?.length ?? 0) - (cell.value?.length ?? 0)
+    const { value: before, isChanged } = cell
+    this.#undo.push(() => Object.assign(cell, { value: before, isChanged }))
     cell.value = value
     cell.isChanged = true
   }
@@ -198,7 +213,9 @@ export class Effects<V> {
   }
 
   #append(parts: OutputParts, event: Pushed): void {
+    this.#requireOpen()
     const output = this.outputs.get(parts.form.stream)
+    this.#undo.push(() => (output ? output.events.pop() : this.outputs.delete(parts.form.stream)))
     if (output === undefined) this.outputs.set(parts.form.stream, { parts, events: [event] })
     else output.events.push(event)
     this.#outputBytes += event.encoded.length + envelopeBytesMax(event.metadata)

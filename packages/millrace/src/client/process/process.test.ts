@@ -284,6 +284,45 @@ slowTest(
   }),
 )
 
+for (const hasConflict of [false, true])
+  test(
+    `process: a slow handler runs alone, and its abandoned call has no effects${hasConflict ? ', after a conflict' : ''}`,
+    withShop(async ({ store, group, table, bill, billed, pass }) => {
+      const notes = store.stream<number>('shop/notes')
+      let [running, most] = [0, 0]
+      await group.process(
+        async (event, step) => {
+          most = Math.max(most, ++running)
+          await bill(event, step)
+          if (event.value === 3) {
+            step.write(notes, await step.update('slow', (count = 0) => count + 1))
+            if (hasConflict && (await table.get('sum'))?.value === 1) await table.put('sum', 1)
+            await pass(10_000)
+          }
+          running--
+        },
+        { table, until },
+      )
+      deepStrictEqual([most, await billed(), await valuesOf(notes.read({ until }))], [1, SUMS, [1]])
+    }),
+  )
+
+test(
+  'process: a handler that hangs in a step with a conflict can be skipped',
+  withShop(async ({ orders, group, table, bill, billed, pass }) => {
+    const { pointer } = (await Array.fromAsync(orders.read({ until })))[3]!
+    const hang = (): Promise<void> => table.put('sum', 100).then(() => new Promise(() => {}))
+    const working = group.process((event, step) => (event.value === 4 ? hang() : bill(event, step)), {
+      table,
+      until,
+    })
+    await pass(45_000)
+    await group.skip(pointer)
+    await working
+    deepStrictEqual(await billed(), [1, 102, 105, 110])
+  }),
+)
+
 test(
   'process: an operator skips exactly the event on which a handler hangs',
   withShop(async ({ orders, group, table, bill, billed, pass }) => {

@@ -5,6 +5,7 @@ import { progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
 import type { GroupSource } from '../group/reader/source.ts'
+import { retriesOf } from '../group/retries.ts'
 import type { GroupIdentity } from '../group/state/access.ts'
 import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
@@ -12,8 +13,6 @@ import type { EventForm } from '../read/events.ts'
 import { Committer } from './commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
 import { Worker, type WorkerParts } from './worker.ts'
-
-const ATTEMPTS = 5
 
 interface ProcessParts<T> {
   readonly identity: GroupIdentity
@@ -23,7 +22,7 @@ interface ProcessParts<T> {
   join(signal: AbortSignal): Promise<GroupSource>
 }
 
-type Call<T, V> = Pick<WorkerParts<T, V>, 'handler' | 'options' | 'table' | 'attempts' | 'signal'>
+type Call<T, V> = Pick<WorkerParts<T, V>, 'handler' | 'options' | 'table' | 'retries' | 'signal'>
 
 export async function processGroup<T, V>(
   parts: ProcessParts<T>,
@@ -38,20 +37,19 @@ export async function processGroup<T, V>(
   checkOptions('process()', options, {
     table: true,
     attempts: true,
+    backoffMs: true,
     id: true,
     until: true,
     onDecodeError: true,
     tombstones: true,
     signal: true,
   })
-  const { attempts = ATTEMPTS } = options
-  if (attempts !== Infinity && !(Number.isInteger(attempts) && attempts >= 1))
-    throw invalidArgument(`attempts must be a positive integer or Infinity, not ${attempts}`)
+  const retries = retriesOf(options)
   const table =
     options.table === undefined ? undefined : partsOf<TableParts<V>>(options.table, 'table', context)
   const stopping = new AbortController()
   const signal = anyOf(context.closing, stopping.signal, options.signal)
-  const running = work(parts, { handler, options, table, attempts, signal })
+  const running = work(parts, { handler, options, table, retries, signal })
   const close = async (): Promise<void> => {
     stopping.abort(storeClosed())
     await running.catch(() => undefined)

@@ -18,6 +18,8 @@ export interface ProcessOptions<V = Json> extends Pick<ReadOptions, 'until' | 'o
   readonly id?: string | undefined
   /** How many times to try an event whose handler throws: a positive integer, or `Infinity`. The default is 5. */
   readonly attempts?: number | undefined
+  /** The delay before the second attempt. It grows as in `group.consume()`. The default is 100. */
+  readonly backoffMs?: number | undefined
 }
 
 /** A handle from `store.stream()`. */

@@ -5,19 +5,20 @@
  * An event that fails, hangs or kills the process ends up first in its step, with all earlier ones committed. So the
  * group's position shows an operator exactly that event.
  */
-import { Backoff, orAborted, type Pauses } from '../../base/concurrency/waiting.ts'
+import { Backoff, orAborted, type Pauses, sleep } from '../../base/concurrency/waiting.ts'
 import { type ErrorCode, isMillraceError, type MillraceError } from '../errors.ts'
 import type { GroupSource } from '../group/reader/source.ts'
+import type { Retries } from '../group/retries.ts'
 import type { Event, EventForm } from '../read/events.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Committer, Snapshot } from './commit.ts'
+import { CrashSearch, EVENTS_MAX } from './crash-search.ts'
 import { Effects } from './effects.ts'
 import type { TableParts } from './handles.ts'
 import { type Input, Inputs } from './inputs.ts'
 import type { ProcessOptions, Step } from './types.ts'
 
-const EVENTS_MAX = 32_768
 const BATCHES_MAX = 256
 const INPUT_BYTES_TARGET = 4 * 1024 * 1024
 /** Steps grow by this factor after a commit, and shrink by it after a conflict. */
@@ -26,8 +27,10 @@ const GROWTH = 8
 const HANDLING_MS = 500
 /** After this time, the events before a running handler are committed without it. */
 const HANGING_MS = 2000
+/** If that commit conflicts, they wait this long for the handler before they are handled again. */
+const OVERLAP_MS = 30_000
+const POLL_MS = 100
 const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 500, growth: 2 }
-const BETWEEN_ATTEMPTS: Pauses = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
 /** Refusals of a commit that a single event can cause. */
 const OF_ONE_EVENT: readonly ErrorCode[] = [
   'invalid-value',
@@ -47,7 +50,7 @@ export interface WorkerParts<T, V> {
   readonly committer: Committer
   readonly handler: (event: Event<T>, step: Step<V>) => unknown
   readonly options: ProcessOptions<V> & Partial<TombstonesOption>
-  readonly attempts: number
+  readonly retries: Retries
   readonly signal: AbortSignal
   /** Whether the group is still in the generation of this run. */
   isCurrent(): boolean
@@ -61,14 +64,18 @@ type Handled = { readonly count: number } & (
 
 export class Worker<T, V> {
   readonly #parts: WorkerParts<T, V>
-  /** The most events in the next step. It starts low, so that each restart gets closer to an event that kills the process. */
+  readonly #search: CrashSearch
+  /** The most events in the next step. */
   #limit = 1
   #keysRead: readonly string[] = []
   #conflicts: Backoff | undefined
   #failing: { readonly pointer: string; readonly backoff: Backoff; attempts: number } | undefined
+  /** The event of an abandoned call of the handler. It is handled again once that call has ended, first in its step. */
+  #slow: { readonly input: Input<T>; isRunning(): boolean } | undefined
 
   constructor(parts: WorkerParts<T, V>) {
     this.#parts = parts
+    this.#search = new CrashSearch(parts.source.stalls)
   }
 
   /** `fenced` means that the group was reset or deleted, or its table dropped. */
@@ -102,8 +109,9 @@ export class Worker<T, V> {
   }
 
   async #step(inputs: Inputs, snapshot: Snapshot): Promise<void> {
-    const { context, form, table, options, signal } = this.#parts
-    const events = inputs.decode(form, this.#limit, options)
+    const { context, source, table, signal } = this.#parts
+    const events = await this.#nextEvents(inputs)
+    if (events.length === 0) return
     const effects = new Effects(context, table, { signal })
     if (this.#keysRead.length > 0)
       await effects.prefetch(new Set([...this.#keysRead, ...events.map(({ event }) => event?.key)]))
@@ -112,18 +120,53 @@ export class Worker<T, V> {
     this.#keysRead = effects.keysRead
     if (inputs.hasLostSegment) return
     const { count } = handled
-    if (handled.kind === 'failed' && count === 0) return this.#retry(events[0]!, effects, handled.error)
+    if (handled.kind === 'failed' && count === 0)
+      return this.#retry(inputs, events[0]!, { effects, error: handled.error })
     // The step has some effects of the unfinished event, so the earlier ones are handled again.
-    if (handled.kind !== 'done') this.#limit = count
+    if (handled.kind === 'failed') this.#limit = count
     else if (await this.#commit(inputs, snapshot, { events: events.slice(0, count), effects })) {
+      await orAborted(this.#search.afterCommit(events.slice(0, count)), signal)
       if (this.#limit < EVENTS_MAX) await this.#savePosition()
       this.#limit = Math.min(count < events.length ? 2 * count : GROWTH * this.#limit, EVENTS_MAX)
       this.#conflicts = undefined
       await this.#parts.committer.prune()
     } else {
       this.#limit = Math.ceil(count / GROWTH)
+      if (handled.kind === 'abandoned') {
+        // The group's position is at a healthy event, which must not be reported as stuck.
+        source.stalls.resumed()
+        await this.#wait(inputs, OVERLAP_MS, () => this.#slow!.isRunning())
+      }
       await this.#afterConflict()
     }
+  }
+
+  /** Empty if the step has to start again from a new snapshot. */
+  async #nextEvents(inputs: Inputs): Promise<readonly Input<T>[]> {
+    const { form, options, signal } = this.#parts
+    const [first] = inputs.ownedSegments()
+    if (first === undefined) return []
+    const events = inputs.decode(form, Math.min(this.#limit, this.#search.sizeIn(first)), options)
+    const slow = this.#slow
+    const slowAt = slow
+      ? events.findIndex(
+          (one) => one.endOffset === slow.input.endOffset && one.segment === slow.input.segment,
+        )
+      : -1
+    if (slowAt === 0) {
+      await this.#wait(inputs, Infinity, () => slow!.isRunning())
+      this.#slow = undefined
+      return []
+    }
+    const count = await orAborted(this.#search.beforeStep(events), signal)
+    return events.slice(0, slowAt < 0 ? count : Math.min(count, slowAt))
+  }
+
+  /** Ends early when a segment is lost, as by an operator's skip. */
+  async #wait(inputs: Inputs, ms: number, isNeeded = (): boolean => true): Promise<void> {
+    const { context, signal } = this.#parts
+    for (let leftMs = ms; leftMs > 0 && isNeeded() && !inputs.hasLostSegment; leftMs -= POLL_MS)
+      await sleep(context.host.clock, Math.min(leftMs, POLL_MS), signal)
   }
 
   async #handle(inputs: Inputs, events: readonly Input<T>[], effects: Effects<V>): Promise<Handled> {
@@ -133,9 +176,14 @@ export class Worker<T, V> {
     const promise = new Promise<Handled>((settle) => (resolve = settle))
     const endMs = clock.monotonicMs() + HANDLING_MS
     let count = 0
+    let isRunning = true
     const watch = (): void => {
-      if (count > 0 || inputs.hasLostSegment) resolve({ kind: 'abandoned', count })
-      else timer = clock.setTimer(HANDLING_MS, watch)
+      if (count === events.length) return
+      if (count > 0 || inputs.hasLostSegment) {
+        effects.abandonEvent()
+        this.#slow = inputs.hasLostSegment ? undefined : { input: events[count]!, isRunning: () => isRunning }
+        resolve({ kind: 'abandoned', count })
+      } else timer = clock.setTimer(HANDLING_MS, watch)
     }
     let timer = clock.setTimer(HANGING_MS, watch)
     const handleAll = async (): Promise<void> => {
@@ -147,14 +195,17 @@ export class Worker<T, V> {
         )
           throw error
         if (!effects.isSettled) await effects.settle()
+        effects.finishEvent()
         count++
         if (effects.isClosed || effects.isFull || signal.aborted || clock.monotonicMs() >= endMs) return
       }
     }
-    handleAll().then(
-      () => resolve({ kind: 'done', count }),
-      (error: unknown) => resolve({ kind: 'failed', count, error }),
-    )
+    handleAll()
+      .finally(() => (isRunning = false))
+      .then(
+        () => resolve({ kind: 'done', count }),
+        (error: unknown) => resolve({ kind: 'failed', count, error }),
+      )
     try {
       return await orAborted(promise, signal)
     } finally {
@@ -181,8 +232,8 @@ export class Worker<T, V> {
       )
         return false
     } catch (error) {
-      if (events.length > 1 && isMillraceError(error) && OF_ONE_EVENT.includes(error.code)) return false
-      throw error
+      if (!isMillraceError(error) || !OF_ONE_EVENT.includes(error.code)) throw error
+      return events.length > 1 ? false : this.#fail(events[0]!, error)
     }
     inputs.advance(ends)
     for (const { error } of events)
@@ -197,15 +248,26 @@ export class Worker<T, V> {
   }
 
   /** Waits for the next attempt at an event, or throws its error. */
-  async #retry({ event }: Input<T>, effects: Effects<V>, error: unknown): Promise<void> {
-    const { context, committer, attempts, signal } = this.#parts
-    if (event === undefined) throw error
+  async #retry(
+    inputs: Inputs,
+    input: Input<T>,
+    { effects, error }: { effects: Effects<V>; error: unknown },
+  ): Promise<void> {
+    const { context, committer, retries } = this.#parts
+    const { event } = input
+    if (event === undefined) return this.#fail(input, error)
     if (!(await committer.isCurrent(effects.tableChange()))) return this.#afterConflict()
     const { pointer } = event
     if (this.#failing?.pointer !== pointer)
-      this.#failing = { pointer, backoff: new Backoff(context.host, BETWEEN_ATTEMPTS), attempts: 0 }
-    if (++this.#failing.attempts >= attempts) throw error
-    await this.#failing.backoff.wait(signal)
+      this.#failing = { pointer, backoff: new Backoff(context.host, retries.pauses), attempts: 0 }
+    if (++this.#failing.attempts >= retries.attempts) return this.#fail(input, error)
+    await this.#wait(inputs, this.#failing.backoff.nextDelayMs())
+  }
+
+  async #fail({ event }: Input<T>, error: unknown): Promise<never> {
+    const pointer = event?.pointer ?? (isMillraceError(error) ? error.pointer : undefined)
+    if (pointer !== undefined) await this.#parts.source.stalls.failed(pointer, error)
+    throw error
   }
 
   #afterConflict(): Promise<void> {

@@ -56,7 +56,7 @@ export interface UnfinishedEvent {
   readonly preview?: string | undefined
   /** The id of the reader or member that has the segment or partition. */
   readonly worker?: string | undefined
-  /** A reader has had it for several seconds, or has crashed on it. Only Millrace's readers report that. */
+  /** A reader has had it for several seconds, or has failed or crashed on it. Only Millrace's readers report that. */
   readonly stuck: boolean
 }
 

@@ -171,7 +171,7 @@ export class GroupSource implements EventSource {
 
   /** Another batch that has arrived. Unlike `next`, it does not require the earlier ones to be acknowledged. */
   takeReady(): EventBatch | undefined {
-    return this.stalls.isIsolating ? undefined : this.#take(true)
+    return this.#take(true)
   }
 
   async confirm(signal: AbortSignal): Promise<void> {

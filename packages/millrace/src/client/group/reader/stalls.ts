@@ -4,10 +4,13 @@
  * A reader whose application hangs writes a note in the background. A process that crashes cannot, and its saved position is
  * before the event. So after repeated crashes, the next reader saves its position and a note before each event.
  */
-import { orAborted } from '../../../base/concurrency/waiting.ts'
+import { orAborted, within } from '../../../base/concurrency/waiting.ts'
 import type { Clock } from '../../../base/host.ts'
+import { parseEventPointer } from '../../../protocol/event-pointer.ts'
+import { streamOfSegment } from '../../../protocol/names.ts'
 import { EventWalker } from '../../read/event-walker.ts'
 import type { EventBatch } from '../../read/events.ts'
+import type { GroupIdentity } from '../state/access.ts'
 import { noteOf } from '../state/notes.ts'
 import type { GroupSynchronizer } from '../state/synchronizer.ts'
 import { isSegmentError } from '../../wire/segment-calls.ts'
@@ -18,17 +21,22 @@ const STALLED_MS = 5000
 const CRASHES_MIN = 3
 /** Each event costs a write for this long. It covers the work between two saved positions several times. */
 const ISOLATION_MS = 20_000
+/** How long a handler's error waits for its note. */
+const FAILURE_NOTE_MS = 5000
 
 export type ClaimedBatch = EventBatch & { readonly claim: Assignment }
 
 interface StallParts {
   readonly clock: Clock
+  readonly identity: GroupIdentity
   readonly group: GroupSynchronizer
   readonly reader: string
   readonly assignments: ReadonlyMap<string, Assignment>
 }
 
 export class Stalls {
+  /** False for `process()`, which has its own way to find the cause of a crash. */
+  mayIsolate = true
   readonly #parts: StallParts
   #isolatesUntilMs = Number.NEGATIVE_INFINITY
   /** What is left of a batch that is delivered event by event. */
@@ -41,7 +49,7 @@ export class Stalls {
     this.#parts = parts
   }
 
-  get isIsolating(): boolean {
+  get #isIsolating(): boolean {
     return this.#parts.clock.monotonicMs() < this.#isolatesUntilMs
   }
 
@@ -52,8 +60,12 @@ export class Stalls {
 
   acquired({ segment, position }: Assignment): void {
     const { clock, group } = this.#parts
-    if (group.notes.crashesAt(segment, position) >= CRASHES_MIN)
+    if (this.mayIsolate && group.notes.crashesAt(segment, position) >= CRASHES_MIN)
       this.#isolatesUntilMs = clock.monotonicMs() + ISOLATION_MS
+  }
+
+  crashesIn(segment: string): number {
+    return this.#parts.group.notes.crashesIn(segment)
   }
 
   /** The application asks for more events. Returns the segment of an unfinished batch, which must not be released. */
@@ -77,11 +89,11 @@ export class Stalls {
   ): ClaimedBatch | Promise<ClaimedBatch> {
     const { claim: assignment, data } = batch
     this.#current = { assignment, position: assignment.position, sinceMs: this.#parts.clock.monotonicMs() }
-    if (!this.isIsolating) return batch
+    if (!this.#isIsolating) return batch
     const first = new EventWalker(batch)
     first.next()
     if (!first.done) this.#rest = { ...batch, offset: first.endOffset, data: data.subarray(first.end) }
-    return orAborted(this.#note(assignment), signal)
+    return orAborted(this.note('started', assignment.segment), signal)
       .then(confirm)
       .then(() => ({ ...batch, data: data.subarray(0, first.end) }))
   }
@@ -97,11 +109,11 @@ export class Stalls {
   async noteIfStalled(): Promise<void> {
     const { clock, group } = this.#parts
     const current = this.#current
-    if (current === undefined) return
+    if (current === undefined || current.assignment.lost) return
     const { segment, position } = current.assignment
     if (position !== current.position) Object.assign(current, { position, sinceMs: clock.monotonicMs() })
     const isNoted = group.notes.started.get(segment)?.offset === position
-    if (!isNoted && clock.monotonicMs() - current.sinceMs >= STALLED_MS) await this.#note(current.assignment)
+    if (!isNoted && clock.monotonicMs() - current.sinceMs >= STALLED_MS) await this.note('started', segment)
   }
 
   /** Call when the reader finds itself removed. Returns whether an operator has skipped the application's event. */
@@ -118,13 +130,27 @@ export class Stalls {
     return true
   }
 
-  async #note(assignment: Assignment): Promise<void> {
-    const { group, reader } = this.#parts
+  /** Call before the reader stops because of this event. The note outlasts the reader. It does not reject. */
+  async failed(pointer: string, error: unknown): Promise<void> {
+    const { clock, identity, assignments } = this.#parts
+    const { segment, offset } = parseEventPointer(pointer)
+    const stream = streamOfSegment(segment)
+    identity.context.report({ kind: 'event-failed', stream, group: identity.name, pointer, error })
+    // A handler may have acknowledged its event before it threw.
+    if ((assignments.get(segment)?.position ?? Infinity) <= offset)
+      await within(clock, FAILURE_NOTE_MS, () => this.note('started', segment))
+  }
+
+  /** Writes a note at the segment's position. It saves all positions too, unless a pending checkpoint is about to. */
+  async note(kind: 'started' | 'survived', segment: string): Promise<void> {
+    const { group, reader, assignments } = this.#parts
+    const assignment = assignments.get(segment)
+    if (assignment === undefined) return
     const writing = group.update((state) => {
-      const { segment, position: offset, lost } = assignment
+      const { position: offset, lost } = assignment
       const isOwned = !lost && state.segmentsOf(reader)?.has(segment) === true
       const now = isOwned ? recordNow(state, this.#parts) : undefined
-      const updates = now ? [...now.updates, noteOf('started', { reader, segment, offset })] : []
+      const updates = isOwned ? [...(now?.updates ?? []), noteOf(kind, { reader, segment, offset })] : []
       return { updates, result: now?.recorded ?? [] }
     })
     try {

@@ -10,6 +10,8 @@ const CHECKPOINTS = {
   started: '_SILENT_millrace-started',
   /** An operator has moved the reader's segment to this offset. */
   skipped: '_SILENT_millrace-skipped',
+  /** A worker of `process()` is past the events that may have caused the segment's crashes. */
+  survived: '_SILENT_millrace-survived',
 } as const
 
 export interface Note {
@@ -27,12 +29,20 @@ export function noteOf(kind: keyof typeof CHECKPOINTS, { reader, segment, offset
 export class Notes {
   readonly started: Map<string, Note> = new Map()
   readonly skipped: Map<string, Note> = new Map()
-  readonly #crashes = new Map<string, { readonly offset: number; readonly count: number }>()
+  readonly #crashes = new Map<
+    string,
+    { readonly offset: number; readonly count: number; readonly total: number }
+  >()
 
   /** How many readers in a row have died while the segment was at this position. */
   crashesAt(segment: string, offset: number): number {
     const known = this.#crashes.get(segment)
     return known?.offset === offset ? known.count : 0
+  }
+
+  /** How many readers of the segment have died since the last `survived` note, at any position. */
+  crashesIn(segment: string): number {
+    return this.#crashes.get(segment)?.total ?? 0
   }
 
   clear(): void {
@@ -46,9 +56,15 @@ export class Notes {
       for (const notes of [this.started, this.skipped, this.#crashes]) notes.delete(update.segment)
     else if (update.kind === 'remove-reader' && update.owned.size === 0)
       for (const [segment, offset] of state.segmentsOf(update.reader) ?? [])
-        this.#crashes.set(segment, { offset, count: this.crashesAt(segment, offset) + 1 })
+        this.#crashes.set(segment, {
+          offset,
+          count: this.crashesAt(segment, offset) + 1,
+          total: this.crashesIn(segment) + 1,
+        })
     else if (update.kind === 'report-checkpoint') {
       const { checkpoint, reader, positions } = update
+      if (checkpoint === CHECKPOINTS.survived)
+        for (const segment of positions.keys()) this.#crashes.delete(segment)
       if (checkpoint !== CHECKPOINTS.started && checkpoint !== CHECKPOINTS.skipped) return
       const notes = checkpoint === CHECKPOINTS.started ? this.started : this.skipped
       for (const [segment, offset] of positions)
