@@ -7,12 +7,18 @@ const connection = { host, port: Number(port) }
 
 async function drain(name) {
   const queue = new Queue(name, { connection })
-  const batch = Array.from({ length: 1000 }, () => ({ name: 'job', data: value, opts: { removeOnComplete: true } }))
+  const batch = Array.from({ length: 1000 }, () => ({
+    name: 'job',
+    data: value,
+    opts: { removeOnComplete: true },
+  }))
   for (let added = 0; added < jobs; added += batch.length) await queue.addBulk(batch.slice(0, jobs - added))
   const startMs = performance.now()
   const worker = new Worker(name, async () => undefined, { connection, concurrency })
   let left = jobs
-  await new Promise((resolve, reject) => worker.on('error', reject).on('completed', () => --left === 0 && resolve()))
+  await new Promise((resolve, reject) =>
+    worker.on('error', reject).on('completed', () => --left === 0 && resolve()),
+  )
   const rate = (jobs / (performance.now() - startMs)) * 1000
   await Promise.all([worker.close(), queue.close()])
   return rate
