@@ -187,9 +187,7 @@ slowTest(
     }
     await downFor(6)
     const demand = { worker: { id: 'w', host: 'h' }, limit: 1, waitMs: 0, isIdle: true }
-    await broker.server
-      .connectController()
-      .receiveJobs({ ...SOURCE, stream: 'used', queue: 'used', ...demand })
+    await (await broker.server.broker()).queues.receive({ ...SOURCE, stream: 'used', queue: 'used', ...demand })
     await downFor(2)
     await broker.world.sleep(MINUTE_MS)
     deepStrictEqual(await Promise.all(streams.map(kept)), ['a', 'a', 'a'])

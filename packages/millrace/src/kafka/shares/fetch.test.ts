@@ -31,7 +31,10 @@ async function begin(broker: SimBroker, values: readonly string[], configs = {},
 test(
   'share groups: members and other workers divide a partition, and settle each record',
   withBroker(async (broker) => {
-    const [one, two] = await begin(broker, Array.from('abcde'), { 'share.delivery.count.limit': '2' })
+    const [one, two] = await begin(broker, Array.from('abcde'), {
+      'share.delivery.count.limit': '2',
+      'millrace.keep.failed': 'false',
+    })
     const service = broker.server.connectController()
     deepStrictEqual(await one.fetch({ maxRecords: 3 }), ['a#1', 'b#1', 'c#1'])
     await service.receiveJobs({ ...QUEUE, worker: { id: 'w', host: 'h' }, limit: 1, waitMs: 0, isIdle: true })
