@@ -6,6 +6,7 @@ import type { Address, Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
 import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
+import type { UserReference } from '../protocol/access/user-reference.ts'
 import type { Right } from '../protocol/access/resources.ts'
 import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
 import type { ControllerService, Identify } from '../protocol/controller/service.ts'
@@ -63,6 +64,8 @@ export interface Backend {
   readonly streamsOf: (name: StreamName, which: 'any' | 'heads') => Promise<readonly string[]>
   /** The users of the users file, without API tokens and OIDC groups. It checks no rights. */
   readonly users: () => readonly Identity[]
+  /** With the rights that it has now. An OIDC user keeps the groups that it had. Undefined if it was removed. */
+  readonly findUser: (user: UserReference) => Identity | undefined
   /** Lists and changes users. Throws `failed-precondition` while authentication is off. */
   readonly userAdmin: () => UserAdmin
   /** Reports a request that failed through no fault of the client. */

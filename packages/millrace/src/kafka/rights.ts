@@ -106,6 +106,11 @@ export class Rights {
     throw new DeniedError(CODES.topic, cause.message, { cause })
   }
 
+  /** Whether `requireOnStream` would pass. It does not audit. */
+  mayOnStream(name: string): boolean {
+    return this.#isOpen || this.#has(this.#rightOnStream(name, streamOfTopic(name), this.#needed('topic')))
+  }
+
   /** Whether the caller has the ACL `Describe` on the cluster. */
   mayListAll(): boolean {
     return this.#client.caller.identity?.mayListAll?.(this.scope) === true

@@ -50,7 +50,7 @@ const ERROR_CODES: Readonly<Partial<Record<Code, ErrorCode>>> = {
 }
 
 export interface Client {
-  readonly backend: Pick<Backend, 'authorize' | 'audit' | 'requiresLogin' | 'controller'>
+  readonly backend: Pick<Backend, 'authorize' | 'audit' | 'requiresLogin' | 'controller' | 'findUser'>
   readonly caller: Caller
   readonly settings: KafkaSettings
 }

@@ -55,6 +55,7 @@ export async function openBackend(parts: {
     watchUsers: (listener) => access?.watchUsers(listener),
     audit: (caller, request) => access?.audit(caller, request),
     users: () => access?.users() ?? [],
+    findUser: (user) => access?.findUser(user),
     userAdmin: () => userAdminOf(access),
     archive: store.archive && {
       store: store.archive.objects.store,

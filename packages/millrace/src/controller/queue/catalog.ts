@@ -7,7 +7,9 @@
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { UserReference } from '../../protocol/access/user-reference.ts'
 import {
+  type CatalogChange,
   DEFAULT_QUEUE_POLICY,
   QUEUE_LIMITS,
   type QueueCatalog,
@@ -35,8 +37,11 @@ const PREFIX = 'q/'
 interface QueueRecord {
   readonly policy: QueuePolicy
   readonly streams: readonly string[]
-  /** It was created without a stream, as by the configs of a Kafka group. So it outlives its streams. */
+  /** It was created without a stream, or was configured as a share group. So it outlives its streams. */
   readonly isStandalone?: true
+  /** A user has chosen `keepFailed`. Otherwise the first native worker turns it on. */
+  readonly isKeepFailedSet?: true
+  readonly deadLetterSetBy?: UserReference
 }
 
 export const QUEUE_CODEC: RecordCodec<QueueRecord> = plainCodec('queue')
@@ -51,8 +56,7 @@ interface Parts {
   readonly containers: number
 }
 
-type PutRequest = Parameters<QueueCatalog['putQueue']>[0]
-type Addition = PutRequest & { readonly stream: string; readonly policy: QueuePolicy }
+type Addition = CatalogChange & { readonly stream: string; readonly policy: QueuePolicy }
 
 export class Catalog {
   readonly #with: Parts
@@ -73,12 +77,14 @@ export class Catalog {
       const open = await this.#open(scope)
       const found: (QueueDefinition | undefined)[] = []
       if (open === undefined) return { definitions: [] }
-      if (queue !== undefined)
-        found.push(await this.#definitionOf(open, queue, (await records.get(keyOf(open, queue)))?.record))
-      else
-        for await (const page of records.list(open.table, PREFIX))
-          for (const { key, record } of page)
-            found.push(await this.#definitionOf(open, key.slice(PREFIX.length), record))
+      if (queue !== undefined) {
+        const record = (await records.get(keyOf(open, queue)))?.record
+        const definition = await this.#definitionOf(open, queue, record)
+        return { definitions: definition ? [definition] : [], deadLetterSetBy: record?.deadLetterSetBy }
+      }
+      for await (const page of records.list(open.table, PREFIX))
+        for (const { key, record } of page)
+          found.push(await this.#definitionOf(open, key.slice(PREFIX.length), record))
       return { definitions: found.filter((one) => one !== undefined) }
     },
 
@@ -115,15 +121,21 @@ export class Catalog {
     return hasRemoved
   }
 
-  async #put(open: ScopeTable, request: PutRequest): ReturnType<QueueCatalog['putQueue']> {
+  async #put(open: ScopeTable, request: CatalogChange): ReturnType<QueueCatalog['putQueue']> {
     const { records, streams } = this.#with
-    const { scope, queue, stream, defaults = DEFAULT_QUEUE_POLICY, mayAddStream = false } = request
+    const { scope, queue, stream, mayAddStream = false } = request
     const key = keyOf(open, queue)
     const stored = await records.get(key)
     const before = await this.#definitionOf(open, queue, stored?.record)
     const known = before?.streams ?? []
-    const policy = { ...(before?.policy ?? defaults), ...request.policy }
+    const subscriptions = await Promise.all(
+      known.map(async (one) => subscriptionOf(await streams.read(open, one), queue)),
+    )
+    const record = recordAfter(before && { ...stored!.record, streams: known }, subscriptions, request)
+    const { policy } = record
     const added = stream === undefined || known.includes(stream) ? undefined : { ...request, stream, policy }
+    if (added && request.mustExist)
+      throw rejection('not-found', `The stream ${scope}/${stream} has no queue ${queue}`)
     if (added && known.length > 0 && !mayAddStream)
       throw rejection('conflict', `The queue ${scope}/${queue} reads another stream. Choose another name`)
     if (known.length > 0 && policy.ordered !== before!.policy.ordered)
@@ -133,19 +145,15 @@ export class Catalog {
       )
     const subscribe = added && (await this.#prepare(open, added))
     const created = before === undefined || added !== undefined
-    const isStandalone = stored?.record.isStandalone ?? (before === undefined && stream === undefined)
-    const record = {
-      policy,
-      streams: added ? [...known, added.stream] : known,
-      ...(isStandalone && { isStandalone }),
-    }
     const result = { definition: { scope, queue, policy, streams: record.streams }, created }
     if (request.isDryRun) return result
+    const changed = (): Error =>
+      rejection('unavailable', `The queue ${scope}/${queue} was changed meanwhile. Retry`)
+    if (!isApproved(before, record, request)) throw changed()
     if (created || !isDeepStrictEqual(record, stored?.record))
       await streams.reserveWhile({ ...key, scope }, async (reserve) => {
         if (created) reserve(1)
-        if ((await records.put(key, record, stored)) === undefined)
-          throw rejection('unavailable', `The queue ${scope}/${queue} was changed meanwhile. Retry`)
+        if ((await records.put(key, record, stored)) === undefined) throw changed()
       })
     await subscribe?.()
     for (const one of known)
@@ -268,6 +276,43 @@ export class Catalog {
   async #open(scope: string): Promise<ScopeTable | undefined> {
     return scope === SYSTEM_SCOPE ? undefined : this.#with.scopes.open(scope)
   }
+}
+
+function recordAfter(
+  before: QueueRecord | undefined,
+  subscriptions: readonly (Subscription | undefined)[],
+  change: CatalogChange,
+): QueueRecord {
+  const { stream, defaults = DEFAULT_QUEUE_POLICY, mayAddStream = false, approval } = change
+  const known = before?.streams ?? []
+  const policy = { ...(before?.policy ?? defaults), ...change.policy }
+  const isNative =
+    (stream !== undefined && !mayAddStream) || subscriptions.some((one) => one && !one.isShareGroup)
+  const isKeepFailedSet =
+    change.policy?.keepFailed === undefined ? before?.isKeepFailedSet : !change.resetsKeepFailed
+  if (isNative && !isKeepFailedSet) policy.keepFailed = true
+  const isStandalone = before?.isStandalone ?? (stream === undefined && (mayAddStream || !isNative))
+  const deadLetterSetBy = approval ? approval.setBy : before?.deadLetterSetBy
+  return {
+    policy,
+    streams: stream === undefined || known.includes(stream) ? known : [...known, stream],
+    ...(isStandalone && { isStandalone }),
+    ...(isKeepFailedSet && { isKeepFailedSet }),
+    ...(policy.deadLetter !== null && deadLetterSetBy && { deadLetterSetBy }),
+  }
+}
+
+/** The broker checks rights outside the queue's lock, so another request may have changed the streams or `deadLetter` since. */
+function isApproved(
+  before: QueueDefinition | undefined,
+  { policy: { deadLetter }, streams }: QueueRecord,
+  { approval }: CatalogChange,
+): boolean {
+  const approved = approval ?? { deadLetter: before?.policy.deadLetter, streams: before?.streams ?? [] }
+  return (
+    deadLetter === null ||
+    (deadLetter === approved.deadLetter && streams.every((one) => approved.streams.includes(one)))
+  )
 }
 
 /** The refusals that depend on the request. The others are in stream/rules.ts. */

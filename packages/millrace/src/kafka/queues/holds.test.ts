@@ -7,6 +7,7 @@ import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
 import { slowTest } from '../../testing/size.ts'
+import { QueueHolds } from './holds.ts'
 
 const SOURCE = { scope: 'default', stream: 'jobs', queue: 'work' }
 const MINUTE_MS = 60_000
@@ -187,11 +188,30 @@ slowTest(
     }
     await downFor(6)
     const demand = { worker: { id: 'w', host: 'h' }, limit: 1, waitMs: 0, isIdle: true }
-    await (await broker.server.broker()).queues.receive({ ...SOURCE, stream: 'used', queue: 'used', ...demand })
+    await (await broker.server.broker()).queues.receive({
+      ...SOURCE,
+      stream: 'used',
+      queue: 'used',
+      ...demand,
+    })
     await downFor(2)
     await broker.world.sleep(MINUTE_MS)
     deepStrictEqual(await Promise.all(streams.map(kept)), ['a', 'a', 'a'])
     await broker.world.sleep(10 * MINUTE_MS)
     deepStrictEqual(await Promise.all(streams.map(kept)), ['', 'a', 'a'])
+  }),
+)
+
+test(
+  'queue holds: a job that no longer holds its event does not return after a power cut',
+  withBroker(async (broker) => {
+    const { queue } = await setUp(broker, { partitions: 1 }, 'a')
+    await queue.receive()
+    const leader = await broker.server.broker()
+    const loaded = await leader.queueLeader.open({ ...SOURCE, topic: 'jobs', partition: 0 })
+    loaded.settle([0], loaded.jobs.all.get(0)!.state.lease!, { outcome: 'ack' })
+    strictEqual((await new QueueHolds(leader).first(loaded.partition))?.offset, 1)
+    await broker.restart()
+    strictEqual((await queue.info()).active, 0)
   }),
 )

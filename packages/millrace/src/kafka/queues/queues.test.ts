@@ -103,3 +103,18 @@ test(
     strictEqual((await receive()).jobs.length, 16)
   }),
 )
+
+test(
+  'queues: a lease survives a power cut right after its delivery',
+  withBroker(async (broker) => {
+    const { receive, settle, report } = await queueOf(broker, {}, ['a'])
+    await report()
+    const { disk } = broker.machine
+    const { delays } = disk
+    disk.delays = { ...delays, writeMs: 500 }
+    const { jobs } = await receive()
+    disk.delays = delays
+    await broker.restart()
+    deepStrictEqual(await settle(jobs), ['ok'])
+  }),
+)

@@ -85,7 +85,7 @@ export class Queues {
     const { definition } = await this.#broker.env.topics('deleteQueue', request)
     if (definition === undefined) return false
     // Asking makes the leaders drop the queue now. One that is moving learns of it when it loads the partition.
-    await this.eachPartition(definition, (topic, partition) =>
+    await this.#inAllStreams(definition, (topic, partition) =>
       this.call('reportQueue', topic, { queue: request.queue, partition, catchUp: false }).catch(
         (error: unknown) => isKafkaError(error, Code.GROUP_ID_NOT_FOUND) || unlessMoving(error),
       ),
@@ -103,7 +103,7 @@ export class Queues {
     }: { catchUp: boolean; mayRead?: (topic: Topic) => boolean; signal?: AbortSignal | undefined },
   ): Promise<QueueReport> {
     const { queue } = definition
-    const partitions = await this.eachPartition(definition, async (topic, partition) => {
+    const partitions = await this.#inAllStreams(definition, async (topic, partition) => {
       const report = {
         stream: topic.stream,
         ...(await this.call('reportQueue', topic, { queue, partition, catchUp }, signal)),
@@ -182,7 +182,7 @@ export class Queues {
   async cancel(source: QueueSource, leases: readonly string[]): Promise<void> {
     const topic = await this.topicOf(source)
     const errors: unknown[] = []
-    await inParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
+    await eachPartition(topic, async (partition) => {
       await this.call('releaseJobs', topic, { queue: source.queue, partition, leases }).catch(
         (error: unknown) => errors.push(error),
       )
@@ -291,7 +291,7 @@ export class Queues {
   }
 
   /** With the topics as the controller has them now. */
-  async eachPartition<T>(
+  async #inAllStreams<T>(
     { scope, streams }: QueueDefinition,
     work: (topic: Topic, partition: number) => Promise<T>,
   ): Promise<T[]> {
@@ -377,6 +377,13 @@ export class Queues {
       ...(isolated && { isAlone: true }),
     }
   }
+}
+
+export function eachPartition<T>(
+  { partitions }: Topic,
+  work: (partition: number) => Promise<T>,
+): Promise<T[]> {
+  return mapInParallel([...partitions.keys()], CALLS_AT_ONCE, work)
 }
 
 function nameOf({ scope, name, queues }: Topic): {

@@ -1,6 +1,5 @@
 /** Implements `QueueService` for one caller: it checks requests and `QUEUE_SERVICE_RIGHTS`. */
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import { isDeepStrictEqual } from '../../base/equal.ts'
 import { QUEUE_SERVICE_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import {
   JOB_OUTCOMES,
@@ -14,7 +13,8 @@ import type { Broker } from '../broker.ts'
 import { checkGroupId } from '../groups/names.ts'
 import { Rights } from '../rights.ts'
 import type { Client } from '../service.ts'
-import { prepareDeadLetters, queueOperations } from './operations/service.ts'
+import { changeQueue } from './operations/policy.ts'
+import { queueOperations } from './operations/service.ts'
 import { check, isInteger, translating } from './requests.ts'
 
 const WORKER_LENGTH_MAX = 255
@@ -49,17 +49,8 @@ export function queueService(broker: Broker, client: Client): QueueService {
           from === undefined || from === 'head' || from === 'tail' || isInteger(from?.ms, 0),
           "from must be 'head', 'tail' or a time",
         )
-        const [before] = (await broker.env.topics('listQueues', { scope, queue })).definitions
-        const isUpdate =
-          before !== undefined && !isDeepStrictEqual({ ...before.policy, ...policy }, before.policy)
-        // The policy applies to the jobs of all its streams.
-        if (isUpdate || stream === undefined)
-          for (const one of before?.streams ?? []) rights.requireOnStream(one)
         const change = { scope, queue, stream: stream && storedName(stream), policy, from }
-        // A refused queue must not leave a dead-letter stream behind.
-        if (policy?.deadLetter) await broker.env.topics('putQueue', { ...change, isDryRun: true })
-        await prepareDeadLetters(broker, client, change)
-        const result = await queues.put(change)
+        const { isUpdate, ...result } = await changeQueue(broker, client, change)
         if (result.created || isUpdate) rights.audit('group', queue, 'done')
         return result
       }),
@@ -120,7 +111,11 @@ export function queueService(broker: Broker, client: Client): QueueService {
           `worker must have an id and a host of up to ${WORKER_LENGTH_MAX} characters`,
         )
         check(lease === undefined || isLease(lease), 'lease must be 12 characters of base64url')
-        call?.hold?.(WAITER_BYTES * (await queues.topicOf({ scope, queue, stream })).partitions.length)
+        const topic = await queues.topicOf({ scope, queue, stream })
+        call?.hold?.(WAITER_BYTES * topic.partitions.length)
+        // Kafka's defaults end with the first native worker, and one that uses HTTP never calls `putQueue`.
+        if (topic.queues?.all.some((one) => one.queue === queue && one.isShareGroup))
+          await queues.put({ scope, queue, stream: topic.stream, mustExist: true })
         const receiving = queues.receive(
           {
             scope,

@@ -98,11 +98,12 @@ export async function alterGroupConfigs(
       )
   }
   if (validateOnly) return
+  const resetsKeepFailed = given.get('millrace.keep.failed') === null
   await call.audited('group', id, async () => {
     // It fails for a consumer group, before that gets a queue.
     await atCoordinator(call, id, {})
     if (Object.keys(policy).length > 0)
-      await atLeaders(putQueue(call, { scope, queue: id, policy }), Code.REQUEST_TIMED_OUT)
+      await atLeaders(putQueue(call, { scope, queue: id, policy, resetsKeepFailed }), Code.REQUEST_TIMED_OUT)
     await atCoordinator(call, id, changes)
   })
 }

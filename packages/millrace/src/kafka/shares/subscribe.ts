@@ -1,7 +1,7 @@
 /** Creates the queue of a share group, with Kafka's defaults. */
 import {
+  type CatalogChange,
   DEFAULT_QUEUE_POLICY,
-  type QueueChange,
   type QueueDefinition,
   type QueuePolicy,
   type QueueStart,
@@ -10,7 +10,7 @@ import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Topic } from '../../protocol/kafka/topics.ts'
 import type { Call } from '../apis/call.ts'
 import { isMoving } from '../env.ts'
-import { prepareDeadLetters } from '../queues/operations/service.ts'
+import { changeQueue } from '../queues/operations/policy.ts'
 import { MEMBER_CONFIGS, type MemberConfigs } from './group.ts'
 
 export const SHARE_POLICY: QueuePolicy = { ...DEFAULT_QUEUE_POLICY, backoffMs: 0, keepFailed: false }
@@ -69,12 +69,8 @@ export async function subscribe(
 }
 
 /** The caller has checked the rights on the group and on the stream. */
-export async function putQueue(
-  { broker, session }: Call,
-  change: QueueChange,
-): Promise<{ created: boolean }> {
-  await prepareDeadLetters(broker, session, change)
-  return broker.queues.put({ ...change, defaults: SHARE_POLICY, mayAddStream: true })
+export function putQueue({ broker, session }: Call, change: CatalogChange): Promise<{ created: boolean }> {
+  return changeQueue(broker, session, { ...change, defaults: SHARE_POLICY, mayAddStream: true })
 }
 
 /** Clients repeat a request to a coordinator only after one of a coordinator's own codes. */

@@ -1,4 +1,5 @@
 /** Work queues: their policy, and the JSON of their calls. A Kafka share group is the queue of the same name. */
+import type { UserReference } from '../access/user-reference.ts'
 
 /** Its value is a time in milliseconds since 1970, as decimal text. */
 export const NOT_BEFORE_HEADER = 'millrace-not-before'
@@ -121,17 +122,37 @@ export interface QueueChange extends QueueName {
   readonly from?: QueueStart | undefined
 }
 
+/** A broker has checked that the failed jobs of these streams may go to `deadLetter`. */
+export interface DeadLetterApproval {
+  readonly deadLetter: string
+  readonly streams: readonly string[]
+  /** Who has chosen `deadLetter`. Undefined without authentication. */
+  readonly setBy: UserReference | undefined
+}
+
+export interface CatalogChange extends QueueChange {
+  readonly defaults?: QueuePolicy
+  /** Only Kafka's clients set it. Without it, a queue of another stream is a `conflict`. */
+  readonly mayAddStream?: boolean
+  /** Rejects with `not-found` instead of subscribing to `stream`. */
+  readonly mustExist?: boolean
+  /** `policy.keepFailed` restores a default, and is not the user's choice. */
+  readonly resetsKeepFailed?: boolean
+  /** Needed to change `deadLetter`, and to add a stream to a queue that has one. */
+  readonly approval?: DeadLetterApproval | undefined
+  /** Only checks the request, except for `approval`. */
+  readonly isDryRun?: boolean
+}
+
 /** What a broker asks the controller. See `TopicCalls`. */
 export interface QueueCatalog {
-  /**
-   * Creates or updates a queue. It is idempotent. Only Kafka's clients set `mayAddStream`. Without it, a queue of another stream is
-   * a `conflict`. With `isDryRun`, it only checks the request.
-   */
-  putQueue(
-    request: QueueChange & { defaults?: QueuePolicy; mayAddStream?: boolean; isDryRun?: boolean },
-  ): Promise<{ definition: QueueDefinition; created: boolean }>
-  /** Sorted by name. With `queue`, at most that one. */
-  listQueues(request: { scope: string; queue?: string }): Promise<{ definitions: QueueDefinition[] }>
+  /** Creates or updates a queue. It is idempotent. */
+  putQueue(request: CatalogChange): Promise<{ definition: QueueDefinition; created: boolean }>
+  /** Sorted by name. With `queue`, at most that one, and who has chosen its `deadLetter`. */
+  listQueues(request: {
+    scope: string
+    queue?: string
+  }): Promise<{ definitions: QueueDefinition[]; deadLetterSetBy?: UserReference | undefined }>
   /** With `stream`, it only ends that subscription. `definition` is the queue as it was. */
   deleteQueue(request: QueueName & { stream?: string }): Promise<{ definition: QueueDefinition | undefined }>
 }

@@ -195,6 +195,7 @@ function lazyBroker(
       controller: plane().forNetwork,
       requiresLogin: () => guard?.requiresLogin() ?? false,
       audit: (...call: Parameters<AccessControl['audit']>) => guard?.audit(...call),
+      findUser: (...call: Parameters<AccessControl['findUser']>) => guard?.findUser(...call),
       authorize: (...call: Parameters<AccessControl['authorize']>) => guard?.authorize(...call),
     }
     const client = { backend, caller, settings: settingsOf(options.listen?.kafka) }

@@ -13,6 +13,7 @@ import type { Connection, Host, Timer } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
 import { type Identity, isOidcUser, permissionOnAnySpelling } from '../../protocol/access/identity.ts'
+import type { UserReference } from '../../protocol/access/user-reference.ts'
 import { includes, type Right, streamResource } from '../../protocol/access/resources.ts'
 import { ExpiredTokenError, parseSessionToken, parseStreamToken } from '../../protocol/access/stream-token.ts'
 import type { StreamName } from '../../protocol/names.ts'
@@ -311,6 +312,12 @@ export class AccessControl {
   /** See `Backend.users`. */
   users(): ReturnType<OpenLogins['users']> {
     return this.#loaded?.logins.users() ?? []
+  }
+
+  /** See `Backend.findUser`. */
+  findUser({ name, oidc }: UserReference): Identity | undefined {
+    const logins = this.#loaded?.logins
+    return oidc ? logins?.findOidcUser?.({ ...oidc, untilMs: Infinity }) : logins?.find(name)?.identity
   }
 
   #announceReaders(): void {

@@ -2,7 +2,6 @@
  * Sends dead letters back by making their original offsets jobs again. Nothing is appended, so other readers of the stream notice
  * nothing. Each partition of the queue stores how far it has taken dead letters back, so this keeps no state, and runs on any node.
  */
-import { mapInParallel } from '../../../base/concurrency/queues.ts'
 import {
   DEAD_LETTER_HEADERS,
   parseJobId,
@@ -16,10 +15,10 @@ import type { Topic } from '../../../protocol/kafka/topics.ts'
 import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
 import type { Broker } from '../../broker.ts'
 import { digestOf } from '../partition-queue.ts'
+import { eachPartition } from '../queues.ts'
 import { incarnationOf } from './dead-letters.ts'
 import type { Requeue, Requeued } from './leader-calls.ts'
 
-const CALLS_AT_ONCE = 32
 /** Well below the deadline of a call. */
 const CALL_MS = 5000
 
@@ -129,13 +128,6 @@ export async function redrive(
     until[partition] = 0
   }
   return counts
-}
-
-export function eachPartition<T>(
-  { partitions }: Topic,
-  work: (partition: number) => Promise<T>,
-): Promise<T[]> {
-  return mapInParallel([...partitions.keys()], CALLS_AT_ONCE, work)
 }
 
 async function read(

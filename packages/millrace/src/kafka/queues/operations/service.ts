@@ -1,7 +1,5 @@
-/** Implements `QueueOperations` for one caller, and checks the dead-letter stream of a policy. */
-import { isMillraceError } from '../../../client/errors.ts'
+/** Implements `QueueOperations` for one caller. */
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
-import { contextOf } from '../../../client/store.ts'
 import { DEAD_LETTER_RIGHTS, QUEUE_SERVICE_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import {
   JOB_STATUSES,
@@ -9,21 +7,17 @@ import {
   parseJobId,
   type QueuePosition,
 } from '../../../protocol/admin/queue-operations.ts'
-import {
-  QUEUE_LIMITS,
-  type QueueChange,
-  type QueueSource,
-  type QueueStart,
-} from '../../../protocol/admin/queues.ts'
+import { QUEUE_LIMITS, type QueueSource, type QueueStart } from '../../../protocol/admin/queues.ts'
 import type { QueueOperations } from '../../../protocol/controller/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
-import { streamOfTopic, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import { type Topic } from '../../../protocol/kafka/topics.ts'
 import type { Broker } from '../../broker.ts'
 import { DeniedError, Rights } from '../../rights.ts'
 import type { Client } from '../../service.ts'
+import { eachPartition } from '../queues.ts'
 import { check, isInteger, translating } from '../requests.ts'
-import { eachPartition, redrive } from './redrive.ts'
+import { redrive } from './redrive.ts'
 
 const PAGE_JOBS = 100
 
@@ -185,72 +179,6 @@ export function queueOperations(
           throw rejection('not-found', `There is no dead-letter stream ${deadLetter}`)
         return redrive({ broker, topic, subscription, target }, request, call?.signal)
       }),
-  }
-}
-
-/**
- * Call before a policy is stored. It creates a missing dead-letter stream. Leaders copy events there without a check of rights,
- * so the user who sets that up must be allowed to do the same. A worker that repeats the stored setting needs nothing.
- */
-export async function prepareDeadLetters(broker: Broker, client: Client, change: QueueChange): Promise<void> {
-  const { topics, deadLetters } = broker
-  const [before] = (await broker.env.topics('listQueues', { scope: change.scope, queue: change.queue }))
-    .definitions
-  const { deadLetter: name = before?.policy.deadLetter ?? null } = change.policy ?? {}
-  const sources = [
-    ...new Set([
-      ...(before?.streams ?? []),
-      ...(change.stream === undefined ? [] : [streamOfTopic(change.stream)]),
-    ]),
-  ]
-  if (name === null || (name === before?.policy.deadLetter && sources.length === before.streams.length))
-    return
-  const refusal = (reason: string): string =>
-    `${name.slice(0, 600)} cannot be the dead-letter stream of the queue ${change.scope}/${change.queue}. ${reason}`
-  try {
-    const { scope, stream, spelling = stream } = parseSpelledName(name)
-    check(
-      name.includes('/') && topicNameProblem(spelling) === undefined,
-      refusal(
-        "Name it as scope/stream, with up to 249 ASCII letters, digits, '.', '_' and '-' for the stream",
-      ),
-    )
-    const reading = new Rights(
-      topics,
-      { ...client, scope: change.scope },
-      'putQueue',
-      DEAD_LETTER_RIGHTS.read,
-    )
-    for (const source of sources) reading.requireOnStream(source)
-    const writing = new Rights(topics, { ...client, scope }, 'putQueue', DEAD_LETTER_RIGHTS.write)
-    writing.requireOnStream(spelling)
-    const names = sources.map((source) => `${change.scope}/${source}`)
-    for (const source of names)
-      if ((await deadLetters.find(source)) === undefined)
-        throw rejection('not-found', `There is no stream ${source}`)
-    const target = await deadLetters.find(name)
-    const reason = target && (await deadLetters.refusalOf(target, names))
-    if (reason !== undefined) throw rejection('conflict', refusal(reason))
-    if (target !== undefined) return
-    writing.require('newTopic', spelling)
-    const { backend, caller } = client
-    if (
-      backend.requiresLogin() &&
-      !(await contextOf(deadLetters.store).controller.checkScopeExists({ scope })).exists
-    )
-      await backend.controller.createScope({ scope }, caller)
-    if (await deadLetters.store.stream(name).create({ metadata: true }))
-      writing.audit('topic', spelling, 'done', 'createStream')
-    else check((await deadLetters.find(name)) !== undefined, refusal('It is a set. Name a stream'))
-  } catch (error) {
-    if (!isMillraceError(error)) throw error
-    const { code, message, retryable } = error
-    check(code !== 'invalid-argument', refusal(message))
-    if (code === 'closed') throw new ControllerError('unavailable', 'The server is stopping')
-    throw rejection(
-      code === 'quota-exceeded' ? code : retryable ? 'unavailable' : 'conflict',
-      refusal(message),
-    )
   }
 }
 

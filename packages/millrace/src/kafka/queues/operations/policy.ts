@@ -1,0 +1,133 @@
+/**
+ * Creates and changes queues for the callers of all protocols. Leaders copy events to a dead-letter stream without a check of
+ * rights. So the user who chooses that stream must be able to read every stream of the queue, also one that is added later.
+ */
+import { isDeepStrictEqual } from '../../../base/equal.ts'
+import { isMillraceError } from '../../../client/errors.ts'
+import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
+import { contextOf } from '../../../client/store.ts'
+import type { UserReference } from '../../../protocol/access/user-reference.ts'
+import { DEAD_LETTER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import type {
+  CatalogChange,
+  DeadLetterApproval,
+  QueueChange,
+  QueueDefinition,
+} from '../../../protocol/admin/queues.ts'
+import { rejection } from '../../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../../protocol/controller/service.ts'
+import { Code } from '../../../protocol/kafka/errors.ts'
+import { topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import type { Broker } from '../../broker.ts'
+import { DeniedError, Rights } from '../../rights.ts'
+import type { Client } from '../../service.ts'
+import { check } from '../requests.ts'
+
+/** The caller has checked the rights on the group and on `change.stream`. A worker that repeats the stored policy needs no others. */
+export async function changeQueue(
+  broker: Broker,
+  client: Client,
+  change: CatalogChange,
+): Promise<{ definition: QueueDefinition; created: boolean; isUpdate: boolean }> {
+  const { scope, queue, stream, policy } = change
+  const {
+    definitions: [before],
+    deadLetterSetBy,
+  } = await broker.env.topics('listQueues', { scope, queue })
+  const known = before?.streams ?? []
+  const isAdded = stream !== undefined && !known.includes(stream)
+  const isUpdate = before !== undefined && !isDeepStrictEqual({ ...before.policy, ...policy }, before.policy)
+  const { deadLetter = before?.policy.deadLetter ?? null } = policy ?? {}
+  const isNamed = policy?.deadLetter !== undefined
+  const needsApproval =
+    deadLetter !== null &&
+    (isAdded || deadLetter !== before?.policy.deadLetter || (isNamed && stream === undefined))
+  // The policy applies to the jobs of all its streams.
+  if (isUpdate || needsApproval || stream === undefined)
+    for (const one of known) readRights(broker, client, scope).requireOnStream(one)
+  if (!needsApproval) return { ...(await broker.queues.put(change)), isUpdate }
+
+  const { identity } = client.caller
+  const setBy = isNamed ? identity && { name: identity.name, oidc: identity.oidc } : deadLetterSetBy
+  if (!isNamed && setBy !== undefined) requireSetterReads(broker, client, change, { deadLetter, setBy })
+  const approval = { deadLetter, streams: isAdded ? [...known, stream] : known, setBy }
+  // A refused queue must not leave a dead-letter stream behind.
+  await broker.env.topics('putQueue', { ...change, isDryRun: true })
+  await prepareDeadLetters(broker, client, change, approval)
+  return { ...(await broker.queues.put({ ...change, approval })), isUpdate }
+}
+
+function readRights(
+  { topics }: Broker,
+  { backend, caller }: Pick<Client, 'backend' | 'caller'>,
+  scope: string,
+): Rights {
+  return new Rights(topics, { backend, caller, scope }, 'putQueue', DEAD_LETTER_RIGHTS.read)
+}
+
+function requireSetterReads(
+  broker: Broker,
+  client: Client,
+  { scope, queue, stream }: QueueChange,
+  { deadLetter, setBy }: { readonly deadLetter: string; readonly setBy: UserReference },
+): void {
+  const { backend } = client
+  const caller = { ...client.caller, identity: backend.findUser(setBy) }
+  if (readRights(broker, { backend, caller }, scope).mayOnStream(stream!)) return
+  readRights(broker, client, scope).audit('group', queue, 'failed')
+  const cause = new ControllerError(
+    'permission-denied',
+    `Permission denied: the queue ${scope}/${queue} sends failed jobs to ${deadLetter}. User "${setBy.name}" has set that, and may not read ${scope}/${stream}. Set the dead-letter stream yourself, or use another queue`,
+  )
+  throw new DeniedError(Code.TOPIC_AUTHORIZATION_FAILED, cause.message, { cause })
+}
+
+/** Checks the dead-letter stream and the caller's right to write to it, and creates it if it is missing. */
+async function prepareDeadLetters(
+  broker: Broker,
+  client: Client,
+  change: QueueChange,
+  { deadLetter: name, streams: sources }: DeadLetterApproval,
+): Promise<void> {
+  const { topics, deadLetters } = broker
+  const refusal = (reason: string): string =>
+    `${name.slice(0, 600)} cannot be the dead-letter stream of the queue ${change.scope}/${change.queue}. ${reason}`
+  try {
+    const { scope, stream, spelling = stream } = parseSpelledName(name)
+    check(
+      name.includes('/') && topicNameProblem(spelling) === undefined,
+      refusal(
+        "Name it as scope/stream, with up to 249 ASCII letters, digits, '.', '_' and '-' for the stream",
+      ),
+    )
+    const writing = new Rights(topics, { ...client, scope }, 'putQueue', DEAD_LETTER_RIGHTS.write)
+    writing.requireOnStream(spelling)
+    const names = sources.map((source) => `${change.scope}/${source}`)
+    for (const source of names)
+      if ((await deadLetters.find(source)) === undefined)
+        throw rejection('not-found', `There is no stream ${source}`)
+    const target = await deadLetters.find(name)
+    const reason = target && (await deadLetters.refusalOf(target, names))
+    if (reason !== undefined) throw rejection('conflict', refusal(reason))
+    if (target !== undefined) return
+    writing.require('newTopic', spelling)
+    const { backend, caller } = client
+    if (
+      backend.requiresLogin() &&
+      !(await contextOf(deadLetters.store).controller.checkScopeExists({ scope })).exists
+    )
+      await backend.controller.createScope({ scope }, caller)
+    if (await deadLetters.store.stream(name).create({ metadata: true }))
+      writing.audit('topic', spelling, 'done', 'createStream')
+    else check((await deadLetters.find(name)) !== undefined, refusal('It is a set. Name a stream'))
+  } catch (error) {
+    if (!isMillraceError(error)) throw error
+    const { code, message, retryable } = error
+    check(code !== 'invalid-argument', refusal(message))
+    if (code === 'closed') throw new ControllerError('unavailable', 'The server is stopping')
+    throw rejection(
+      code === 'quota-exceeded' ? code : retryable ? 'unavailable' : 'conflict',
+      refusal(message),
+    )
+  }
+}
