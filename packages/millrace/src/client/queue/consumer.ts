@@ -12,6 +12,8 @@ import { type Delivery, Worker, type WorkerParts } from './worker.ts'
 
 /** How long a worker that stops waits for a server that is down. */
 const FLUSH_MS_MAX = 5000
+/** Jobs that must run alone are started for this long. Then the others get as much time as those have taken. */
+const ISOLATED_TURN_MS = 10_000
 
 interface ConsumerOptions<T> extends Wait {
   readonly handler: (job: Job<T>) => unknown
@@ -32,6 +34,8 @@ export class Consumer<T> {
   /** A slot is free when its handler has returned, so the next jobs and the acknowledgements share a write to the log. */
   #running = 0
   #unsettled = 0
+  /** A job that must run alone is not settled yet. */
+  #isAlone = false
   #onChange: (() => void) | undefined
 
   constructor(parts: WorkerParts<T>, options: ConsumerOptions<T>) {
@@ -65,29 +69,53 @@ export class Consumer<T> {
   async #loop(): Promise<void> {
     const { host, queueWorkers } = this.#context
     const { concurrency } = this.#options
-    for (;;) {
+    for (let othersUntilMs = 0; ; ) {
       await this.#waitFor(
         () => this.#running < concurrency && this.#unsettled <= 2 * concurrency * this.#prefetch.factor,
       )
       // Handlers that end together share one request.
       await nextLoopIteration(host.clock)
       const isIdle = this.#running === 0 && queueWorkers.consumers === 1
-      const { isFinished, needsIdle } = await this.#takeJobs(isIdle, Infinity)
-      if (isFinished ?? needsIdle) await this.#waitFor(() => this.#unsettled === 0)
-      if (isFinished) return
-      for (let isAlone = needsIdle; isAlone; )
-        ({ isAlone } = await orAborted(
-          queueWorkers.alone(() => this.#takeJobs(true, 0)),
-          this.#stop,
-        ))
+      const skipsIsolated = host.clock.monotonicMs() < othersUntilMs
+      const untilMs = !skipsIsolated ? Infinity : this.#unsettled > 0 ? othersUntilMs : 0
+      const { jobs, isFinished, isAlone, needsIdle } = await this.#takeJobs(
+        { isIdle, skipsIsolated },
+        untilMs,
+      )
+      if (isFinished) return this.#waitFor(() => this.#unsettled === 0)
+      if (isAlone ?? needsIdle) othersUntilMs = await this.#runIsolated()
+      else if (jobs.length === 0) othersUntilMs = 0
     }
   }
 
-  /** Receives once, and starts the handlers. It waits only for a job that must run alone. */
-  async #takeJobs(isIdle: boolean, untilMs: number): Promise<Delivery<T>> {
+  /** One turn of the jobs that must run alone. Resolves with the end of the other jobs' turn, on the monotonic clock. */
+  async #runIsolated(): Promise<number> {
+    const {
+      host: { clock },
+      queueWorkers,
+    } = this.#context
+    const startMs = clock.monotonicMs()
+    const runOne = async (hasLongJobs: boolean): Promise<Delivery<T>> => {
+      // A crash must not repeat the jobs that have just finished.
+      await this.#waitFor(() => this.#unsettled === this.#running)
+      const delivery = await this.#takeJobs({ isIdle: true, hasLongJobs }, 0)
+      await this.#waitFor(() => !this.#isAlone)
+      return delivery
+    }
+    await this.#waitFor(() => !this.#isAlone)
+    while (clock.monotonicMs() - startMs < ISOLATED_TURN_MS)
+      if (!(await orAborted(queueWorkers.alone(runOne), this.#stop)).isAlone) break
+    return 2 * clock.monotonicMs() - startMs
+  }
+
+  /** Receives once, and starts the handlers. */
+  async #takeJobs(
+    state: Pick<ReceiveRequest, 'isIdle' | 'hasLongJobs' | 'skipsIsolated'>,
+    untilMs: number,
+  ): Promise<Delivery<T>> {
     const free = this.#options.concurrency - this.#running
     const limit = Math.min(QUEUE_LIMITS.batch, free * this.#prefetch.factor)
-    const delivery = await this.#worker.request({ limit, isIdle, until: this.#until }, untilMs, this.#stop)
+    const delivery = await this.#worker.request({ ...state, limit, until: this.#until }, untilMs, this.#stop)
     const isAlone = delivery.isAlone === true
     this.#prefetch.onReceived(delivery.jobs.length === limit, delivery.attempts)
     this.#prefetched = delivery.jobs.toReversed()
@@ -96,7 +124,6 @@ export class Consumer<T> {
       this.#prefetchTimer = this.#context.host.clock.setTimer(PREFETCH_MS_MAX, () =>
         this.#releasePrefetched(),
       )
-    if (isAlone) await this.#waitFor(() => this.#unsettled === 0)
     return delivery
   }
 
@@ -121,12 +148,13 @@ export class Consumer<T> {
     const stop = this.#stop
     this.#running++
     this.#unsettled++
-    if (!isAlone)
+    if (isAlone) this.#isAlone = true
+    else
       while (queueWorkers.pause !== undefined && !stop.aborted)
         await orAborted(queueWorkers.pause, stop).catch(() => undefined)
     let decision: Decision = { outcome: 'release' }
     const startMs = host.clock.monotonicMs()
-    queueWorkers.countHandler(1)
+    queueWorkers.onHandlerStart(startMs)
     try {
       if (!stop.aborted && !lease.isLost && startMs < lease.endMs) {
         await handler(job)
@@ -136,7 +164,7 @@ export class Consumer<T> {
       // A handler that fails because of a shutdown says nothing about its job.
       if (!stop.aborted) decision = { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
     }
-    queueWorkers.countHandler(-1)
+    queueWorkers.onHandlerEnd()
     this.#prefetch.onHandled(host.clock.monotonicMs() - startMs)
     const settled = lease.settlement?.done ?? this.#worker.leases.settle(lease, decision)
     this.#running--
@@ -148,6 +176,7 @@ export class Consumer<T> {
       if (!isMillraceError(error) || error.code !== 'lease-expired') this.#failing.abort(error)
     }
     this.#unsettled--
+    if (isAlone) this.#isAlone = false
     this.#onChange?.()
   }
 

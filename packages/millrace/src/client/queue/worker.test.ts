@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
@@ -190,6 +190,69 @@ for (const [loops, concurrency] of [
       deepStrictEqual([done.toSorted(), kills], [['a', 'b', 'c', 'd', 'e'], 3])
     }),
   )
+
+test(
+  'queue: a job that hangs holds up neither the jobs that must run alone nor the others',
+  withBroker(async ({ world }) => {
+    const { stream, clock, node } = workerIn(world)
+    const queue = stream.queue('work', { attempts: 2, leaseMs: 5000 })
+    await stream.writeAll(['expired', 'expired', 'hangs'])
+    await queue.receive({ limit: 2 })
+    const done: string[] = []
+    void queue.consume(({ value }) => (value === 'hangs' ? sleep(clock, 1e9) : done.push(value)), {
+      concurrency: 5,
+    })
+    await world.sleep(7000)
+    await stream.write('new')
+    await world.sleep(5000)
+    deepStrictEqual(done, ['expired', 'expired', 'new'])
+    node.crash()
+  }),
+)
+
+test(
+  'queue: jobs that must run alone take turns with a backlog of others',
+  withBroker(async ({ world }) => {
+    const { stream, clock } = workerIn(world)
+    const queue = stream.queue('work', { attempts: 2, leaseMs: 5000 })
+    await stream.writeAll(Array.from('aaaabbbbbbbbbb'))
+    await queue.receive({ limit: 4 })
+    await world.sleep(6000)
+    let order = ''
+    await queue.consume(({ value }) => sleep(clock, 6000).then(() => (order += value)), {
+      concurrency: 2,
+      until: 'tail',
+    })
+    match(order, /^a+b+a+b/)
+  }),
+)
+
+test(
+  'queue: a job that kills workers that always have a long job fails, and no other does',
+  withBroker(async ({ store, world }) => {
+    const jobs = store.stream('shop/jobs')
+    await jobs.write('poison')
+    let kills = 0
+    for (let isFinished = false; !isFinished; ok(kills <= 3)) {
+      await jobs.write('long')
+      const { stream, node, clock } = workerIn(world)
+      const killed = deferred<false>()
+      const handler = async ({ value }: { value: string }): Promise<void> => {
+        if (value === 'long') return sleep(clock, 20_000)
+        await sleep(clock, 100)
+        kills++
+        node.crash()
+        killed.resolve(false)
+      }
+      const consuming = stream
+        .queue('work', { attempts: 2, leaseMs: 5000 })
+        .consume(handler, { concurrency: 5, until: 'tail' })
+      isFinished = await Promise.race([consuming.then(() => true), killed.promise])
+    }
+    const left = await Array.fromAsync(jobs.queue('work').jobs(), ({ id, status }) => `${id} ${status}`)
+    deepStrictEqual([left, kills], [['0:0 failed'], 3])
+  }),
+)
 
 test(
   'queue: receive hands out the jobs that must run alone one at a time, also while it holds another job',

@@ -72,7 +72,7 @@ export class Worker<T> {
 
   /** One answer of the server. It waits for a server that is down. `untilMs` is on the monotonic clock. */
   async request(
-    demand: Pick<ReceiveRequest, 'limit' | 'isIdle' | 'catchUp' | 'until'>,
+    demand: Pick<ReceiveRequest, 'limit' | 'isIdle' | 'hasLongJobs' | 'skipsIsolated' | 'catchUp' | 'until'>,
     untilMs: number,
     signal: AbortSignal,
   ): Promise<Delivery<T>> {

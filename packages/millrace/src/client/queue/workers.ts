@@ -3,9 +3,10 @@ import { deferred } from '../../base/concurrency/deferred.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { within } from '../../base/concurrency/waiting.ts'
 import type { Clock } from '../../base/host.ts'
+import { DRAIN_MS } from '../../protocol/admin/queues.ts'
 import { storeClosed } from '../errors.ts'
 
-/** Bounds both waits of `alone`: a handler may run for hours, or wait for the job of another queue. */
+/** Bounds the pause of `alone`: a handler may run for hours, or wait for the job of another queue. */
 const ISOLATION_MS_MAX = 10_000
 
 export class QueueWorkers {
@@ -17,6 +18,8 @@ export class QueueWorkers {
   readonly #stopping = new AbortController()
   readonly #turns = new Mutex()
   #handlers = 0
+  /** When a handler last started outside a pause, on the monotonic clock. */
+  #startedMs = 0
   #onIdle: (() => void) | undefined
   #pause: Promise<void> | undefined
 
@@ -42,23 +45,25 @@ export class QueueWorkers {
     this.#stopping.abort(storeClosed())
   }
 
-  countHandler(change: 1 | -1): void {
-    if ((this.#handlers += change) === 0) this.#onIdle?.()
+  onHandlerStart(nowMs: number): void {
+    this.#handlers++
+    if (this.#pause === undefined) this.#startedMs = nowMs
   }
 
-  /** Waits for the running handlers, and pauses all others during the work. */
-  alone<T>(work: () => Promise<T>): Promise<T> {
+  onHandlerEnd(): void {
+    if (--this.#handlers === 0) this.#onIdle?.()
+  }
+
+  /** Waits until the running handlers have ended or have had `DRAIN_MS`, and pauses all others during the work. */
+  alone<T>(work: (hasLongJobs: boolean) => Promise<T>): Promise<T> {
     return this.#turns
       .run(async () => {
         const resumed = deferred<void>()
         this.#pause = resumed.promise
-        if (this.#handlers > 0)
-          await within(
-            this.#clock,
-            ISOLATION_MS_MAX,
-            () => new Promise<void>((resolve) => (this.#onIdle = resolve)),
-          )
-        const result = work()
+        const leftMs = Math.ceil(this.#startedMs + DRAIN_MS - this.#clock.monotonicMs())
+        if (this.#handlers > 0 && leftMs > 0)
+          await within(this.#clock, leftMs, () => new Promise<void>((resolve) => (this.#onIdle = resolve)))
+        const result = work(this.#handlers > 0)
         await within(this.#clock, ISOLATION_MS_MAX, () => result)
         this.#pause = undefined
         resumed.resolve()

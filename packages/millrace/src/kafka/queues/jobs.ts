@@ -36,6 +36,8 @@ export interface JobState {
   readonly error?: string | undefined
   /** The attempt runs alone, or the next one must. */
   readonly isAlone?: true | undefined
+  /** An attempt that had to run alone has expired beside long jobs, and did not count. The next one counts wherever it runs. */
+  readonly isExcused?: true | undefined
 }
 
 export interface Job {
@@ -133,14 +135,15 @@ export class Jobs {
 
   lease(jobs: readonly Job[], { lease, worker, isAlone }: Delivery, nowMs: number): void {
     const dueMs = nowMs + this.policy.leaseMs
-    const next = shared(({ attempt, error }) => ({
+    const next = shared(({ attempt, error, isExcused }) => ({
       status: 'active',
       attempt: attempt + 1,
       dueMs,
       lease,
       worker,
       error,
-      isAlone: isAlone || undefined,
+      isAlone: isAlone || isExcused,
+      isExcused,
     }))
     for (const job of jobs) {
       assert(
@@ -276,7 +279,7 @@ export class Jobs {
     }
   }
 
-  #afterExpiry({ attempt, dueMs, worker, isAlone }: JobState): JobState {
+  #afterExpiry({ attempt, dueMs, worker, error, isAlone }: JobState): JobState {
     const { attempts } = this.policy
     if (attempt >= attempts && (isAlone || attempts === 1))
       return { status: 'failed', attempt, worker, error: EXPIRED }
@@ -287,6 +290,7 @@ export class Jobs {
       worker,
       error: EXPIRED,
       isAlone: attempt >= attempts - 1 || undefined,
+      isExcused: (attempt >= attempts && error === EXPIRED) || undefined,
     }
   }
 

@@ -175,10 +175,10 @@ export class QueueLeader {
   async #offers(request: OfferRequest, signal: AbortSignal | undefined): Promise<PartitionOffer[]> {
     const { clock } = this.#broker.env.host
     const untilMs = clock.monotonicMs() + request.waitMs
-    const { scope, topic, version, worker, limit, isIdle, until } = request
+    const { scope, topic, version, worker, limit, isIdle, skipsIsolated, until } = request
     const ask = async (partition: number, catchUp: boolean) => {
       const name = { scope, topic, partition, queue: request.queue, version }
-      const demand = { worker, limit, isIdle, until: until && (until[partition] ?? 0) }
+      const demand = { worker, limit, isIdle, skipsIsolated, until: until && (until[partition] ?? 0) }
       const queue = await this.open(name, signal)
       if (catchUp && queue.jobs.ready.size < limit)
         await within(clock, CATCH_UP_MS, (over) => this.#catchUp(name, over))

@@ -46,6 +46,7 @@ export interface Demand {
   readonly worker: WorkerName
   readonly limit: number
   readonly isIdle: boolean
+  readonly skipsIsolated?: boolean | undefined
   readonly until?: number | undefined
 }
 
@@ -317,6 +318,7 @@ export class PartitionQueue {
   }
 
   #hasIsolated(demand: Demand): boolean {
+    if (demand.skipsIsolated) return false
     const exists = firstOf(this.jobs.isolated, { ...demand, limit: 1 }).length > 0
     return exists && (demand.isIdle || this.#now >= this.#drainingUntilMs)
   }

@@ -340,7 +340,8 @@ export class Queues {
       return limit > 0 ? [{ partition, limit, until: until?.[partition] }] : []
     })
     const bytesMax = Math.ceil(Math.min(round.bytesMax, QUEUE_LIMITS.batchBytes) / shares.length)
-    const how = { queue, worker, isIdle, lease, isolated, isAlone: isIdle && total === 1, bytesMax }
+    const isAlone = isIdle && total === 1 && !request.hasLongJobs
+    const how = { queue, worker, isIdle, lease, isolated, isAlone, bytesMax }
     const taken: Received[] = []
     const errors: unknown[] = []
     const pending = new Set(shares.map(({ partition }) => partition))

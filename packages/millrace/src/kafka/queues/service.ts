@@ -90,7 +90,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
         return { wasDeleted }
       }),
 
-    receiveJobs: ({ scope, queue, stream, worker, limit, waitMs, isIdle, catchUp, until, lease }, call) =>
+    receiveJobs: ({ scope, queue, stream, worker, limit, waitMs, catchUp, until, lease, ...state }, call) =>
       translating(async () => {
         authorized('receiveJobs', { scope, queue, stream })
         check(
@@ -124,7 +124,9 @@ export function queueService(broker: Broker, client: Client): QueueService {
             worker: { id, host },
             limit,
             waitMs,
-            isIdle: isIdle === true,
+            isIdle: state.isIdle === true,
+            hasLongJobs: state.hasLongJobs === true,
+            skipsIsolated: state.skipsIsolated === true,
             catchUp,
             until,
             lease,

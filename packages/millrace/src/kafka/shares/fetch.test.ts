@@ -141,6 +141,21 @@ test(
 )
 
 test(
+  'share groups: a member with a long job gets the records that must run alone in turns with the others',
+  withBroker(async (broker) => {
+    const [one, two] = await begin(broker, ['a', 'b', 'long', 'new'], { 'share.delivery.count.limit': '2' })
+    await one.fetch({ maxRecords: 2 })
+    await two.fetch({ maxRecords: 1 })
+    one.client.close()
+    await broker.world.sleep(1000)
+    deepStrictEqual(await two.fetch(), [])
+    await broker.world.sleep(10_000)
+    deepStrictEqual(await two.fetch(), ['a#2'])
+    deepStrictEqual(await two.fetch({}, [[0, 0, ACK.accept]]), ['new#1'])
+  }),
+)
+
+test(
   'share groups: in an ordered queue, a fetch does not delay acknowledgements, and a disconnect keeps the lock',
   withBroker(async (broker) => {
     const [one, two] = await begin(broker, ['a1', 'a2', 'b1'], { 'millrace.ordered': 'true' })

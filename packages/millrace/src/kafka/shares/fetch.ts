@@ -1,7 +1,7 @@
 /** ShareFetch and ShareAcknowledge. A response leaves when its acknowledgements and its new leases are durable. */
 import { untilAborted } from '../../base/concurrency/waiting.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
-import { DEFAULT_QUEUE_POLICY } from '../../protocol/admin/queues.ts'
+import { DEFAULT_QUEUE_POLICY, DRAIN_MS } from '../../protocol/admin/queues.ts'
 import { encodeBatch } from '../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
@@ -154,20 +154,19 @@ class Exchange {
     const startMs = clock.monotonicMs()
     const limit = Math.min(request.maxRecords, RECORDS_MAX)
     for (;;) {
-      const isIdle = !session.hasJobs()
-      if (isIdle) session.needsIdle = false
-      const demand = { worker: session.name.worker, limit, isIdle }
+      const demand = { worker: session.name.worker, limit, ...session.nextTurn(clock.monotonicMs()) }
       await this.#takeFromAll(parts, demand, request.maxBytes)
       if (this.#records > 0) return void (session.deliveredMs = clock.monotonicMs())
+      if (demand.skipsIsolated) continue
       const usable = parts.filter(({ error }) => error === undefined)
       const waitMs = Math.min(
         request.maxWaitMs,
         usable.length < parts.length ? PAUSE_MS.afterError : WAIT_MS_MAX,
         // A member cannot acknowledge while its fetch waits, and the next job of a key waits for that.
-        isIdle ? Infinity : Math.max(PAUSE_MS.withJobs, startMs - session.deliveredMs),
+        session.hasJobs() ? Math.max(PAUSE_MS.withJobs, startMs - session.deliveredMs) : Infinity,
       )
       const leftMs = startMs + waitMs - clock.monotonicMs()
-      if (leftMs <= 0 || !(await this.#wait(session.needsIdle ? [] : usable, demand, leftMs))) return
+      if (leftMs <= 0 || !(await this.#wait(session.isPaused ? [] : usable, demand, leftMs))) return
     }
   }
 
@@ -185,7 +184,7 @@ class Exchange {
     for (const part of parts) {
       const limit = demand.limit - this.#records
       const isFirst = this.#records === 0
-      if (limit === 0 || this.#session.needsIdle || (!isFirst && this.#bytes >= bytesMax)) return
+      if (limit === 0 || this.#session.isPaused || (!isFirst && this.#bytes >= bytesMax)) return
       if (part.error !== undefined) continue
       const own = { ...demand, limit, isIdle: demand.isIdle && isFirst }
       await this.#take(part, own, Math.max(0, bytesMax - this.#bytes)).catch(
@@ -199,11 +198,12 @@ class Exchange {
     const { flow, signal } = this.#call.session
     const [queue, { lease }] = [part.queue!, part.partition]
     const { ready, hasIsolated: isolated } = await queue.offer(demand)
-    session.needsIdle = isolated && !demand.isIdle
-    if (session.needsIdle || (ready === 0 && !isolated)) return
+    if (isolated && !demand.isIdle)
+      session.drainsUntilMs = this.#call.broker.env.host.clock.monotonicMs() + DRAIN_MS
+    if (session.isPaused || (ready === 0 && !isolated)) return
     flow.charge('reply', bytesMax)
     const taken = await queue
-      .take(demand, { lease, bytesMax, isolated, isAlone: isolated })
+      .take(demand, { lease, bytesMax, isolated, isAlone: isolated && !session.hasJobs() })
       .finally(() => flow.charge('reply', -bytesMax))
     if (taken.length === 0) return
     if (signal.aborted || session.signal.aborted)
@@ -212,7 +212,7 @@ class Exchange {
         lease,
         { outcome: 'release' },
       )
-    session.needsIdle = isolated
+    if (isolated) session.isolated = { partition: part.partition, offset: taken[0]!.record.offset }
     session.moveToEnd(part.partition)
     this.#add(part, taken)
   }

@@ -72,8 +72,10 @@ export class ShareSession {
   epoch: number = SESSION_EPOCH.open
   /** When the member last got jobs, on the monotonic clock. */
   deliveredMs: number = -Infinity
-  /** The member gets no job until it has settled all that it has. See `Received.isAlone` and `Received.needsIdle`. */
-  needsIdle = false
+  /** Set while the member finishes its jobs, to take one that must run alone. On the monotonic clock. */
+  drainsUntilMs: number | undefined
+  /** The job that it has taken to run alone. */
+  isolated: { readonly partition: SharePartition; readonly offset: number } | undefined
   readonly #partitions = new Map<string, SharePartition>()
   readonly #connection: Connection
   readonly #ended = new AbortController()
@@ -116,6 +118,23 @@ export class ShareSession {
 
   hasJobs(): boolean {
     return [...this.#partitions.values()].some((one) => one.hasJobs())
+  }
+
+  /** The member gets no job. See `Received.isAlone` and `Received.needsIdle`. */
+  get isPaused(): boolean {
+    return this.drainsUntilMs !== undefined || this.isolated !== undefined
+  }
+
+  /** Ends a pause that is over, and says what the member can take. Jobs that must run alone alternate with batches of the others. */
+  nextTurn(nowMs: number): { isIdle: boolean; skipsIsolated: boolean } {
+    const { isolated, drainsUntilMs = Infinity } = this
+    const isIdle = !this.hasJobs() || nowMs >= drainsUntilMs
+    if (isIdle) this.drainsUntilMs = undefined
+    const skipsIsolated =
+      isolated !== undefined &&
+      ![...isolated.partition.jobs()].some(({ offset }) => offset === isolated.offset)
+    if (skipsIsolated) this.isolated = undefined
+    return { isIdle, skipsIsolated }
   }
 
   dropUnused(): void {

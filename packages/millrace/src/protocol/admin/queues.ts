@@ -23,6 +23,9 @@ export const QUEUE_LIMITS = {
   delayMs: 1e12,
 } as const
 
+/** How long a worker waits for its running jobs before it takes one that must run alone. A job may run for hours, or hang. */
+export const DRAIN_MS = 10_000
+
 /** A lease is named by this many random bytes, in base64url. */
 export const LEASE_BYTES = 9
 
@@ -196,6 +199,10 @@ export interface ReceiveRequest extends QueueSource {
   readonly lease?: string | undefined
   /** Whether the worker holds no job. See `Received.isAlone`. */
   readonly isIdle: boolean
+  /** With `isIdle`: some jobs still run after `DRAIN_MS`. If the worker dies, one of those may be the cause. */
+  readonly hasLongJobs?: boolean | undefined
+  /** Leaves out the jobs that must run alone, because the others have their turn. */
+  readonly skipsIsolated?: boolean | undefined
   /** Considers all events that were acknowledged before the call, which can take one more write to the log. */
   readonly catchUp?: boolean | undefined
   /** By partition: only jobs before this offset. */
@@ -222,7 +229,7 @@ export interface Received {
   readonly attempts?: number | undefined
   /** The one job may have killed its last worker, and this is its last attempt. Receive nothing else until it is settled. */
   readonly isAlone?: true
-  /** Such a job waits. Finish the running jobs, and then receive with `isIdle`. */
+  /** Such a job waits. Give the running jobs `DRAIN_MS` to finish, and then receive with `isIdle`. */
   readonly needsIdle?: true
   /** All jobs before `until` are finished or have failed. */
   readonly isFinished?: true
